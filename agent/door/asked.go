@@ -14,7 +14,7 @@ import (
 
 // readAsked finds out what a request asks for. It returns false if engines may read that in two ways.
 func (r *request) readAsked() bool {
-	plain, path := isPlain(r.Path), r.Path
+	plain, path := r.plainPath, r.Path
 	if !plain {
 		if bytes.IndexByte(path, '%') >= 0 {
 			begin := len(r.scratch)

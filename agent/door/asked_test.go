@@ -20,7 +20,7 @@ func FuzzPlainPaths(f *testing.F) {
 		}
 		r := &request{set: &Settings{}}
 		r.set.Session.Names = document.Names{IgnoreCase: true}
-		if hidesSlash(path) || !r.readsPlainly(path) || !norm.NFC.IsNormal(path) || !bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
+		if !readsOneWay(path) || hidesSlash(path) || !r.readsPlainly(path) || !norm.NFC.IsNormal(path) || !bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
 			t.Errorf("%q is not plain", path)
 		}
 	})

@@ -35,7 +35,11 @@ type cookiePlace struct {
 // recallCookies is readCookies for a field that the connection remembers; false when it does not.
 func (r *request) recallCookies(field int) bool {
 	k, line := r.conn.cookies, r.Value(field)
-	if k == nil || r.set.User.cookie != "" || k.text != string(line) {
+	if k == nil || r.set.User.cookie != "" {
+		return false
+	}
+	// Pass and text are seldom in the processor's caches. Looked at together, they are waited for once.
+	if k.pass != nil && (k.pass.set != r.set || !r.began.Before(k.pass.until)) || k.text != string(line) {
 		return false
 	}
 	for i := range k.ours[:k.count] {

@@ -386,7 +386,7 @@ func FuzzGrants(f *testing.F) {
 		if _, err := q.Parse([]byte(head), http1.Limits{Head: maxHeadBytes, Fields: maxHeadFields, Target: maxTargetLen}); err != nil {
 			return
 		}
-		r := &request{Request: q, set: set}
+		r := &request{Request: q, set: set, plainPath: isPlain(q.Path)}
 		if !r.readAsked() || set.Grants.Nobody().Judge(&r.asked).By == "" {
 			return
 		}

@@ -67,14 +67,15 @@ func (d *Door) targetOf(r *request) target {
 		}
 		r.Path = r.Path[len(r.prefix):] // all that follows goes by what engines get
 	}
-	if d.isPrivate(r.Path) {
+	r.plainPath = isPlain(r.Path)
+	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // wellKnown is no plain path
 		return toNotFound
 	}
 	if r.prefix != nil {
 		return toEngine // the door's own pages are not there
 	}
 	p := r.Path
-	if bytes.IndexByte(p, '%') >= 0 {
+	if !r.plainPath && bytes.IndexByte(p, '%') >= 0 {
 		begin := len(r.scratch)
 		r.scratch = appendUnescaped(r.scratch, p, false)
 		p = r.scratchSince(begin)

@@ -36,6 +36,7 @@ type request struct {
 	withheld      int           // the number of a field by which a trusted network names a user, and which is dropped; 0 for none
 	lastHop       bool          // an OPTIONS that is not to go on
 	target        target        // of the path
+	plainPath     bool          // isPlain was found to hold for it
 	prefix        []byte        // what was before Path, which engines do not get: see Settings.Application.StripPrefix
 	page          portal.Page   // with toPortal
 	formerPortal  bool          // it asks for the portal of another product, which an engine may have

@@ -88,10 +88,7 @@ func (d *Door) passKeys() *Key {
 // passOf is the pass of whoever asks; nil when there is none that counts. An error says that it may count in a moment.
 func (d *Door) passOf(r *request) (*knownPass, error) {
 	if k := r.cookieLine; k != nil && k.pass != nil && !k.pass.framed && k.pass.counts(r, d.signOuts(), d.passKeys()) {
-		if r.began.Before(k.pass.until) {
-			return k.pass, nil
-		}
-		return nil, nil
+		return k.pass, nil // recallCookies has seen that it has not run out
 	}
 	kind := r.signIn.cookieKind()
 	for i := range r.cookies {

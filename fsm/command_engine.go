@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -30,7 +31,18 @@ func (v View) EngineWish(id peer.EngineID) EngineWish {
 }
 
 // EngineWishes are those that are not the usual, sorted by engine.
-func (v View) EngineWishes() []*EngineWish { return all[*EngineWish](v.txn, tableEngines) }
+type EngineWishes []*EngineWish
+
+// EngineWishes are for who asks for those of many engines.
+func (v View) EngineWishes() EngineWishes { return all[*EngineWish](v.txn, tableEngines) }
+
+// Of is what View.EngineWish gives.
+func (all EngineWishes) Of(id peer.EngineID) EngineWish {
+	if at, found := slices.BinarySearchFunc(all, id, func(w *EngineWish, id peer.EngineID) int { return cmp.Compare(w.ID, id) }); found {
+		return *all[at]
+	}
+	return engineWish(nil, id)
+}
 
 func engineWish(row *EngineWish, id peer.EngineID) EngineWish {
 	if row == nil {

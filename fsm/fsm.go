@@ -22,6 +22,7 @@ type FSM struct {
 	halt error
 
 	ended int // occurrences in the state that are terminal
+	tasks taskList
 
 	view    atomic.Pointer[View]
 	hourly  atomic.Pointer[View]
@@ -44,7 +45,7 @@ func New(o Options) *FSM {
 	if err != nil {
 		panic(err) // the schema is a constant of this package
 	}
-	f := &FSM{db: db, mem: newResultMemory(), onEvict: o.OnEvict, onHalt: o.OnHalt}
+	f := &FSM{db: db, mem: newResultMemory(), tasks: newTaskList(), onEvict: o.OnEvict, onHalt: o.OnHalt}
 	f.publish()
 	return f
 }
@@ -109,7 +110,7 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command) (Result, []Evicted) {
 			"this command was first tried at revision %d, too long ago to know whether it was carried out: read the state and decide anew", it.Known)}, nil
 	}
 	f.rev++
-	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended}
+	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended, tasks: &f.tasks}
 	if t.actor.Audited() {
 		c := t.cluster()
 		t.recordsChanges = c != nil && c.FeatureLevel >= levelAccess
@@ -166,7 +167,7 @@ func (f *FSM) publish() {
 	old := f.newer
 	f.newer = make(chan struct{})
 	last := f.last
-	v := &View{txn: f.db.Txn(false), log: f.log, rev: f.rev, now: f.now, chain: f.mem.chain, newer: f.newer, lastChanges: &last}
+	v := &View{txn: f.db.Txn(false), log: f.log, rev: f.rev, now: f.now, chain: f.mem.chain, newer: f.newer, lastChanges: &last, tasks: f.tasks}
 	f.sums.add(v.rev, v.ChainSum())
 	f.view.Store(v)
 	if old != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-memdb"
@@ -178,7 +179,8 @@ func (v View) FilesBelow(library uint64, prefix, after string) iter.Seq[*File] {
 	return func(yield func(*File) bool) {
 		begin := fileKey(library, prefix)
 		for f := range v.filesFrom(indexID, from) {
-			if key := fileKey(f.Library, f.Path); !hasPrefix(key, begin) || !yield(f) {
+			below := f.Library == library && strings.HasPrefix(f.Path, prefix) || hasPrefix(fileKey(f.Library, f.Path), begin) // to fold takes long
+			if !below || !yield(f) {
 				return
 			}
 		}

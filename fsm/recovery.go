@@ -77,7 +77,7 @@ func (f *FSM) changeOffline(now Stamp, by Actor, change func(*tx) error, action,
 	rev, last := f.rev+SkippedRevisions, f.last
 	stamp := max(f.now, now)
 	txn := f.db.Txn(true)
-	t := &tx{txn: txn, rev: rev, now: stamp, actor: by, last: &last}
+	t := &tx{txn: txn, rev: rev, now: stamp, actor: by, last: &last, tasks: &f.tasks}
 	if err := change(t); err != nil {
 		txn.Abort()
 		return err

@@ -24,7 +24,7 @@ func (f *FSM) Restore(r io.Reader) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.db, f.mem, f.rev, f.now = next.db, next.mem, next.rev, next.now
-	f.log, f.last, f.ended = next.log, next.last, next.ended
+	f.log, f.last, f.ended, f.tasks = next.log, next.last, next.ended, next.tasks
 	f.publish()
 	return nil
 }

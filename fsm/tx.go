@@ -15,6 +15,7 @@ type tx struct {
 	actor   Actor
 	evicted []Evicted
 	last    *lastChanges
+	tasks   *taskList
 	ended   *int  // occurrences that are terminal
 	clock   Stamp // to which the state's time is set; 0: it goes on
 
@@ -53,6 +54,7 @@ func (t *tx) put(table string, row any) {
 	if err := t.txn.Insert(table, row); err != nil {
 		panic(err)
 	}
+	t.noteTask(row)
 	if r, ok := row.(interface{ changedAt() uint64 }); ok && r.changedAt() == t.rev {
 		t.last.set(table, t.rev)
 	}
@@ -63,7 +65,14 @@ func (t *tx) del(table string, row any) {
 	if err := t.txn.Delete(table, row); err != nil {
 		panic(err)
 	}
+	t.noteTask(row)
 	t.last.set(table, t.rev)
+}
+
+func (t *tx) noteTask(row any) {
+	if task, ok := row.(*Task); ok {
+		*t.tasks = t.tasks.note(task.Name)
+	}
 }
 
 // recordChange adds what changes in a row to the audit. It must be called before the row is stored or

@@ -27,6 +27,7 @@ type View struct {
 	own    []Pair // settings in place of the cluster's: see For
 
 	lastChanges *lastChanges
+	tasks       taskList
 }
 
 // Revision counts the commands that led to this state.

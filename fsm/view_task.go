@@ -10,7 +10,7 @@ import (
 func (v View) Task(name string) *Task { return get[*Task](v.txn, tableTasks, name) }
 
 // Tasks are all tasks, sorted by name.
-func (v View) Tasks() []*Task { return all[*Task](v.txn, tableTasks) }
+func (v View) Tasks() []*Task { return slices.Clone(v.tasks.of(v)) }
 
 // TasksAfter are the tasks that the end of a task may start, sorted by name.
 func (v View) TasksAfter(name string) []*Task {

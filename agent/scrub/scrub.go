@@ -30,8 +30,9 @@ type Scrubber struct {
 }
 
 type form struct {
-	re *regexp.Regexp
-	to string
+	re    *regexp.Regexp
+	to    string
+	hints []string // in lower case: a text without any of them has no match, which is far quicker to find out; nil: any may
 }
 
 // New makes a Scrubber that knows the forms, and these literals as they are, in hex and
@@ -71,17 +72,18 @@ func New(literals ...[]byte) *Scrubber {
 const secretNames = `(?:[\w-]*(?:password|passwd|secret|api[_-]?key|private[_-]?key|recovery[_-]?key|credential)[\w-]*|[\w-]*token|authorization|cookie|set-cookie)`
 
 func forms() []form {
-	f := func(re, to string) form { return form{regexp.MustCompile(re), to} }
+	f := func(re, to string, hints ...string) form { return form{regexp.MustCompile(re), to, hints} }
+	names := []string{"passw", "secret", "key", "credential", "token", "authorization", "cookie"}
 	return []form{
-		f(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)`, Mark),
-		f(`\bush[a-z]_[A-Za-z0-9_-]+`, Mark),                                                                // API and join tokens
-		f(`\busher-license-key-[A-Za-z0-9_-]+`, Mark),                                                       // private keys of those who sign licenses
-		f(`(?i)\b[a-z0-8]{5}(?:[- ]?[a-z0-8]{5}){11}\b`, Mark),                                              // recovery keys: 12 groups of 5
-		f(`(?i)\b(bearer|basic)\s+[A-Za-z0-9._~+/=-]{6,}`, "$1 "+Mark),                                      // Authorization
-		f(`([a-zA-Z][a-zA-Z0-9+.-]*://)[^/\s"'@]*@`, "${1}"+Mark+"@"),                                       // user and password of a URL
-		f(`([a-zA-Z][a-zA-Z0-9+.-]*://[^\s"'?#<>]*)\?[^\s"'<>]+`, "${1}?"+Mark),                             // its query
-		f(`(?i)(["']?`+secretNames+`\\?["']?\s*[:=]\s*\\?)"(?:[^"\\]|\\[^"])*(\\?)"`, `${1}"`+Mark+`${2}"`), // "secret": "value"
-		f(`(?i)(\b`+secretNames+`=)[^\s&"'\\]+`, "${1}"+Mark),                                               // secret=value
+		f(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)`, Mark, "-----begin"),
+		f(`\bush[a-z]_[A-Za-z0-9_-]+`, Mark, "ush"),                                                                   // API and join tokens
+		f(`\busher-license-key-[A-Za-z0-9_-]+`, Mark, "usher-license-key-"),                                           // private keys of those who sign licenses
+		f(`(?i)\b[a-z0-8]{5}(?:[- ]?[a-z0-8]{5}){11}\b`, Mark),                                                        // recovery keys: 12 groups of 5
+		f(`(?i)\b(bearer|basic)\s+[A-Za-z0-9._~+/=-]{6,}`, "$1 "+Mark, "bearer", "basic"),                             // Authorization
+		f(`([a-zA-Z][a-zA-Z0-9+.-]*://)[^/\s"'@]*@`, "${1}"+Mark+"@", "://"),                                          // user and password of a URL
+		f(`([a-zA-Z][a-zA-Z0-9+.-]*://[^\s"'?#<>]*)\?[^\s"'<>]+`, "${1}?"+Mark, "://"),                                // its query
+		f(`(?i)(["']?`+secretNames+`\\?["']?\s*[:=]\s*\\?)"(?:[^"\\]|\\[^"])*(\\?)"`, `${1}"`+Mark+`${2}"`, names...), // "secret": "value"
+		f(`(?i)(\b`+secretNames+`=)[^\s&"'\\]+`, "${1}"+Mark, names...),                                               // secret=value
 	}
 }
 
@@ -90,11 +92,20 @@ func (s *Scrubber) Text(text string) string {
 	for _, l := range s.literals {
 		text = strings.ReplaceAll(text, l, Mark)
 	}
+	lower := fold(text)
 	for _, f := range s.forms {
-		text = f.re.ReplaceAllString(text, f.to)
+		if f.hints != nil && !slices.ContainsFunc(f.hints, func(hint string) bool { return strings.Contains(lower, hint) }) {
+			continue
+		}
+		if clean := f.re.ReplaceAllString(text, f.to); clean != text {
+			text, lower = clean, fold(clean)
+		}
 	}
 	return text
 }
+
+// fold takes the way by upper case, on which ſ becomes s as it does for (?i).
+func fold(text string) string { return strings.ToLower(strings.ToUpper(text)) }
 
 // Bytes takes secrets out of a text.
 func (s *Scrubber) Bytes(b []byte) []byte { return []byte(s.Text(string(b))) }

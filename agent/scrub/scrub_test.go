@@ -3,6 +3,7 @@ package scrub
 import (
 	"encoding/base64"
 	"encoding/hex"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -75,6 +76,27 @@ func FuzzScrub(f *testing.F) {
 		}
 		if strings.Contains(s.Text(once), secret) {
 			t.Error("the second time brings it back")
+		}
+	})
+}
+
+// FuzzHints: no form is passed over that would have matched.
+func FuzzHints(f *testing.F) {
+	for _, name := range strings.Fields("password passwd ſecret api-key APIKEY private_key recovery-key credential x-token Authorization set-cookie") {
+		f.Add(name + "=abc")
+		f.Add(`"` + name + `": "abc"`)
+	}
+	for _, text := range []string{"-----BEGIN PRIVATE KEY-----a", "usha_b", "usher-license-key-a", "BASIC abcdefg", "Bearer abcdefg", "a://b@c", "a://b?c"} {
+		f.Add(text)
+	}
+	hinted, plain := New(), New()
+	plain.forms = slices.Clone(plain.forms)
+	for i := range plain.forms {
+		plain.forms[i].hints = nil
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if got, want := hinted.Text(text), plain.Text(text); got != want {
+			t.Errorf("%q becomes %q, want %q", text, got, want)
 		}
 	})
 }

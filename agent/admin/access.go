@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	record "github.com/ushercluster/usher/agent/access"
@@ -68,52 +67,62 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 		return none, err
 	}
 	q.User, q.Document, q.Most = canonicalUser(v, q.User), documentKey(v, q.Document), w.limit
-	out := api.List[api.Access]{}
-	var mu sync.Mutex
-	var found []api.FoundAccesses
 	asked := c.sessionNodes(v)
-	for _, n := range v.Nodes() {
-		if !slices.Contains(asked, n.ID) { // it is away, and has what happened there
-			out.Missing = append(out.Missing, refOf(v, n.ID))
+	return c.s.accesses.answer(c, func(c *call, soFar *progress[api.Access]) api.List[api.Access] {
+		ask := func(ctx context.Context, n api.Ref) (api.FoundAccesses, error) {
+			q := q
+			if !from.at.IsZero() {
+				q.Before = from.before(n.ID)
+			}
+			part, err := c.accessesOn(ctx, n.ID, q)
+			for i := range part.Items {
+				part.Items[i].Node = n
+			}
+			return part, err
 		}
-	}
-	c.askEach(asked, func(ctx context.Context, id peer.ID) {
-		q := q
-		if !from.at.IsZero() {
-			q.Before = from.before(id)
-		}
-		part, err := c.accessesOn(ctx, id, q)
-		mu.Lock()
-		defer mu.Unlock()
-		if err != nil {
-			out.Missing = append(out.Missing, refOf(v, id))
-			return
-		}
-		for i := range part.Items {
-			part.Items[i].Node = refOf(v, id)
-		}
-		found = append(found, part)
+		away := nodesBut(v, asked) // they have what happened there
+		return gatherParts(c, refsOf(v, asked), soFar, ask, func(found []api.FoundAccesses) api.List[api.Access] {
+			page, next := mergeAccesses(found, w.limit)
+			out := api.List[api.Access]{Items: page, Missing: slices.Clone(away)}
+			if !next.at.IsZero() {
+				out.Next = next.cursor()
+			}
+			return out
+		})
 	})
-	slices.SortFunc(out.Missing, func(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) })
-	var next accessPoint
-	if out.Items, next = mergeAccesses(found, w.limit); !next.at.IsZero() {
-		out.Next = next.cursor()
+}
+
+// nodesBut are all nodes but some.
+func nodesBut(v fsm.View, some []peer.ID) (out []api.Ref) {
+	some = slices.Sorted(slices.Values(some))
+	for _, n := range v.Nodes() {
+		if _, found := slices.BinarySearch(some, n.ID); !found {
+			out = append(out, api.Ref{ID: n.ID, Name: n.Name})
+		}
 	}
-	return out, nil
+	return out
 }
 
 // mergeAccesses makes a page of what nodes have found, and says where the next one begins; the zero point: there is none. A node
 // that has not looked further back than to some time may have more from before it, so that nothing older is on this page.
 func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, next accessPoint) {
-	page = []api.Access{}
 	for _, part := range found {
-		page = append(page, part.Items...)
 		if part.Reached.After(next.at) {
 			next.at = part.Reached
 		}
 	}
-	page = slices.DeleteFunc(page, func(a api.Access) bool { return a.At.Before(next.at) })
-	slices.SortFunc(page, func(a, b api.Access) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Node.ID, a.Node.ID)) })
+	first := firstOf[*api.Access]{most: limit + 1, compare: func(a, b *api.Access) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Node.ID, a.Node.ID)) }}
+	for _, part := range found {
+		for i := range part.Items {
+			if a := &part.Items[i]; !a.At.Before(next.at) {
+				first.add(a)
+			}
+		}
+	}
+	page = []api.Access{}
+	for _, a := range first.sorted() {
+		page = append(page, *a)
+	}
 	if len(page) > limit {
 		page = page[:limit]
 		last := page[limit-1]

@@ -125,8 +125,8 @@ func latestStart(copies []auditCopy) (since uint64) {
 // auditCopies asks servers, this one included, for the digest of their rows.
 func (c *call) auditCopies(servers []peer.ID, from, to uint64) []auditCopy {
 	out := make([]auditCopy, len(servers))
-	c.askEach(servers, func(ctx context.Context, id peer.ID) {
-		s := &out[slices.Index(servers, id)]
+	c.askEach(refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
+		id, s := n.ID, &out[slices.Index(servers, n.ID)]
 		s.node = id
 		switch f := c.s.cfg.Peers; {
 		case id == c.self():

@@ -5,13 +5,15 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // clusterLists are what requests need of all nodes and tasks. Each list is made once, when it is first needed. Nobody changes
 // them.
 type clusterLists struct {
-	nodes    func() []api.Node // sorted by name
+	members  func() []*fsm.Node // as the state has them
+	nodes    func() []api.Node  // sorted by name
 	counts   func() api.Counts
 	warnings func() []api.Warning
 
@@ -22,6 +24,7 @@ type clusterLists struct {
 func newClusterLists(s clusterState) *clusterLists {
 	l := new(clusterLists)
 	s.lists = l
+	l.members = sync.OnceValue(s.view.Nodes)
 	l.nodes = sync.OnceValue(func() []api.Node { return nodesOf(s) })
 	l.counts = sync.OnceValue(func() api.Counts { return countsOf(s) })
 	l.warnings = sync.OnceValue(s.warnings)
@@ -37,21 +40,21 @@ type sharedLists struct {
 	revision uint64
 	made     time.Time
 	last     *clusterLists
-	peers    map[peer.ID]peer.Peer
+	peers    peersByID
 }
 
 const manyNodes = 100
 
-func (a *sharedLists) of(s clusterState, peers func() []peer.Peer) (map[peer.ID]peer.Peer, *clusterLists) {
+func (a *sharedLists) of(s clusterState, peers func() []peer.Peer) (peersByID, *clusterLists) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.last != nil && a.revision == s.view.Revision() && time.Since(a.made) <= time.Second {
 		return a.peers, a.last
 	}
 	all := peers()
-	s.peers = make(map[peer.ID]peer.Peer, len(all))
-	for _, p := range all {
-		s.peers[p.ID] = p
+	s.peers = make(peersByID, len(all))
+	for i := range all {
+		s.peers[all[i].ID] = &all[i]
 	}
 	a.last = nil
 	l := newClusterLists(s)
@@ -61,7 +64,14 @@ func (a *sharedLists) of(s clusterState, peers func() []peer.Peer) (map[peer.ID]
 	return s.peers, l
 }
 
-// nodes and the others are those of the lists; a state without any makes them each time.
+// members and the others are those of the lists; a state without any makes them each time.
+func (s clusterState) members() []*fsm.Node {
+	if s.lists == nil {
+		return s.view.Nodes()
+	}
+	return s.lists.members()
+}
+
 func (s clusterState) nodes() []api.Node {
 	if s.lists == nil {
 		return nodesOf(s)

@@ -53,12 +53,9 @@ func (c *call) documents(v fsm.View) []*api.Document {
 }
 
 func showDocument(c *call) (api.Document, error) {
-	page, err := c.parsePage()
+	most, err := c.limitOr(api.MaxPage)
 	if err != nil {
 		return api.Document{}, err
-	}
-	if !c.query().Has("limit") {
-		page.limit = api.MaxPage
 	}
 	v, err := c.read()
 	if err != nil {
@@ -70,7 +67,7 @@ func showDocument(c *call) (api.Document, error) {
 	if at, ok := slices.BinarySearchFunc(all, key, func(d *api.Document, key string) int { return strings.Compare(d.Key, key) }); ok {
 		out = c.describeDocument(v, *all[at])
 	}
-	sessions, err := c.gatherOrSoon(v, c.sessionNodes(v), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, findRequest: findRequest{pageRequest: page}})
+	sessions, err := c.gatherOrSoon(v, c.sessionNodes(v), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, findRequest: findRequest{pageRequest: pageRequest{limit: most}}})
 	if err != nil {
 		return api.Document{}, err
 	}
@@ -78,7 +75,7 @@ func showDocument(c *call) (api.Document, error) {
 	if sessions.Totals != nil {
 		out.Open = sessions.Totals.Rows
 	}
-	if len(out.Engines)+len(out.Tasks)+len(out.Sessions) == 0 {
+	if len(out.Engines)+len(out.Tasks)+len(out.Sessions) == 0 && !sessions.Gathering {
 		p := notFound("no engine has document %q loaded, no session uses it, and no task reloads it", truncate(key, 64))
 		p.Next = "engines report documents that they have in memory; open it once"
 		return api.Document{}, p

@@ -23,7 +23,7 @@ func listEngines(c *call) (api.List[api.Engine], error) {
 		return api.List[api.Engine]{}, err
 	}
 	var all []api.Engine
-	for _, n := range nodesOf(c.clusterState(v)) {
+	for _, n := range c.clusterState(v).nodes() {
 		all = append(all, n.Engines...)
 	}
 	slices.SortFunc(all, func(a, b api.Engine) int { return cmp.Compare(engineKey(a), engineKey(b)) })
@@ -83,14 +83,17 @@ func showEngine(c *call) (api.Engine, error) {
 	return api.Engine{}, notFound("node %s has no engine %q", n.Name, truncate(c.r.PathValue("engine"), 64))
 }
 
+// engineRules are what the state says of engines. It is read once for all nodes.
+type engineRules struct {
+	applications []*fsm.Application
+	wishes       fsm.EngineWishes
+}
+
+func engineRulesIn(v fsm.View) engineRules { return engineRules{v.Applications(), v.EngineWishes()} }
+
 // enginesOf are a node's engines, sorted by name: those in its row and those that it reported. For
 // this node the agent's own data is used.
-func enginesOf(s clusterState, n *fsm.Node, applications []*fsm.Application) []api.Engine {
-	p := s.peers[n.ID]
-	load := p.Load
-	if p.Status == peer.StatusFailed || p.Status == peer.StatusLeft {
-		load = peer.Load{} // what it reported is gone with it
-	}
+func enginesOf(s *clusterState, n *fsm.Node, rules engineRules) []api.Engine {
 	out := make([]api.Engine, 0, len(n.Engines))
 	get := func(name string) *api.Engine {
 		at, known := slices.BinarySearchFunc(out, name, func(e api.Engine, name string) int { return strings.Compare(e.Name, name) })
@@ -108,15 +111,15 @@ func enginesOf(s clusterState, n *fsm.Node, applications []*fsm.Application) []a
 		for _, l := range s.local.Engines {
 			fromLocal(get(l.Name), l)
 		}
-	} else {
-		for _, l := range load.Engines {
-			fromReport(get(l.Name), l, s.now.Time().Sub(load.Received))
+	} else if p := s.peers.of(n.ID); p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // else what it reported is gone with it
+		for _, l := range p.Load.Engines {
+			fromReport(get(l.Name), l, s.now.Time().Sub(p.Load.Received))
 		}
 	}
 	for i := range out {
 		e := &out[i]
-		e.Documents = fsm.OwnerOf(applications, e.Name).DocumentKeys(e.Documents)
-		wish := s.view.EngineWish(e.ID)
+		e.Documents = fsm.OwnerOf(rules.applications, e.Name).DocumentKeys(e.Documents)
+		wish := rules.wishes.Of(e.ID)
 		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rowOf(wish.Meta)
 	}
 	return out

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -95,9 +96,13 @@ func sortedReasons(counts map[string]int) []string {
 
 // nodesWithoutEngine are the nodes without a known engine.
 func nodesWithoutEngine(v fsm.View, known []api.RouteEngine) []api.RouteEngine {
+	with := make(map[peer.ID]bool, len(known))
+	for i := range known {
+		with[known[i].Node.ID] = true
+	}
 	var out []api.RouteEngine
 	for _, n := range v.Nodes() {
-		if !slices.ContainsFunc(known, func(e api.RouteEngine) bool { return e.Engine.Node() == n.ID }) {
+		if !with[n.ID] {
 			out = append(out, api.RouteEngine{Node: api.Ref{ID: n.ID, Name: n.Name}, Verdict: api.RouteOut, Reason: reasonNoEngine})
 		}
 	}
@@ -106,6 +111,10 @@ func nodesWithoutEngine(v fsm.View, known []api.RouteEngine) []api.RouteEngine {
 
 // explainRoute says where a session would go.
 func explainRoute(c *call) (api.Route, error) {
+	most, err := c.limitOr(math.MaxInt)
+	if err != nil {
+		return api.Route{}, err
+	}
 	v, err := c.read()
 	if err != nil {
 		return api.Route{}, err
@@ -132,7 +141,19 @@ func explainRoute(c *call) (api.Route, error) {
 	setVerdicts(&out, v, held.Engine)
 	explainNetworks(&out, v)
 	explainGrants(&out, v, strings.Split(c.param("groups"), "\n"), known.Documents)
+	cutEngines(&out, most)
 	return out, nil
+}
+
+// cutEngines keeps the first few, and the one that is chosen wherever it stands.
+func cutEngines(r *api.Route, most int) {
+	if len(r.Engines) <= most {
+		return
+	}
+	if at := slices.IndexFunc(r.Engines, func(e api.RouteEngine) bool { return e.Verdict == api.RouteChosen }); at >= most {
+		r.Engines[most-1] = r.Engines[at]
+	}
+	r.Engines, r.MoreEngines = r.Engines[:most], len(r.Engines)-most
 }
 
 // explainNetworks says from where users may come, and whether the one who asks does.

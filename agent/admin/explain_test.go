@@ -97,3 +97,24 @@ func TestRouteFromElsewhere(t *testing.T) {
 		}
 	}
 }
+
+func TestRouteWithFewEngines(t *testing.T) {
+	for _, c := range []struct {
+		verdicts   string // c is the chosen one
+		most, more int
+		want       string
+	}{{"cab", 3, 0, "cab"}, {"cabd", 2, 2, "ca"}, {"abdc", 2, 2, "ac"}, {"abd", 1, 2, "a"}} {
+		var r api.Route
+		for _, name := range strings.Split(c.verdicts, "") {
+			r.Engines = append(r.Engines, api.RouteEngine{Rule: name, Verdict: map[string]string{"c": api.RouteChosen}[name]})
+		}
+		cutEngines(&r, c.most)
+		got := ""
+		for _, e := range r.Engines {
+			got += e.Rule
+		}
+		if got != c.want || r.MoreEngines != c.more {
+			t.Errorf("%d of %s: %s and %d more", c.most, c.verdicts, got, r.MoreEngines)
+		}
+	}
+}

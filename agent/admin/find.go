@@ -24,6 +24,7 @@ type findRequest struct {
 type finder[R any] struct {
 	key     func(R) string                   // unique
 	text    func(R) string                   // that is searched
+	lower   bool                             // that text is in lower case
 	states  func(r R, in func(state string)) // calls in for each state of a row
 	known   []string                         // states that are counted even if nothing is in them
 	columns map[string]func(R) string        // keys by which to sort: see numberKey for numbers
@@ -55,7 +56,10 @@ func (c *call) parseFind() (findRequest, error) {
 }
 
 func (q findRequest) matches(text string) bool {
-	text = strings.ToLower(text)
+	return len(q.words) == 0 || q.matchesLower(strings.ToLower(text))
+}
+
+func (q findRequest) matchesLower(text string) bool {
 	return !slices.ContainsFunc(q.words, func(w string) bool { return !strings.Contains(text, w) })
 }
 
@@ -127,9 +131,12 @@ func match[R any](q findRequest, rows []R, f finder[R]) ([]keyed[R], api.Totals)
 		totals.States[state]++
 		wanted = wanted || state == q.state
 	}
-	column, key := f.columns[q.column], []byte(nil)
+	column, key, matches := f.columns[q.column], []byte(nil), q.matches
+	if f.lower {
+		matches = q.matchesLower
+	}
 	for _, r := range rows {
-		if len(q.words) > 0 && !q.matches(f.text(r)) {
+		if len(q.words) > 0 && !matches(f.text(r)) {
 			continue
 		}
 		totals.All++

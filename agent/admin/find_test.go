@@ -244,6 +244,25 @@ func TestLogOfAnotherNode(t *testing.T) {
 	}
 }
 
+// TestLastLinesOfALog: those that are wanted, also where the last lines of all are not.
+func TestLastLinesOfALog(t *testing.T) {
+	var lines [][]byte
+	for i, level := range []string{"warn", "warn", "info", "warn", "info", "info"} {
+		lines = append(lines, fmt.Appendf(nil, `{"level":%q,"message":"%d"}`, level, i))
+	}
+	r := newTestCluster(t, func(_ peer.ID, c *Config) { c.Debug.Logs = func() ([][]byte, uint64) { return lines, 0 } })
+	for f, want := range map[api.LogFilter]string{{}: "012345", {Lines: 2}: "45", {Lines: 2, Level: "warn"}: "13", {Lines: 4, Search: "WARN"}: "013"} {
+		l, err := r.client(n1, r.tok.operator).NodeLog(t.Context(), "alpha", f)
+		got := ""
+		for _, line := range l.Lines {
+			got += line.Message
+		}
+		if err != nil || got != want {
+			t.Errorf("%+v: %s, %v; want %s", f, got, err, want)
+		}
+	}
+}
+
 func TestDoctorOfAnotherNode(t *testing.T) {
 	r := newTestCluster(t)
 	for _, name := range []string{"alpha", "beta"} {

@@ -123,7 +123,7 @@ func nextGranted(a *fsm.Application) string {
 func (s clusterState) grantWarnings() []api.Warning {
 	all := s.view.Applications()
 	served := map[string]*fsm.Application{}
-	for _, n := range s.view.Nodes() {
+	for _, n := range s.members() {
 		for _, engine := range n.Engines {
 			owner := fsm.OwnerOf(all, engine)
 			served[applicationName(owner)] = owner

@@ -38,9 +38,10 @@ type Files interface {
 func libraryRoutes() []route {
 	const tables = fsm.InLibraries | fsm.InFiles | fsm.InNodes
 	const one = "/v1/libraries/{name}"
+	few := withQuery("carriers", "at most so many of a library: the node that answers, then those that are behind; without it all")
 	return []route{
-		readRoute("/v1/libraries", fsm.RoleViewer, "The libraries", listLibraries, withFallback, withTables(tables), withPages),
-		readRoute(one, fsm.RoleViewer, "One library, and how far its copies are", showLibrary, withFallback, withTables(tables)),
+		readRoute("/v1/libraries", fsm.RoleViewer, "The libraries", listLibraries, withFallback, withTables(tables), withPages, few),
+		readRoute(one, fsm.RoleViewer, "One library, and how far its copies are", showLibrary, withFallback, withTables(tables), few),
 		writeRoute(http.MethodPut, one, fsm.KindPutLibrary, "Create or change a library", putLibrary, withCondition, withOptionalBody),
 		writeRoute(http.MethodDelete, one, fsm.KindRemoveLibrary, "Remove a library; its files stay in the folders", removeLibrary, withCondition),
 		writeRoute(http.MethodPost, one+"/clean", fsm.KindCleanFiles, "Forget past versions of files", cleanLibrary),
@@ -76,15 +77,25 @@ func listLibraries(c *call) (api.List[api.Library], error) {
 	if err != nil {
 		return api.List[api.Library]{}, err
 	}
+	most, err := c.intParam("carriers", fsm.MaxNodes)
+	if err != nil {
+		return api.List[api.Library]{}, err
+	}
 	v, err := c.read()
 	if err != nil {
 		return api.List[api.Library]{}, err
 	}
 	alive := c.alive()
-	return listOf(w, v.Libraries(), func(l *fsm.Library) string { return l.Name }, func(l *fsm.Library) api.Library { return libraryOf(v, l, alive) }), nil
+	return listOf(w, v.Libraries(), func(l *fsm.Library) string { return l.Name }, func(l *fsm.Library) api.Library {
+		return withFewCarriers(libraryOf(v, l, alive), int(most), c.self())
+	}), nil
 }
 
 func showLibrary(c *call) (api.Library, error) {
+	most, err := c.intParam("carriers", fsm.MaxNodes)
+	if err != nil {
+		return api.Library{}, err
+	}
 	v, err := c.read()
 	if err != nil {
 		return api.Library{}, err
@@ -93,7 +104,7 @@ func showLibrary(c *call) (api.Library, error) {
 	if err != nil {
 		return api.Library{}, err
 	}
-	return libraryOf(v, row, c.alive()), nil
+	return withFewCarriers(libraryOf(v, row, c.alive()), int(most), c.self()), nil
 }
 
 func libraryIn(v fsm.View, name string) (*fsm.Library, error) {
@@ -132,7 +143,9 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 		Row: rowOf(l.Meta), Name: l.Name, Mode: l.Mode, Copies: l.Copies, Least: l.Least, Quota: l.Quota, Tags: list(l.Nodes), Ignore: list(l.Ignore),
 		Files: l.Files, Bytes: l.Bytes, Latest: l.Latest, Restored: l.Restored, By: l.By, At: l.At.Time(), Carriers: []api.Carrier{},
 	}
+	reported := map[peer.ID]bool{}
 	for _, c := range v.Carriers(l.ID()) {
+		reported[c.Node] = true
 		// A node says at once when something is missing, and only now and then that nothing is.
 		n := api.Carrier{Node: refOf(v, c.Node), Folder: c.Folder, Complete: c.Missing == 0 && c.Problem == "", Missing: c.Missing, Problem: c.Problem, At: c.At.Time()}
 		if !alive[c.Node] && c.Complete < l.Latest {
@@ -141,16 +154,46 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 		out.Carriers = append(out.Carriers, n)
 	}
 	for _, n := range v.Nodes() {
-		if library.Carries(l, n, false) && v.Carrier(l.ID(), n.ID) == nil {
-			soon := api.Carrier{Node: refOf(v, n.ID)}
+		if library.Carries(l, n, false) && !reported[n.ID] {
+			soon := api.Carrier{Node: api.Ref{ID: n.ID, Name: n.Name}}
 			if !alive[n.ID] {
 				soon.Problem = "the node does not answer"
 			}
 			out.Carriers = append(out.Carriers, soon)
 		}
 	}
-	slices.SortFunc(out.Carriers, func(a, b api.Carrier) int { return cmp.Compare(a.Node.Name, b.Node.Name) })
+	slices.SortFunc(out.Carriers, byCarrierName)
+	for i := range out.Carriers {
+		if out.Carriers[i].Complete {
+			out.Whole++
+		} else {
+			out.Behind++
+		}
+	}
 	return out
+}
+
+func byCarrierName(a, b api.Carrier) int { return byName(a.Node, b.Node) }
+
+// withFewCarriers keeps this node, then those that are behind, then others. With most 0 it keeps all.
+func withFewCarriers(l api.Library, most int, self peer.ID) api.Library {
+	if most == 0 || len(l.Carriers) <= most {
+		return l
+	}
+	var own, behind, whole []api.Carrier
+	for _, c := range l.Carriers {
+		switch {
+		case c.Node.ID == self:
+			own = append(own, c)
+		case !c.Complete && len(behind) < most:
+			behind = append(behind, c)
+		case c.Complete && len(whole) < most:
+			whole = append(whole, c)
+		}
+	}
+	l.Carriers = slices.Concat(own, behind, whole)[:most]
+	slices.SortFunc(l.Carriers, byCarrierName)
+	return l
 }
 
 func putLibrary(c *call, in api.LibrarySpec) (api.Library, error) {

@@ -34,6 +34,9 @@ func browseLibrary(c *call) (api.List[api.Entry], error) {
 	}
 	var all []*api.Entry
 	for f := range v.FilesBelow(row.ID(), folder, "") {
+		if !q.matches(f.Path[len(folder):]) {
+			continue
+		}
 		version, there := f.Present()
 		if !there && !deleted || !c.caller.scope.includesFile(row.Name, f.Path) {
 			continue
@@ -42,7 +45,7 @@ func browseLibrary(c *call) (api.List[api.Entry], error) {
 		if below, _, is := strings.Cut(f.Path[len(folder):], "/"); is && len(q.words) == 0 {
 			one.Path, one.Folder, one.Deleted = f.Path[:len(folder)+len(below)+1], true, false
 		}
-		if n := len(all); one.Folder && n > 0 && fsm.FoldPath(all[n-1].Path) == fsm.FoldPath(one.Path) { // what is in one folder comes together
+		if n := len(all); one.Folder && n > 0 && samePath(all[n-1].Path, one.Path) { // what is in one folder comes together
 			of := all[n-1]
 			of.Files, of.Size = of.Files+1, of.Size+one.Size
 			if one.At.After(of.At) {
@@ -50,10 +53,12 @@ func browseLibrary(c *call) (api.List[api.Entry], error) {
 			}
 			continue
 		}
-		all = append(all, &one)
+		all = append(all, new(one))
 	}
 	return find(q, all, entryFinder(len(folder)), func(e *api.Entry) api.Entry { return *e })
 }
+
+func samePath(a, b string) bool { return a == b || fsm.FoldPath(a) == fsm.FoldPath(b) }
 
 func entryFinder(folder int) finder[*api.Entry] {
 	name := func(e *api.Entry) string { // folders first

@@ -169,9 +169,9 @@ func returningSeats(v fsm.View, at fsm.Stamp) map[fsm.SeatKind]int {
 // nodesOverLimit are the active nodes beyond a limit, in the order in which they go on standby.
 func (s clusterState) nodesOverLimit(limit int) []placement.EngineNode {
 	var nodes []placement.EngineNode
-	for _, n := range s.view.Nodes() {
+	for _, n := range s.members() {
 		if n.Serves() {
-			nodes = append(nodes, placement.EngineNode{ID: n.ID, Name: n.Name, Priority: n.Priority, State: n.State, Lost: s.peers[n.ID].Status == peer.StatusFailed})
+			nodes = append(nodes, placement.EngineNode{ID: n.ID, Name: n.Name, Priority: n.Priority, State: n.State, Lost: s.peers.of(n.ID).Status == peer.StatusFailed})
 		}
 	}
 	return placement.Surplus(nodes, limit)

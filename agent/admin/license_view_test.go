@@ -126,7 +126,7 @@ func TestExpiredLicenseHasNoSeatWarnings(t *testing.T) {
 
 func TestLostNodesGoOnStandbyFirst(t *testing.T) {
 	r := newTestCluster(t)
-	s := clusterState{view: r.tr.fsm.View(), peers: map[peer.ID]peer.Peer{n1: {Status: peer.StatusFailed}, n3: {Status: peer.StatusSuspect}}}
+	s := clusterState{view: r.tr.fsm.View(), peers: peersByID{n1: {Status: peer.StatusFailed}, n3: {Status: peer.StatusSuspect}}}
 	if got, want := s.nodesOverLimitText(1), "the license allows 1 active node, and there are 3: alpha, then gamma go on standby"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}

@@ -136,19 +136,19 @@ func unknownNode(s string) *api.Problem {
 
 // nodesOf are all members, sorted by name.
 func nodesOf(s clusterState) []api.Node {
-	rows := s.view.Nodes()
+	rows := slices.Clone(s.members())
 	slices.SortFunc(rows, func(a, b *fsm.Node) int { return strings.Compare(a.Name, b.Name) })
-	out, applications := make([]api.Node, len(rows)), s.view.Applications()
+	out, rules := make([]api.Node, len(rows)), engineRulesIn(s.view)
 	for i, r := range rows {
-		out[i] = nodeOf(s, r, applications)
+		out[i] = nodeOf(&s, r, rules)
 	}
 	return out
 }
 
 // node is one of nodesOf.
-func (s clusterState) node(n *fsm.Node) api.Node { return nodeOf(s, n, s.view.Applications()) }
+func (s clusterState) node(n *fsm.Node) api.Node { return nodeOf(&s, n, engineRulesIn(s.view)) }
 
-func nodeOf(s clusterState, n *fsm.Node, applications []*fsm.Application) api.Node {
+func nodeOf(s *clusterState, n *fsm.Node, rules engineRules) api.Node {
 	out := api.Node{
 		Row: rowOf(n.Meta), ID: n.ID, Name: n.Name, Class: n.Class, ClusterAddr: n.Addr, Door: n.Door,
 		PublicName: n.PublicName, Version: n.Version, Boot: n.Boot, Joined: n.Joined.Time(),
@@ -161,8 +161,7 @@ func nodeOf(s clusterState, n *fsm.Node, applications []*fsm.Application) api.No
 			out.StateThen = d.Then
 		}
 	}
-	p, seen := s.peers[n.ID]
-	if seen {
+	if p := s.peers[n.ID]; p != nil {
 		out.Status, out.Since = p.Status, p.Since
 		if p.Version != "" {
 			out.Version = p.Version
@@ -175,7 +174,7 @@ func nodeOf(s clusterState, n *fsm.Node, applications []*fsm.Application) api.No
 	if out.Self {
 		out.Status = peer.StatusAlive
 	}
-	out.Engines = enginesOf(s, n, applications)
+	out.Engines = enginesOf(s, n, rules)
 	for _, e := range out.Engines {
 		out.Load.Sessions += e.Sessions
 		out.Load.InFlight += e.InFlight

@@ -32,7 +32,8 @@ func nodeRoutesRemote() []route {
 	return []route{
 		readRoute("/v1/nodes/{id}/log", fsm.RoleOperator, "The last lines of a node's log, without secrets; the audit says who read them", showLog, withTables(fsm.InNodes), logQuery),
 		actionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator, "Check a node, its machine and its connections to the others", runDoctorOf, withOptionalBody),
-		readRoute("/v1/snapshots", fsm.RoleViewer, "The snapshots that servers have saved by themselves, the latest first", listSnapshots, withFallback),
+		readRoute("/v1/snapshots", fsm.RoleViewer, "The snapshots that servers have saved by themselves, the latest first", listSnapshots, withFallback, withSoon,
+			withQuery("limit", "at most so many: 1 to 1000; without it all")),
 	}
 }
 
@@ -129,22 +130,35 @@ func (c *call) ownLog() (api.NodeLog, error) {
 		return api.NodeLog{}, notFound("this agent does not keep its log")
 	}
 	lines, before := show()
-	text := bytes.Join(lines, []byte("\n"))
-	if clean := c.s.cfg.Debug.Scrub; clean != nil {
-		text = clean(text)
-	}
-	out := api.NodeLog{Lines: []api.LogLine{}, Before: before}
-	for line := range bytes.SplitSeq(text, []byte("\n")) {
-		if l := readLogLine(line); len(line) > 0 && f.matches(l, string(line)) {
-			out.Lines = append(out.Lines, l)
+	out, cut := api.NodeLog{Lines: []api.LogLine{}, Before: before}, max(0, len(lines)-f.lines)
+	for _, part := range [][][]byte{lines[cut:], lines[:cut]} { // mostly the last ones are enough
+		if len(part) == 0 || len(out.Lines) == f.lines {
+			break
 		}
+		text := bytes.Join(part, []byte("\n"))
+		if clean := c.s.cfg.Debug.Scrub; clean != nil {
+			text = clean(text)
+		}
+		out.Lines = f.appendBackward(out.Lines, text)
 	}
-	out.Lines = out.Lines[max(0, len(out.Lines)-f.lines):]
+	slices.Reverse(out.Lines)
 	return out, nil
 }
 
-func (f logFilter) matches(l api.LogLine, text string) bool {
-	return slices.Index(levels(), l.Level) >= f.level && (f.since.IsZero() || l.At.After(f.since)) && f.words.matches(text)
+// appendBackward appends the lines of a text that are wanted, the last one first, until there are enough.
+func (f logFilter) appendBackward(dst []api.LogLine, text []byte) []api.LogLine {
+	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
+		if len(dst) == f.lines {
+			break
+		}
+		if len(line) == 0 || !f.words.matches(string(line)) {
+			continue
+		}
+		if l := readLogLine(line); slices.Index(levels(), l.Level) >= f.level && (f.since.IsZero() || l.At.After(f.since)) {
+			dst = append(dst, l)
+		}
+	}
+	return dst
 }
 
 // readLogLine takes a line of JSON apart. One that was too long to be kept whole is its own message.

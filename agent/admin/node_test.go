@@ -57,8 +57,8 @@ func TestEnginesOfLostNodes(t *testing.T) {
 		peer.StatusFailed:  {},
 		peer.StatusLeft:    {},
 	} {
-		s := clusterState{view: fsm.New(fsm.Options{}).View(), peers: map[peer.ID]peer.Peer{n2: {ID: n2, Status: status, Load: load}}, self: n1}
-		got := enginesOf(s, &fsm.Node{ID: n2, Name: "beta", Engines: []string{"r"}}, nil)
+		s := clusterState{view: fsm.New(fsm.Options{}).View(), peers: peersByID{n2: {ID: n2, Status: status, Load: load}}, self: n1}
+		got := enginesOf(&s, &fsm.Node{ID: n2, Name: "beta", Engines: []string{"r"}}, engineRules{})
 		if len(got) != 1 || got[0].Health != want.Health || got[0].Sessions != want.Sessions || got[0].InFlight != want.InFlight {
 			t.Errorf("%s: %+v", status, got)
 		}

@@ -170,6 +170,15 @@ func (c *call) parsePage() (pageRequest, error) {
 	return w, nil
 }
 
+// limitOr is the limit of a list that has no pages; all is what counts without one.
+func (c *call) limitOr(all int) (int, error) {
+	if !c.query().Has("limit") {
+		return all, nil
+	}
+	w, err := c.parsePage()
+	return w.limit, err
+}
+
 func cursorOf(key string) string { return base64.RawURLEncoding.EncodeToString([]byte(key)) }
 
 // pageOf returns the requested page of rows sorted by key, ascending, and the cursor of the next

@@ -94,7 +94,8 @@ func ruleRoutes() []route {
 		actionRoute(http.MethodPost, "/v1/rules/test", fsm.RoleViewer, "The engines that a rule allows, or the nodes where a task may run", testRule),
 		readRoute("/v1/route", fsm.RoleViewer, "Where this node's door would send a session, and why", explainRoute, withFallback,
 			withQuery("document", "key of the document"), withQuery("user", "name of the user"), withQuery("groups", "groups of the user, one a line"), withQuery("client", "address of the client"),
-			withQuery("path", "path of the request"), withQuery("host", "host of the request, which belongs to an application"), withQuery("session", "ID of a session that is open")),
+			withQuery("path", "path of the request"), withQuery("host", "host of the request, which belongs to an application"), withQuery("session", "ID of a session that is open"),
+			withQuery("limit", "at most so many engines, those first that come into question: 1 to 1000; without it all")),
 	}
 }
 
@@ -290,7 +291,7 @@ func auditRoutes() []route {
 	return []route{
 		readRoute("/v1/audit", fsm.RoleOperator, "The changes that people and programs requested, newest first", listAudit, withTables(fsm.InAudit|fsm.InNodes), withPages, filters),
 		export.with([]attribute{filters}),
-		readRoute("/v1/audit/access", fsm.RoleOperator, "Who signed in, opened documents or was refused at any door, the latest first", listAccesses, withFallback, withPages,
+		readRoute("/v1/audit/access", fsm.RoleOperator, "Who signed in, opened documents or was refused at any door, the latest first", listAccesses, withFallback, withPages, withSoon,
 			withQuery("since", "only from this time on (RFC 3339), or from this long ago, such as 720h"), withQuery("until", "only before this time, likewise"),
 			withQuery("kind", "only opened, signed-in, refused or lost"), withQuery("user", "only this user"), withQuery("document", "only this document, or with a * at the end those whose names begin so")),
 		actionRoute(http.MethodPost, "/v1/audit/verify", fsm.RoleOperator, "Compare the servers' copies of the audit", verifyAudit, withFallback),
@@ -342,7 +343,8 @@ func licenseRoutes() []route {
 			withQuery("user", "only those of this user"), withQuery("kind", "only named, document, session or usage"), withQuery("node", "only those with sessions on this node"),
 			withQuery("document", "only those for this document"), withQuery("returning", "only those that were released, or whose session has ended")),
 		readRoute("/v1/seats/days", fsm.RoleViewer, "How many seats users have taken on each day and still have, the latest first", listSeatDays, withFallback, withTables(seats)),
-		readRoute("/v1/turned-away", fsm.RoleViewer, "Who got no session at any door in the last day, the latest first", listTurnedAway, withFallback),
+		readRoute("/v1/turned-away", fsm.RoleViewer, "Who got no session at any door in the last day, the latest first", listTurnedAway, withFallback, withSoon,
+			withQuery("limit", "at most so many: 1 to 1000, which is the default")),
 		writeRoute(http.MethodPost, "/v1/seats", fsm.KindAssignSeat, "Assign a named seat or a document seat to a user", assignSeat, withCreated),
 		writeRoute(http.MethodDelete, "/v1/seats/users/{user}", fsm.KindReleaseSeat, "Release a user's seat; open sessions continue", releaseSeat, withCondition,
 			withQuery("document", "the seat for this document instead of the named one")),

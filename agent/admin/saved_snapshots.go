@@ -3,8 +3,8 @@ package admin
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
-	"sync"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -12,35 +12,33 @@ import (
 
 // listSnapshots asks all servers what they hold.
 func listSnapshots(c *call) (api.List[api.SavedSnapshot], error) {
+	most, err := c.limitOr(math.MaxInt / 2)
+	if err != nil {
+		return api.List[api.SavedSnapshot]{}, err
+	}
 	v, err := c.read()
 	if err != nil {
 		return api.List[api.SavedSnapshot]{}, err
 	}
-	var servers []peer.ID
+	var servers []api.Ref
 	for _, n := range v.Nodes() {
 		if n.Class == peer.ClassServer {
-			servers = append(servers, n.ID)
+			servers = append(servers, api.Ref{ID: n.ID, Name: n.Name})
 		}
 	}
-	out := api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{}}
-	var mu sync.Mutex
-	c.askEach(servers, func(ctx context.Context, id peer.ID) {
-		part, err := c.snapshotsOn(ctx, id)
-		mu.Lock()
-		defer mu.Unlock()
-		if err != nil {
-			out.Missing = append(out.Missing, refOf(v, id))
+	return c.s.snapshots.answer(c, func(c *call, soFar *progress[api.SavedSnapshot]) api.List[api.SavedSnapshot] {
+		ask := func(ctx context.Context, n api.Ref) ([]api.SavedSnapshot, error) {
+			part, err := c.snapshotsOn(ctx, n.ID)
+			part.Items = slices.Clone(part.Items)
+			for i := range part.Items {
+				part.Items[i].Node = n
+			}
+			return part.Items, err
 		}
-		for _, s := range part.Items {
-			s.Node = refOf(v, id)
-			out.Items = append(out.Items, s)
-		}
+		return gatherParts(c, servers, soFar, ask, firstOfParts(most, func(a, b *api.SavedSnapshot) int {
+			return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.Node.Name, b.Node.Name))
+		}))
 	})
-	slices.SortFunc(out.Missing, func(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) })
-	slices.SortFunc(out.Items, func(a, b api.SavedSnapshot) int {
-		return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.Node.Name, b.Node.Name))
-	})
-	return out, nil
 }
 
 func (c *call) snapshotsOn(ctx context.Context, id peer.ID) (api.List[api.SavedSnapshot], error) {

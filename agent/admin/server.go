@@ -36,7 +36,10 @@ type Server struct {
 	ended       endedRuns
 	tasks       taskRows
 	lists       sharedLists
-	gatherings  gatherings
+	sessions    sessionLists
+	accesses    gatherings[api.Access]
+	turnedAway  gatherings[api.TurnedAway]
+	snapshots   gatherings[api.SavedSnapshot]
 	metricsRead atomic.Pointer[api.TokenUse] // the last time; nil: nobody has yet
 
 	socket, tcp, peers http.Handler

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -24,8 +23,8 @@ import (
 type sessionQuery struct {
 	rpc.SessionFilter
 	findRequest
-	only  string                      // the ID of the session that is looked for: whoever has it ends the search
-	soFar *atomic.Pointer[askedNodes] // gets what there is while others are asked; may be nil
+	only  string                 // the ID of the session that is looked for: whoever has it ends the search
+	soFar *progress[api.Session] // gets what there is while others are asked; may be nil
 }
 
 func sessionFinder() finder[api.Session] {
@@ -75,7 +74,7 @@ func listSessions(c *call) (api.List[api.Session], error) {
 	if err != nil {
 		return out, err
 	}
-	if q.state != "" && out.Totals != nil {
+	if q.state != "" && out.Totals != nil && v.FindNode(q.state) == nil { // one that has not answered yet is no mistake
 		return out, q.checkState(*out.Totals)
 	}
 	return out, nil
@@ -124,8 +123,10 @@ func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.
 // those whose few all are on it for more.
 func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {
 	few := q
-	few.limit = min(q.limit, 8+4*q.limit/max(1, len(nodes)))
-	out, last := c.ask(v, nodes, few)
+	few.limit = min(q.limit, 3+4*q.limit/max(1, len(nodes)))
+	asked := newAskedNodes(refsOf(v, nodes))
+	q.soFar.offer(func() api.List[api.Session] { return cutSessions(q, asked.first(q.limit+1)) })
+	out, last := c.ask(v, asked, few)
 	if few.limit < q.limit {
 		end := ""
 		if len(out.Items) >= q.limit {
@@ -133,7 +134,7 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 		}
 		maps.DeleteFunc(last, func(_ peer.ID, key string) bool { return end != "" && key >= end })
 		if len(last) > 0 {
-			whole, _ := c.ask(v, slices.Collect(maps.Keys(last)), q)
+			whole, _ := c.ask(v, newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last)))), q)
 			for _, n := range whole.Missing { // what it has told is better than nothing
 				delete(last, n.ID)
 			}
@@ -159,28 +160,27 @@ func cutSessions(q sessionQuery, out api.List[api.Session]) api.List[api.Session
 	return out
 }
 
+// lastTenth is how long lists wait at least for the last tenth of the nodes, which gets as much time as the others took.
+const lastTenth = 500 * time.Millisecond
+
 // ask asks all nodes at the same time, and names those that do not answer in time. Next is not "" if any of them has more; last
 // is the key of what each of these told last.
-func (c *call) ask(v fsm.View, nodes []peer.ID, q sessionQuery) (out api.List[api.Session], last map[peer.ID]string) {
-	a := newAskedNodes(refsOf(v, nodes))
-	if q.soFar != nil {
-		q.soFar.CompareAndSwap(nil, a)
-	}
+func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) (out api.List[api.Session], last map[peer.ID]string) {
 	enough, giveUp := context.WithCancel(context.Background())
 	defer giveUp()
 	began, applications, f := time.Now(), v.Applications(), sessionFinder()
-	c.askEach(nodes, func(ctx context.Context, id peer.ID) {
+	c.askEach(a.nodes, func(ctx context.Context, node api.Ref) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer context.AfterFunc(enough, cancel)()
 		defer cancel()
-		part, err := c.sessionsOn(ctx, id, q)
-		node, rows := refOf(v, id), make([]keyed[*api.Session], len(part.Items))
+		part, err := c.sessionsOn(ctx, node.ID, q)
+		rows := make([]keyed[*api.Session], len(part.Items))
 		for i := range part.Items {
 			s := &part.Items[i]
 			c.nameNodes(v, s, node, applications)
 			rows[i] = keyed[*api.Session]{sortKey(q.findRequest, f, *s), s}
 		}
-		if left := a.add(q, node, part, rows, err); len(nodes)-left == (9*len(nodes)+9)/10 {
+		if left := a.add(q, node, part, rows, err); len(a.nodes)-left == (9*len(a.nodes)+9)/10 {
 			time.AfterFunc(max(time.Since(began), lastTenth), giveUp)
 		}
 		if q.only != "" && slices.ContainsFunc(part.Items, func(s api.Session) bool { return s.ID == q.only }) {
@@ -207,33 +207,6 @@ func (c *call) nameNodes(v fsm.View, s *api.Session, node api.Ref, applications 
 	default:
 		s.Moved = nil
 	}
-}
-
-const (
-	// maxAsked bounds how many nodes are asked at the same time. One that takes longer than soonAnswered does not count: those
-	// that hang would keep the others from being asked.
-	maxAsked     = 32
-	soonAnswered = 50 * time.Millisecond
-	// lastTenth is how long lists wait at least for the last tenth of the nodes, which gets as much time as the others took.
-	lastTenth = 500 * time.Millisecond
-)
-
-// askEach calls ask for every node, several at a time, and returns when all are done.
-func (c *call) askEach(nodes []peer.ID, ask func(context.Context, peer.ID)) {
-	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
-	defer cancel()
-	slots := make(chan struct{}, maxAsked)
-	var wg sync.WaitGroup
-	for _, id := range nodes {
-		slots <- struct{}{}
-		wg.Go(func() {
-			free := sync.OnceFunc(func() { <-slots })
-			defer time.AfterFunc(soonAnswered, free).Stop()
-			ask(ctx, id)
-			free()
-		})
-	}
-	wg.Wait()
 }
 
 func (c *call) sessionsOn(ctx context.Context, id peer.ID, q sessionQuery) (api.List[api.Session], error) {
@@ -300,7 +273,7 @@ func (c *call) sessionIn(v fsm.View, id string) (api.Session, error) {
 	q := sessionQuery{only: id, findRequest: findRequest{pageRequest: pageRequest{limit: 1, after: id, hasCursor: true}}}
 	nodes := c.sessionNodes(v)
 	search := [][]peer.ID{nodes}
-	if n := c.s.gatherings.nodeOf(id); slices.Contains(nodes, n) {
+	if n := c.s.sessions.nodeOf(id); slices.Contains(nodes, n) {
 		search = [][]peer.ID{{n}, nodes}
 	}
 	var missing []api.Ref
@@ -346,20 +319,20 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	var missing []api.Ref
 	if !closed {
 		others := slices.DeleteFunc(c.sessionNodes(v), func(n peer.ID) bool { return n == c.self() })
-		c.askEach(others, func(ctx context.Context, n peer.ID) {
-			ok, err := c.closeOn(ctx, n, id)
+		c.askEach(refsOf(v, others), func(ctx context.Context, n api.Ref) {
+			ok, err := c.closeOn(ctx, n.ID, id)
 			mu.Lock()
 			defer mu.Unlock()
 			closed = closed || ok
 			if err != nil {
-				missing = append(missing, refOf(v, n))
+				missing = append(missing, n)
 			}
 		})
 	}
 	if !closed {
 		return api.Nothing{}, noSession(id, missing)
 	}
-	c.s.gatherings.forget(id)
+	c.s.sessions.forget(id)
 	// No command records this one, so the log does.
 	c.s.log.Info().Str("actor", c.caller.actor("").String()).Str(logs.Session, truncate(id, 64)).Msg("session closed by request")
 	return api.Nothing{}, nil

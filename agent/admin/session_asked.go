@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -25,7 +24,7 @@ type askedNodes struct {
 }
 
 func newAskedNodes(nodes []api.Ref) *askedNodes {
-	slices.SortFunc(nodes, func(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(nodes, byName)
 	return &askedNodes{nodes: nodes, totals: api.Totals{States: map[string]int{}}, told: map[peer.ID]bool{}, last: map[peer.ID]string{}}
 }
 

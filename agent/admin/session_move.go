@@ -44,7 +44,7 @@ func moveSession(c *call, in api.SessionMove) (api.MovedSession, error) {
 		return out, err
 	}
 	done, err := c.moveOn(s, rpc.SessionMove{Among: []peer.EngineID{chosen.To}})
-	c.s.gatherings.forget(s.ID)
+	c.s.sessions.forget(s.ID)
 	out.To, out.Node, out.WebSockets, out.Requests = done.To, refOf(v, done.To.Node()), done.WebSockets, done.Requests
 	return out, err
 }

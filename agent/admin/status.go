@@ -28,12 +28,23 @@ type clusterState struct {
 	view  fsm.View
 	self  peer.ID
 	raft  RaftStatus
-	peers map[peer.ID]peer.Peer
+	peers peersByID
 	local rpc.Local
 	now   fsm.Stamp
 
 	lists    *clusterLists // nil: they are made each time
 	taskRows *taskRows     // likewise
+}
+
+// peersByID are what gossip says. Nobody changes them.
+type peersByID map[peer.ID]*peer.Peer
+
+// of is a zero Peer for a node that gossip does not know.
+func (all peersByID) of(id peer.ID) *peer.Peer {
+	if p := all[id]; p != nil {
+		return p
+	}
+	return new(peer.Peer)
 }
 
 func (c *call) clusterState(v fsm.View) clusterState { return c.s.clusterState(v) }
@@ -74,7 +85,7 @@ func statusOf(s clusterState) api.Status {
 }
 
 func (s clusterState) alive(id peer.ID) bool {
-	return id == s.self || s.peers[id].Status == peer.StatusAlive
+	return id == s.self || s.peers.of(id).Status == peer.StatusAlive
 }
 
 // reachableNonvoter is a live server without a vote; "" if there is none.
@@ -121,7 +132,7 @@ func countsOf(s clusterState) api.Counts {
 	}
 	for _, t := range s.tasks().of(s.view) {
 		n.Tasks++
-		if t.Paused {
+		if t.paused {
 			n.TasksPaused++
 		}
 	}

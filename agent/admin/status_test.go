@@ -60,12 +60,12 @@ func TestTasksUnknownWithoutState(t *testing.T) {
 // With three nodes, there is no advice to add a third while it catches up.
 func TestTwoVotersAndAThirdServer(t *testing.T) {
 	r := newTestCluster(t)
-	s := clusterState{view: r.tr.fsm.View(), self: n1, peers: map[peer.ID]peer.Peer{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusAlive}}}
+	s := clusterState{view: r.tr.fsm.View(), self: n1, peers: peersByID{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusAlive}}}
 	s.raft = RaftStatus{Quorum: true, Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{n3}}
 	if w := s.warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "until gamma has caught up") {
 		t.Errorf("%q", w)
 	}
-	s.peers[n3] = peer.Peer{ID: n3, Status: peer.StatusFailed}
+	s.peers[n3] = &peer.Peer{ID: n3, Status: peer.StatusFailed}
 	if w := s.warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "add a third") {
 		t.Errorf("%q", w)
 	}
@@ -75,7 +75,7 @@ func TestStatusNamesWhoHoldsUpTheCA(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.ReplaceCA{})
 	r.tr.must(t, &fsm.PutAuthority{Phase: fsm.CATrust, Roots: [][]byte{[]byte("old"), []byte("new")}})
-	s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: true}, peers: map[peer.ID]peer.Peer{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusFailed}}}
+	s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: true}, peers: peersByID{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusFailed}}}
 	if w := fmt.Sprint(s.warnings()); strings.Count(w, "certificate authority") != 1 || !strings.Contains(w, "waits for node gamma") {
 		t.Errorf("%s", w)
 	}

@@ -34,13 +34,14 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 		if setbacks.failed[t.Name] {
 			in(taskFailed)
 		}
-		if t.Paused || allPaused {
+		if t.paused || allPaused {
 			in(taskPaused)
 		}
 	}
 	return finder[*taskRow]{
 		key:    func(t *taskRow) string { return t.Name },
 		text:   (*taskRow).text,
+		lower:  true,
 		known:  []string{taskFailed, taskRunning, taskWaiting, taskPaused},
 		states: states,
 		columns: map[string]func(*taskRow) string{
@@ -53,7 +54,7 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 					return "2"
 				case state == taskWaiting, len(setbacks.held[t.Name]) > 0:
 					return "3"
-				case t.Paused || allPaused:
+				case t.paused || allPaused:
 					return "5"
 				}
 				return "4" // nothing is wrong, and nothing happens
@@ -65,7 +66,7 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 				return numberKey(0)
 			},
 			"next": func(t *taskRow) string {
-				if t.Paused || allPaused {
+				if t.paused || allPaused {
 					return lastKey
 				}
 				return t.nextKey(now, c.dueTimes)

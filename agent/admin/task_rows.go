@@ -15,8 +15,14 @@ import (
 // for concurrent use.
 type taskRow struct {
 	*fsm.Task
+	paused   bool // as in the task: who goes through all rows need not fetch it from memory
+	needs    bool // it is not paused, and not every node can run it
 	searched atomic.Pointer[string]
 	next     atomic.Pointer[nextDue]
+}
+
+func newTaskRow(t *fsm.Task) *taskRow {
+	return &taskRow{Task: t, paused: t.Paused, needs: !t.Paused && (t.Tag != "" || t.Program != "" || t.Engine != "")}
 }
 
 // nextDue is the first due time after another one; zero if there is none.
@@ -107,7 +113,7 @@ func renewRows(old []*taskRow, tasks []*fsm.Task) []*taskRow {
 		if len(old) > 0 && old[0].Task == t {
 			out[i], old = old[0], old[1:]
 		} else {
-			out[i] = &taskRow{Task: t}
+			out[i] = newTaskRow(t)
 		}
 	}
 	return out

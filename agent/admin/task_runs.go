@@ -91,7 +91,7 @@ func (c *call) runTaskOn(in api.Run) (api.Occurrence, error) {
 		if len(here) == 0 {
 			return api.Occurrence{}, problem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name), "usher task explain "+t.Name+" says what it needs")
 		}
-		load := c.clusterState(v).peers[n.ID].Load
+		load := c.clusterState(v).peers.of(n.ID).Load
 		busy := func(p fsm.Place) int { e, _ := load.Engine(p.Engine); return e.InFlight }
 		cmd.Only = slices.MinFunc(here, func(a, b fsm.Place) int { return cmp.Compare(busy(a), busy(b)) })
 	}

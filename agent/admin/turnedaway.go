@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -14,30 +13,28 @@ import (
 
 // listTurnedAway asks the doors of all nodes.
 func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
+	most, err := c.limitOr(api.MaxPage)
+	if err != nil {
+		return api.List[api.TurnedAway]{}, err
+	}
 	v, err := c.read()
 	if err != nil {
 		return api.List[api.TurnedAway]{}, err
 	}
-	out := api.List[api.TurnedAway]{Items: []api.TurnedAway{}}
-	var mu sync.Mutex
-	c.askEach(c.sessionNodes(v), func(ctx context.Context, id peer.ID) {
-		part, err := c.turnedAwayOn(ctx, id)
-		mu.Lock()
-		defer mu.Unlock()
-		if err != nil {
-			out.Missing = append(out.Missing, refOf(v, id))
+	nodes := c.sessionNodes(v)
+	return c.s.turnedAway.answer(c, func(c *call, soFar *progress[api.TurnedAway]) api.List[api.TurnedAway] {
+		ask := func(ctx context.Context, n api.Ref) ([]api.TurnedAway, error) {
+			part, err := c.turnedAwayOn(ctx, n.ID)
+			part.Items = slices.Clone(part.Items)
+			for i := range part.Items {
+				part.Items[i].Node = n
+			}
+			return part.Items, err
 		}
-		for _, t := range part.Items {
-			t.Node = refOf(v, id)
-			out.Items = append(out.Items, t)
-		}
+		return gatherParts(c, refsOf(v, nodes), soFar, ask, firstOfParts(most, func(a, b *api.TurnedAway) int {
+			return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Node.Name, b.Node.Name), cmp.Compare(a.User, b.User))
+		}))
 	})
-	slices.SortFunc(out.Missing, func(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) })
-	slices.SortFunc(out.Items, func(a, b api.TurnedAway) int {
-		return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Node.Name, b.Node.Name), cmp.Compare(a.User, b.User))
-	})
-	out.Items = out.Items[:min(len(out.Items), api.MaxPage)]
-	return out, nil
 }
 
 func (c *call) turnedAwayOn(ctx context.Context, id peer.ID) (api.List[api.TurnedAway], error) {

@@ -141,8 +141,8 @@ func clusterWarning(code, next, format string, args ...any) []api.Warning {
 func newUsersOf(s clusterState) api.NewUsers {
 	out := api.NewUsers{Refused: []api.Refusal{}}
 	doors := 0
-	for _, n := range s.view.Nodes() {
-		p := s.peers[n.ID]
+	for _, n := range s.members() {
+		p := s.peers.of(n.ID)
 		why := p.Load.Refuses
 		if n.ID == s.self {
 			why = s.local.Refuses
@@ -238,10 +238,10 @@ func (s clusterState) taskWarnings(nodes []api.Node) []api.Warning {
 	var out []api.Warning
 	lacks := map[[3]string]string{} // thousands of tasks need the same
 	for _, t := range s.tasks().of(s.view) {
-		needs := [...]string{t.Tag, t.Program, t.Engine}
-		if t.Paused || needs == [3]string{} {
+		if !t.needs {
 			continue
 		}
+		needs := [...]string{t.Tag, t.Program, t.Engine}
 		lack, known := lacks[needs]
 		if !known {
 			lack = unmetRequirement(t.Task, nodes)

@@ -132,12 +132,12 @@ func TestNewUsersRefused(t *testing.T) {
 		{"none does, for several reasons", map[peer.ID]string{n1: "drained", n2: "drained", n3: "ended"}, "", false, []string{"new_users_refused/alpha", "new_users_refused/beta", "new_users_refused/gamma"}},
 		{"who is away does not count", map[peer.ID]string{n1: "drained", n2: "drained"}, n3, false, []string{"new_users_refused"}},
 	} {
-		s := clusterState{view: view, self: n1, raft: RaftStatus{Quorum: true}, peers: map[peer.ID]peer.Peer{}}
+		s := clusterState{view: view, self: n1, raft: RaftStatus{Quorum: true}, peers: peersByID{}}
 		for _, id := range []peer.ID{n2, n3} {
-			s.peers[id] = peer.Peer{ID: id, Status: peer.StatusAlive, Load: peer.Load{Refuses: c.refuses[id]}}
+			s.peers[id] = &peer.Peer{ID: id, Status: peer.StatusAlive, Load: peer.Load{Refuses: c.refuses[id]}}
 		}
 		if c.away != "" {
-			s.peers[c.away] = peer.Peer{ID: c.away, Status: peer.StatusFailed}
+			s.peers[c.away] = &peer.Peer{ID: c.away, Status: peer.StatusFailed}
 		}
 		s.local.Refuses = c.refuses[n1]
 		var got []string

@@ -29,8 +29,10 @@ type List[T any] struct {
 	Items []T    `json:"items"`
 	Next  string `json:"next,omitempty"` // cursor of the next page; "" on the last one
 	// Missing names nodes that were asked and did not answer in time: their
-	// sessions are not in the list.
+	// part is not in the list.
 	Missing []Ref `json:"missing,omitempty"`
+	// Gathering is there with Soon alone, while nodes are being asked: asking again will tell more.
+	Gathering bool `json:"gathering,omitempty"`
 	// Totals is there where the list can be searched, unless a node of an older version does not count its part.
 	Totals *Totals `json:"totals,omitempty"`
 }

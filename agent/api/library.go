@@ -41,7 +41,12 @@ type Library struct {
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
 	Carriers []Carrier `json:"carriers"`
+	Whole    int       `json:"whole"` // carriers that have all files; this and Behind count those, too, that FewCarriers leaves out
+	Behind   int       `json:"behind"`
 }
+
+// FewCarriers has a library name so many at most: the node that answers, then those that are behind.
+func FewCarriers(most int) Option { return param("carriers", strconv.Itoa(most)) }
 
 // From these shares of a quota on there are warnings, in percent.
 const (

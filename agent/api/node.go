@@ -267,8 +267,8 @@ type SessionFilter struct {
 	User     string
 }
 
-// Soon has a list of sessions, or a document with them, answer after a moment with what is known by then, however many nodes there
-// are: List.Missing names those that have not answered yet, and Meta.Age says how old the rest is.
+// Soon has a list of which each node has a part, or a document, answer after a moment with what is known by then, however many nodes
+// there are: List.Missing names those that have not answered yet, and Meta.Age says how old the rest is.
 func Soon() Option { return param("soon", "true") }
 
 // Sessions lists sessions, by ID. List.Missing names nodes that did not answer.

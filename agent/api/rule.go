@@ -108,6 +108,8 @@ type Route struct {
 	Rules    []string      `json:"rules"`              // that decide on the document; none: every engine is allowed
 	Verdict  string        `json:"verdict"`
 	Engines  []RouteEngine `json:"engines"`
+
+	MoreEngines int `json:"more_engines,omitempty"` // that Page has left out
 }
 
 // RouteEngine is one engine on the way, or a node without one.

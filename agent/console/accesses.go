@@ -2,29 +2,30 @@ package console
 
 import "github.com/ushercluster/usher/agent/api"
 
-// accessesPage says who signed in, opened documents or was refused, and why. It does not follow the cluster: every look has all
-// nodes read their files.
+// accessesPage says who signed in, opened documents or was refused, and why. It follows the cluster only until all nodes have
+// answered: every look has them read their files.
 type accessesPage struct {
 	*visit
 	Filter  api.AccessFilter
 	Rows    []api.Access
 	Missing []string // nodes that did not answer
+	Asking  bool     // others may yet
 	More    string   // address with older rows
 }
 
 func accesses(v *visit) (*sheet, error) {
 	p := &accessesPage{visit: v, Filter: api.AccessFilter{Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: v.Query("since")}}
-	l, err := v.api.Accesses(v.ctx(), p.Filter, api.Page(rowsAtOnce, v.Query("before")))
+	l, err := v.api.Accesses(v.ctx(), p.Filter, api.Page(rowsAtOnce, v.Query("before")), api.Soon())
 	if err != nil {
 		return nil, err
 	}
-	p.Rows, p.Missing = l.Items, names(l.Missing)
-	if l.Next != "" {
+	p.Rows, p.Missing, p.Asking = l.Items, names(l.Missing), l.Gathering
+	if l.Next != "" && !p.Asking {
 		p.More = v.With("before", l.Next)
 	}
 	return &sheet{
 		Title: v.T("Who came"), Lead: v.T("Who signed in, opened a document or was refused at any door, the latest first."), Up: &link{v.T("Audit"), at("audit")},
-		Still: true, Parts: []string{"accesses"}, Data: p,
+		Still: !p.Asking, Parts: []string{"accesses"}, Data: p,
 	}, nil
 }
 

@@ -24,40 +24,13 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 func noQuorum() fakeAPI {
 	f := testCluster()
 	s := f["GET /v1/status"].(api.Status)
-	s.Quorum, s.Stale, s.Age, s.Central, s.Servers.Reachable, s.Alarms = false, true, api.Duration(3*60e9), nil, 2, nil
+	s.Quorum, s.Stale, s.Age, s.Central, s.Servers.Reachable = false, true, api.Duration(3*60e9), nil, 2
 	f["GET /v1/status"] = s
 	nodes := f["GET /v1/nodes"].(api.List[api.Node])
 	for i := range nodes.Items[1:4] {
 		n := &nodes.Items[i+1]
 		n.Status = peer.StatusFailed
 		f["GET /v1/nodes/"+n.Name] = *n
-	}
-	return f
-}
-
-// old is an usher that does not know what was added to the API for these pages.
-func old() fakeAPI {
-	f := testCluster()
-	for key, answer := range f {
-		refuse := func(r *http.Request) any {
-			for _, name := range []string{"sort", "search", "state", "runs"} {
-				if r.URL.Query().Has(name) && !strings.HasPrefix(r.URL.Path, "/v1/occurrences") {
-					return &api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalid, Detail: "there is no parameter " + name + " here"}
-				}
-			}
-			return answer
-		}
-		switch l := answer.(type) {
-		case api.List[api.Node]:
-			l.Totals, answer = nil, l
-		case api.List[api.Session]:
-			l.Totals = nil
-			answer = l
-		case api.List[api.Task]:
-			l.Totals = nil
-			answer = l
-		}
-		f[key] = refuse
 	}
 	return f
 }
@@ -105,6 +78,16 @@ func changedTwice() fakeAPI {
 	}}})
 }
 
+// asking is a cluster whose second node takes its time.
+func asking() fakeAPI {
+	late := []api.Ref{ref("bi2")}
+	return testCluster().with(fakeAPI{
+		"GET /v1/audit/access": api.List[api.Access]{Gathering: true, Missing: late},
+		"GET /v1/turned-away":  api.List[api.TurnedAway]{Gathering: true, Missing: late},
+		"GET /v1/snapshots":    api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Node: ref("bi1"), Name: "daily", At: ago(time.Hour), Size: 9000}}, Missing: late},
+	})
+}
+
 var refused = &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "it drains already", Next: "wait until it has no session"}
 
 // views are pages in their states.
@@ -116,7 +99,6 @@ var views = []struct {
 	{"home", "GET", "/console/", "", testCluster, 200},
 	{"home-no-majority", "GET", "/console/", "", noQuorum, 200},
 	{"home-many", "GET", "/console/", "", manyNodes, 200},
-	{"home-old", "GET", "/console/", "", old, 200},
 	{"nodes", "GET", "/console/nodes", "", testCluster, 200},
 	{"nodes-searched", "GET", "/console/nodes?search=bi&sort=-cpu&state=active", "", viewer, 200},
 	{"nodes-no-majority", "GET", "/console/nodes", "", noQuorum, 200},
@@ -133,7 +115,6 @@ var views = []struct {
 	{"documents", "GET", "/console/documents", "", testCluster, 200},
 	{"document", "GET", "/console/documents/sales", "", testCluster, 200},
 	{"tasks", "GET", "/console/tasks", "", testCluster, 200},
-	{"tasks-old", "GET", "/console/tasks", "", old, 200},
 	{"task", "GET", "/console/tasks/orders-daily", "", testCluster, 200},
 	{"task-running", "GET", "/console/tasks/stock", "", testCluster, 200},
 	{"task-held", "GET", "/console/tasks/report-orders", "", testCluster, 200},
@@ -142,6 +123,9 @@ var views = []struct {
 	{"settings", "GET", "/console/settings?open=session.idle_timeout", "", testCluster, 200},
 	{"settings-changed-twice", "GET", "/console/settings?open=session.idle_timeout", "", changedTwice, 200},
 	{"accesses", "GET", "/console/audit/access?kind=refused", "", testCluster, 200},
+	{"accesses-asking", "GET", "/console/audit/access", "", asking, 200},
+	{"people-asking", "GET", "/console/people", "", asking, 200},
+	{"safety-unanswered", "GET", "/console/safety", "", asking, 200},
 	{"audit", "GET", "/console/audit", "", testCluster, 200},
 	{"alarms", "GET", "/console/alarms", "", testCluster, 200},
 	{"enter", "GET", "/console/enter?to=/console/nodes", "", testCluster, 200},
@@ -210,7 +194,7 @@ var version = regexp.MustCompile(`(console\.(?:css|js))\?[0-9a-f]{8}`)
 func TestPages(t *testing.T) {
 	for _, v := range views {
 		t.Run(v.name, func(t *testing.T) {
-			got := visitPage(t, v.api(), v.method, v.address, v.form)
+			got := visitPage(t, asDescribed(t, v.api()), v.method, v.address, v.form)
 			if got.Code != v.status {
 				t.Fatalf("status %d, want %d: %s %s", got.Code, v.status, got.Header().Get("Location"), got.Body)
 			}

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"html/template"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,7 +47,7 @@ func (v *visit) askFigures(node string) (api.Figures, error) {
 	if err == nil && len(before) > 0 && slices.Max(before) == api.Unknown {
 		f, err = v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Since: "1h"})
 	}
-	if isUnknown(err) {
+	if hasStatus(err, http.StatusNotFound) { // the node keeps none
 		return api.Figures{}, nil
 	}
 	return f, err

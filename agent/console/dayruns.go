@@ -36,9 +36,6 @@ func (v *visit) askDayOfRuns() (*day, error) {
 // addRuns adds the runs of tasks to a day, if there were any.
 func (v *visit) addRuns(d *day, f api.Figures, node string) error {
 	all, err := v.api.DayRuns(v.ctx(), node)
-	if isUnknown(err) {
-		return nil
-	}
 	if err != nil || len(all.Runs)+len(d.due) == 0 {
 		return err
 	}

@@ -26,10 +26,7 @@ func (v *visit) EngineMark(e api.Engine) mark {
 func (p *nodePage) EngineActs(e api.Engine) []act {
 	to := func(what string) string { return at("nodes", p.Node.Name, "engines", e.Name, what) }
 	state := act{Name: p.T("Drain"), Href: to("drain"), Needs: "operator"}
-	switch e.State {
-	case "": // an older usher knows nodes alone
-		return nil
-	case peer.StateDraining:
+	if e.State == peer.StateDraining {
 		state.Name, state.Href = p.T("Activate"), to("activate")
 	}
 	return p.acts(state, act{Name: p.T("Weight"), Href: to("weigh"), Needs: "operator"})

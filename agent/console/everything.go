@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -20,9 +21,7 @@ func findAll(v *visit) (*sheet, error) {
 		if len(t.Rows) > 0 {
 			out, rows = append(out, t), rows+len(t.Rows)
 		}
-		if err == nil && !isUnknown(more) {
-			err = more
-		}
+		err = cmp.Or(err, more)
 	}
 	add(look(v, text, v.api.Nodes, table{Title: v.T("Nodes"), Of: v.T("Node")}, func(n api.Node) row { return row{Name: n.Name, Href: at("nodes", n.Name)} }))
 	add(look(v, text, v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row { return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t.TaskSpec)} }))

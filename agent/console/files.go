@@ -12,7 +12,7 @@ import (
 
 // libraryPage is a folder of a library, or the files below it that somebody searches.
 func libraryPage(v *visit) (*sheet, error) {
-	l, err := v.api.Library(v.ctx(), v.r.PathValue("library"))
+	l, err := v.api.Library(v.ctx(), v.r.PathValue("library"), api.FewCarriers(1))
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func download(library, path string, revision uint64) string {
 // filePage has the versions of a file.
 func filePage(v *visit) (*sheet, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
-	l, err := v.api.Library(v.ctx(), library)
+	l, err := v.api.Library(v.ctx(), library, api.FewCarriers(1))
 	if err != nil {
 		return nil, err
 	}

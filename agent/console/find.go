@@ -20,7 +20,7 @@ type finder struct {
 	States      []chip
 	Shown, Rows int
 	More        string         // address with more rows; "": all are there
-	Able        bool           // the list can be searched; an older usher cannot
+	Able        bool           // the list can be searched: not where nodes of an older version have a part in it
 	counts      map[string]int // by state
 	sort        string
 	v           *visit
@@ -40,10 +40,11 @@ const rowsAtOnce = 50
 func find[T any](v *visit, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option) ([]T, *finder, error) {
 	rows := v.rowsWanted()
 	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: v}
-	first := api.Page(rows, "")
-	l, err := list(v.ctx(), append(slices.Clone(also), first, api.Search(v.Query("search")), api.Sort(f.sort), api.InState(v.Query("state")))...)
-	if isUnknown(err) {
-		l, err = list(v.ctx(), first)
+	also = slices.Clip(append(slices.Clone(also), api.Page(rows, ""), api.Search(v.Query("search"))))
+	l, err := list(v.ctx(), append(also, api.Sort(f.sort), api.InState(v.Query("state")))...)
+	if hasStatus(err, http.StatusBadRequest) && v.Query("sort")+v.Query("state") != "" { // a bookmark may name a node that is gone
+		f.sort = sort
+		l, err = list(v.ctx(), append(also, api.Sort(sort))...)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -100,10 +101,10 @@ func (v *visit) first(rows int) *finder {
 	return f
 }
 
-// isUnknown reports whether an older usher refused a question, or a part of it, that it does not know.
-func isUnknown(err error) bool {
+// hasStatus reports whether the API has refused so.
+func hasStatus(err error, status int) bool {
 	var p *api.Problem
-	return errors.As(err, &p) && (p.Status == http.StatusBadRequest || p.Status == http.StatusNotFound || p.Status == http.StatusMethodNotAllowed)
+	return errors.As(err, &p) && p.Status == status
 }
 
 func (f *finder) chip(state, name string, count int) chip {

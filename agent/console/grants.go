@@ -12,12 +12,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// grants says who may open what. An older usher has none to list.
+// grants says who may open what.
 func (v *visit) grants() ([]table, error) {
 	all, f, err := find(v, v.api.Grants, "name", v.T("Group, user or document"))
-	if isUnknown(err) {
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -115,9 +115,6 @@ func (p *homePage) askNodes() error {
 		return err
 	}
 	away, err := p.api.Nodes(p.ctx(), api.InState("away"), api.Page(homeTasks, ""))
-	if isUnknown(err) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}
@@ -146,9 +143,6 @@ func (p *homePage) askTasks() error {
 	}
 	p.Running = running.Items
 	next, err := p.api.Tasks(p.ctx(), api.Sort("next"), api.Page(homeTasks, ""), api.NextTimes(homeTimes), api.LastRuns(homeTasks))
-	if isUnknown(err) {
-		return nil
-	}
 	p.Next = slices.DeleteFunc(next.Items, func(t api.Task) bool { return len(t.Next) == 0 })
 	return err
 }

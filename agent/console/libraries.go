@@ -2,6 +2,7 @@ package console
 
 import (
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,7 +12,7 @@ import (
 
 // libraries says whether every copy is there.
 func libraries(v *visit) (*sheet, error) {
-	all, err := v.api.Libraries(v.ctx(), api.Page(api.MaxPage, ""))
+	all, err := v.api.Libraries(v.ctx(), api.Page(api.MaxPage, ""), api.FewCarriers(v.rowsWanted()))
 	if err != nil {
 		return nil, err
 	}
@@ -35,10 +36,11 @@ func libraries(v *visit) (*sheet, error) {
 		if l.Quota > 0 {
 			t.Note += ", " + v.T("%d %% of what it may have", api.QuotaUsed(l.Bytes, l.Quota))
 		}
+		slices.SortStableFunc(l.Carriers, func(a, b api.Carrier) int { return b2i(a.Complete) - b2i(b.Complete) })
+		t.Finder, behind = v.first(l.Whole+l.Behind), behind+l.Behind
 		for _, c := range l.Carriers {
 			copied := mark{"", "ok", v.T("whole")}
 			if !c.Complete {
-				behind++
 				copied = mark{"warn", "wait", v.Count(c.Missing, "1 file is on its way", "%s files are on their way")}
 			}
 			t.Rows = append(t.Rows, row{Name: c.Node.Name, Href: at("nodes", c.Node.Name), Cells: []cell{{Mark: copied, More: c.Problem}, {Text: c.Folder, Code: true}}})

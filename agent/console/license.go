@@ -64,9 +64,6 @@ func (p *licensePage) askPace() error {
 		return nil
 	}
 	days, err := p.api.SeatDays(p.ctx())
-	if isUnknown(err) {
-		return nil
-	}
 	taken, before := 0, p.Now.UTC().AddDate(0, 0, -paceDays).Format(time.DateOnly)
 	for _, d := range days.Items {
 		if d.Kind == "named" && d.Day > before {

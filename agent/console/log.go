@@ -11,19 +11,24 @@ import (
 // logPage is the end of what a node logged. It does not follow the node: the audit has a row for each look.
 type logPage struct {
 	*visit
-	Log api.NodeLog
+	Log  api.NodeLog
+	More string // address with more lines
 }
 
 func nodeLog(v *visit) (*sheet, error) {
 	name := v.r.PathValue("node")
-	l, err := v.api.NodeLog(v.ctx(), name, api.LogFilter{Level: v.Query("level"), Search: v.Query("search"), Since: v.Query("since")})
+	l, err := v.api.NodeLog(v.ctx(), name, api.LogFilter{Level: v.Query("level"), Search: v.Query("search"), Since: v.Query("since"), Lines: v.rowsWanted() + 1})
 	if err != nil {
 		return nil, err
 	}
 	slices.Reverse(l.Lines)
+	p := &logPage{visit: v, Log: l}
+	if len(l.Lines) > v.rowsWanted() {
+		p.Log.Lines, p.More = l.Lines[:v.rowsWanted()], v.moreRows()
+	}
 	return &sheet{
 		Title: v.T("What %s logged", name), Lead: v.T("The latest line first, without secrets. The audit says who looked."), Up: &link{name, at("nodes", name)},
-		Still: true, Parts: []string{"log"}, Data: &logPage{v, l},
+		Still: true, Parts: []string{"log"}, Data: p,
 	}, nil
 }
 

@@ -31,9 +31,6 @@ func node(v *visit) (*sheet, error) {
 		p.Engines = append(p.Engines, e)
 	}
 	sessions, err := v.api.Sessions(v.ctx(), api.SessionFilter{Node: string(n.ID)}, api.Sort("-seen"), api.Page(5, ""), api.Soon())
-	if isUnknown(err) {
-		sessions, err = v.api.Sessions(v.ctx(), api.SessionFilter{Node: string(n.ID)}, api.Page(5, ""))
-	}
 	if err != nil {
 		return nil, err
 	}

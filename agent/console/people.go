@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -34,11 +35,11 @@ func people(v *visit) (*sheet, error) {
 	}, slices.Concat(granted, away, roles, []table{by})...), nil
 }
 
-// administrators has who may operate the cluster with the company's account; nothing where the API does not tell.
+// administrators has who may operate the cluster with the company's account.
 func (v *visit) administrators() ([]table, error) {
 	const key = "sign_in.roles"
 	s, err := v.api.Setting(v.ctx(), key)
-	if isUnknown(err) {
+	if hasStatus(err, http.StatusNotFound) { // not all servers know it yet
 		return nil, nil
 	}
 	t := table{
@@ -59,12 +60,9 @@ func where(v *visit, p api.Provider) cell {
 	return cell{Text: cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL), Code: true}
 }
 
-// turnedAway has who asked for a document in the last day and did not get in; nothing where the API does not tell.
+// turnedAway has who asked for a document in the last day and did not get in.
 func (v *visit) turnedAway() ([]table, error) {
-	all, err := v.api.TurnedAway(v.ctx(), api.Page(rowsAtOnce, ""))
-	if isUnknown(err) {
-		return nil, nil
-	}
+	all, err := v.api.TurnedAway(v.ctx(), api.Page(rowsAtOnce, ""), api.Soon())
 	t := table{Title: v.T("Turned away"), Note: v.T("in the last 24 hours"), Of: v.T("User"), Head: []string{v.T("Document"), v.T("Why"), v.T("How often"), v.T("Last")}, None: v.T("Nobody.")}
 	for _, a := range all.Items {
 		name := a.User
@@ -73,7 +71,7 @@ func (v *visit) turnedAway() ([]table, error) {
 		}
 		t.Rows = append(t.Rows, row{Key: a.User + "\n" + a.Document + "\n" + a.Reason, Name: name, Cells: text(a.Document, sentence(a.Reason), strconv.Itoa(a.Count), v.When(a.Last))})
 	}
-	return []table{t}, err
+	return []table{v.ofNodes(t, all.Gathering, all.Missing)}, err
 }
 
 func askSignUserOut(v *visit) (*question, error) {

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"net/http"
 	"net/url"
 	"strings"
 
@@ -16,7 +17,7 @@ type portalPage struct {
 
 func portal(v *visit) (*sheet, error) {
 	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
-	if err != nil && !isUnknown(err) {
+	if err != nil && !hasStatus(err, http.StatusNotFound) { // not before all servers know the setting
 		return nil, err
 	}
 	s := &sheet{

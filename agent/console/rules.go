@@ -146,7 +146,7 @@ type routePage struct {
 
 func route(v *visit) (*sheet, error) {
 	p := &routePage{visit: v, Host: v.Query("host")}
-	var opts []api.Option
+	opts := []api.Option{api.Page(rowsAtOnce, "")}
 	if p.Host != "" {
 		opts = append(opts, api.AtHost(p.Host))
 	}
@@ -161,13 +161,7 @@ func route(v *visit) (*sheet, error) {
 			title = v.T("A new user would go to %s", e.Node.Name)
 		}
 	}
-	if p.All = len(p.Route.Engines); p.All > rowsAtOnce { // those that come into question first
-		rank := func(e api.RouteEngine) int {
-			return b2i(e.Verdict != api.RouteChosen) + b2i(e.Verdict != api.RouteChosen && e.Verdict != api.RouteIn)
-		}
-		slices.SortStableFunc(p.Route.Engines, func(a, b api.RouteEngine) int { return rank(a) - rank(b) })
-		p.Route.Engines = p.Route.Engines[:rowsAtOnce]
-	}
+	p.All = len(p.Route.Engines) + p.Route.MoreEngines
 	return &sheet{Title: title, Lead: v.T("As the door of %s sees it. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
 }
 

@@ -14,8 +14,8 @@ func safety(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	libraries, err := v.api.Libraries(v.ctx(), api.Page(api.MaxPage, ""))
-	if err != nil && !isUnknown(err) {
+	libraries, err := v.api.Libraries(v.ctx(), api.Page(api.MaxPage, ""), api.FewCarriers(1))
+	if err != nil {
 		return nil, err
 	}
 	page := v.survives(libraries.Items)
@@ -38,16 +38,12 @@ func (v *visit) survives(libraries []api.Library) *sheet {
 	}
 	var alone []string
 	for _, l := range libraries {
-		whole := 0
-		for _, c := range l.Carriers {
-			whole += b2i(c.Complete)
-		}
 		switch {
 		case l.Files == 0:
-		case whole < 2:
+		case l.Whole < 2:
 			alone = append(alone, l.Name)
 		default:
-			spare = min(spare, whole-1)
+			spare = min(spare, l.Whole-1)
 		}
 	}
 	if len(alone) > 0 {
@@ -72,14 +68,11 @@ func (v *visit) savedSnapshots() (table, error) {
 		None: v.T("No server has told of one. They save one a day; keep one elsewhere, too."),
 		Acts: v.acts(act{Name: v.T("Download a new one"), Href: "/v1/snapshot", Needs: "admin", Page: true}),
 	}
-	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(rowsAtOnce, ""))
-	if isUnknown(err) {
-		return t, nil
-	}
+	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(rowsAtOnce, ""), api.Soon())
 	for _, s := range all.Items {
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, {Text: s.Name, Code: true}}})
 	}
-	return t, err
+	return v.ofNodes(t, all.Gathering, all.Missing), err
 }
 
 func (v *visit) servers() table {
@@ -142,11 +135,7 @@ func askExamine(v *visit) (*question, error) {
 
 func examine(v *visit, _ url.Values) (*sheet, error) {
 	name := v.r.PathValue("node")
-	ask := func() (api.Doctor, error) { return v.api.DoctorOf(v.ctx(), name) }
-	if name == v.Me.Node.Name { // an older usher examines itself alone
-		ask = func() (api.Doctor, error) { return v.api.Doctor(v.ctx()) }
-	}
-	found, err := ask()
+	found, err := v.api.DoctorOf(v.ctx(), name)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ func TestSurvives(t *testing.T) {
 	library := func(files int, complete ...bool) []api.Library {
 		l := api.Library{Name: "documents", Files: files}
 		for _, c := range complete {
-			l.Carriers = append(l.Carriers, api.Carrier{Complete: c})
+			l.Whole += b2i(c)
 		}
 		return []api.Library{l}
 	}

@@ -98,6 +98,13 @@ func TestScript(t *testing.T) {
 			c.become(testCluster())
 			p.Until("[...document.querySelectorAll('main > [data-part]')].map(e => e.dataset.part).join() === 'head,home-todo,day,home'")
 		}},
+		{"a search is followed until all nodes have answered", func(*testing.T) {
+			c.become(asking())
+			p.Visit(url + "audit/access")
+			p.Until("document.querySelector('main[data-live]') && !document.querySelector('tbody tr')")
+			c.become(testCluster())
+			p.Until("document.querySelector('tbody tr') && !document.querySelector('main[data-live]')")
+		}},
 		{"times follow the browser to another zone", func(*testing.T) {
 			for _, zone := range []string{"Asia/Tokyo", "Europe/London", "UTC"} {
 				p.Do("Emulation.setTimezoneOverride", map[string]any{"timezoneId": zone}, nil)

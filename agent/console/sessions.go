@@ -59,6 +59,14 @@ func names(all []api.Ref) []string {
 	return out
 }
 
+// Unanswered names nodes whose part of a list is missing; "" for none.
+func (v *visit) Unanswered(nodes []string) string {
+	if len(nodes) == 0 {
+		return ""
+	}
+	return v.T("These nodes did not answer:") + " " + v.Some(nodes)
+}
+
 // UserOf names the user of a session.
 func (v *visit) UserOf(s api.Session) string {
 	if s.User == "" {

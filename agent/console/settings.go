@@ -46,12 +46,10 @@ func settings(v *visit) (*sheet, error) {
 	}, nil
 }
 
-// differing says which settings somebody has set, with a space behind it; nothing where the API does not count them.
+// differing says which settings somebody has set, with a space behind it.
 func (v *visit) differing() (string, error) {
 	l, err := v.api.Settings(v.ctx(), api.InState("changed"), api.Page(api.MaxPage, ""))
 	switch {
-	case isUnknown(err):
-		return "", nil
 	case len(l.Items) == 0:
 		return v.T("All have their defaults.") + " ", err
 	}

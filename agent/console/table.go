@@ -1,5 +1,7 @@
 package console
 
+import "github.com/ushercluster/usher/agent/api"
+
 // tablesPage is a page of plain lists: all that most pages need.
 type tablesPage struct {
 	*visit
@@ -12,8 +14,9 @@ type table struct {
 	Of          string   // what a row is: the head of the first column
 	Head        []string // of the other columns
 	Rows        []row
-	None        string  // what would be there, and how to make the first
-	Finder      *finder // nil: all rows are there
+	None        string   // what would be there, and how to make the first
+	Missing     []string // nodes that have a part of the rows and did not answer
+	Finder      *finder  // nil: all rows are there
 	Acts        []act
 }
 
@@ -53,4 +56,14 @@ func (p *tablesPage) Around(t table) found { return found{p.visit, t.Finder} }
 func (v *visit) tables(s *sheet, all ...table) *sheet {
 	s.Parts, s.Data = []string{"tables"}, &tablesPage{v, all}
 	return s
+}
+
+// ofNodes says what a table lacks whose rows are gathered from nodes.
+func (v *visit) ofNodes(t table, gathering bool, missing []api.Ref) table {
+	if gathering && len(t.Rows) == 0 {
+		t.None = v.T("The nodes are being asked.")
+		return t
+	}
+	t.Missing = names(missing)
+	return t
 }

@@ -221,7 +221,7 @@ func run(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("tasks", name) + "?done=started"), err // the page says what comes of it
 }
 
-// HasRuns reports whether the API told of past runs; an older usher does not.
+// HasRuns reports whether any of the tasks has past runs.
 func (p *tasksPage) HasRuns() bool {
 	for _, t := range p.Tasks {
 		if len(t.Runs) > 0 {

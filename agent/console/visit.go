@@ -67,15 +67,7 @@ func (v *visit) look() error {
 		return err
 	}
 	v.calls.confirmed, v.Now = true, v.console.cfg.Now()
-	all := v.Cluster.Alarms
-	if len(all) < len(v.Cluster.Warnings) { // an older usher answers
-		page, err := v.api.Warnings(v.ctx(), api.Page(api.MaxPage, ""))
-		if err != nil {
-			return err
-		}
-		all = page.Items
-	}
-	v.Alarms = slices.DeleteFunc(slices.Clone(all), func(w api.Warning) bool { return w.Acknowledged != nil || w.Silenced != nil })
+	v.Alarms = slices.DeleteFunc(slices.Clone(v.Cluster.Alarms), func(w api.Warning) bool { return w.Acknowledged != nil || w.Silenced != nil })
 	slices.SortStableFunc(v.Alarms, func(a, b api.Warning) int { return b2i(isBad(b)) - b2i(isBad(a)) })
 	return nil
 }

@@ -151,6 +151,7 @@ function renew(news) {
   const alarms = () => all('.todo > li').map(a => a.dataset.key), known = alarms();
   document.title = news.title;
   document.querySelector('main').classList.remove('old');
+  document.querySelector('main').toggleAttribute('data-live', !('still' in news.body.dataset));
   for (const old of all('main > [data-part]')) if (!names.includes(old.dataset.part)) old.remove();
   let last;
   for (const name of names) {

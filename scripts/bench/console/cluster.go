@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin"
@@ -27,6 +28,7 @@ type large struct {
 	mu            sync.Mutex // held by who changes the state
 	now           fsm.Stamp  // of the last command
 	ids           []peer.ID
+	peers         atomic.Pointer[[]peer.Peer]
 	token         string // of an administrator
 }
 
@@ -91,7 +93,36 @@ func newLarge(nodes, tasks int) (*large, error) {
 		return nil, err
 	}
 	c.now = c.now.Add(time.Minute)
-	return c, c.apply(finish...)
+	if err := c.apply(finish...); err != nil {
+		return nil, err
+	}
+	return c, c.addLibrary(tasks)
+}
+
+const libraryName = "documents"
+
+// addLibrary makes one with so many files, in a hundred folders.
+func (c *large) addLibrary(files int) error {
+	if err := c.apply(&fsm.PutLibrary{Name: libraryName, Copies: 1, Least: 1}); err != nil {
+		return err
+	}
+	id := c.View().Library(libraryName).ID()
+	if err := c.apply(&fsm.ReportCarrier{Node: c.ids[0], Library: id, Disk: []byte("a disk of its own"[:16]), Folder: "/srv/usher/" + libraryName}); err != nil {
+		return err
+	}
+	for i := 0; i < files; i += 100 {
+		stage := &fsm.StageFiles{Node: c.ids[0], Library: id}
+		binary.BigEndian.PutUint32(stage.Publication[:], uint32(i+1)) //nolint:gosec // some thousands
+		for k := i; k < i+100; k++ {
+			path := fmt.Sprintf("folder-%03d/document-%05d.qvw", i/100, k)
+			stage.Changes = append(stage.Changes, fsm.FileChange{Path: path, Content: sha256.Sum256([]byte(path)), Size: 1 << 20, Changed: c.now})
+		}
+		p := fsm.Publication{ID: stage.Publication, Files: len(stage.Changes), Disks: []uint64{c.View().Carrier(id, c.ids[0]).Number}}
+		if err := c.apply(stage, &fsm.PublishFiles{Library: libraryName, Publication: p}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *large) node(i int) fsm.Node {
@@ -142,6 +173,12 @@ func (c *large) apply(all ...fsm.Command) error {
 	return nil
 }
 
+// Apply is for the row in the audit that says who has read a log.
+func (c *large) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
+	err := c.apply(p.Command)
+	return fsm.Result{Revision: c.View().Revision()}, err
+}
+
 func (c *large) View() fsm.View                           { return c.fsm.View() }
 func (c *large) Read(context.Context) (fsm.View, error)   { return c.fsm.View(), nil }
 func (c *large) ID() peer.ID                              { return c.ids[0] }
@@ -150,7 +187,11 @@ func (c *large) Count() api.Count                         { return api.Count{Ses
 func (c *large) Sessions(rpc.SessionFilter) []api.Session { return sessionsOf(c.ids[0]) }
 
 func (c *large) Explain(string, api.RouteQuery) (api.RouteView, bool) {
-	return api.RouteView{Strategy: "least-loaded"}, true
+	out := api.RouteView{Strategy: "least-loaded", Engines: make([]api.RouteEngine, len(c.ids))}
+	for i, id := range c.ids {
+		out.Engines[i] = api.RouteEngine{Engine: peer.MakeEngineID(id, "builtin"), Eligible: true, Sessions: rowsOfNode, Weight: 100, Spare: 500, Score: int64(i)}
+	}
+	return out, true
 }
 
 func (c *large) Raft() admin.RaftStatus {
@@ -161,9 +202,12 @@ func (c *large) Local() rpc.Local {
 	return rpc.Local{Version: "1.0.0", Warnings: []string{}, Engines: []rpc.LocalEngine{{Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode}}}
 }
 
-// Peers have another load every second.
+// Peers have another load every second. As with gossip, who asks gets a list that is there.
 func (c *large) Peers() []peer.Peer {
 	now := time.Now()
+	if last := c.peers.Load(); last != nil && now.Sub((*last)[0].Load.Received) < time.Second {
+		return *last
+	}
 	out := make([]peer.Peer, 0, len(c.ids))
 	for i, id := range c.ids {
 		busy := 200 + (i*7+int(now.Unix())*13)%500
@@ -172,5 +216,6 @@ func (c *large) Peers() []peer.Peer {
 			Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode, InFlight: busy % 7, Permille: busy, Documents: []string{fmt.Sprintf("document-%04d", i)}}},
 		}})
 	}
+	c.peers.Store(&out)
 	return out
 }

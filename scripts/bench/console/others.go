@@ -106,13 +106,26 @@ func (o *others) serve(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 		return
 	}
-	if r.URL.Path != "/v1/internal/sessions" {
+	limit, _ := strconv.Atoi(r.URL.Query().Get("limit"))
+	var out any
+	switch now := time.Now(); r.URL.Path {
+	case "/v1/internal/sessions":
+		rows := o.rows[r.Host]
+		out = map[string]any{"items": rows[:min(limit, len(rows))], "next": "more", "totals": api.Totals{Rows: rowsOfNode, All: rowsOfNode, States: map[string]int{}}}
+	case "/v1/internal/access":
+		found := api.FoundAccesses{}
+		for i := range limit {
+			found.Items = append(found.Items, api.Access{At: now.Add(time.Duration(-i) * time.Minute), Kind: api.AccessOpened, User: "user-" + r.Host, Document: "document-0777", Client: "10.1.2.3"})
+		}
+		out = found
+	case "/v1/internal/turned-away":
+		out = api.List[api.TurnedAway]{Items: []api.TurnedAway{{User: "user-" + r.Host, Document: "document-0777", Reason: "no seat is free", Count: 3, Last: now}}}
+	case "/v1/internal/snapshots":
+		out = api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Name: "daily.snapshot", At: now, Size: 1 << 20}}}
+	default:
 		http.NotFound(w, r)
 		return
 	}
-	limit, _ := strconv.Atoi(r.URL.Query().Get("limit"))
-	rows := o.rows[r.Host]
-	out := map[string]any{"items": rows[:min(limit, len(rows))], "next": "more", "totals": api.Totals{Rows: rowsOfNode, All: rowsOfNode, States: map[string]int{}}}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(out) // whoever asked may have gone
 }

@@ -25,7 +25,9 @@ import (
 	"github.com/ushercluster/usher/agent/admin"
 	"github.com/ushercluster/usher/agent/console"
 	"github.com/ushercluster/usher/agent/figures"
+	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/scheduler"
+	"github.com/ushercluster/usher/agent/scrub"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/scripts/browser"
 	"github.com/ushercluster/usher/scripts/report"
@@ -78,7 +80,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	}
 	s := admin.New(admin.Config{
 		Backend: c, Peers: peers, Log: zerolog.Nop(), ValidateTask: func(fsm.Task) error { return nil }, Figures: day, ConsoleSealer: open{},
-		NextDue: scheduler.NewCalendar().Next,
+		NextDue: scheduler.NewCalendar().Next, Debug: admin.Debug{Logs: fullLog(), Scrub: scrub.New().Bytes},
 		Console: func(api http.Handler) http.Handler { return console.New(console.Config{API: api}) },
 	})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -110,6 +112,16 @@ func busyMinute(t time.Time, nodes int) figures.Values {
 		out[i] = int32(1 + (t.Unix()/600*int64(7919+i))%int64(nodes*rowsOfNode)) //nolint:gosec // below the number of sessions
 	}
 	return out
+}
+
+// fullLog has as many lines as a node keeps.
+func fullLog() func() ([][]byte, uint64) {
+	lines := make([][]byte, logs.RingLines)
+	for i := range lines {
+		at := time.Now().Add(time.Duration(i-len(lines)) * time.Second).Format(time.RFC3339)
+		lines[i] = fmt.Appendf(nil, `{"level":"info","component":"scheduler","task":"task-%05d","attempt":1,"time":%q,"message":"the run has ended"}`, i, at)
+	}
+	return func() ([][]byte, uint64) { return lines, 0 }
 }
 
 // open seals nothing: everybody here is a friend.
@@ -208,6 +220,7 @@ func answers(ctx context.Context, o options, c *large, v *visitor) ([]report.Goa
 	for _, page := range []string{
 		"", "nodes", "nodes/" + nodeName(0), "tasks", "tasks?sort=next", "tasks?search=task-0777", "tasks/task-00777", "documents", "documents/document-0777", "find?search=task-0777", "sessions", "sessions?search=user-7",
 		"license", "people", "applications", "libraries", "rules", "route", "settings", "alarms", "audit", "access", "safety", "figures", "portal",
+		"nodes/" + nodeName(0) + "/log", "audit/access", "libraries/" + libraryName, "libraries/" + libraryName + "?search=0777", "people/may?user=ada&document=document-0777",
 	} {
 		var took []time.Duration
 		from := processor()

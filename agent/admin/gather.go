@@ -1,0 +1,87 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// Some lists are in no state: each node has its part, and the one that is asked gathers them.
+
+const (
+	// maxAsked bounds how many nodes are asked at the same time. One that takes longer than soonAnswered does not count: those
+	// that hang would keep the others from being asked.
+	maxAsked     = 32
+	soonAnswered = 50 * time.Millisecond
+)
+
+// askEach calls ask for every node, several at a time, and returns when all are done.
+func (c *call) askEach(nodes []api.Ref, ask func(context.Context, api.Ref)) {
+	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
+	defer cancel()
+	slots := make(chan struct{}, maxAsked)
+	var wg sync.WaitGroup
+	for _, n := range nodes {
+		slots <- struct{}{}
+		wg.Go(func() {
+			free := sync.OnceFunc(func() { <-slots })
+			defer time.AfterFunc(soonAnswered, free).Stop()
+			ask(ctx, n)
+			free()
+		})
+	}
+	wg.Wait()
+}
+
+// gatherParts makes a list of what nodes answer; Missing are those that do not. merge must leave the parts as they are.
+func gatherParts[P, T any](c *call, nodes []api.Ref, soFar *progress[T], ask func(context.Context, api.Ref) (P, error), merge func([]P) api.List[T]) api.List[T] {
+	var mu sync.Mutex
+	var parts []P // are only appended
+	missing := make(map[api.Ref]bool, len(nodes))
+	for _, n := range nodes {
+		missing[n] = true
+	}
+	merged := func() api.List[T] {
+		mu.Lock()
+		told, silent := parts, slices.Collect(maps.Keys(missing))
+		mu.Unlock()
+		out := merge(told)
+		out.Missing = append(out.Missing, silent...)
+		slices.SortFunc(out.Missing, byName)
+		return out
+	}
+	soFar.offer(merged)
+	c.askEach(nodes, func(ctx context.Context, n api.Ref) {
+		if part, err := ask(ctx, n); err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			parts = append(parts, part)
+			delete(missing, n)
+		}
+	})
+	return merged()
+}
+
+// firstOfParts merges parts into their first rows in an order.
+func firstOfParts[T any](most int, compare func(a, b *T) int) func([][]T) api.List[T] {
+	return func(parts [][]T) api.List[T] {
+		first := firstOf[*T]{most: most, compare: compare}
+		for _, part := range parts {
+			for i := range part {
+				first.add(&part[i])
+			}
+		}
+		out := api.List[T]{Items: []T{}}
+		for _, row := range first.sorted() {
+			out.Items = append(out.Items, *row)
+		}
+		return out
+	}
+}
+
+func byName(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) }

@@ -79,6 +79,7 @@ type Store struct {
 	trans     *transport
 	stream    *stream
 	diskLog   *disk.Log
+	behind    *writeBehind
 	overlay   *logOverlay // see resetLogEnd
 	snapshots *disk.LimitedSnapshots
 	growth    *logGrowth
@@ -173,7 +174,9 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	rc.ShutdownOnRemove = false // the agent decides what a removed node does
 	s.growth = newLogGrowth(max(s.cfg.LogBudget, s.newestSnapshot().Size))
 	s.diskLog = disk.NewLog(s.cfg.Stores, s.growth.add, s.log, s.cfg.Fatal)
+	s.behind = &writeBehind{below: s.diskLog, leads: s.leadsOthers}
 	s.trans = newTransport(s.cfg.Self, s.stream, hl, s)
+	s.trans.log = s.behind
 	term := disk.GuardStable(s.cfg.Stores.Stable, s.cfg.Fatal)
 	var err error
 	if s.trans.catchUp, err = openCatchUp(s.cfg.Stores, term); err != nil {
@@ -189,7 +192,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	}
 	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), func() int64 { return s.cfg.FSM.View().Int("raft.snapshot_rate") })
 	// What was just written is sent to the followers and applied: not from the disk.
-	cache, err := raft.NewLogCache(cachedEntries, s.diskLog)
+	cache, err := raft.NewLogCache(cachedEntries, s.behind)
 	if err != nil {
 		return fmt.Errorf("open raft: %w", err)
 	}
@@ -226,6 +229,7 @@ func (s *Store) Close() error {
 		s.drainCalls(&s.background)
 		s.trans.repeats.beginEntry() // Raft waits for its requests
 		err = s.raft.Shutdown().Error()
+		_ = s.behind.await() // Fatal was told of an error
 		close(s.stop)
 		s.wg.Wait()
 		if merr := s.cfg.Stores.UpdateMark(); merr != nil {

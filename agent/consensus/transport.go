@@ -24,6 +24,7 @@ type transport struct {
 	wg        sync.WaitGroup
 	local     localServer
 	catchUp   *catchUp
+	log       *writeBehind
 	repeats   repeats
 	exclusive chan struct{} // held by what no election may interrupt
 }
@@ -74,7 +75,7 @@ func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local
 	})
 	return &transport{
 		NetworkTransport: nt, self: raft.ServerAddress(self), consumer: make(chan raft.RPC), done: make(chan struct{}),
-		exclusive: make(chan struct{}, 1), local: local, catchUp: new(catchUp),
+		exclusive: make(chan struct{}, 1), local: local, catchUp: new(catchUp), log: new(writeBehind),
 	}
 }
 
@@ -95,7 +96,9 @@ func (t *transport) pump(stop <-chan struct{}) {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if !t.intercept(rpc) {
+			if err := t.log.await(); err != nil { // it is checked against the disk
+				rpc.Respond(nil, err)
+			} else if !t.intercept(rpc) {
 				t.deliver(rpc, stop)
 			}
 		case <-stop:
@@ -111,6 +114,9 @@ func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 		resp = t.installOverLog(rpc, req, stop)
 	} else {
 		resp = t.askRaft(rpc, stop)
+	}
+	if err := t.log.await(); err != nil { // it may have led until this request
+		resp = raft.RPCResponse{Error: err}
 	}
 	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && resp.Error == nil {
 		resp.Error = t.catchUp.afterAppend(req, resp.Response.(*raft.AppendEntriesResponse))
@@ -198,6 +204,9 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	t.repeats.await(id, req)
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
 	t.repeats.answered(id, req, err == nil && resp.Success)
+	if n := len(req.Entries); n > 0 && err == nil {
+		return t.log.awaitIndex(req.Entries[n-1].Index) // Raft would take this answer and its own word for a majority
+	}
 	return err
 }
 

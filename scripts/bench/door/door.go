@@ -159,10 +159,12 @@ func (d *driver) measure(ctx context.Context) (err error) {
 	return nil
 }
 
-// proxiesFor are those that a work is measured on. What other proxies cannot do is held against an agent that does it alone.
+// proxiesFor are those that a work is measured on. What takes several agents is held against one that does it alone, and
+// against as many of HAProxy.
 func (d *driver) proxiesFor(w work) []proxy {
 	if w.ours && !d.paired {
-		return []proxy{{name: usherName, binary: d.Binary}, {name: aloneName, binary: d.Binary}}
+		chained := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return p.name != haproxyName })
+		return append([]proxy{{name: usherName, binary: d.Binary}, {name: aloneName, binary: d.Binary}}, chained...)
 	}
 	return slices.Clone(d.proxies)
 }

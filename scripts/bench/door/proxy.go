@@ -82,10 +82,13 @@ func (d *driver) version(ctx context.Context, p proxy) string {
 // open starts a proxy on its core and returns when it serves.
 func (d *driver) open(ctx context.Context, p proxy, s stage, dir string) (t target, err error) {
 	err = pinned(proxyCore, func() error {
-		if p.ours() {
+		switch {
+		case p.ours():
 			t, err = d.openUsher(ctx, p, s, dir)
-		} else {
-			t, err = d.openPeer(ctx, p, s, dir)
+		case s.Agents > 1:
+			t, err = d.openTwoPeers(ctx, p, dir)
+		default:
+			t, err = d.openPeer(ctx, p, s, dir, d.engine)
 		}
 		return err
 	})
@@ -123,8 +126,28 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s stage, dir string) (t
 	return target{address: last.Door, pids: c.PIDs(), close: c.Close, words: last.Words, cluster: c}, nil
 }
 
-// openPeer starts one of the others.
-func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir string) (t target, err error) {
+// openTwoPeers starts one of the others twice, as two agents stand: users come to the first, which speaks TLS to the second.
+func (d *driver) openTwoPeers(ctx context.Context, p proxy, dir string) (target, error) {
+	second := filepath.Join(dir, "second")
+	if err := os.Mkdir(second, 0o755); err != nil {
+		return target{}, fmt.Errorf("make a directory: %w", err)
+	}
+	back, err := d.openPeer(ctx, p, secret, second, d.engine)
+	if err != nil {
+		return target{}, err
+	}
+	front, err := d.openPeer(ctx, p, plain, dir, back.address)
+	if err != nil {
+		return target{}, errors.Join(err, back.close())
+	}
+	return target{
+		address: front.address, pids: slices.Concat(front.pids, back.pids),
+		words: func() string { return front.words() + back.words() }, close: func() error { return errors.Join(front.close(), back.close()) },
+	}, nil
+}
+
+// openPeer starts one of the others, in front of the engine or of another one.
+func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir, next string) (t target, err error) {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
 		return t, err
@@ -140,7 +163,7 @@ func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir string) (t 
 	}
 	var out bytes.Buffer
 	if err := text.Execute(&out, map[string]any{
-		"TLS": s.TLS, "Listen": ports[0], "Engine": d.engine, "Dir": dir, "Cert": d.certificate.Cert, "Key": d.certificate.Key, "Both": d.certificate.Both,
+		"TLS": s.TLS, "Listen": ports[0], "Engine": next, "EngineTLS": next != d.engine, "Dir": dir, "Cert": d.certificate.Cert, "Key": d.certificate.Key, "Both": d.certificate.Both,
 		"Host": host, "Port": port, "Users": d.users(), "Descriptors": d.descriptors, "Root": os.Getuid() == 0,
 	}); err != nil {
 		return t, fmt.Errorf("fill in %s: %w", name, err)

@@ -39,7 +39,7 @@ type work struct {
 	stage stage
 	many  int  // connections, instead of those of the command line
 	few   bool // of them have a request on its way
-	ours  bool // other proxies have nothing like it
+	ours  bool // it takes several agents: see proxiesFor
 }
 
 const (

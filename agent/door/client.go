@@ -2,6 +2,7 @@ package door
 
 import (
 	"bytes"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -173,6 +174,14 @@ func hostAddr(s string) netip.Addr {
 		return netip.Addr{}
 	}
 	return a.Unmap().WithZone("")
+}
+
+// hostOf is hostAddr for the address of a connection.
+func hostOf(a net.Addr) netip.Addr {
+	if tcp, ok := a.(*net.TCPAddr); ok {
+		return tcp.AddrPort().Addr().Unmap().WithZone("")
+	}
+	return hostAddr(a.String())
 }
 
 func inNetworks(a netip.Addr, networks []netip.Prefix) bool {

@@ -102,6 +102,17 @@ func (x *fastPath) write(b []byte) error {
 	return nil
 }
 
+// writeEnd writes what is left of the answer.
+func (x *fastPath) writeEnd() error {
+	if len(x.out) == 0 {
+		return nil
+	}
+	if _, err := x.c.WriteEnd(x.out); err != nil {
+		return &clientError{err}
+	}
+	return nil
+}
+
 // appendLast ends a chunked body, with those trailer fields that may go on.
 func (x *fastPath) appendLast(f *http1.Fields) {
 	x.out = http1.AppendLastChunk(x.out)

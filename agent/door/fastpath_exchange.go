@@ -227,7 +227,7 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 	}
 	// What has come of an answer that breaks off goes on, too: who gets nothing at all may
 	// take it for a connection that died while it was idle, and ask again.
-	if werr := x.write(x.out); err == nil {
+	if werr := x.writeEnd(); err == nil {
 		err = werr
 	}
 	if err != nil {

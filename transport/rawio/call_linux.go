@@ -5,15 +5,24 @@ package rawio
 import (
 	"syscall"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
-func read(fd uintptr, p []byte) (int, error) { return call(syscall.SYS_READ, fd, p) }
+// These take the calls that are for sockets alone: read and write go through all that is there for files first.
 
-func write(fd uintptr, p []byte) (int, error) { return call(syscall.SYS_WRITE, fd, p) }
+func read(fd uintptr, p []byte) (int, error) { return call(unix.SYS_RECVFROM, fd, p, 0) }
 
-func call(what, fd uintptr, p []byte) (int, error) {
+func write(fd uintptr, p []byte, last bool) (int, error) {
+	if last { // the system keeps the end of it back, for the packet that closes the connection
+		return call(unix.SYS_SENDTO, fd, p, unix.MSG_MORE)
+	}
+	return call(unix.SYS_SENDTO, fd, p, 0)
+}
+
+func call(what, fd uintptr, p []byte, flags uintptr) (int, error) {
 	at := unsafe.Pointer(unsafe.SliceData(p)) //nolint:gosec // as syscall.Read has it
-	n, _, e := syscall.RawSyscall(what, fd, uintptr(at), uintptr(len(p)))
+	n, _, e := syscall.RawSyscall6(what, fd, uintptr(at), uintptr(len(p)), flags, 0, 0)
 	if e != 0 {
 		return 0, e
 	}

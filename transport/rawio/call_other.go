@@ -9,7 +9,7 @@ func read(fd uintptr, p []byte) (int, error) {
 	return max(n, 0), err
 }
 
-func write(fd uintptr, p []byte) (int, error) {
+func write(fd uintptr, p []byte, _ bool) (int, error) {
 	n, err := syscall.Write(int(fd), p)
 	return max(n, 0), err
 }
@@ -17,4 +17,4 @@ func write(fd uintptr, p []byte) (int, error) {
 // vectors are not needed here: what does not go at once goes with the next call.
 type vectors struct{}
 
-func (*vectors) write(fd uintptr, a, _ []byte) (int, error) { return write(fd, a) }
+func (*vectors) write(fd uintptr, a, _ []byte) (int, error) { return write(fd, a, false) }

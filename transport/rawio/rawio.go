@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// Read reads once from a descriptor that does not block. The error is a syscall.Errno, also
+// Read reads once from a socket that does not block. The error is a syscall.Errno, also
 // EAGAIN, never EINTR.
 func Read(fd uintptr, p []byte) (int, error) {
 	for {
@@ -20,9 +20,11 @@ func Read(fd uintptr, p []byte) (int, error) {
 }
 
 // Write is Read for writing.
-func Write(fd uintptr, p []byte) (int, error) {
+func Write(fd uintptr, p []byte) (int, error) { return send(fd, p, false) }
+
+func send(fd uintptr, p []byte, last bool) (int, error) {
 	for {
-		if n, err := write(fd, p); err == nil || !errors.Is(err, syscall.EINTR) {
+		if n, err := write(fd, p, last); err == nil || !errors.Is(err, syscall.EINTR) {
 			return n, err
 		}
 	}
@@ -35,6 +37,7 @@ type Writer struct {
 
 	attempt func(fd uintptr) bool // made once, so that a Write allocates nothing
 	left    [2][]byte             // the second only with a first
+	last    bool                  // see WriteLast
 	vectors vectors
 	err     error
 }
@@ -56,6 +59,14 @@ func (w *Writer) Write(p []byte) (int, error) {
 		return w.conn.Write(p)
 	}
 	return w.write(p, nil)
+}
+
+// WriteLast is Write for who closes the connection right after it, and expects nothing more from the other end. Its last bytes
+// and the end then travel in one packet.
+func (w *Writer) WriteLast(p []byte) (int, error) {
+	w.last = true
+	defer func() { w.last = false }()
+	return w.Write(p)
 }
 
 // WriteBoth writes a and behind it b, with one call of the system if it takes them. Elsewhere
@@ -104,7 +115,7 @@ func (w *Writer) try(fd uintptr) (done bool) {
 
 func (w *Writer) once(fd uintptr) (int, error) {
 	if len(w.left[1]) == 0 {
-		return Write(fd, w.left[0])
+		return send(fd, w.left[0], w.last)
 	}
 	for {
 		if n, err := w.vectors.write(fd, w.left[0], w.left[1]); err == nil || !errors.Is(err, syscall.EINTR) {

@@ -15,3 +15,6 @@ func NewWriter(conn net.Conn) *Writer { return &Writer{conn} }
 
 // WriteBoth writes a and behind it b. It fills the room behind a with the beginning of b.
 func (w *Writer) WriteBoth(a, b []byte) (int, error) { return writeInTurn(w.Conn, a, b) }
+
+// WriteLast is Write for who closes the connection right after it.
+func (w *Writer) WriteLast(p []byte) (int, error) { return w.Write(p) }

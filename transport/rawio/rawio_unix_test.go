@@ -174,3 +174,19 @@ func TestWriteWithoutRoom(t *testing.T) {
 		t.Errorf("%d bytes of %d", got, sent)
 	}
 }
+
+// TestLastWrite: all of it comes with the end, also what the socket has no room for at first.
+func TestLastWrite(t *testing.T) {
+	for _, sent := range [][]byte{[]byte(said), large()} {
+		here, there := pair(t)
+		written := make(chan error, 1)
+		go func() {
+			_, err := NewWriter(here).WriteLast(sent)
+			written <- errors.Join(err, here.Close())
+		}()
+		got, err := io.ReadAll(there)
+		if err = errors.Join(err, <-written); err != nil || !bytes.Equal(got, sent) {
+			t.Errorf("%d bytes of %d: %v", len(got), len(sent), err)
+		}
+	}
+}

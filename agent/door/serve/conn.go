@@ -26,7 +26,7 @@ type Conn struct {
 	reader *http1.Reader
 	writer *rawio.Writer
 	turns  turns  // nil: requests come by themselves
-	remote string // nc.RemoteAddr(), made once, after Begin
+	remote string // see remoteAddr
 
 	state atomic.Int64 // what it does now, packed: see state.go
 	watch atomic.Pointer[watch]
@@ -41,6 +41,7 @@ type Conn struct {
 	attached   bool       // as state shall say
 
 	keep   bool // another request may follow
+	final  bool // the client has said that it sends nothing behind the head of this one
 	taken  bool // by Hijack
 	linger bool // the client may still be sending
 	early  []byte
@@ -75,6 +76,14 @@ func (c *Conn) Direct() net.Conn { return c.direct }
 
 // Write writes to the client, as Direct does.
 func (c *Conn) Write(p []byte) (int, error) { return c.writer.Write(p) }
+
+// WriteEnd is Write for the last bytes of an answer.
+func (c *Conn) WriteEnd(p []byte) (int, error) {
+	if c.final {
+		return c.writer.WriteLast(p)
+	}
+	return c.writer.Write(p)
+}
 
 // WriteBoth writes a and behind it b, as rawio's Writer does: it may use the room behind a.
 func (c *Conn) WriteBoth(a, b []byte) (int, error) { return c.writer.WriteBoth(a, b) }
@@ -140,12 +149,19 @@ func (c *Conn) run() {
 			return
 		}
 	}
-	if a := c.nc.RemoteAddr(); a != nil {
-		c.remote = a.String()
-	}
 	for ok := c.enter(idle, c.rest); ok && !c.s.isClosing(); {
 		ok = c.next()
 	}
+}
+
+// remoteAddr is made once, for the first Handler: after Begin.
+func (c *Conn) remoteAddr() string {
+	if c.remote == "" {
+		if a := c.nc.RemoteAddr(); a != nil {
+			c.remote = a.String()
+		}
+	}
+	return c.remote
 }
 
 // leave forgets a connection that was hijacked, or that Config.Begin has kept.
@@ -186,6 +202,7 @@ func (c *Conn) next() bool {
 	if q.Chunked || q.ContentLength > 0 {
 		begin = working
 	}
+	c.final = !wished && begin == awaiting
 	if !c.enter(begin, 0) {
 		return false
 	}

@@ -78,7 +78,7 @@ func (c *Conn) request(q *http1.Request) (*http.Request, *body, error) {
 		return nil, nil, err
 	}
 	r := &http.Request{
-		Method: string(q.Method), URL: u, RequestURI: target, Host: string(q.Host), RemoteAddr: c.remote,
+		Method: string(q.Method), URL: u, RequestURI: target, Host: string(q.Host), RemoteAddr: c.remoteAddr(),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: int(q.Minor), Close: !q.KeepAlive,
 		Header: header(&q.Fields), ContentLength: max(q.ContentLength, 0),
 	}
@@ -129,7 +129,7 @@ func header(f *http1.Fields) http.Header {
 func (c *Conn) refuse(bad *http1.Error) {
 	c.keep, c.linger = false, true
 	r := &http.Request{
-		Method: http.MethodGet, URL: &url.URL{Path: "/"}, Header: http.Header{}, Body: http.NoBody, RemoteAddr: c.remote,
+		Method: http.MethodGet, URL: &url.URL{Path: "/"}, Header: http.Header{}, Body: http.NoBody, RemoteAddr: c.remoteAddr(),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Close: true,
 	}
 	w := newWriter(c, r)

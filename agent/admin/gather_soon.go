@@ -152,13 +152,16 @@ func (a *gatherings[T]) answer(c *call, gather func(*call, *progress[T]) api.Lis
 	case <-patience.C:
 	case <-c.ctx.Done():
 	}
-	out, gathering := api.List[T]{Items: []T{}}, !g.isDone()
+	out, asking := api.List[T]{Items: []T{}}, !g.isDone()
 	if l := g.latest(time.Now()); l != nil {
 		out, c.age = l.List, max(c.age, time.Since(l.at))
-	} else if soFar := g.soFar.list.Load(); soFar != nil {
+		out.Renewing = asking
+		return out, nil
+	}
+	if soFar := g.soFar.list.Load(); soFar != nil {
 		out = (*soFar)()
 	}
-	out.Gathering = gathering
+	out.Gathering = true
 	return out, nil
 }
 

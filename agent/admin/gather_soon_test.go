@@ -49,21 +49,21 @@ func TestSessionsSoon(t *testing.T) {
 // TestOtherListsSoon: the same for all lists of which each node has a part, and each says while nodes are being asked.
 func TestOtherListsSoon(t *testing.T) {
 	type state struct {
-		rows, missing int
-		gathering     bool
+		rows, missing       int
+		gathering, renewing bool
 	}
 	for name, ask := range map[string]func(*api.Client, ...api.Option) (state, error){
 		"turned away": func(c *api.Client, opts ...api.Option) (state, error) {
 			l, err := c.TurnedAway(context.Background(), opts...)
-			return state{len(l.Items), len(l.Missing), l.Gathering}, err
+			return state{len(l.Items), len(l.Missing), l.Gathering, l.Renewing}, err
 		},
 		"snapshots": func(c *api.Client, opts ...api.Option) (state, error) {
 			l, err := c.SavedSnapshots(context.Background(), opts...)
-			return state{len(l.Items), len(l.Missing), l.Gathering}, err
+			return state{len(l.Items), len(l.Missing), l.Gathering, l.Renewing}, err
 		},
 		"accesses": func(c *api.Client, opts ...api.Option) (state, error) {
 			l, err := c.Accesses(context.Background(), api.AccessFilter{}, opts...)
-			return state{len(l.Items), len(l.Missing), l.Gathering}, err
+			return state{len(l.Items), len(l.Missing), l.Gathering, l.Renewing}, err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -91,12 +91,12 @@ func TestOtherListsSoon(t *testing.T) {
 						t.Errorf("%s: %+v, %v; want %+v", what, got, err, want)
 					}
 				}
-				look("while beta is asked", state{1, 1, true}, api.Soon())
+				look("while beta is asked", state{1, 1, true, false}, api.Soon())
 				time.Sleep(askTimeout)
-				look("when it has answered", state{3, 0, false}, api.Soon())
+				look("when it has answered", state{3, 0, false, false}, api.Soon())
 				time.Sleep(keepGathered)
-				look("while it is asked again", state{3, 0, true}, api.Soon())
-				look("who waits, for two rows", state{2, 0, false}, api.Page(2, ""))
+				look("while it is asked again", state{3, 0, false, true}, api.Soon())
+				look("who waits, for two rows", state{2, 0, false, false}, api.Page(2, ""))
 			})
 		})
 	}

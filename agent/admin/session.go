@@ -74,7 +74,8 @@ func listSessions(c *call) (api.List[api.Session], error) {
 	if err != nil {
 		return out, err
 	}
-	if q.state != "" && out.Totals != nil && v.FindNode(q.state) == nil { // one that has not answered yet is no mistake
+	late := slices.ContainsFunc(out.Missing, func(n api.Ref) bool { return n.Name == q.state })
+	if q.state != "" && out.Totals != nil && !late {
 		return out, q.checkState(*out.Totals)
 	}
 	return out, nil

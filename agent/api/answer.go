@@ -31,8 +31,10 @@ type List[T any] struct {
 	// Missing names nodes that were asked and did not answer in time: their
 	// part is not in the list.
 	Missing []Ref `json:"missing,omitempty"`
-	// Gathering is there with Soon alone, while nodes are being asked: asking again will tell more.
+	// Gathering and Renewing are there with Soon alone, while nodes are being asked. With the first the list has what they have
+	// answered so far, with the second what they answered the last time.
 	Gathering bool `json:"gathering,omitempty"`
+	Renewing  bool `json:"renewing,omitempty"`
 	// Totals is there where the list can be searched, unless a node of an older version does not count its part.
 	Totals *Totals `json:"totals,omitempty"`
 }

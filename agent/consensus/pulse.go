@@ -94,7 +94,7 @@ func (s *Store) pulseState() pulse.State {
 
 // logEnd is the last entry of the log, or of the snapshot if that is later.
 func (s *Store) logEnd() disk.Position {
-	end, err := s.diskLog.Last(s.raft.LastIndex())
+	end, err := s.diskLog.Last(s.behind.written(s.raft.LastIndex()))
 	if err != nil {
 		s.log.Warn().Err(err).Msg("the end of the log cannot be read")
 	}

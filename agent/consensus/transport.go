@@ -261,12 +261,20 @@ func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return withFreshConn(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
+	return t.canvass(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return withFreshConn(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+	return t.canvass(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+}
+
+// canvass asks for a vote, but not for a server whose disk hangs: Raft goes on beside such a write, and would lead again.
+func (t *transport) canvass(ask func() error) error {
+	if t.local.diskHangs() {
+		return errDiskHangs
+	}
+	return withFreshConn(ask)
 }
 
 // staleWithin is how soon a call over a connection that is gone fails.

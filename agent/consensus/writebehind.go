@@ -20,7 +20,7 @@ import (
 // has to agree, and the transport keeps from Raft and from other servers whatever would build on it until the write has ended:
 // a follower's answer for those entries, and every answer of this server.
 //
-// One write is under way at most, and all else that touches the log waits for it. Raft's cache above has the entries meanwhile.
+// One write is under way at most, and whatever else Raft asks of the log waits for it. The cache above has the entries meanwhile.
 type writeBehind struct {
 	below *disk.Log
 	leads func() bool // this server leads, and is not the only voter
@@ -52,6 +52,20 @@ func (w *writeBehind) awaitIndex(index uint64) error {
 		return p.err
 	}
 	return nil
+}
+
+// written is an index, or the last one before those that are being written.
+func (w *writeBehind) written(index uint64) uint64 {
+	p := w.last.Load()
+	if p == nil {
+		return index
+	}
+	select {
+	case <-p.done:
+		return index
+	default:
+		return min(index, p.first-1)
+	}
 }
 
 // StoreLogs implements raft.LogStore. Raft calls it from one goroutine.

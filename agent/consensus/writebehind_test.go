@@ -69,3 +69,20 @@ func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
 		<-ended
 	})
 }
+
+// TestHangingDiskStandsForNothing: the others reach no majority without it, and it gets none of theirs.
+func TestHangingDiskStandsForNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 2)
+		defer c.stopAll()
+		term := l.store.Status().Term
+		l.slow.Store(int64(8 * time.Second))
+		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses its role meanwhile
+		time.Sleep(7 * time.Second)
+		if st := l.store.Status(); st.IsLeader || st.Term != term {
+			t.Errorf("it leads: %t, in term %d after %d", st.IsLeader, st.Term, term)
+		}
+		l.slow.Store(0)
+		c.leader("")
+	})
+}

@@ -6,11 +6,10 @@ import "github.com/ushercluster/usher/agent/api"
 // answered: every look has them read their files.
 type accessesPage struct {
 	*visit
-	Filter  api.AccessFilter
-	Rows    []api.Access
-	Missing []string // nodes that did not answer
-	Asking  bool     // others may yet
-	More    string   // address with older rows
+	Filter   api.AccessFilter
+	Rows     []api.Access
+	Gathered gathered
+	More     string // address with older rows
 }
 
 func accesses(v *visit) (*sheet, error) {
@@ -19,13 +18,16 @@ func accesses(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Rows, p.Missing, p.Asking = l.Items, names(l.Missing), l.Gathering
-	if l.Next != "" && !p.Asking {
+	p.Rows, p.Gathered = l.Items, gatheredOf(v, l)
+	if l.Renewing { // an open page learns by this that it has ended
+		p.Gathered.Said += " " + v.T("The nodes are being asked.")
+	}
+	if l.Next != "" && !l.Gathering {
 		p.More = v.With("before", l.Next)
 	}
 	return &sheet{
 		Title: v.T("Who came"), Lead: v.T("Who signed in, opened a document or was refused at any door, the latest first."), Up: &link{v.T("Audit"), at("audit")},
-		Still: !p.Asking, Parts: []string{"accesses"}, Data: p,
+		Still: !l.Gathering && !l.Renewing, Parts: []string{"accesses"}, Data: p,
 	}, nil
 }
 

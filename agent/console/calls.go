@@ -24,7 +24,7 @@ type calls struct {
 
 // RoundTrip implements http.RoundTripper.
 func (c *calls) RoundTrip(r *http.Request) (*http.Response, error) {
-	c.gathered = c.gathered || strings.HasPrefix(r.URL.Path, "/v1/sessions") || r.URL.Query().Has("soon")
+	c.gathered = c.gathered || strings.HasPrefix(r.URL.Path, "/v1/sessions") || strings.HasPrefix(r.URL.Path, "/v1/documents/")
 	in := r.Clone(r.Context())
 	in.URL = &url.URL{Path: r.URL.Path, RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery}
 	in.Host, in.RemoteAddr, in.TLS = c.browser.Host, c.browser.RemoteAddr, c.browser.TLS

@@ -16,6 +16,7 @@ func findAll(v *visit) (*sheet, error) {
 	}
 	var out []table
 	var missing []string
+	var asking bool
 	rows, err := 0, error(nil)
 	add := func(t table, more error) {
 		if len(t.Rows) > 0 {
@@ -31,15 +32,18 @@ func findAll(v *visit) (*sheet, error) {
 	}))
 	sessions := func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		l, err := v.api.Sessions(ctx, api.SessionFilter{}, append(opts, api.Soon())...)
-		missing = names(l.Missing)
+		missing, asking = names(l.Missing), l.Gathering
 		return l, err
 	}
 	add(look(v, text, sessions, table{Title: v.T("Sessions"), Of: v.T("User")}, func(s api.Session) row {
 		return row{Name: v.UserOf(s), Href: at("sessions") + "?open=" + s.ID, More: v.T("on %s", s.Node.Name)}
 	}))
-	if len(missing) > 0 {
+	switch {
+	case len(missing) > 0:
 		s.Lead = v.T("Sessions of these nodes are not here yet: %s", v.Some(missing))
-	} else if rows == 1 && v.r.Header.Get(partsHeader) == "" {
+	case asking:
+		s.Lead = v.T("The nodes are being asked.")
+	case rows == 1 && v.r.Header.Get(partsHeader) == "":
 		return goTo(out[0].Rows[0].Href), err
 	}
 	if s.Title = v.T("Nothing is called %s", text); rows > 0 {

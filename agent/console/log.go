@@ -12,7 +12,8 @@ import (
 type logPage struct {
 	*visit
 	Log  api.NodeLog
-	More string // address with more lines
+	Cut  bool   // the node has more that are wanted
+	More string // address with more of them
 }
 
 func nodeLog(v *visit) (*sheet, error) {
@@ -24,7 +25,7 @@ func nodeLog(v *visit) (*sheet, error) {
 	slices.Reverse(l.Lines)
 	p := &logPage{visit: v, Log: l}
 	if len(l.Lines) > v.rowsWanted() {
-		p.Log.Lines, p.More = l.Lines[:v.rowsWanted()], v.moreRows()
+		p.Log.Lines, p.Cut, p.More = l.Lines[:v.rowsWanted()], true, v.moreRows()
 	}
 	return &sheet{
 		Title: v.T("What %s logged", name), Lead: v.T("The latest line first, without secrets. The audit says who looked."), Up: &link{name, at("nodes", name)},

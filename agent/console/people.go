@@ -71,7 +71,8 @@ func (v *visit) turnedAway() ([]table, error) {
 		}
 		t.Rows = append(t.Rows, row{Key: a.User + "\n" + a.Document + "\n" + a.Reason, Name: name, Cells: text(a.Document, sentence(a.Reason), strconv.Itoa(a.Count), v.When(a.Last))})
 	}
-	return []table{v.ofNodes(t, all.Gathering, all.Missing)}, err
+	t.Gathered = gatheredOf(v, all)
+	return []table{t}, err
 }
 
 func askSignUserOut(v *visit) (*question, error) {

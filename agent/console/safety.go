@@ -72,7 +72,8 @@ func (v *visit) savedSnapshots() (table, error) {
 	for _, s := range all.Items {
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, {Text: s.Name, Code: true}}})
 	}
-	return v.ofNodes(t, all.Gathering, all.Missing), err
+	t.Gathered = gatheredOf(v, all)
+	return t, err
 }
 
 func (v *visit) servers() table {

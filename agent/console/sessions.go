@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"net/url"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -15,8 +14,7 @@ type sessionsPage struct {
 	Finder   *finder
 	Sessions []api.Session
 	Open     *api.Session // with all that is known of it
-	Missing  []string     // nodes that did not answer, or not yet
-	Gathered time.Time    // zero: just now
+	Gathered gathered
 }
 
 // nodeChips is by how many nodes the list can be narrowed with a click. The page of a node leads to its own.
@@ -27,10 +25,7 @@ func sessions(v *visit) (*sheet, error) {
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		l, err := v.api.Sessions(ctx, api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, append(opts, api.Soon())...)
-		p.Missing = names(l.Missing)
-		if age := l.Age.D(); age > time.Second {
-			p.Gathered = v.Now.Add(-age)
-		}
+		p.Gathered = gatheredOf(v, l)
 		return l, err
 	}, "-seen", v.T("User, address or document"))
 	if err != nil {
@@ -57,14 +52,6 @@ func names(all []api.Ref) []string {
 		out = append(out, r.Name)
 	}
 	return out
-}
-
-// Unanswered names nodes whose part of a list is missing; "" for none.
-func (v *visit) Unanswered(nodes []string) string {
-	if len(nodes) == 0 {
-		return ""
-	}
-	return v.T("These nodes did not answer:") + " " + v.Some(nodes)
 }
 
 // UserOf names the user of a session.

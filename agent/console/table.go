@@ -1,7 +1,5 @@
 package console
 
-import "github.com/ushercluster/usher/agent/api"
-
 // tablesPage is a page of plain lists: all that most pages need.
 type tablesPage struct {
 	*visit
@@ -15,7 +13,7 @@ type table struct {
 	Head        []string // of the other columns
 	Rows        []row
 	None        string   // what would be there, and how to make the first
-	Missing     []string // nodes that have a part of the rows and did not answer
+	Gathered    gathered // where nodes have their parts of the rows
 	Finder      *finder  // nil: all rows are there
 	Acts        []act
 }
@@ -56,14 +54,4 @@ func (p *tablesPage) Around(t table) found { return found{p.visit, t.Finder} }
 func (v *visit) tables(s *sheet, all ...table) *sheet {
 	s.Parts, s.Data = []string{"tables"}, &tablesPage{v, all}
 	return s
-}
-
-// ofNodes says what a table lacks whose rows are gathered from nodes.
-func (v *visit) ofNodes(t table, gathering bool, missing []api.Ref) table {
-	if gathering && len(t.Rows) == 0 {
-		t.None = v.T("The nodes are being asked.")
-		return t
-	}
-	t.Missing = names(missing)
-	return t
 }

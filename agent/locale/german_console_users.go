@@ -207,6 +207,7 @@ func germanConsoleUsers() map[string]string {
 		"The provider %s knows this cluster":      "Der Anbieter %s kennt diesen Cluster",
 		"The token of %s":                         "Das Token von %s",
 		"There is none. Users need no seat.":      "Es gibt keine. Benutzer brauchen keinen Platz.",
+		"There are older ones.":                   "Es gibt ältere.",
 		"The nodes are being asked.":              "Die Knoten werden gefragt.",
 		"These nodes did not answer:":             "Diese Knoten haben nicht geantwortet:",
 		"All nodes were asked at %s.":             "Alle Knoten wurden um %s gefragt.",

@@ -14,10 +14,15 @@ import (
 func read(fd uintptr, p []byte) (int, error) { return call(unix.SYS_RECVFROM, fd, p, 0) }
 
 func write(fd uintptr, p []byte, last bool) (int, error) {
-	if last { // the system keeps the end of it back, for the packet that closes the connection
-		return call(unix.SYS_SENDTO, fd, p, unix.MSG_MORE)
+	if !last {
+		return call(unix.SYS_SENDTO, fd, p, 0)
 	}
-	return call(unix.SYS_SENDTO, fd, p, 0)
+	n, err := call(unix.SYS_SENDTO, fd, p, unix.MSG_MORE) // the system keeps its end back, for the packet that says that none follows
+	if n == len(p) {
+		// Close would send that, too, but throws it away if bytes have come that nobody read. This fails when the other end has gone.
+		_, _, _ = syscall.RawSyscall(unix.SYS_SHUTDOWN, fd, unix.SHUT_WR, 0)
+	}
+	return n, err
 }
 
 func call(what, fd uintptr, p []byte, flags uintptr) (int, error) {

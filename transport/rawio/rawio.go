@@ -61,8 +61,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return w.write(p, nil)
 }
 
-// WriteLast is Write for who closes the connection right after it, and expects nothing more from the other end. Its last bytes
-// and the end then travel in one packet.
+// WriteLast is Write for who closes the connection right after it. Where the system can do that, its last bytes and the end
+// travel in one packet.
 func (w *Writer) WriteLast(p []byte) (int, error) {
 	w.last = true
 	defer func() { w.last = false }()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -177,6 +178,18 @@ func TestWriteWithoutRoom(t *testing.T) {
 
 // TestLastWrite: all of it comes with the end, also what the socket has no room for at first.
 func TestLastWrite(t *testing.T) {
+	t.Run("with bytes unread", func(t *testing.T) {
+		here, there := pair(t)
+		_, err1 := io.WriteString(there, "ab")
+		_, err2 := here.Read(make([]byte, 1))
+		_, err3 := NewWriter(here).WriteLast([]byte(said))
+		if err := errors.Join(err1, err2, err3, here.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said { // a reset follows, and other systems drop what came before
+			t.Errorf("%q", got)
+		}
+	})
 	for _, sent := range [][]byte{[]byte(said), large()} {
 		here, there := pair(t)
 		written := make(chan error, 1)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -24,16 +25,24 @@ const (
 func (c *call) askEach(nodes []api.Ref, ask func(context.Context, api.Ref)) {
 	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
 	defer cancel()
-	slots := make(chan struct{}, maxAsked)
 	var wg sync.WaitGroup
-	for _, n := range nodes {
-		slots <- struct{}{}
-		wg.Go(func() {
-			free := sync.OnceFunc(func() { <-slots })
-			defer time.AfterFunc(soonAnswered, free).Stop()
-			ask(ctx, n)
-			free()
-		})
+	var asked atomic.Int64
+	var work func() // one after the other: a goroutine for each node would spend a tenth of the time on growing its stack
+	work = func() {
+		for i := asked.Add(1); i <= int64(len(nodes)); i = asked.Add(1) {
+			wg.Add(1)
+			relief := time.AfterFunc(soonAnswered, func() {
+				defer wg.Done()
+				work()
+			})
+			if ask(ctx, nodes[i-1]); !relief.Stop() {
+				return
+			}
+			wg.Done()
+		}
+	}
+	for range min(maxAsked, len(nodes)) {
+		wg.Go(work)
 	}
 	wg.Wait()
 }

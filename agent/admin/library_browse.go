@@ -34,7 +34,7 @@ func browseLibrary(c *call) (api.List[api.Entry], error) {
 	}
 	var all []*api.Entry
 	for f := range v.FilesBelow(row.ID(), folder, "") {
-		if !q.matches(f.Path[len(folder):]) {
+		if !q.matches(f.Path[len(folder):]) { // before its row is unpacked
 			continue
 		}
 		version, there := f.Present()

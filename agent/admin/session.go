@@ -124,7 +124,7 @@ func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.
 // those whose few all are on it for more.
 func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {
 	few := q
-	few.limit = min(q.limit, 3+4*q.limit/max(1, len(nodes)))
+	few.limit = min(q.limit, 2+4*q.limit/max(1, len(nodes)))
 	asked := newAskedNodes(refsOf(v, nodes))
 	q.soFar.offer(func() api.List[api.Session] { return cutSessions(q, asked.first(q.limit+1)) })
 	out, last := c.ask(v, asked, few)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 )
 
 // calls brings the requests of an api.Client to the API's handlers in this process, in the name of the browser whose
@@ -18,8 +19,9 @@ type calls struct {
 	// confirmed says that a majority has confirmed this node's state since the request began. What is read after that
 	// is no older, and needs no more questions to others.
 	confirmed bool
-	gathered  bool   // other nodes were asked for their part of a list
-	key       string // names the change that follows, so that it is done once however often it is sent
+	gathered  bool          // other nodes were asked for their part of a list
+	reused    time.Duration // for how much longer the API answers with the list that it has
+	key       string        // names the change that follows, so that it is done once however often it is sent
 }
 
 // RoundTrip implements http.RoundTripper.

@@ -45,6 +45,7 @@ type moment struct {
 	at       time.Time
 	took     time.Duration
 	gathered bool          // other nodes were asked
+	reused   time.Duration // as calls has it
 	newer    chan struct{} // closed when there is another one
 }
 
@@ -133,7 +134,7 @@ func (l *moment) rest() (least, most time.Duration) {
 	tired := 100 * l.took
 	if l.gathered {
 		tired = min(tired, gatherLook)
-		return max(tired, liveLeast), max(tired, liveMost)
+		return max(tired, liveLeast), max(tired, liveMost, l.reused)
 	}
 	return min(max(tired, liveLeast), liveSoon), min(max(2*tired, liveMost), liveTired)
 }
@@ -161,7 +162,7 @@ func (v *visit) pause(over context.Context, seen *moment) error {
 func (v *visit) lookAt(p page) (*moment, error) {
 	began := time.Now()
 	all := v.shared()
-	v.calls.gathered = false
+	v.calls.gathered, v.calls.reused = false, 0
 	if err := all.look(); err != nil {
 		return nil, err
 	}
@@ -173,7 +174,7 @@ func (v *visit) lookAt(p page) (*moment, error) {
 		return nil, &api.Problem{Status: 410}
 	}
 	f, err := all.render(s)
-	return &moment{frame: f, at: time.Now(), took: time.Since(began), gathered: v.calls.gathered, newer: make(chan struct{})}, err
+	return &moment{frame: f, at: time.Now(), took: time.Since(began), gathered: v.calls.gathered, reused: v.calls.reused, newer: make(chan struct{})}, err
 }
 
 // audience names all who see the same page as this browser.

@@ -73,6 +73,24 @@ func (p *Process) Start() error {
 	return p.spawn()
 }
 
+// StartAt is Start for a server: it returns when an address takes connections. After an error the process does not run.
+func (p *Process) StartAt(ctx context.Context, address string) error {
+	if err := p.Start(); err != nil {
+		return err
+	}
+	err := Until(ctx, time.Minute, p.Name+" listens", func(ctx context.Context) error {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err == nil {
+			err = c.Close()
+		}
+		return err
+	})
+	if err != nil {
+		return errors.Join(fmt.Errorf("%w; its last words:\n%s", err, p.Words()), p.Stop(ctx))
+	}
+	return nil
+}
+
 // spawn is called with the lock held.
 func (p *Process) spawn() error {
 	out, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -82,20 +81,7 @@ func (d *driver) engine(ctx context.Context, k kind, dir string) (*cluster.Proce
 		args = []string{self, "abuse", "engine", free[0]}
 	}
 	p := &cluster.Process{Name: "engine", Args: args, Log: filepath.Join(dir, "engine.log")}
-	if err := p.Start(); err != nil {
-		return nil, "", err
-	}
-	err = cluster.Until(ctx, 10*time.Second, "the engine listens", func(ctx context.Context) error {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", free[0])
-		if err == nil {
-			err = c.Close()
-		}
-		return err
-	})
-	if err != nil {
-		return nil, "", errors.Join(fmt.Errorf("%w; its last words:\n%s", err, p.Words()), p.Stop(ctx))
-	}
-	return p, free[0], nil
+	return p, free[0], p.StartAt(ctx, free[0])
 }
 
 // one measures one kind.

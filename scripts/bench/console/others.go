@@ -57,20 +57,7 @@ func startOthers(ctx context.Context, dir string, nodes, late int) (p *cluster.P
 		return nil, "", fmt.Errorf("find this program: %w", err)
 	}
 	p = &cluster.Process{Name: "others", Args: []string{"nice", "-n19", self, "console", "others", fmt.Sprintln(ports[0], nodes, late)}, Log: filepath.Join(dir, "others.log")}
-	if err := p.Start(); err != nil {
-		return nil, "", err
-	}
-	err = cluster.Until(ctx, time.Minute, "the other nodes listen", func(ctx context.Context) error {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", ports[0])
-		if err == nil {
-			err = c.Close()
-		}
-		return err
-	})
-	if err != nil {
-		return nil, "", errors.Join(fmt.Errorf("%w; their last words:\n%s", err, p.Words()), p.Stop(ctx))
-	}
-	return p, ports[0], nil
+	return p, ports[0], p.StartAt(ctx, ports[0])
 }
 
 // serveOthers is that copy. task is the address, how many nodes there are, and how many of them are late.

@@ -41,8 +41,8 @@ type Library struct {
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
 	Carriers []Carrier `json:"carriers"`
-	Whole    int       `json:"whole"` // carriers that have all files; this and Behind count those, too, that FewCarriers leaves out
-	Behind   int       `json:"behind"`
+	Whole    int       `json:"whole,omitempty"` // carriers that have all files; this and Behind count those, too, that FewCarriers leaves out
+	Behind   int       `json:"behind,omitempty"`
 }
 
 // FewCarriers has a library name so many at most: the node that answers, then those that are behind.

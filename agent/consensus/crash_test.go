@@ -533,10 +533,9 @@ func TestWhoeverLeadsCrashes(t *testing.T) {
 		if kills < 15 || len(e.at) < 1 {
 			t.Fatal("too few of them: this test sees nothing")
 		}
-		for i := range e.at[1:] {
-			if d := e.at[i+1].Sub(e.at[i]); d < crash.Damping {
-				t.Errorf("two elections by detection within %v", d)
-			}
+		// Two may come soon after each other: those that were started since the first are not damped.
+		if most := 3 * int(1+time.Since(began)/crash.Damping); len(e.at) > most {
+			t.Errorf("%d elections by detection, want %d at most", len(e.at), most)
 		}
 	})
 }

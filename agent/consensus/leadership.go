@@ -99,10 +99,10 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 				s.log.Info().Uint64(logs.Term, number).Msg("this node is no longer the central node")
 			}
 			s.metrics.leaderChanges.Inc()
-			s.paceHeartbeats(leads)
 			t := s.term.set(leads, number)
 			if leads {
 				s.wg.Go(func() { s.beginTerm(t) })
+				s.wg.Go(func() { s.recallHeartbeats(t) })
 			}
 			s.released.wake() // whoever was held back checks again
 		case <-s.stop:
@@ -110,16 +110,6 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 			return
 		}
 	}
-}
-
-// paceHeartbeats has a leader send one every 0.2 to 0.4 election timeouts. Raft's own pace is twice that, and was a third of what an
-// idle leader costs. Raft derives it, and the pause after a failed one, from the followers' timeout; the lease stays as it is.
-func (s *Store) paceHeartbeats(leads bool) {
-	timeout := s.cfg.Election
-	if leads {
-		timeout *= 2
-	}
-	s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout, rc.ElectionTimeout = timeout, timeout })
 }
 
 // beginTerm makes a term ready: the role is given up if this node's clock is far off, and

@@ -132,14 +132,6 @@ func (s *Store) awaitReachable(id raft.ServerID) {
 	}
 }
 
-// heartbeatAnswered is told when a server has answered a heartbeat.
-func (s *Store) heartbeatAnswered(id raft.ServerID) { s.heartbeats.Store(id, time.Now()) }
-
-func (s *Store) answersHeartbeats(id raft.ServerID) bool {
-	at, ok := s.heartbeats.Load(id)
-	return ok && time.Since(at.(time.Time)) < s.cfg.Election
-}
-
 func (s *Store) canDial(ctx context.Context, id peer.ID) bool {
 	ctx, cancel := context.WithTimeout(ctx, redialTimeout)
 	defer cancel()

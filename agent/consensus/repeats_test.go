@@ -65,29 +65,3 @@ func TestWritesOfAnIdleLeader(t *testing.T) {
 		}
 	})
 }
-
-// TestPaceOfHeartbeats: a leader's are seldom, yet twice within a timeout; and who has led notices a silent leader as soon as others.
-func TestPaceOfHeartbeats(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, l := settled(t, 3)
-		defer c.stopAll()
-		follower, election := l.store.otherServers()[0], l.store.cfg.Election
-		time.Sleep(election)
-		var last time.Time
-		for range 4000 {
-			time.Sleep(election / 200)
-			at, _ := l.store.heartbeats.Load(raft.ServerID(follower))
-			if gap := at.(time.Time).Sub(last); !last.IsZero() && gap != 0 && (gap < election/5 || gap > election/2) {
-				t.Fatalf("%v between two heartbeats, with a timeout of %v", gap, election)
-			}
-			last = at.(time.Time)
-		}
-		if err := l.store.Handover(t.Context(), follower); err != nil {
-			t.Fatal(err)
-		}
-		synctest.Wait()
-		if rc := l.store.raft.ReloadableConfig(); rc.HeartbeatTimeout != election || rc.ElectionTimeout != election {
-			t.Errorf("the former leader has %+v", rc)
-		}
-	})
-}

@@ -105,7 +105,7 @@ type Store struct {
 	applied      appliedIndex
 	pulse        *pulse.Hub
 	lost         sync.Map // peer.ID of servers whose pulse ended
-	heartbeats   sync.Map // raft.ServerID -> time.Time of the last one that a server has answered
+	heartbeats   *heartbeats
 	crash        *crash.Detector
 	agreement    agreement
 	votersLock   chan struct{}   // held by whoever changes the voters
@@ -174,9 +174,9 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	rc.ShutdownOnRemove = false // the agent decides what a removed node does
 	s.growth = newLogGrowth(max(s.cfg.LogBudget, s.newestSnapshot().Size))
 	s.diskLog = disk.NewLog(s.cfg.Stores, s.growth.add, s.log, s.cfg.Fatal)
+	s.heartbeats = newHeartbeats(s.cfg.Election)
 	s.behind = &writeBehind{below: s.diskLog, leads: s.leadsOthers}
-	s.trans = newTransport(s.cfg.Self, s.stream, hl, s)
-	s.trans.log = s.behind
+	s.trans = newTransport(s.cfg.Self, s.stream, hl, s, s.behind)
 	term := disk.GuardStable(s.cfg.Stores.Stable, s.cfg.Fatal)
 	var err error
 	if s.trans.catchUp, err = openCatchUp(s.cfg.Stores, term); err != nil {

@@ -35,6 +35,8 @@ type localServer interface {
 	voteRequested(*raft.RequestVoteRequest)
 	// awaitReachable waits while a server is known to be away, and the sender's term lasts.
 	awaitReachable(raft.ServerID)
+	// awaitHeartbeat waits until the next one is due.
+	awaitHeartbeat(raft.ServerID)
 	// heartbeatAnswered is told when a server has answered a heartbeat.
 	heartbeatAnswered(raft.ServerID)
 	// diskHangs reports whether this server's disk hangs.
@@ -68,14 +70,14 @@ const (
 )
 
 // newTransport listens; Raft gets nothing before start.
-func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local localServer) *transport {
+func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local localServer, entries *writeBehind) *transport {
 	nt := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: stream, MaxPool: maxPool, Timeout: rpcTimeout, Logger: log,
 		MaxRPCsInFlight: 1, // no pipeline: it can stand still for ever (raft#612)
 	})
 	return &transport{
 		NetworkTransport: nt, self: raft.ServerAddress(self), consumer: make(chan raft.RPC), done: make(chan struct{}),
-		exclusive: make(chan struct{}, 1), local: local, catchUp: new(catchUp), log: new(writeBehind),
+		exclusive: make(chan struct{}, 1), local: local, catchUp: new(catchUp), log: entries,
 	}
 }
 
@@ -194,10 +196,14 @@ func (t *transport) intercept(rpc raft.RPC) bool {
 // server that comes back would be kept waiting. Heartbeats are sent in any case,
 // but by a leader whose disk hangs: the others are to elect one that can write.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	heartbeat := len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
+	if heartbeat {
+		t.local.awaitHeartbeat(id)
+	}
 	if t.local.diskHangs() {
 		return errDiskHangs
 	}
-	if len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 {
+	if heartbeat {
 		return withFreshConn(func() error { return t.heartbeat(id, to, req, resp) })
 	}
 	t.local.awaitReachable(id)

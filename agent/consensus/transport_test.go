@@ -24,7 +24,7 @@ func TestNoPipeline(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newTransport("a", &stream{Listener: ln}, hclog.NewNullLogger(), nil)
+	w := newTransport("a", &stream{Listener: ln}, hclog.NewNullLogger(), nil, new(writeBehind))
 	defer w.NetworkTransport.Close()
 	if _, err := w.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Errorf("a pipeline, %v", err)

@@ -17,8 +17,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// refreshInterval bounds how late we notice a change that memberlist does not report.
-const refreshInterval = 200 * time.Millisecond
+// refreshInterval is how often Peers takes up new loads, and changes that memberlist does not report.
+const refreshInterval = 250 * time.Millisecond
 
 // How long leaving may take when the caller sets no deadline.
 const (
@@ -47,6 +47,7 @@ type Membership struct {
 	alive      atomic.Int64  // members that are not failed or left
 	refreshNow chan struct{} // memberlist reported a change
 	subs       subscribers
+	queried    queried // Run's own
 
 	life lifetime
 }
@@ -106,6 +107,7 @@ func (m *Membership) Run(ctx context.Context) error {
 		}
 		select {
 		case <-m.refreshNow:
+			m.transport.stirred.Store(true)
 		case <-cadence.Next(refreshInterval):
 		case <-ctx.Done():
 			return nil
@@ -113,12 +115,10 @@ func (m *Membership) Run(ctx context.Context) error {
 	}
 }
 
-// refresh queries memberlist, publishes a changed list and returns the peers whose
+// refresh publishes a changed list and returns the peers whose
 // boot or status changed.
 func (m *Membership) refresh(ctx context.Context) []transition {
-	ctx, cancel := context.WithTimeout(ctx, streamTimeout)
-	defer cancel()
-	states, err := m.transport.queryStates(ctx)
+	seen, err := m.states(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			m.log.Warn().Err(err).Msg("gossip gave no answer")
@@ -126,7 +126,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 		return nil
 	}
 	last := m.Peers()
-	next := merge(last, peersFromStates(states), m.reports.load, m.cfg.Now())
+	next := merge(last, seen, m.reports.load, m.cfg.Now())
 	if equalPeers(last, next) {
 		return nil
 	}
@@ -173,7 +173,7 @@ func (m *Membership) logTransition(t transition) {
 
 // Peers lists every node that gossip has known within the last 24 hours, including
 // this one, sorted by ID, with the highest boot of each. The list is shared: do not
-// modify it. Its loads are up to 0.2 s older than the newest report.
+// modify it. Its loads are up to 0.25 s older than the newest report.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
 // Peer looks one node up in Peers.

@@ -41,6 +41,31 @@ type nodeState struct {
 	State memberlist.NodeStateType
 }
 
+// queried is what memberlist said when it was asked last.
+type queried struct {
+	peers []peer.Peer
+	at    time.Time
+}
+
+// queryAnyway bounds how late a change is noticed that memberlist had nobody to tell of.
+const queryAnyway = 2 * time.Second
+
+// states are the nodes as memberlist has them. It gossips each change, so while it sends none it need not be asked.
+func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
+	if !m.transport.stirred.Swap(false) && time.Since(m.queried.at) < queryAnyway {
+		return m.queried.peers, nil
+	}
+	m.queried = queried{}
+	ctx, cancel := context.WithTimeout(ctx, streamTimeout)
+	defer cancel()
+	states, err := m.transport.queryStates(ctx)
+	if err != nil {
+		return nil, err
+	}
+	m.queried = queried{peersFromStates(states), time.Now()}
+	return m.queried.peers, nil
+}
+
 // queryStates asks memberlist for every node that it knows.
 func (t *transport) queryStates(ctx context.Context) ([]nodeState, error) {
 	q, err := newStateQuery()

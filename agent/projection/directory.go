@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Changes within a pause share one directory.
+// Changes that follow another one closely share one directory, after a pause.
 const (
 	directoryPause = 10 * time.Millisecond
 	longestPause   = 50 * time.Millisecond
@@ -40,6 +40,7 @@ func (p *Projection) Run(ctx context.Context) error {
 		}
 		if time.Since(rest) > directoryPause {
 			burst = time.Now()
+			continue
 		}
 		select {
 		case <-time.After(pauseAfter(time.Since(burst))):

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/internal/cadence"
 	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -118,8 +119,7 @@ func (h *Hub) drop(l *link) {
 // in one write.
 func (h *Hub) write(ctx context.Context, l *link) {
 	defer l.hangUp()
-	t := time.NewTicker(beatEvery)
-	defer t.Stop()
+	beat := cadence.Next(beatEvery)
 	var buf []byte
 	next := h.frame(kindBeat)
 	for {
@@ -138,8 +138,8 @@ func (h *Hub) write(ctx context.Context, l *link) {
 		h.metrics.sent.Add(float64(n))
 		select {
 		case next = <-l.outbox:
-		case <-t.C:
-			next = h.frame(kindBeat)
+		case <-beat:
+			next, beat = h.frame(kindBeat), cadence.Next(beatEvery)
 		case <-ctx.Done():
 			return
 		}

@@ -1,0 +1,49 @@
+package consensus
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// TestPaceOfHeartbeats: a leader's are seldom, yet twice within a timeout, and go to all followers together.
+func TestPaceOfHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		followers, election := l.store.otherServers(), l.store.cfg.Election
+		time.Sleep(election)
+		var last time.Time
+		for range 4000 {
+			time.Sleep(election / 200)
+			synctest.Wait()
+			at, other := l.store.heartbeats.lastAnswer(raft.ServerID(followers[0])), l.store.heartbeats.lastAnswer(raft.ServerID(followers[1]))
+			if time.Since(at) < election/20 || time.Since(other) < election/20 {
+				continue // one may be on its way
+			}
+			if gap := at.Sub(last); !last.IsZero() && gap != 0 && (gap-election*2/5).Abs() > election/20 {
+				t.Fatalf("%v between two heartbeats, with a timeout of %v", gap, election)
+			}
+			if at.Sub(other).Abs() > election/20 {
+				t.Fatalf("one follower answered %v after the other", at.Sub(other))
+			}
+			last = at
+		}
+	})
+}
+
+func TestWhenHeartbeatsAreDue(t *testing.T) {
+	const ms = time.Millisecond
+	h := newHeartbeats(400 * ms)
+	if due := h.due("new"); due.After(time.Now()) {
+		t.Errorf("the first one waits for %v", time.Until(due))
+	}
+	for answered, want := range map[time.Duration]time.Duration{ms: 160 * ms, 159 * ms: 160 * ms, 160 * ms: 320 * ms, 1000 * ms: 1120 * ms} {
+		h.answered.Store(raft.ServerID("a"), h.origin.Add(answered))
+		if got := h.due("a").Sub(h.origin); got != want {
+			t.Errorf("answered after %v: due after %v, want %v", answered, got, want)
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package membership
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// Type bytes of memberlist's messages.
+const (
+	typePing     = 0
+	typeAck      = 2
+	typeSuspect  = 3
+	typeAlive    = 4
+	typeDead     = 5
+	typeCompound = 7  // a count, a length of two bytes for each part, the parts
+	typeChecked  = 12 // a check sum of four bytes, then another packet
+)
+
+// messagesIn takes a packet of memberlist apart, as far as it is whole. Each message begins with its type.
+func messagesIn(packet []byte) [][]byte {
+	if len(packet) > 5 && packet[0] == typeChecked {
+		packet = packet[5:]
+	}
+	switch {
+	case len(packet) < 2:
+		return nil
+	case packet[0] != typeCompound:
+		return [][]byte{packet}
+	}
+	head := min(2+2*int(packet[1]), len(packet))
+	var all [][]byte
+	for lengths, rest := packet[2:head], packet[head:]; len(lengths) >= 2; lengths = lengths[2:] {
+		n := int(binary.BigEndian.Uint16(lengths))
+		if n == 0 || n > len(rest) {
+			break
+		}
+		all, rest = append(all, rest[:n]), rest[n:]
+	}
+	return all
+}
+
+// tellsOfStates reports whether a packet says that a node is alive, suspect or dead.
+func tellsOfStates(packet []byte) bool {
+	return slices.ContainsFunc(messagesIn(packet), func(m []byte) bool {
+		return m[0] == typeSuspect || m[0] == typeAlive || m[0] == typeDead
+	})
+}

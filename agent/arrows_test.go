@@ -20,10 +20,10 @@ const module = "github.com/ushercluster/usher/"
 // place that says so.
 var layers = [][]string{
 	0: { // vocabulary, and what could serve any program
-		"fsm/peer", "agent/datadir", "agent/logs", "transport/rawio", "agent/door/proxyproto", "agent/backup", "agent/scrub", "agent/durable", "agent/internal/egress", "agent/internal/cadence", "agent/scheduler/output", "agent/charset", "agent/content",
+		"fsm/peer", "agent/datadir", "agent/logs", "transport/rawio", "agent/door/proxyproto", "agent/backup", "agent/scrub", "agent/durable", "agent/internal/egress", "agent/internal/cadence", "agent/internal/deadline", "agent/scheduler/output", "agent/charset", "agent/content",
 		"agent/door/corpus", "agent/race", "fsm/seatoracle", "agent/oidc/oidctest", "agent/locale", "agent/ldap/ldaptest", "agent/kerberos/kerberostest", "agent/account", "agent/saml/samltest",
 	},
-	1: {"fsm", "transport", "transport/memnet", "agent/api", "agent/door/http1", "agent/yamlfile", "agent/keypair", "agent/internal/inquiry", "agent/library/folder", "agent/library/archive", "agent/door/cookie"},
+	1: {"fsm", "transport", "transport/memnet", "agent/api", "agent/door/http1", "agent/yamlfile", "agent/keypair", "agent/internal/inquiry", "agent/library/folder", "agent/library/archive", "agent/door/cookie", "agent/door/trunk"},
 	2: { // parts that do not know each other
 		"agent/placement", "agent/document", "agent/rules", "agent/grant", "agent/user", "agent/assertion", "agent/branding", "agent/membership", "agent/identity", "agent/config", "agent/license",
 		"agent/engine", "agent/engine/builtin", "agent/internal/certs", "agent/qlikview", "agent/qliksense", "agent/taskspec", "agent/node",

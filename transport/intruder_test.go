@@ -44,6 +44,7 @@ var welcome = map[transport.Proto][]string{
 	transport.ProtoRaft:         {"a server"},
 	transport.ProtoPulse:        {"a server"},
 	transport.ProtoAPI:          {"a server", "an edge"},
+	transport.ProtoTrunk:        {"a server", "an edge"},
 	transport.ProtoSession:      {"a server", "an edge"},
 	transport.ProtoContent:      {"a server"},
 	transport.ProtoJoin: {

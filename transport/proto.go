@@ -12,11 +12,12 @@ const (
 	ProtoPulse        Proto = "usher/pulse/1"   // how far each server's Raft log and state are
 	ProtoAPI          Proto = "usher/api/1"     // HTTP/1.1: forwarded calls
 	ProtoSession      Proto = "usher/session/1" // HTTP/1.1: users' requests between doors
+	ProtoTrunk        Proto = "usher/trunk/1"   // many connections of usher/session/1 in one
 	ProtoContent      Proto = "usher/content/1" // HTTP/1.1: files of libraries
 	ProtoJoin         Proto = "usher/join/1"    // the only one without a client certificate
 )
 
 // Protos lists every protocol that a port may carry.
 func Protos() []Proto {
-	return []Proto{ProtoGossip, ProtoGossipStream, ProtoRaft, ProtoPulse, ProtoAPI, ProtoSession, ProtoContent, ProtoJoin}
+	return []Proto{ProtoGossip, ProtoGossipStream, ProtoRaft, ProtoPulse, ProtoAPI, ProtoSession, ProtoTrunk, ProtoContent, ProtoJoin}
 }

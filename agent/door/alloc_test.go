@@ -88,7 +88,12 @@ func newPairWith(tb testing.TB, change func(*Config)) *pair {
 func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
 	ids := [2]peer.ID{peer.ID(strings.Repeat("a", 16)), peer.ID(strings.Repeat("b", 16))}
 	p := &pair{users: [2]net.Listener{listen(tb), listen(tb)}}
-	peers := [2]net.Listener{listen(tb), listen(tb)}
+	peers, trunks := [2]net.Listener{listen(tb), listen(tb)}, [2]net.Listener{listen(tb), listen(tb)}
+	dial := func(l net.Listener) peerDialer {
+		return func(ctx context.Context, _ peer.ID) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", l.Addr().String())
+		}
+	}
 	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}, Engines: []placement.Candidate{{
 		Engine: peer.MakeEngineID(ids[1], "app"), Status: peer.StatusAlive, State: peer.StateActive, Health: peer.Healthy,
 	}}}
@@ -99,10 +104,10 @@ func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
 	for i := range p.doors {
 		cfg := Config{
 			Self: ids[i], Users: p.users[i], Registerer: prometheus.NewRegistry(),
-			Peers: Peers{Listener: peers[i], Remote: func(net.Conn) peer.ID { return ids[1-i] },
-				Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
-					return new(net.Dialer).DialContext(ctx, "tcp", peers[1-i].Addr().String())
-				}},
+			Peers: Peers{
+				Remote:   func(net.Conn) peer.ID { return ids[1-i] },
+				Listener: peers[i], Dial: dial(peers[1-i]), Trunks: trunks[i], DialTrunk: dial(trunks[1-i]),
+			},
 			Directory: func() *Directory { return dir }, Settings: func() *Settings { return settings },
 			Keys: func() []Key { return keyRing },
 		}

@@ -324,7 +324,10 @@ func TestPinnedConnection(t *testing.T) {
 		}
 		// Local: the user's two, one for each door that was used, and the engine's.
 		// Remote: the user's, the one between the doors, and the engine's.
-		const ends = 2 * 3
+		ends := 2 * 3
+		if s.trunks && at != owner {
+			ends -= 2 // a stream is not counted
+		}
 		before := s.net.Conns()
 		b.leaveConnections()
 		synctest.Wait()

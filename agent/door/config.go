@@ -36,11 +36,14 @@ type Peers struct {
 	// Listener hands out authenticated connections of usher/session/1. The door
 	// closes it.
 	Listener net.Listener
-	// Remote says which agent is at the other end of a connection from Listener;
+	// Remote says which agent is at the other end of a connection from Listener or Trunks;
 	// "" refuses it.
 	Remote func(net.Conn) peer.ID
 	// Dial opens an authenticated usher/session/1 connection.
 	Dial func(ctx context.Context, to peer.ID) (net.Conn, error)
+	// Trunks and DialTrunk are Listener and Dial for usher/trunk/1.
+	Trunks    net.Listener
+	DialTrunk func(ctx context.Context, to peer.ID) (net.Conn, error)
 }
 
 // NodeInfo is what the door needs to know of a node.
@@ -190,7 +193,7 @@ func (c *Config) check() error {
 	switch {
 	case !c.Self.Valid():
 		return fmt.Errorf("door: own node id %q is malformed", c.Self)
-	case c.Users == nil, c.Peers.Listener == nil, c.Peers.Remote == nil, c.Peers.Dial == nil:
+	case c.Users == nil, c.Peers.Listener == nil, c.Peers.Remote == nil, c.Peers.Dial == nil, c.Peers.Trunks == nil, c.Peers.DialTrunk == nil:
 		return errors.New("door: a listener or the way to other agents is missing")
 	case c.Redirect != nil && c.TLS == nil:
 		return errors.New("door: users can only be sent to TLS where there is TLS")

@@ -56,9 +56,12 @@ type site struct {
 	tick     chan struct{}
 	wait     sync.WaitGroup
 	http2    bool // browsers speak it; see TestOverHTTP2
+	trunks   bool // doors take them whenever they can; see TestOverTrunks
 
 	configure func(*node, *Config)
 }
+
+const trunkPort = ":14748"
 
 // agentsFunc answers other agents in place of a door's own handler, inner.
 type agentsFunc func(inner http.Handler, w http.ResponseWriter, r *http.Request)
@@ -101,6 +104,7 @@ func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
 		status: map[peer.ID]peer.Status{}, state: map[peer.ID]peer.State{},
 		reports: map[peer.EngineID]peer.EngineLoad{}, reported: map[peer.ID]time.Time{}, tick: make(chan struct{}),
 		registry: prometheus.NewRegistry(), configure: configure, http2: strings.HasPrefix(t.Name(), "TestOverHTTP2/"),
+		trunks: strings.HasPrefix(t.Name(), "TestOverTrunks/"),
 	}
 	s.users = s.net.Host("users", "10.9.0.1")
 	for i := range n {
@@ -139,6 +143,16 @@ func (s *site) start(nd *node) {
 		}
 		return l
 	}
+	dial := func(port string) peerDialer {
+		return func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			for _, o := range s.nodes {
+				if o.id == to {
+					return nd.host.DialContext(ctx, "tcp", o.ip+port)
+				}
+			}
+			return nil, fmt.Errorf("no node %s", to)
+		}
+	}
 	cfg := Config{
 		Self: nd.id, Users: listen(":80"),
 		Peers: Peers{
@@ -152,14 +166,7 @@ func (s *site) start(nd *node) {
 				}
 				return ""
 			},
-			Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
-				for _, o := range s.nodes {
-					if o.id == to {
-						return nd.host.DialContext(ctx, "tcp", o.ip+":14747")
-					}
-				}
-				return nil, fmt.Errorf("no node %s", to)
-			},
+			Dial: dial(":14747"), Trunks: listen(trunkPort), DialTrunk: dial(trunkPort),
 		},
 		Local:     []Engine{nd.engine},
 		Directory: func() *Directory { return s.directory(nd) },
@@ -191,6 +198,9 @@ func (s *site) start(nd *node) {
 	d, err := Open(cfg)
 	if err != nil {
 		s.t.Fatal(err)
+	}
+	if s.trunks {
+		d.peers.crowdOfOne()
 	}
 	d.servers.agents.Answer = func(c *serve.Conn, q *http1.Request) {
 		answer := nd.agents.Load()

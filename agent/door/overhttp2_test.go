@@ -10,7 +10,7 @@ import (
 // TestOverHTTP2 runs tests of sessions, applications, sign-ins, grants and headers once more, with browsers that speak HTTP/2. By its
 // name a site knows that they shall.
 func TestOverHTTP2(t *testing.T) {
-	for _, test := range []func(*testing.T){
+	runAgain(t,
 		TestAccountsThatNobodyAllowed, TestAdmission, TestAnotherUserGetsAnotherSession, TestAnswerOfAnotherBrowser,
 		TestAnswerTakenTwice, TestAnswersGoToThisSiteAlone, TestApplicationWithItsOwnSignIn, TestBackToThisHost, TestBusyIsNotIdle,
 		TestClientKey, TestClientKeyAtTwoApplications, TestCloseSession, TestClosedApplication, TestCompression, TestCookieOfAnotherApplication,
@@ -33,7 +33,13 @@ func TestOverHTTP2(t *testing.T) {
 		TestWhereThePortalIs, TestWhoIsAskedToSignIn,
 		TestTwoApplications, TestSignedInFastPath, TestPasswordForm, TestForgedForm, TestGuesses,
 		TestLookAgain, TestFormOfAnotherHost,
-	} {
+	)
+}
+
+// runAgain runs tests as parts of another one, each by its own name.
+func runAgain(t *testing.T, tests ...func(*testing.T)) {
+	t.Helper()
+	for _, test := range tests {
 		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
 		t.Run(name[strings.LastIndexByte(name, '.')+1:], test)
 	}

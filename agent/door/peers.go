@@ -14,16 +14,18 @@ import (
 
 // peerPools are the connections to the doors of other agents, a pool for each.
 type peerPools struct {
-	cfg  upstream.Config // without Dial
-	dial func(context.Context, peer.ID) (net.Conn, error)
+	cfg             upstream.Config // without Dial and DialTrunk
+	dial, dialTrunk peerDialer
 
 	mu     sync.Mutex
 	pools  map[peer.ID]*upstream.Pool
 	closed bool
 }
 
-func newPeerPools(dial func(context.Context, peer.ID) (net.Conn, error), cfg upstream.Config) *peerPools {
-	return &peerPools{cfg: cfg, dial: dial, pools: map[peer.ID]*upstream.Pool{}}
+type peerDialer func(context.Context, peer.ID) (net.Conn, error)
+
+func newPeerPools(dial, dialTrunk peerDialer, cfg upstream.Config) *peerPools {
+	return &peerPools{cfg: cfg, dial: dial, dialTrunk: dialTrunk, pools: map[peer.ID]*upstream.Pool{}}
 }
 
 // to is the pool of one agent.
@@ -35,6 +37,7 @@ func (p *peerPools) to(id peer.ID) *upstream.Pool {
 	}
 	cfg := p.cfg
 	cfg.Dial = func(ctx context.Context) (net.Conn, error) { return p.dial(ctx, id) }
+	cfg.DialTrunk = func(ctx context.Context) (net.Conn, error) { return p.dialTrunk(ctx, id) }
 	pool := upstream.NewPool(cfg)
 	p.pools[id] = pool
 	if p.closed {

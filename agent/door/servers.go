@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/h2"
 	"github.com/ushercluster/usher/agent/door/http1"
 	"github.com/ushercluster/usher/agent/door/serve"
+	"github.com/ushercluster/usher/agent/door/trunk"
 )
 
 // Limits of a request's head.
@@ -26,6 +27,7 @@ type servers struct {
 	users, agents *serve.Server
 	http2         *h2.Server    // nil in cleartext
 	redirect      *serve.Server // nil where there is none
+	trunks        *trunk.Server // their streams are served by agents
 }
 
 func (d *Door) makeServers() {
@@ -49,6 +51,31 @@ func (d *Door) makeServers() {
 	d.servers.agents = server(nil, d.answerAgent, 4*keepAlive, http1.Limits{
 		Head: maxAgentHead, Fields: 2 * maxHeadFields, Target: maxTargetLen,
 	})
+	d.servers.trunks = trunk.NewServer(d.log)
+}
+
+// acceptTrunks has each stream of other agents' trunks served as a connection of theirs, until the listener is closed.
+func (d *Door) acceptTrunks() {
+	l := listener{Listener: d.cfg.Peers.Trunks, remote: d.cfg.Peers.Remote}
+	for {
+		nc, err := l.Accept()
+		if err != nil {
+			return
+		}
+		agent := nc.(*clientConn).agent
+		d.servers.trunks.Serve(nc, func(s *trunk.Stream) { d.servers.agents.ServeConn(&clientConn{Conn: s, agent: agent}) })
+	}
+}
+
+// shutdownAgents closes what other doors arrive by, and waits for their requests.
+func (d *Door) shutdownAgents(ctx context.Context) error {
+	if err := d.servers.agents.Shutdown(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	defer cancel()
+	d.servers.trunks.Shutdown(ctx)
+	return nil
 }
 
 // proxyKeepAlive is more than balancers keep idle connections for: Google's do for 600 s. Who closes first must be

@@ -23,6 +23,8 @@ func (d *Door) Shutdown(ctx context.Context) error {
 	d.SetServing(false)
 	defer d.Close()
 	d.servers.users.LastAnswers() // who keeps a connection takes another door with the next one
+	_ = d.cfg.Peers.Trunks.Close()
+	d.servers.trunks.Retire() // now, so that no request is on its way by them when the server closes
 	if s := d.servers.http2; s != nil {
 		s.GoAway()
 	}
@@ -39,7 +41,7 @@ func (d *Door) Shutdown(ctx context.Context) error {
 	if err := d.shutdownUsers(ctx); err != nil {
 		return fmt.Errorf("finish the requests of users: %w", err)
 	}
-	if err := d.servers.agents.Shutdown(ctx); err != nil {
+	if err := d.shutdownAgents(ctx); err != nil {
 		return fmt.Errorf("finish the requests of other doors: %w", err)
 	}
 	if err := d.active.wait(ctx); err != nil {
@@ -86,6 +88,8 @@ func (d *Door) Close() {
 		s.Close()
 	}
 	_ = d.cfg.Peers.Listener.Close()
+	_ = d.cfg.Peers.Trunks.Close()
+	d.servers.trunks.Close()
 	d.peers.closeAll()
 	for _, e := range d.owner.engines {
 		_ = e.pool.CloseAll() // returns nothing but nil

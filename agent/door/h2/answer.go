@@ -237,7 +237,7 @@ func (x *Conn) allow(n int, impatient bool) (int, error) {
 		switch {
 		case x.gone || x.closed || c.over:
 			return 0, errGone
-		case x.writeBy.passed(c.s.cfg.Now()):
+		case x.writeBy.Passed(c.s.cfg.Now):
 			x.stalled = true
 			return 0, os.ErrDeadlineExceeded
 		case impatient:

@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/ushercluster/usher/agent/internal/deadline"
 )
 
 // Conn is a connection of HTTP/1.1 in memory, by which the requests of one client come, one after the other. It is safe for
@@ -46,14 +48,14 @@ type Conn struct {
 	gone     bool // the client has taken the request back, or left
 	closed   bool
 
-	readBy, writeBy deadline
-	begins          deadline // until then a request waits
+	readBy, writeBy deadline.Deadline
+	begins          deadline.Deadline // until then a request waits
 }
 
 func newConn(c *client) *Conn {
 	x := &Conn{c: c}
 	x.readable.L = &c.mu
-	x.readBy.wake, x.writeBy.wake, x.begins.wake = &x.readable, &c.room, &x.readable
+	x.readBy.Wake, x.writeBy.Wake, x.begins.Wake = &x.readable, &c.room, &x.readable
 	return x
 }
 
@@ -81,7 +83,7 @@ func (x *Conn) NextRequest() bool {
 		}
 		x.since = c.s.cfg.Now()
 		c.resting = append(c.resting, x)
-		for !x.assigned && !x.gone && !x.closed && !x.readBy.passed(c.s.cfg.Now()) {
+		for !x.assigned && !x.gone && !x.closed && !x.readBy.Passed(c.s.cfg.Now) {
 			x.readable.Wait()
 		}
 		if !x.assigned {
@@ -89,7 +91,7 @@ func (x *Conn) NextRequest() bool {
 			return false
 		}
 	}
-	for x.assigned = false; !x.begins.at.IsZero() && !x.begins.passed(c.s.cfg.Now()); x.readable.Wait() {
+	for x.assigned = false; x.begins.IsSet() && !x.begins.Passed(c.s.cfg.Now); x.readable.Wait() {
 		if x.gone || x.closed {
 			return false // nothing was done for it
 		}
@@ -137,7 +139,7 @@ func (x *Conn) Read(p []byte) (int, error) {
 		switch {
 		case x.closed:
 			return 0, net.ErrClosed
-		case x.readBy.passed(x.c.s.cfg.Now()):
+		case x.readBy.Passed(x.c.s.cfg.Now):
 			return 0, os.ErrDeadlineExceeded
 		case x.gone:
 			return 0, io.EOF
@@ -241,9 +243,9 @@ func (x *Conn) Close() error {
 	}
 	x.closed = true
 	x.stopResting()
-	x.readBy.stop()
-	x.writeBy.stop()
-	x.begins.stop()
+	x.readBy.Stop()
+	x.writeBy.Stop()
+	x.begins.Stop()
 	stalled := x.stalled
 	stream, why := x.stream, internalError
 	var last []byte
@@ -291,44 +293,12 @@ func (x *Conn) SetReadDeadline(t time.Time) error { return x.set(&x.readBy, t) }
 // SetWriteDeadline implements net.Conn. It ends waits for a window; who takes nothing at all is cut off after writeTimeout.
 func (x *Conn) SetWriteDeadline(t time.Time) error { return x.set(&x.writeBy, t) }
 
-func (x *Conn) set(d *deadline, t time.Time) error {
+func (x *Conn) set(d *deadline.Deadline, t time.Time) error {
 	x.c.mu.Lock()
 	defer x.c.mu.Unlock()
 	if x.closed {
 		return net.ErrClosed
 	}
-	d.set(t, x.c.s.cfg.Now())
+	d.Set(t, x.c.s.cfg.Now)
 	return nil
-}
-
-// deadline ends waits. Its methods are called with the lock that wake has.
-type deadline struct {
-	at    time.Time // zero: never
-	timer *time.Timer
-	wake  *sync.Cond
-}
-
-func (d *deadline) passed(now time.Time) bool { return !d.at.IsZero() && !now.Before(d.at) }
-
-func (d *deadline) set(t, now time.Time) {
-	d.stop()
-	if d.at = t; t.IsZero() {
-		return
-	}
-	if wait := t.Sub(now); wait > 0 {
-		d.timer = time.AfterFunc(wait, func() {
-			d.wake.L.Lock()
-			defer d.wake.L.Unlock()
-			d.wake.Broadcast()
-		})
-		return
-	}
-	d.wake.Broadcast()
-}
-
-func (d *deadline) stop() {
-	if d.timer != nil {
-		d.timer.Stop()
-		d.timer = nil
-	}
 }

@@ -245,10 +245,9 @@ func (x *Conn) assign(stream uint32, h *head, ended bool) {
 	x.in, x.chunked = h.appendRequest(x.in[:0], ended)
 	x.head = len(x.in)
 	x.at, x.received, x.freed, x.opened = 0, 0, 0, 0
-	if x.begins.at = (time.Time{}); x.c.s.cfg.Delay != nil {
+	if x.begins.Set(time.Time{}, x.c.s.cfg.Now); x.c.s.cfg.Delay != nil {
 		if d := x.c.s.cfg.Delay(x.c.nc); d > 0 {
-			now := x.c.s.cfg.Now()
-			x.begins.set(now.Add(d), now)
+			x.begins.Set(x.c.s.cfg.Now().Add(d), x.c.s.cfg.Now)
 		}
 	}
 	x.readable.Broadcast()

@@ -21,11 +21,17 @@ type BorrowedConn struct {
 	writer *rawio.Writer
 }
 
-// Borrow returns a connection that has been idle and is healthy; nil when there is none,
+// Borrow returns a connection that has been idle and is healthy, or a stream of the trunk; nil when there is none,
 // for RoundTrip to open one. repeatable says that the request can be sent once more if the connection
 // ends under it.
 func (p *Pool) Borrow(repeatable bool) *BorrowedConn {
-	c := p.takeIdle(repeatable)
+	var c *conn
+	if p.crowded() {
+		c = p.takeStream()
+	}
+	if c == nil {
+		c = p.takeIdle(repeatable)
+	}
 	if c == nil {
 		return nil
 	}

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/trunk"
 )
 
 // slack is by how much a socket's deadline may be later than asked for. Within it
@@ -19,6 +21,9 @@ type conn struct {
 	pool *Pool
 	pin  *Pin
 	peek *peeker // nil when the connection cannot be asked without reading
+
+	shared *trunk.Stream // what nc reads, where that is one
+	trunk  *trunk.Trunk  // which it is on
 
 	br     *bufio.Reader // only during an exchange
 	reused bool          // has served an exchange before this one

@@ -30,6 +30,11 @@ type Config struct {
 	// life; else only heads of answers are. It is for destinations that are one process with many tasks: one of
 	// them may be late while the others are not.
 	AnyByte bool
+	// DialTrunk opens a connection that speaks as package trunk does, for Borrow when many wait. It needs AnyByte, and
+	// that CheckSilent is called; nil: the destination has none.
+	DialTrunk func(ctx context.Context) (net.Conn, error)
+	// Crowd is how many that are, the new one included; 0: 5. For fewer a trunk would be two more goroutines on their way, and save nothing.
+	Crowd int
 }
 
 func (c Config) withDefaults() Config {
@@ -44,6 +49,9 @@ func (c Config) withDefaults() Config {
 	orDuration(&c.BodyIdle, 30*time.Second)
 	if c.MaxIdle == 0 {
 		c.MaxIdle = 4096
+	}
+	if c.Crowd == 0 {
+		c.Crowd = 5
 	}
 	if c.Buffers == nil {
 		c.Buffers = new(Buffers)
@@ -69,11 +77,12 @@ type Pool struct {
 	sweep     *time.Timer // closes what is idle for too long; nil when none is
 	closed    bool
 	dialQueue dialQueue
+	shared    shared
 	// dials ends, by endDials, when connections that are being opened are not wanted.
 	dials    context.Context
 	endDials context.CancelFunc
 
-	watchers sync.WaitGroup
+	watchers, trunks sync.WaitGroup
 }
 
 // NewPool returns a pool without connections.
@@ -107,6 +116,7 @@ func (p *Pool) Close() error {
 	idle := p.idle
 	p.idle = nil
 	p.stopSweepLocked()
+	p.retireTrunk()
 	p.mu.Unlock()
 	p.discard(idle)
 	p.watchers.Wait()
@@ -125,10 +135,14 @@ func (p *Pool) CloseAll() error {
 	for c := range p.live {
 		live = append(live, c)
 	}
+	for _, t := range p.shared.running {
+		t.Close()
+	}
 	p.mu.Unlock()
 	for _, c := range live {
 		c.nc.Close()
 	}
+	defer p.trunks.Wait()
 	return p.Close()
 }
 
@@ -241,6 +255,11 @@ func (p *Pool) release(c *conn) {
 	}
 	p.mu.Lock()
 	c.unused()
+	if c.shared != nil {
+		p.releaseStream(c)
+		p.mu.Unlock()
+		return
+	}
 	if p.closed || len(p.idle) >= p.cfg.MaxIdle || c.ended.Load() {
 		p.mu.Unlock()
 		c.close()

@@ -58,6 +58,7 @@ func (p *Pool) CutSilent() {
 	idle := p.idle
 	p.idle = nil
 	p.stopSweepLocked()
+	p.retireTrunk()
 	p.dialQueue.refuse(context.Canceled)
 	if p.endDials(); !p.closed {
 		p.dials, p.endDials = context.WithCancel(context.Background())
@@ -82,10 +83,11 @@ func (p *Pool) CutSilent() {
 // connection can be dead for one side alone, when a firewall or a packet that was lost ended
 // it for the other: whoever has sent a request, and had it acknowledged, would wait for the
 // kernel's usual time. The answer to a probe is then a reset (RFC 9293, 3.10.7.1), and the
-// exchange fails. A peer that answers nothing is not given up by this.
+// exchange fails. A peer that answers nothing is not given up by this. Trunks are asked by their own pings.
 func (p *Pool) CheckSilent() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.tendTrunks()
 	for c := range p.live {
 		if c.checked || !c.busy.Load() || c.answered() {
 			continue

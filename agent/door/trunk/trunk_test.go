@@ -1,0 +1,316 @@
+package trunk
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/net/nettest"
+
+	"github.com/ushercluster/usher/transport/memnet"
+)
+
+// ends are both sides of a trunk.
+type ends struct {
+	*Trunk
+	server   *Server
+	accepted chan *Stream
+	ran      chan error
+}
+
+func join(dialled, accepted net.Conn) *ends {
+	e := &ends{New(dialled), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
+	e.server.Serve(accepted, func(s *Stream) { e.accepted <- s })
+	go func() { e.ran <- e.Run() }()
+	return e
+}
+
+func (e *ends) stop() {
+	e.Close()
+	e.server.Close()
+	<-e.ran
+}
+
+// open returns both ends of a new stream.
+func (e *ends) open() (here, there *Stream) { return e.Open(), <-e.accepted }
+
+// wire is the network below a trunk, with a millisecond from end to end.
+type wire struct {
+	*memnet.Net
+	a, b   *memnet.Host
+	writes atomic.Int64 // of the dialling side
+}
+
+type countedConn struct {
+	net.Conn
+	writes *atomic.Int64
+}
+
+func (c countedConn) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(p)
+}
+
+func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := &wire{Net: memnet.New()}
+		w.a, w.b = w.Host("a", "10.0.0.1"), w.Host("b", "10.0.0.2")
+		w.SetDelay(time.Millisecond)
+		l, err := w.b.Listen(t.Context(), "tcp", ":1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		dialled, err := w.a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		accepted, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := join(countedConn{dialled, &w.writes}, accepted)
+		defer e.stop()
+		f(t, e, w)
+	})
+}
+
+func write(t *testing.T, s *Stream, p []byte) {
+	t.Helper()
+	if _, err := s.Write(p); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestStreamIsAConn(t *testing.T) {
+	nettest.TestConn(t, func() (net.Conn, net.Conn, func(), error) {
+		e := join(net.Pipe())
+		here, there := e.open()
+		return here, there, e.stop, nil
+	})
+}
+
+// TestBytesStayWithTheirStream has all streams send at once, in pieces of any size, to an echo that reads in others.
+func TestBytesStayWithTheirStream(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+		var all sync.WaitGroup
+		for i := range 40 {
+			source := rand.NewChaCha8([32]byte{byte(i)})
+			r := rand.New(source)
+			sent, back, piece := make([]byte, r.IntN(3*window)), 1+r.IntN(3*maxData), 1+r.IntN(3*maxData)
+			_, _ = source.Read(sent)
+			here, there := e.open()
+			all.Go(func() { _, _ = io.CopyBuffer(there, there, make([]byte, back)) })
+			all.Go(func() {
+				for at := 0; at < len(sent); at += piece {
+					write(t, here, sent[at:min(at+piece, len(sent))])
+				}
+			})
+			all.Go(func() {
+				defer here.Close()
+				got := make([]byte, len(sent))
+				if _, err := io.ReadFull(here, got); err != nil || !bytes.Equal(got, sent) {
+					t.Errorf("stream %d: other bytes came back, or %v", i, err)
+				}
+			})
+		}
+		all.Wait()
+	})
+}
+
+func TestWhatWaitsTogetherIsWrittenTogether(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, w *wire) {
+		stuck, _ := e.open()
+		var all []*Stream
+		for range 100 {
+			here, _ := e.open()
+			all = append(all, here)
+		}
+		w.Cut(w.a, w.b)
+		write(t, stuck, make([]byte, window))
+		for range 40 { // until the network takes no more
+			write(t, e.Open(), make([]byte, window))
+		}
+		synctest.Wait()
+		before := w.writes.Load()
+		for _, s := range all {
+			write(t, s, []byte("GET"))
+			synctest.Wait()
+		}
+		if e.State() != Laden {
+			t.Errorf("with a backlog it is in state %d", e.State())
+		}
+		w.HealAll()
+		time.Sleep(time.Second)
+		if n := w.writes.Load() - before; n != 1 {
+			t.Errorf("%d writes for what had waited", n)
+		}
+	})
+}
+
+func TestStreamThatIsNotReadHoldsUpNoOther(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+		slow, source := e.open()
+		_ = source.SetWriteDeadline(time.Now().Add(time.Second))
+		if n, err := source.Write(make([]byte, 10*window)); n != window || !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("%d bytes went to one that reads nothing: %v", n, err)
+		}
+		here, there := e.open()
+		write(t, there, []byte("ok"))
+		if n, err := here.Read(make([]byte, 9)); n != 2 || err != nil {
+			t.Errorf("the other one read %d bytes: %v", n, err)
+		}
+		if _, err := io.ReadFull(slow, make([]byte, creditStep)); err != nil {
+			t.Fatal(err)
+		}
+		_ = source.SetWriteDeadline(time.Now().Add(time.Second))
+		if n, _ := source.Write(make([]byte, window)); n != creditStep {
+			t.Errorf("%d bytes went after %d were read", n, creditStep)
+		}
+	})
+}
+
+// TestEnds tells a stream that was closed from one that broke: an answer without a length ends with the first.
+func TestEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		end   func(*ends, *wire, *Stream)
+		whole bool
+	}{
+		"closed":             {func(_ *ends, _ *wire, s *Stream) { s.Close() }, true},
+		"the trunk is reset": {func(_ *ends, w *wire, _ *Stream) { w.Break(w.a, w.b) }, false},
+		"the server closes":  {func(e *ends, _ *wire, _ *Stream) { e.server.Close() }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, e *ends, w *wire) {
+				here, there := e.open()
+				if !here.Quiet() {
+					t.Error("a new stream is not quiet")
+				}
+				write(t, there, []byte("last words"))
+				time.Sleep(time.Second)
+				if here.Quiet() {
+					t.Error("quiet with something to read")
+				}
+				c.end(e, w, there)
+				time.Sleep(time.Second)
+				if got, err := io.ReadAll(here); string(got) != "last words" || (err == nil) != c.whole {
+					t.Errorf("read %q: %v", got, err)
+				}
+				if _, err := here.Write([]byte("x")); err == nil || here.Quiet() {
+					t.Error("it is still fit for use")
+				}
+			})
+		})
+	}
+}
+
+func TestFull(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+		var here, there *Stream
+		for range maxStreams - 1 {
+			here, _ = e.open()
+		}
+		_, there = e.open()
+		if e.Open() != nil {
+			t.Fatal("one too many was opened")
+		}
+		here.Close()
+		there.Close()
+		time.Sleep(time.Second)
+		if e.Open() == nil || e.Open() == nil || e.Open() != nil {
+			t.Error("two places were freed, one by each side")
+		}
+		if time.Sleep(time.Second); e.State() != Ready {
+			t.Errorf("state %d", e.State())
+		}
+	})
+}
+
+func TestLaden(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+		_, there := e.open()
+		for _, step := range []struct {
+			bytes int
+			later time.Duration
+			want  State
+		}{{maxData - 1, ladenFor / 2, Ready}, {maxData, ladenFor / 2, Laden}, {1, ladenFor, Ready}} {
+			write(t, there, make([]byte, step.bytes))
+			if time.Sleep(step.later); e.State() != step.want {
+				t.Errorf("%v after %d bytes: state %d, want %d", step.later, step.bytes, e.State(), step.want)
+			}
+		}
+	})
+}
+
+func TestCheck(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, w *wire) {
+		here, there := e.open()
+		for range 10 {
+			if time.Sleep(time.Second); e.Check() > 1 || e.State() != Ready {
+				t.Fatal("a trunk that stands is given up")
+			}
+		}
+		time.Sleep(time.Second)
+		w.Cut(w.a, w.b)
+		for want := range 3 {
+			if got := e.Check(); got != want || (e.State() == Retired) != (want == 2) {
+				t.Errorf("check %d: silent for %d, state %d", want, got, e.State())
+			}
+		}
+		w.HealAll()
+		write(t, there, []byte("late"))
+		if _, err := here.Read(make([]byte, 9)); err != nil || e.Open() != nil {
+			t.Errorf("its streams go on, and there are no new ones: %v", err)
+		}
+	})
+}
+
+func TestShutdownWaitsForTheLastAnswer(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, w *wire) {
+		here, there := e.open()
+		e.server.Retire()
+		if time.Sleep(time.Second); e.Open() != nil {
+			t.Error("a retired trunk opens a stream")
+		}
+		w.Cut(w.a, w.b)
+		write(t, there, make([]byte, window))
+		there.Close()
+		time.AfterFunc(time.Minute, w.HealAll)
+		began := time.Now()
+		e.server.Shutdown(context.Background())
+		e.server.Close()
+		if took := time.Since(began); took < time.Minute || took > time.Minute+time.Second {
+			t.Errorf("it took %v", took)
+		}
+		if got, err := io.ReadAll(here); len(got) != window || err != nil {
+			t.Errorf("%d bytes came: %v", len(got), err)
+		}
+	})
+}
+
+func TestBacklogIsBounded(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, w *wire) {
+		w.Cut(w.a, w.b)
+		body := make([]byte, window)
+		for range 3 * maxOut / window {
+			s := e.Open()
+			if s == nil {
+				return
+			}
+			_, _ = s.Write(body)
+			s.Close()
+		}
+		t.Error("it keeps all that closed streams have left")
+	})
+}

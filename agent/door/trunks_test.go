@@ -1,0 +1,251 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TestOverTrunks runs tests of what goes wrong between doors once more, with doors to which one request is a crowd. By its name a
+// site knows that.
+func TestOverTrunks(t *testing.T) {
+	runAgain(t,
+		TestAnswerCutShort, TestAnswerIdle, TestBodies, TestBothWaysDoTheSame, TestClientGone, TestEndlessAnswersEnd, TestEngineDeadAgentAlive,
+		TestEngineThinks, TestEventSourceComesAgain, TestInformationalAndTrailers, TestLargeBodies, TestMoveOnRequest, TestMovesAmidTrouble,
+		TestOwnerCutOffWhileAnswering, TestOwnerKilled, TestOwnerLostWhileAnswering, TestOwnerPauses, TestOwnerRestartAdopts, TestOwnerUnheardHere,
+		TestPinnedConnection, TestPostIsNotSentTwice, TestPostMovesWhenNotSent, TestPostToOwnerCutOff, TestShutdown, TestSlowAnswerIsNotSilence,
+		TestSlowEngineTimesOut, TestStreaming, TestUserReadsNothing,
+	)
+}
+
+// trunkLine stands between the first door and its trunks.
+type trunkLine struct {
+	dials, read atomic.Int64
+	lost        atomic.Int64 // trunks up to this one deliver nothing any more
+	refused     atomic.Bool
+}
+
+type onTrunkLine struct {
+	net.Conn
+	line   *trunkLine
+	number int64
+}
+
+func (c onTrunkLine) Write(p []byte) (int, error) {
+	if c.number <= c.line.lost.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+func (c onTrunkLine) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.line.read.Add(int64(n))
+	return n, err
+}
+
+// crowd is users of the first door whose sessions are at the second. Its engine takes a moment, and says what it was asked.
+type crowd struct {
+	*site
+	line  *trunkLine
+	owner *node
+	users []*browser
+}
+
+func inCrowd(t *testing.T, users int, f func(c *crowd)) {
+	t.Helper()
+	line := new(trunkLine)
+	bubbleWith(t, 2, func(_ *node, cfg *Config) {
+		dial := cfg.Peers.DialTrunk
+		cfg.Peers.DialTrunk = func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			number := line.dials.Add(1)
+			if line.refused.Load() {
+				return nil, errors.New("no application protocol")
+			}
+			nc, err := dial(ctx, to)
+			return onTrunkLine{nc, line, number}, err
+		}
+	}, func(s *site) {
+		c := &crowd{site: s, line: line, owner: s.nodes[1]}
+		s.net.SetDelay(time.Millisecond)
+		for range users {
+			b := s.boundTo(c.owner)
+			defer b.leaveConnections()
+			c.users = append(c.users, b)
+		}
+		c.owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(10 * time.Millisecond)
+			_, _ = io.WriteString(w, r.URL.Path)
+		})
+		f(c)
+	})
+}
+
+// ask has each user send so many requests, one after the other, and returns how long the slowest took.
+func (c *crowd) ask(method string, requests int) time.Duration {
+	var all sync.WaitGroup
+	var mu sync.Mutex
+	var slowest time.Duration
+	for i, b := range c.users {
+		all.Go(func() {
+			for j := range requests {
+				path, began := fmt.Sprintf("/%d/%d", i, j), time.Now()
+				a, err := b.do(c.nodes[0], method, path, "")
+				if err != nil || a.body != path && a.seen.Path != path {
+					c.t.Errorf("%s %s: %d %s %.80q, %v", method, path, a.status, a.code, a.body, err)
+					return
+				}
+				mu.Lock()
+				slowest = max(slowest, time.Since(began))
+				mu.Unlock()
+			}
+		})
+	}
+	all.Wait()
+	return slowest
+}
+
+// byTrunk reports whether answers to that many requests came by one.
+func (c *crowd) byTrunk(requests int) bool {
+	before := c.line.read.Load()
+	c.ask(http.MethodGet, requests)
+	return c.line.read.Load()-before > 100
+}
+
+func TestFewRequestsTakeNoTrunk(t *testing.T) {
+	inCrowd(t, 4, func(c *crowd) {
+		if c.byTrunk(20) || c.line.dials.Load() > 0 {
+			t.Errorf("%d trunks were dialled", c.line.dials.Load())
+		}
+	})
+}
+
+func TestCrowdSharesATrunk(t *testing.T) {
+	inCrowd(t, 30, func(c *crowd) {
+		c.ask(http.MethodGet, 3)
+		time.Sleep(10 * time.Minute) // its streams and the other connections idle out
+		before := c.net.Conns()
+		if !c.byTrunk(20) || c.line.dials.Load() != 1 {
+			t.Errorf("%d bytes came by %d trunks", c.line.read.Load(), c.line.dials.Load())
+		}
+		// Each user has a connection to the door and one to the engine.
+		if between := (c.net.Conns()-before)/2 - 2*len(c.users); between > len(c.users)/2 {
+			t.Errorf("%d connections were opened between the doors", between)
+		}
+	})
+}
+
+func TestAgentWithoutTrunks(t *testing.T) {
+	inCrowd(t, 30, func(c *crowd) {
+		c.line.refused.Store(true)
+		if c.byTrunk(100) || c.line.dials.Load() != 1 {
+			t.Errorf("it was dialled %d times", c.line.dials.Load())
+		}
+		c.line.refused.Store(false) // it is upgraded
+		if time.Sleep(time.Minute); !c.byTrunk(5) {
+			t.Error("it is never asked again")
+		}
+	})
+}
+
+func TestTrunkIsLostAlone(t *testing.T) {
+	inCrowd(t, 30, func(c *crowd) {
+		c.ask(http.MethodGet, 3)
+		c.line.lost.Store(1)
+		stuck := make(chan time.Duration)
+		go func() { stuck <- c.ask(http.MethodGet, 1) }()
+		time.Sleep(4 * time.Second)
+		if took := c.ask(http.MethodGet, 1); took > time.Second {
+			t.Errorf("who came later waited for %v", took)
+		}
+		if took := <-stuck; took < 4*time.Second || took > 15*time.Second {
+			t.Errorf("who was on it waited for %v", took)
+		}
+		if !c.byTrunk(5) {
+			t.Error("there is no new one")
+		}
+	})
+}
+
+// A POST that may have arrived is not sent again, so none must be on its way when the owner closes its streams.
+func TestOwnerStopsUnderACrowd(t *testing.T) {
+	inCrowd(t, 30, func(c *crowd) {
+		c.change(func(set *Settings) { set.ShutdownDelay = time.Second })
+		c.ask(http.MethodGet, 3)
+		stopped := make(chan error)
+		time.AfterFunc(105*time.Millisecond, func() { stopped <- c.owner.door.Shutdown(context.Background()) })
+		c.ask(http.MethodPost, 30)
+		if c.byTrunk(3) {
+			t.Error("an agent that stops still gets requests by its trunk")
+		}
+		began := time.Now()
+		if err := <-stopped; err != nil || time.Since(began) > time.Second {
+			t.Errorf("stopped after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
+	inCrowd(t, 30, func(c *crowd) {
+		c.ask(http.MethodGet, 3)
+		c.owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(10 * time.Millisecond)
+			_, _ = w.Write(make([]byte, 64<<10))
+		})
+		before := c.line.read.Load()
+		var all sync.WaitGroup
+		for _, b := range c.users {
+			all.Go(func() {
+				for range 4 {
+					if a, err := b.do(c.nodes[0], http.MethodGet, "/", ""); err != nil || len(a.body) != 64<<10 {
+						t.Errorf("%d bytes: %v", len(a.body), err)
+					}
+				}
+			})
+		}
+		all.Wait()
+		synctest.Wait()
+		if answers := (c.line.read.Load() - before) >> 16; answers == 0 || answers > int64(len(c.users)) {
+			t.Errorf("%d answers came by the trunk; only those that were asked before the first one came should", answers)
+		}
+	})
+}
+
+func TestTrunkAllocatesNothing(t *testing.T) {
+	race.Alone(t, "the race detector allocates")
+	var line trunkLine
+	p := newPairWith(t, func(c *Config) {
+		dial := c.Peers.DialTrunk
+		c.Peers.DialTrunk = func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			nc, err := dial(ctx, to)
+			return onTrunkLine{nc, &line, 1}, err
+		}
+	})
+	p.doors[0].peers.crowdOfOne()
+	v := p.visitor(t, 0)
+	for line.read.Load() == 0 {
+		v.visit()
+	}
+	if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+		t.Errorf("%v allocations for a request", n)
+	}
+}
+
+// crowdOfOne has all requests of the fast path take trunks, once there are such.
+func (p *peerPools) crowdOfOne() {
+	p.mu.Lock()
+	p.cfg.Crowd = 1
+	p.mu.Unlock()
+	p.drop(func(peer.ID) bool { return true })
+}

@@ -101,7 +101,9 @@ func (d *dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 			break
 		}
 	}
-	d.failedDials.Store(id, d.Now())
+	if proto != transport.ProtoTrunk { // which a node of an older version refuses
+		d.failedDials.Store(id, d.Now())
+	}
 	return nil, fmt.Errorf("dial node %s: %w", id, errors.Join(errs...))
 }
 

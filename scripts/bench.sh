@@ -37,7 +37,7 @@ Usage:
       what HTTP/2's floods and bombs and slow clients do to honest users and to the agent's memory; half an hour
   bench.sh console [--nodes N] [--tasks N] [--late N] [--pages N] [--time DURATION] [--profile FILE]
       the web console of a cluster of 1,000 nodes with 10,000 tasks and 200,000 sessions: sizes, answers, what a browser
-      does, what open pages cost, and how soon they show a change; two minutes. Chromium is the one on PATH
+      does, what open pages cost, and how soon they show a change; five minutes. Chromium is the one on PATH
   bench.sh seats [--rounds N] [--time DURATION]
       how many new sessions a second three agents let in under a license, and what a seat adds to the first
       request of a session; four minutes

@@ -39,12 +39,10 @@ func (h *heartbeats) due(id raft.ServerID) time.Time {
 	return last.Add(h.every - last.Sub(h.origin)%h.every)
 }
 
-// awaitHeartbeat holds one back until it is due, but not beyond the term: it would put the next election off.
-func (s *Store) awaitHeartbeat(id raft.ServerID) {
+// awaitHeartbeat holds one back until it is due. It returns false if the term ends first: the heartbeat would put the next election off.
+func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 	t, left := s.term.now(), time.Until(s.heartbeats.due(id))
-	if t.ctx != nil && left > 0 {
-		waitFor(s.life, t.ctx.Done(), left)
-	}
+	return t.ctx == nil || left <= 0 || waitFor(s.life, t.ctx.Done(), left) && t.ctx.Err() == nil
 }
 
 // heartbeatAnswered is told when a server has answered a heartbeat.
@@ -65,7 +63,7 @@ func (s *Store) recallHeartbeats(t term) {
 	for {
 		select {
 		case <-s.heartbeats.beaten:
-			s.raft.VerifyLeader() // for its side effect alone
+			s.raft.VerifyLeader() // its outcome is of no interest
 		case <-t.ctx.Done():
 			return
 		case <-s.life.Done():

@@ -47,3 +47,17 @@ func TestWhenHeartbeatsAreDue(t *testing.T) {
 		}
 	}
 }
+
+// TestRefusedHeartbeatDeposesNobody: such an answer may be to a heartbeat of an earlier term, which a cut has kept on its way.
+func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		follower := l.store.otherServers()[0]
+		old := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}}
+		var resp raft.AppendEntriesResponse
+		if err := l.store.trans.AppendEntries(raft.ServerID(follower), raft.ServerAddress(follower), &old, &resp); err != nil || !resp.Success || resp.Term <= old.Term {
+			t.Errorf("Raft gets %+v, %v", resp, err)
+		}
+	})
+}

@@ -35,8 +35,8 @@ type localServer interface {
 	voteRequested(*raft.RequestVoteRequest)
 	// awaitReachable waits while a server is known to be away, and the sender's term lasts.
 	awaitReachable(raft.ServerID)
-	// awaitHeartbeat waits until the next one is due.
-	awaitHeartbeat(raft.ServerID)
+	// awaitHeartbeat waits until the next one is due; false: it is not to be sent any more.
+	awaitHeartbeat(raft.ServerID) bool
 	// heartbeatAnswered is told when a server has answered a heartbeat.
 	heartbeatAnswered(raft.ServerID)
 	// diskHangs reports whether this server's disk hangs.
@@ -197,8 +197,8 @@ func (t *transport) intercept(rpc raft.RPC) bool {
 // but by a leader whose disk hangs: the others are to elect one that can write.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
-	if heartbeat {
-		t.local.awaitHeartbeat(id)
+	if heartbeat && !t.local.awaitHeartbeat(id) {
+		return raft.ErrTransportShutdown // which is not logged
 	}
 	if t.local.diskHangs() {
 		return errDiskHangs
@@ -221,6 +221,9 @@ func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress, req *raft
 		t.repeats.answered(id, req, false) // it may have been restarted
 		return err
 	}
+	// Only VerifyLeader reads this, and the late refusal of an earlier term's heartbeat would make it depose the leader of a later one.
+	// Of a newer term Raft learns by the requests beside heartbeats.
+	resp.Success = true
 	t.local.heartbeatAnswered(id)
 	return nil
 }

@@ -110,6 +110,9 @@ func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
 	for i := range n {
 		s.add(i)
 	}
+	if s.trunks {
+		s.dialTrunks()
+	}
 	s.report()
 	s.wait.Go(func() {
 		for {

@@ -72,8 +72,6 @@ func (d *Door) shutdownAgents(ctx context.Context) error {
 	if err := d.servers.agents.Shutdown(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
-	defer cancel()
 	d.servers.trunks.Shutdown(ctx)
 	return nil
 }

@@ -24,7 +24,7 @@ func (d *Door) Shutdown(ctx context.Context) error {
 	defer d.Close()
 	d.servers.users.LastAnswers() // who keeps a connection takes another door with the next one
 	_ = d.cfg.Peers.Trunks.Close()
-	d.servers.trunks.Retire() // now, so that no request is on its way by them when the server closes
+	d.servers.trunks.Retire() // as early as can be: a request that meets the end of its stream is lost
 	if s := d.servers.http2; s != nil {
 		s.GoAway()
 	}

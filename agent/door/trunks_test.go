@@ -22,7 +22,7 @@ import (
 func TestOverTrunks(t *testing.T) {
 	runAgain(t,
 		TestAnswerCutShort, TestAnswerIdle, TestBodies, TestBothWaysDoTheSame, TestClientGone, TestEndlessAnswersEnd, TestEngineDeadAgentAlive,
-		TestEngineThinks, TestEventSourceComesAgain, TestInformationalAndTrailers, TestLargeBodies, TestMoveOnRequest, TestMovesAmidTrouble,
+		TestEngineThinks, TestEventSourceComesAgain, TestInformationalAndTrailers, TestLargeBodies, TestMoveOnRequest, TestNobodyGetsAnothersLogin,
 		TestOwnerCutOffWhileAnswering, TestOwnerKilled, TestOwnerLostWhileAnswering, TestOwnerPauses, TestOwnerRestartAdopts, TestOwnerUnheardHere,
 		TestPinnedConnection, TestPostIsNotSentTwice, TestPostMovesWhenNotSent, TestPostToOwnerCutOff, TestShutdown, TestSlowAnswerIsNotSilence,
 		TestSlowEngineTimesOut, TestStreaming, TestUserReadsNothing,
@@ -33,7 +33,8 @@ func TestOverTrunks(t *testing.T) {
 type trunkLine struct {
 	dials, read atomic.Int64
 	lost        atomic.Int64 // trunks up to this one deliver nothing any more
-	refused     atomic.Bool
+	refused     atomic.Bool  // in the handshake
+	rejected    atomic.Bool  // after it, as TLS does with a client's certificate
 }
 
 type onTrunkLine struct {
@@ -43,6 +44,10 @@ type onTrunkLine struct {
 }
 
 func (c onTrunkLine) Write(p []byte) (int, error) {
+	if c.line.rejected.Load() {
+		time.AfterFunc(20*time.Millisecond, func() { _ = c.Close() })
+		return len(p), nil
+	}
 	if c.number <= c.line.lost.Load() {
 		return len(p), nil
 	}
@@ -99,6 +104,7 @@ func (c *crowd) ask(method string, requests int) time.Duration {
 	var slowest time.Duration
 	for i, b := range c.users {
 		all.Go(func() {
+			time.Sleep(time.Duration(i) * time.Microsecond) // who comes in the same instant may not see the others
 			for j := range requests {
 				path, began := fmt.Sprintf("/%d/%d", i, j), time.Now()
 				a, err := b.do(c.nodes[0], method, path, "")
@@ -146,17 +152,24 @@ func TestCrowdSharesATrunk(t *testing.T) {
 	})
 }
 
-func TestAgentWithoutTrunks(t *testing.T) {
-	inCrowd(t, 30, func(c *crowd) {
-		c.line.refused.Store(true)
-		if c.byTrunk(100) || c.line.dials.Load() != 1 {
-			t.Errorf("it was dialled %d times", c.line.dials.Load())
-		}
-		c.line.refused.Store(false) // it is upgraded
-		if time.Sleep(time.Minute); !c.byTrunk(5) {
-			t.Error("it is never asked again")
-		}
-	})
+func TestAgentTakesNoTrunk(t *testing.T) {
+	for name, how := range map[string]func(*trunkLine) *atomic.Bool{
+		"an older version":    func(l *trunkLine) *atomic.Bool { return &l.refused },
+		"after the handshake": func(l *trunkLine) *atomic.Bool { return &l.rejected },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCrowd(t, 30, func(c *crowd) {
+				how(c.line).Store(true)
+				if c.ask(http.MethodPost, 100); c.line.dials.Load() != 1 {
+					t.Errorf("it was dialled %d times", c.line.dials.Load())
+				}
+				how(c.line).Store(false)
+				if time.Sleep(time.Minute); !c.byTrunk(5) {
+					t.Error("it is never asked again")
+				}
+			})
+		})
+	}
 }
 
 func TestTrunkIsLostAlone(t *testing.T) {
@@ -205,8 +218,9 @@ func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
 		})
 		before := c.line.read.Load()
 		var all sync.WaitGroup
-		for _, b := range c.users {
+		for i, b := range c.users {
 			all.Go(func() {
+				time.Sleep(time.Duration(i) * time.Microsecond)
 				for range 4 {
 					if a, err := b.do(c.nodes[0], http.MethodGet, "/", ""); err != nil || len(a.body) != 64<<10 {
 						t.Errorf("%d bytes: %v", len(a.body), err)
@@ -248,4 +262,16 @@ func (p *peerPools) crowdOfOne() {
 	p.cfg.Crowd = 1
 	p.mu.Unlock()
 	p.drop(func(peer.ID) bool { return true })
+}
+
+// dialTrunks has each door get one to each other.
+func (s *site) dialTrunks() {
+	for _, nd := range s.nodes {
+		for _, other := range s.others(nd) {
+			if w := nd.door.peers.to(other.id).Borrow(true); w != nil {
+				s.t.Fatal("a new door has a connection")
+			}
+		}
+	}
+	synctest.Wait()
 }

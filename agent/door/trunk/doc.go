@@ -15,14 +15,14 @@
 //	credit   so many bytes were read, and as many more may be sent; a stream begins with window
 //	close    the sender neither writes nor reads any more; what came before stays readable
 //	retire   no more streams are to be opened or used again; from the accepting side
-//	ping     any frame is an answer
+//	ping     any frame is an answer; the dialling side begins with one
 //	pong
 //
 // Anything else ends the trunk. Frames for a stream that is closed are dropped: they have crossed its close.
 //
 // # Limits
 //
-// A trunk holds maxStreams windows at most, in each direction, and a stream that nobody reads holds up no other. What streams
+// Each of maxStreams streams holds a window at most, and one that nobody reads holds up no other. What streams
 // do share is TCP's queue and TCP's fate. So a trunk takes no new work while it carries large bodies, and is retired when it
 // answers no ping. A retired one ends with its last stream; the dialling side closes it, for that one has read all that it wants.
 package trunk

@@ -54,7 +54,7 @@ func nextFrame(r *bufio.Reader) (head, []byte, error) {
 func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.checks = 0
+	t.heard, t.checks, t.alone = true, 0, 0
 	switch h.kind {
 	case kindOpen:
 		if t.accept == nil || h.stream <= t.last || len(t.streams) >= maxStreams {

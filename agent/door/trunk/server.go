@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"time"
 
 	"github.com/rs/zerolog"
 )
@@ -57,11 +58,19 @@ func (s *Server) retire() (all []*Trunk) {
 	return all
 }
 
+// lastWords is how long an answer may take to arrive.
+const lastWords = 10 * time.Second
+
 // Shutdown retires the trunks, and waits while ctx lasts until the other sides have closed them: then the last answers have arrived.
+// It waits for none whose last answer is older than lastWords.
 func (s *Server) Shutdown(ctx context.Context) {
 	for _, t := range s.retire() {
+		t.mu.Lock()
+		left := time.Until(t.spoke.Add(lastWords))
+		t.mu.Unlock()
 		select {
 		case <-t.ended:
+		case <-time.After(left):
 		case <-ctx.Done():
 		}
 	}

@@ -130,6 +130,9 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 		s.t.send(head{kind: kindData, n: n, stream: s.id}, p[written:][:n])
 		s.credit -= n
 		written += n
+		if s.t.accept != nil {
+			s.t.spoke = time.Now()
+		}
 	}
 	return written, nil
 }

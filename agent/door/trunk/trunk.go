@@ -11,14 +11,16 @@ import (
 )
 
 const (
-	ladenFor = 100 * time.Millisecond  // after a full frame, more of a large body is taken to be on its way
-	keptOut  = 64 << 10                // a larger buffer is not used again
-	maxOut   = 2 * maxStreams * window // windows do not bound what streams leave behind that are closed
+	ladenFor  = 100 * time.Millisecond  // after a full frame, more of a large body is taken to be on its way
+	lostAfter = 10                      // checks; TCP has recovered from a short cut by then
+	keptOut   = 64 << 10                // a larger buffer is not used again
+	maxOut    = 2 * maxStreams * window // windows do not bound what streams leave behind that are closed
 )
 
 // Why a trunk ends, beside its connection's errors.
 var (
 	errRetired = errors.New("it was retired")
+	errLost    = errors.New("it is silent, though the other agent is not")
 	errBacklog = errors.New("the other agent takes nothing")
 )
 
@@ -32,15 +34,23 @@ type Trunk struct {
 	streams map[uint32]*Stream
 	last    uint32    // the newest stream's ID
 	out     []byte    // frames that wait for write
+	writing int       // bytes that write has taken of them, and the connection has not
 	filled  sync.Cond // out is not empty, or the trunk has ended
+	spoke   time.Time // when a stream was last written to; at the accepting side
 	laden   time.Time // when a full frame came last
-	checks  int       // since a frame came last
+	heard   bool      // a frame has ever come
+	checks  int       // since one came last
+	alone   int       // of these, at which the other side was heard elsewhere
 	retired bool
 	err     error // why it has ended
 }
 
 // New is the dialling side of a connection, which is the trunk's from now on. Nothing moves before Run.
-func New(nc net.Conn) *Trunk { return newTrunk(nc, nil) }
+func New(nc net.Conn) *Trunk {
+	t := newTrunk(nc, nil)
+	t.out = head{kind: kindPing}.append(nil) // TLS tells only afterwards whether the other side accepts this one
+	return t
+}
 
 func newTrunk(nc net.Conn, accept func(*Stream)) *Trunk {
 	t := &Trunk{nc: nc, accept: accept, ended: make(chan struct{}), streams: map[uint32]*Stream{}}
@@ -123,7 +133,7 @@ type State uint8
 // The states of a trunk.
 const (
 	Ready   State = iota
-	Laden         // it carries large bodies, behind which others would wait
+	Busy          // it has yet to be answered, or carries large bodies behind which others would wait
 	Retired       // for good; also one that has ended
 )
 
@@ -134,14 +144,18 @@ func (t *Trunk) State() State {
 	switch {
 	case t.retired:
 		return Retired
-	case len(t.out) > window:
-		return Laden
-	case t.laden.IsZero():
-	case time.Since(t.laden) < ladenFor:
-		return Laden
+	case !t.heard, len(t.out)+t.writing > window, !t.laden.IsZero() && time.Since(t.laden) < ladenFor:
+		return Busy
 	}
 	t.laden = time.Time{}
 	return Ready
+}
+
+// Answered reports whether the other side has ever said anything.
+func (t *Trunk) Answered() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.heard
 }
 
 // Retire lets the streams go on that there are. The trunk ends with the last of them.
@@ -159,20 +173,24 @@ func (t *Trunk) retireLocked() {
 	t.endIfOver()
 }
 
-// Check is called at intervals while somebody waits for the other side, and returns for how many of them that has been silent.
-// After one it is asked, and after two the trunk is retired: a connection can be lost alone, at a firewall, and TCP takes
-// minutes to say so.
-func (t *Trunk) Check() (silent int) {
+// Check is called at intervals while somebody waits for the other side; elsewhere says that this is heard on other connections.
+// A trunk that was silent for one interval is asked, retired after two, and ended after lostAfter in which it alone was: a
+// connection can be lost by itself, at a firewall, and TCP takes minutes to say so.
+func (t *Trunk) Check(elsewhere bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	silent = t.checks
-	switch t.checks++; silent {
-	case 1:
-		t.send(head{kind: kindPing}, nil)
+	switch t.checks++; t.checks {
 	case 2:
+		t.send(head{kind: kindPing}, nil)
+	case 3:
 		t.retireLocked()
 	}
-	return silent
+	if !elsewhere {
+		return
+	}
+	if t.alone++; t.alone > lostAfter {
+		t.endLocked(errLost)
+	}
 }
 
 // send queues a frame. The lock is held.
@@ -196,6 +214,7 @@ func (t *Trunk) write() {
 		runtime.Gosched() // whoever is about to write, too, does so first
 		t.mu.Lock()
 		batch, t.out = t.out, batch[:0]
+		t.writing = len(batch)
 		t.mu.Unlock()
 		if _, err := t.nc.Write(batch); err != nil {
 			t.end(err)
@@ -209,6 +228,7 @@ func (t *Trunk) write() {
 func (t *Trunk) awaitFrames() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.writing = 0
 	for len(t.out) == 0 && t.err == nil {
 		t.filled.Wait()
 	}

@@ -82,6 +82,10 @@ func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
 		}
 		e := join(countedConn{dialled, &w.writes}, accepted)
 		defer e.stop()
+		if e.State() != Busy {
+			t.Error("it takes work before it is answered")
+		}
+		time.Sleep(time.Second)
 		f(t, e, w)
 	})
 }
@@ -141,14 +145,14 @@ func TestWhatWaitsTogetherIsWrittenTogether(t *testing.T) {
 		write(t, stuck, make([]byte, window))
 		for range 40 { // until the network takes no more
 			write(t, e.Open(), make([]byte, window))
+			synctest.Wait()
 		}
-		synctest.Wait()
 		before := w.writes.Load()
 		for _, s := range all {
 			write(t, s, []byte("GET"))
 			synctest.Wait()
 		}
-		if e.State() != Laden {
+		if e.State() != Busy {
 			t.Errorf("with a backlog it is in state %d", e.State())
 		}
 		w.HealAll()
@@ -244,7 +248,7 @@ func TestLaden(t *testing.T) {
 			bytes int
 			later time.Duration
 			want  State
-		}{{maxData - 1, ladenFor / 2, Ready}, {maxData, ladenFor / 2, Laden}, {1, ladenFor, Ready}} {
+		}{{maxData - 1, ladenFor / 2, Ready}, {maxData, ladenFor / 2, Busy}, {1, ladenFor, Ready}} {
 			write(t, there, make([]byte, step.bytes))
 			if time.Sleep(step.later); e.State() != step.want {
 				t.Errorf("%v after %d bytes: state %d, want %d", step.later, step.bytes, e.State(), step.want)
@@ -256,18 +260,19 @@ func TestLaden(t *testing.T) {
 func TestCheck(t *testing.T) {
 	bubble(t, func(t *testing.T, e *ends, w *wire) {
 		here, there := e.open()
-		for range 10 {
-			if time.Sleep(time.Second); e.Check() > 1 || e.State() != Ready {
+		for range 3 * lostAfter {
+			e.Check(true)
+			if time.Sleep(time.Second); e.State() != Ready {
 				t.Fatal("a trunk that stands is given up")
 			}
 		}
-		time.Sleep(time.Second)
 		w.Cut(w.a, w.b)
-		for want := range 3 {
-			if got := e.Check(); got != want || (e.State() == Retired) != (want == 2) {
-				t.Errorf("check %d: silent for %d, state %d", want, got, e.State())
+		for i := range 3 * lostAfter { // nothing is heard elsewhere either
+			if e.Check(false); (e.State() == Retired) != (i >= 2) {
+				t.Errorf("check %d: state %d", i, e.State())
 			}
 		}
+		e.Check(true)
 		w.HealAll()
 		write(t, there, []byte("late"))
 		if _, err := here.Read(make([]byte, 9)); err != nil || e.Open() != nil {
@@ -286,15 +291,28 @@ func TestShutdownWaitsForTheLastAnswer(t *testing.T) {
 		w.Cut(w.a, w.b)
 		write(t, there, make([]byte, window))
 		there.Close()
-		time.AfterFunc(time.Minute, w.HealAll)
+		time.AfterFunc(lastWords/2, w.HealAll)
 		began := time.Now()
 		e.server.Shutdown(context.Background())
 		e.server.Close()
-		if took := time.Since(began); took < time.Minute || took > time.Minute+time.Second {
+		if took := time.Since(began); took < lastWords/2 || took > lastWords/2+time.Second {
 			t.Errorf("it took %v", took)
 		}
 		if got, err := io.ReadAll(here); len(got) != window || err != nil {
 			t.Errorf("%d bytes came: %v", len(got), err)
+		}
+	})
+}
+
+func TestShutdownWaitsForNoIdleTrunk(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, w *wire) {
+		_, there := e.open()
+		write(t, there, []byte("long ago"))
+		time.Sleep(lastWords)
+		w.Cut(w.a, w.b)
+		began := time.Now()
+		if e.server.Shutdown(context.Background()); time.Since(began) > 0 {
+			t.Errorf("it took %v", time.Since(began))
 		}
 	})
 }

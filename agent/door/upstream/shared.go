@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	trunkAgain = time.Minute // after a dial that failed: the agent may be of a version that has none
-	trunkLost  = 10          // checks that a trunk is silent for, while the agent is not; TCP has recovered from a short cut by then
+	trunkAgain  = time.Minute // after one that was refused: the agent may be of a version that has none
+	heardLately = 2 * time.Second
 )
 
 // shared is a pool's trunk with its idle streams. Pool.mu guards it.
@@ -38,7 +38,7 @@ func (p *Pool) takeStream() *conn {
 	}
 	switch s.trunk.State() {
 	case trunk.Ready:
-	case trunk.Laden:
+	case trunk.Busy:
 		return nil
 	case trunk.Retired:
 		p.retireTrunk()
@@ -88,6 +88,9 @@ func (p *Pool) retireTrunk() {
 	for _, c := range s.idle {
 		p.closeStream(c)
 	}
+	if !s.trunk.Answered() {
+		s.again = p.cfg.Now().Add(trunkAgain)
+	}
 	s.trunk.Retire()
 	s.trunk, s.idle = nil, nil
 }
@@ -101,9 +104,7 @@ func (p *Pool) tendTrunks() {
 	}
 	if p.silence.waiting.Load() > 0 {
 		for _, t := range s.running {
-			if t.Check() >= trunkLost && p.cfg.Now().Sub(p.Heard()) < 2*time.Second {
-				t.Close()
-			}
+			t.Check(p.cfg.Now().Sub(p.Heard()) < heardLately)
 		}
 	}
 	if s.trunk != nil && s.trunk.State() == trunk.Retired {

@@ -51,7 +51,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		f.IntVar(&o.late, "late", 50, "nodes that do not answer in time")
 		f.IntVar(&o.pages, "pages", 50, "pages that are open at once")
 		f.IntVar(&o.rounds, "rounds", 9, "how often each page is fetched")
-		f.DurationVar(&o.time, "time", 10*time.Second, "for how long open pages are measured")
+		f.DurationVar(&o.time, "time", time.Minute, "for how long open pages are measured; gathered lists are renewed every 10 s")
 		f.StringVar(&o.profile, "profile", "", "write a processor profile of the answers to this file")
 	})
 	if err != nil {

@@ -118,7 +118,7 @@ func (d *Door) relay(p *reply) *failure {
 	allowOwner(q, ownerGrace)
 	ctx, done := p.body.context(p.r.Context())
 	defer done()
-	resp, err := d.peers.to(node).RoundTrip(ctx, q)
+	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
 		return diagnose(ctx, err).ofOwner()
 	}

@@ -1,7 +1,6 @@
 package door
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -161,10 +160,10 @@ func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out a
 	if err != nil {
 		return fmt.Errorf("encode call: %w", err)
 	}
-	resp, err := d.peers.to(node).RoundTrip(ctx, &upstream.Request{
+	resp, err := d.peers.To(node).RoundTrip(ctx, &upstream.Request{
 		Method: http.MethodPost, Target: path, Host: string(node),
-		Header: http.Header{"Content-Type": {"application/json"}},
-		Body:   bytes.NewReader(b), ContentLength: int64(len(b)),
+		Header:  http.Header{"Content-Type": {"application/json"}},
+		Content: b,
 	})
 	if err != nil {
 		return fmt.Errorf("call agent: %w", err)

@@ -205,7 +205,7 @@ func TestCallsThatComeToNothing(t *testing.T) {
 // A door keeps a connection to every living agent, so that no question waits for one.
 func TestWarm(t *testing.T) {
 	bubble(t, 3, func(s *site) {
-		idle := func(from, to *node) int { return from.door.peers.to(to.id).Idle() }
+		idle := func(from, to *node) int { return from.door.peers.To(to.id).Idle() }
 		time.Sleep(2 * sweepEvery)
 		for _, from := range s.nodes {
 			for _, to := range s.others(from) {
@@ -223,13 +223,13 @@ func TestWarm(t *testing.T) {
 			t.Errorf("%d calls to keep what is there", n)
 		}
 		s.gossip(s.nodes[1], peer.StatusSuspect)
-		_ = s.nodes[0].door.peers.to(s.nodes[1].id).CloseAll()
+		_ = s.nodes[0].door.peers.To(s.nodes[1].id).CloseAll()
 		time.Sleep(3 * sweepEvery)
 		if idle(s.nodes[0], s.nodes[1]) != 0 {
 			t.Error("a connection to a node that may be gone")
 		}
 		s.gossip(s.nodes[1], peer.StatusAlive)
-		s.nodes[0].door.peers.drop(func(id peer.ID) bool { return id == s.nodes[1].id })
+		s.nodes[0].door.peers.Drop(func(id peer.ID) bool { return id == s.nodes[1].id })
 		time.Sleep(2 * sweepEvery)
 		if idle(s.nodes[0], s.nodes[1]) != 1 {
 			t.Error("no connection to a node that is back")

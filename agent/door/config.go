@@ -44,6 +44,8 @@ type Peers struct {
 	// Trunks and DialTrunk are Listener and Dial for usher/trunk/1.
 	Trunks    net.Listener
 	DialTrunk func(ctx context.Context, to peer.ID) (net.Conn, error)
+	// Crowd is upstream.Config's; 0 but in tests.
+	Crowd int
 }
 
 // NodeInfo is what the door needs to know of a node.

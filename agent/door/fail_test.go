@@ -180,7 +180,7 @@ func TestOwnerChecksPaths(t *testing.T) {
 		for target, want := range map[string]int{"/engine-api/reload": 404, "/.well-known/usher/reload": 404, "/page": 200} {
 			h := http.Header{}
 			claim{session: owner.door.Sessions(nil)[0].ID, engine: "app"}.write(h)
-			resp, err := s.nodes[0].door.peers.to(owner.id).RoundTrip(context.Background(), &upstream.Request{Method: "GET", Target: target, Host: "a", Header: h})
+			resp, err := s.nodes[0].door.peers.To(owner.id).RoundTrip(context.Background(), &upstream.Request{Method: "GET", Target: target, Host: "a", Header: h})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -345,7 +345,7 @@ func TestMovesOfADoorThatWasCutOff(t *testing.T) {
 
 // dropIdle closes a door's idle connections to other doors.
 func (s *site) dropIdle(nd *node) {
-	nd.door.peers.drop(func(peer.ID) bool { return true })
+	nd.door.peers.Drop(func(peer.ID) bool { return true })
 	synctest.Wait()
 }
 

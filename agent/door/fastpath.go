@@ -78,7 +78,7 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
 		defer x.leave()
 		done = x.pass((*fastPath).headToEngine)
 	} else {
-		if x.pool = d.peers.to(x.node); !x.reachable() {
+		if x.pool = d.peers.To(x.node); !x.reachable() {
 			return false, nil
 		}
 		done = x.pass((*fastPath).headToOwner)

@@ -243,7 +243,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request
 
 // forwardToAgent has another agent serve the request.
 func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *failure {
-	pool := x.d.peers.to(node)
+	pool := x.d.peers.To(node)
 	q.Pin = x.req.conn.pin(pool)
 	resp, err := pool.RoundTrip(ctx, q)
 	if err != nil {

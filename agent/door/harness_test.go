@@ -61,6 +61,8 @@ type site struct {
 	configure func(*node, *Config)
 }
 
+type peerDialer = func(context.Context, peer.ID) (net.Conn, error)
+
 const trunkPort = ":14748"
 
 // agentsFunc answers other agents in place of a door's own handler, inner.
@@ -197,13 +199,13 @@ func (s *site) start(nd *node) {
 			cfg.Registerer = s.registry
 		}
 	}
+	if s.trunks {
+		cfg.Peers.Crowd = 1
+	}
 	s.configure(nd, &cfg)
 	d, err := Open(cfg)
 	if err != nil {
 		s.t.Fatal(err)
-	}
-	if s.trunks {
-		d.peers.crowdOfOne()
 	}
 	d.servers.agents.Answer = func(c *serve.Conn, q *http1.Request) {
 		answer := nd.agents.Load()

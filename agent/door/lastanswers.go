@@ -72,7 +72,7 @@ func (d *Door) endAnswers(now time.Time) {
 			e.pool.End(func(_ uint64, stream bool) bool { return stream })
 		}
 		// Those of users who are here, and whose engines are not.
-		for _, pool := range d.peers.all() {
+		for _, pool := range d.peers.All() {
 			pool.End(func(_ uint64, stream bool) bool { return stream })
 		}
 	}

@@ -3,77 +3,23 @@ package door
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// peerPools are the connections to the doors of other agents, a pool for each.
-type peerPools struct {
-	cfg             upstream.Config // without Dial and DialTrunk
-	dial, dialTrunk peerDialer
-
-	mu     sync.Mutex
-	pools  map[peer.ID]*upstream.Pool
-	closed bool
-}
-
-type peerDialer func(context.Context, peer.ID) (net.Conn, error)
-
-func newPeerPools(dial, dialTrunk peerDialer, cfg upstream.Config) *peerPools {
-	return &peerPools{cfg: cfg, dial: dial, dialTrunk: dialTrunk, pools: map[peer.ID]*upstream.Pool{}}
-}
-
-// to is the pool of one agent.
-func (p *peerPools) to(id peer.ID) *upstream.Pool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if pool, ok := p.pools[id]; ok {
-		return pool
-	}
-	cfg := p.cfg
-	cfg.Dial = func(ctx context.Context) (net.Conn, error) { return p.dial(ctx, id) }
-	cfg.DialTrunk = func(ctx context.Context) (net.Conn, error) { return p.dialTrunk(ctx, id) }
-	pool := upstream.NewPool(cfg)
-	p.pools[id] = pool
-	if p.closed {
-		_ = pool.CloseAll() // returns nothing but nil; it fails whoever uses the pool
-	}
-	return pool
-}
-
-// all is a copy of the pools there are.
-func (p *peerPools) all() map[peer.ID]*upstream.Pool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return maps.Clone(p.pools)
-}
-
-// drop cuts the connections to the agents for which gone says yes.
-func (p *peerPools) drop(gone func(peer.ID) bool) {
-	p.mu.Lock()
-	var cut []*upstream.Pool
-	for id, pool := range p.pools {
-		if gone(id) {
-			cut = append(cut, pool)
-			delete(p.pools, id)
+// newPeerPools makes the connections to the doors of other agents, a pool for each.
+func (d *Door) newPeerPools(m *upstream.Metrics) *upstream.Pools[peer.ID] {
+	return upstream.NewPools(func(id peer.ID) upstream.Config {
+		return upstream.Config{
+			Dial:      func(ctx context.Context) (net.Conn, error) { return d.dialPeer(ctx, id) },
+			DialTrunk: func(ctx context.Context) (net.Conn, error) { return d.cfg.Peers.DialTrunk(ctx, id) },
+			Crowd:     d.cfg.Peers.Crowd, DialTimeout: peerDial, MaxDials: peerDials,
+			Buffers: &d.buffers, Metrics: m, Now: d.cfg.Now, AnyByte: true, KeepsIdle: true,
 		}
-	}
-	p.mu.Unlock()
-	for _, pool := range cut {
-		_ = pool.CloseAll() // returns nothing but nil
-	}
-}
-
-func (p *peerPools) closeAll() {
-	p.mu.Lock()
-	p.closed = true
-	p.mu.Unlock()
-	p.drop(func(peer.ID) bool { return true })
+	})
 }
 
 // refusalPause lies between the two refusals that mean that an agent is gone: one

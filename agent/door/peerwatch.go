@@ -169,7 +169,7 @@ func (d *Door) watchLoop() {
 		case <-look:
 			look = cadence.Next(d.inquireDue())
 		case <-check:
-			for _, pool := range d.peers.all() {
+			for _, pool := range d.peers.All() {
 				pool.CheckSilent()
 			}
 			check = cadence.Next(checkEvery)
@@ -182,7 +182,7 @@ func (d *Door) inquireDue() time.Duration {
 	quiet, _, _ := patience(d.settings().Place.NodeFailAfter)
 	now := d.cfg.Now()
 	ask, longest := d.peerWatch.due(now), time.Duration(0)
-	for id, pool := range d.peers.all() {
+	for id, pool := range d.peers.All() {
 		silent := pool.Silence()
 		if d.sockets.any(id) { // a WebSocket waits all the time
 			silent = max(silent, now.Sub(pool.Heard()))
@@ -220,7 +220,7 @@ func (d *Door) inquire(id peer.ID) <-chan struct{} {
 // inquiry asks an agent and, if it does not answer at once, others; and acts.
 func (d *Door) inquiry(id peer.ID) {
 	_, limit, within := patience(d.settings().Place.NodeFailAfter)
-	began, pool := d.cfg.Now(), d.peers.to(id)
+	began, pool := d.cfg.Now(), d.peers.To(id)
 	ctx, cancel := context.WithTimeout(d.life.ctx, 2*limit)
 	defer cancel()
 	answered := make(chan bool, 1)

@@ -130,7 +130,7 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c claim) *failure {
 	}
 	q := &upstream.Request{Method: http.MethodPost, Target: takePath, Host: string(node), Header: http.Header{}}
 	c.write(q.Header)
-	resp, err := d.peers.to(node).RoundTrip(ctx, q)
+	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
 		return diagnose(ctx, err).ofOwner()
 	}

@@ -90,7 +90,7 @@ func (d *Door) Close() {
 	_ = d.cfg.Peers.Listener.Close()
 	_ = d.cfg.Peers.Trunks.Close()
 	d.servers.trunks.Close()
-	d.peers.closeAll()
+	d.peers.CloseAll()
 	for _, e := range d.owner.engines {
 		_ = e.pool.CloseAll() // returns nothing but nil
 	}

@@ -241,12 +241,12 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 	var line trunkLine
 	p := newPairWith(t, func(c *Config) {
 		dial := c.Peers.DialTrunk
+		c.Peers.Crowd = 1
 		c.Peers.DialTrunk = func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			nc, err := dial(ctx, to)
 			return onTrunkLine{nc, &line, 1}, err
 		}
 	})
-	p.doors[0].peers.crowdOfOne()
 	v := p.visitor(t, 0)
 	for line.read.Load() == 0 {
 		v.visit()
@@ -256,19 +256,11 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 	}
 }
 
-// crowdOfOne has all requests of the fast path take trunks, once there are such.
-func (p *peerPools) crowdOfOne() {
-	p.mu.Lock()
-	p.cfg.Crowd = 1
-	p.mu.Unlock()
-	p.drop(func(peer.ID) bool { return true })
-}
-
 // dialTrunks has each door get one to each other.
 func (s *site) dialTrunks() {
 	for _, nd := range s.nodes {
 		for _, other := range s.others(nd) {
-			if w := nd.door.peers.to(other.id).Borrow(true); w != nil {
+			if w := nd.door.peers.To(other.id).Borrow(true); w != nil {
 				s.t.Fatal("a new door has a connection")
 			}
 		}

@@ -1,5 +1,5 @@
-// Package upstream is the door's HTTP/1.1 client: it writes one request to an
-// engine (or to another agent's door), reads one answer strictly, and keeps the
+// Package upstream is an agent's HTTP/1.1 client: it writes one request to an
+// engine (or to another agent), reads one answer strictly, and keeps the
 // connections that may be used again. That of a 101 it hands over.
 //
 //	            +---------------------- Pool (one per destination) ----------+
@@ -22,6 +22,6 @@
 // asked for, so that a busy connection does not pay for arming it on every read.
 //
 // The package takes its connections from a dial function, starts a goroutine only
-// for a request body and for an idle connection that cannot be asked for its health,
+// for a request body, for a trunk and for an idle connection that cannot be asked for its health,
 // and waits for every one of them.
 package upstream

@@ -13,7 +13,7 @@ var (
 	ErrBadField = errors.New("request is not fit for the wire")
 	// ErrNoAnswer means that the connection ended before one byte of an answer
 	// came. The engine may have acted on the request.
-	ErrNoAnswer = errors.New("engine closed the connection without an answer")
+	ErrNoAnswer = errors.New("the other end closed the connection without an answer")
 	// ErrCut means that Pool.CutSilent ended the exchange. The engine may have acted
 	// on the request.
 	ErrCut = errors.New("connection was cut: the other end is silent")
@@ -68,7 +68,7 @@ func (e *TimeoutError) Unwrap() error { return os.ErrDeadlineExceeded }
 // phrase without any byte of the answer, fit for logs and metrics.
 type BadAnswerError struct{ Reason string }
 
-func (e *BadAnswerError) Error() string { return "bad answer from engine: " + e.Reason }
+func (e *BadAnswerError) Error() string { return "bad answer: " + e.Reason }
 
 // BodyError means that the request's own body could not be read: the client, not
 // the engine, is to blame.

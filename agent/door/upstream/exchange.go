@@ -99,7 +99,7 @@ func (x *exchange) stale(err error) bool {
 	return x.c.reused && !x.ours(err) && x.req.idempotent() && !x.send.hasRead()
 }
 
-// writeHead leaves the head deadline running. A head that went out in part is not
+// writeHead leaves the head deadline running. A head or Content that went out in part is not
 // a request, so every failure here is a NotSentError.
 func (x *exchange) writeHead() error {
 	c, bufs := x.c, x.c.pool.cfg.Buffers
@@ -107,7 +107,7 @@ func (x *exchange) writeHead() error {
 	c.setHeadBy(headBy(x.req, c.pool))
 	b := bufs.head()
 	defer bufs.putHead(b)
-	*b = x.req.appendHead((*b)[:0])
+	*b = append(x.req.appendHead((*b)[:0]), x.req.Content...)
 	err := c.armWrite(headTimeout(x.req, c.pool))
 	if err == nil {
 		_, err = c.nc.Write(*b)

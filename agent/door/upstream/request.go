@@ -20,6 +20,11 @@ type Request struct {
 	// Trailer when the body is chunked. See RemoveHopByHop.
 	Header http.Header
 
+	// Content is a body that is in memory, in place of Body. It goes out with the head, in one write.
+	Content []byte
+	// Once says that the request is not to be sent twice, whatever its method.
+	Once bool
+
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to
 	// io.EOF when ContentLength is -1 (chunked). Nil, or a length of 0, is no body.
 	// It is never closed. It is not touched any more once RoundTrip has failed, or
@@ -64,7 +69,7 @@ func (r *Request) chunked() bool { return r.hasBody() && r.ContentLength < 0 }
 func (r *Request) idempotent() bool {
 	switch r.Method {
 	case "GET", "HEAD", "OPTIONS", "PUT", "DELETE", "TRACE":
-		return true
+		return !r.Once
 	}
 	return false
 }
@@ -86,7 +91,9 @@ func (r *Request) check() error {
 		return badField("content length is negative")
 	case r.ContentLength > 0 && !r.hasBody():
 		return badField("content length without a body")
-	case r.Upgrade && r.hasBody():
+	case len(r.Content) > 0 && r.ContentLength != 0:
+		return badField("content beside a body")
+	case r.Upgrade && (r.hasBody() || len(r.Content) > 0):
 		return badField("upgrade with a body")
 	}
 	return checkFields(r.Header)
@@ -154,9 +161,9 @@ func (r *Request) appendLength(b []byte) []byte {
 	switch {
 	case r.chunked():
 		return append(b, "Transfer-Encoding: chunked\r\n"...)
-	case r.hasBody():
+	case r.hasBody(), len(r.Content) > 0:
 		b = append(b, "Content-Length: "...)
-		b = strconv.AppendInt(b, r.ContentLength, 10)
+		b = strconv.AppendInt(b, r.ContentLength+int64(len(r.Content)), 10) // one of them is 0
 		return append(b, '\r', '\n')
 	}
 	switch r.Method { // RFC 9110 8.6: these say that they have no content

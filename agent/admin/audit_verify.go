@@ -125,7 +125,7 @@ func latestStart(copies []auditCopy) (since uint64) {
 // auditCopies asks servers, this one included, for the digest of their rows.
 func (c *call) auditCopies(servers []peer.ID, from, to uint64) []auditCopy {
 	out := make([]auditCopy, len(servers))
-	c.askEach(refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
+	askEach(c.boundedContext(), refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
 		id, s := n.ID, &out[slices.Index(servers, n.ID)]
 		s.node = id
 		switch f := c.s.cfg.Peers; {

@@ -22,8 +22,8 @@ const (
 )
 
 // askEach calls ask for every node, several at a time, and returns when all are done.
-func (c *call) askEach(nodes []api.Ref, ask func(context.Context, api.Ref)) {
-	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
+func askEach(ctx context.Context, nodes []api.Ref, ask func(context.Context, api.Ref)) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	var asked atomic.Int64
@@ -65,7 +65,7 @@ func gatherParts[P, T any](c *call, nodes []api.Ref, soFar *progress[T], ask fun
 		return out
 	}
 	soFar.offer(merged)
-	c.askEach(nodes, func(ctx context.Context, n api.Ref) {
+	askEach(c.boundedContext(), nodes, func(ctx context.Context, n api.Ref) {
 		if part, err := ask(ctx, n); err == nil {
 			mu.Lock()
 			defer mu.Unlock()

@@ -176,5 +176,5 @@ func (c *call) question() string {
 
 // withSoon lets somebody ask with ?soon.
 func withSoon(r *route) {
-	withQuery("soon", "answer after a moment with what is known by then: missing names who has not answered yet, age says how old it is")(r)
+	withQuery("soon", "answer after a moment with what is known by then: gathering says that nodes are being asked for the first time, renewing that they are asked again, age how old the list is")(r)
 }

@@ -127,7 +127,8 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 	few.limit = min(q.limit, 2+4*q.limit/max(1, len(nodes)))
 	asked := newAskedNodes(refsOf(v, nodes))
 	q.soFar.offer(func() api.List[api.Session] { return cutSessions(q, asked.first(q.limit+1)) })
-	out, last := c.ask(v, asked, few)
+	c.ask(v, asked, few)
+	out, last := asked.first(q.limit+1), asked.last
 	if few.limit < q.limit {
 		end := ""
 		if len(out.Items) >= q.limit {
@@ -135,7 +136,9 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 		}
 		maps.DeleteFunc(last, func(_ peer.ID, key string) bool { return end != "" && key >= end })
 		if len(last) > 0 {
-			whole, _ := c.ask(v, newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last)))), q)
+			again := newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last))))
+			c.ask(v, again, q)
+			whole := again.first(q.limit + 1)
 			for _, n := range whole.Missing { // what it has told is better than nothing
 				delete(last, n.ID)
 			}
@@ -164,16 +167,12 @@ func cutSessions(q sessionQuery, out api.List[api.Session]) api.List[api.Session
 // lastTenth is how long lists wait at least for the last tenth of the nodes, which gets as much time as the others took.
 const lastTenth = 500 * time.Millisecond
 
-// ask asks all nodes at the same time, and names those that do not answer in time. Next is not "" if any of them has more; last
-// is the key of what each of these told last.
-func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) (out api.List[api.Session], last map[peer.ID]string) {
-	enough, giveUp := context.WithCancel(context.Background())
+// ask asks all nodes at the same time, and notes in a what they answer in time.
+func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) {
+	enough, giveUp := context.WithCancel(c.boundedContext())
 	defer giveUp()
 	began, applications, f := time.Now(), v.Applications(), sessionFinder()
-	c.askEach(a.nodes, func(ctx context.Context, node api.Ref) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer context.AfterFunc(enough, cancel)()
-		defer cancel()
+	askEach(enough, a.nodes, func(ctx context.Context, node api.Ref) {
 		part, err := c.sessionsOn(ctx, node.ID, q)
 		rows := make([]keyed[*api.Session], len(part.Items))
 		for i := range part.Items {
@@ -188,7 +187,6 @@ func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) (out api.List[api.
 			giveUp()
 		}
 	})
-	return a.first(len(a.rows)), a.last
 }
 
 // nameNodes completes a row of a node with what the state knows.
@@ -320,7 +318,7 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	var missing []api.Ref
 	if !closed {
 		others := slices.DeleteFunc(c.sessionNodes(v), func(n peer.ID) bool { return n == c.self() })
-		c.askEach(refsOf(v, others), func(ctx context.Context, n api.Ref) {
+		askEach(c.boundedContext(), refsOf(v, others), func(ctx context.Context, n api.Ref) {
 			ok, err := c.closeOn(ctx, n.ID, id)
 			mu.Lock()
 			defer mu.Unlock()

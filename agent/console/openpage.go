@@ -132,11 +132,11 @@ func (l *moment) rest() (least, most time.Duration) {
 		return partialLook, partialLook
 	}
 	tired := 100 * l.took
-	if l.gathered {
+	if l.gathered && l.reused <= 0 { // the next look asks all nodes again
 		tired = min(tired, gatherLook)
-		return max(tired, liveLeast), max(tired, liveMost, l.reused)
+		return max(tired, liveLeast), max(tired, liveMost)
 	}
-	return min(max(tired, liveLeast), liveSoon), min(max(2*tired, liveMost), liveTired)
+	return min(max(tired, liveLeast), liveSoon), max(min(max(2*tired, liveMost), liveTired), l.reused)
 }
 
 // pause waits until it is time for another look.

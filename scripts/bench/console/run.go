@@ -163,7 +163,12 @@ func measure(ctx context.Context, r *report.Run, o options, c *large, v *visitor
 		name  string
 		pages []string
 		limit float64
-	}{{"one page that is open", homes[:1], 1}, {"the list of sessions, open", []string{"sessions"}, 1}, {fmt.Sprintf("%d of one kind", o.pages), homes, float64(o.pages)}, {fmt.Sprintf("%d of five kinds", o.pages), all, float64(o.pages)}} {
+	}{
+		{"home, open", homes[:1], 1},
+		{"the list of sessions, open", []string{"sessions"}, 1},
+		{fmt.Sprintf("%d of one kind", o.pages), homes, float64(o.pages)},
+		{fmt.Sprintf("%d of five kinds", o.pages), all, float64(o.pages)},
+	} {
 		percent, err := v.cost(ctx, o.time, f.pages...)
 		if err != nil {
 			return nil, err

@@ -48,7 +48,7 @@ func NewClient(dial func(context.Context, peer.ID) (net.Conn, error), view func(
 	buffers := new(upstream.Buffers)
 	c := &Client{view: view, queues: map[peer.ID]*queue{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	// Not net/http's: whoever asks a thousand nodes would keep two goroutines and two buffers for each, and take half as long again.
+	// Not net/http's: it keeps two goroutines and two buffers for each idle connection, and a node may ask a thousand others.
 	c.pools = upstream.NewPools(func(node peer.ID) upstream.Config {
 		return upstream.Config{
 			Dial:        func(ctx context.Context) (net.Conn, error) { return dial(ctx, node) },

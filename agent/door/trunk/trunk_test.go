@@ -232,7 +232,7 @@ func TestFull(t *testing.T) {
 		here.Close()
 		there.Close()
 		time.Sleep(time.Second)
-		if e.Open() == nil || e.Open() == nil || e.Open() != nil {
+		if first, second, third := e.Open(), e.Open(), e.Open(); first == nil || second == nil || third != nil {
 			t.Error("two places were freed, one by each side")
 		}
 		if time.Sleep(time.Second); e.State() != Ready {

@@ -101,7 +101,8 @@ func (d *dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 			break
 		}
 	}
-	if proto != transport.ProtoTrunk { // which a node of an older version refuses
+	// A caller that has left says nothing of the node, nor does the refusal of a trunk by an older version.
+	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
 		d.failedDials.Store(id, d.Now())
 	}
 	return nil, fmt.Errorf("dial node %s: %w", id, errors.Join(errs...))

@@ -142,7 +142,7 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 			for _, n := range whole.Missing { // what it has told is better than nothing
 				delete(last, n.ID)
 			}
-			out.Items = slices.DeleteFunc(out.Items, func(s api.Session) bool { return last[s.Node.ID] != "" })
+			out = asked.firstBut(q.limit+1, last) // others move up, for those rows may be elsewhere by now
 			out.Items = append(out.Items, slices.DeleteFunc(whole.Items, func(s api.Session) bool { return last[s.Node.ID] == "" })...)
 			sortSessions(q.findRequest, out.Items)
 			if out.Next == "" {

@@ -56,7 +56,10 @@ func (a *askedNodes) add(q sessionQuery, node api.Ref, part api.List[api.Session
 }
 
 // first are so many of the rows, sorted. Next is not "" if a node has more than it told.
-func (a *askedNodes) first(n int) api.List[api.Session] {
+func (a *askedNodes) first(n int) api.List[api.Session] { return a.firstBut(n, nil) }
+
+// firstBut is first without the rows of the nodes in but.
+func (a *askedNodes) firstBut(n int, but map[peer.ID]string) api.List[api.Session] {
 	out := api.List[api.Session]{Items: []api.Session{}}
 	a.mu.Lock()
 	rows := a.rows
@@ -74,7 +77,9 @@ func (a *askedNodes) first(n int) api.List[api.Session] {
 	a.mu.Unlock()
 	first := firstOf[keyed[*api.Session]]{most: max(n, 1), compare: byKey[*api.Session]}
 	for _, r := range rows {
-		first.add(r)
+		if _, left := but[r.row.Node.ID]; !left {
+			first.add(r)
+		}
 	}
 	for _, r := range first.sorted() {
 		out.Items = append(out.Items, *r.row)

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -23,8 +24,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// newManyNodes answers for forty nodes more. hangs says which of them never do.
-func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool) (client *rpc.Client, newest []string) {
+// newManyNodes answers for forty nodes more. hangs says which of them never do. With ages, the sessions of the busiest are
+// the oldest of all from its second answer on.
+func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bool) (client *rpc.Client, newest []string) {
 	t.Helper()
 	join, err := identity.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
 	if err != nil {
@@ -34,6 +36,7 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool) (client
 	tr.must(t, &fsm.CreateJoinToken{ID: join.ID(), Hash: hash[:], Uses: 40, Expires: fsm.StampOf(tr.Now().Add(time.Hour))})
 	servers := map[string]*Server{}
 	var all []api.Session
+	var firstAnswer sync.Map // by node: who gives it
 	for i := range 40 {
 		id := peer.ID(fmt.Sprintf("bbbbbbbbbbbbbb%c%c", 'a'+i/20, 'a'+i%20))
 		tr.must(t, &fsm.AdmitNode{TokenID: join.ID(), Node: testNode(id, fmt.Sprintf("many-%02d", i), peer.ClassServer)})
@@ -45,6 +48,12 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool) (client
 			}
 			b.sessions = append(b.sessions, api.Session{ID: fmt.Sprintf("%02d-%02d", i, n), Engine: peer.MakeEngineID(id, "builtin"), LastSeen: seen})
 		}
+		if i == 7 && ages {
+			firstAnswer.Store(string(id), New(Config{Backend: &fakeBackend{sharedState: tr, self: id, sessions: slices.Clone(b.sessions)}, Log: zerolog.Nop()}))
+			for n := range b.sessions {
+				b.sessions[n].LastSeen = b.sessions[n].LastSeen.Add(-24 * time.Hour)
+			}
+		}
 		if servers[string(id)] = New(Config{Backend: b, Log: zerolog.Nop()}); hangs(i) {
 			servers[string(id)] = nil
 			continue
@@ -53,6 +62,9 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool) (client
 	}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		node := servers[r.Host]
+		if first, ok := firstAnswer.LoadAndDelete(r.Host); ok {
+			node = first.(*Server)
+		}
 		if node == nil {
 			<-r.Context().Done()
 			return
@@ -78,10 +90,13 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool) (client
 
 // TestSessionsOfManyNodes: each node is asked for a few, and the pages are as exact as if it had been asked for all.
 func TestSessionsOfManyNodes(t *testing.T) {
-	for name, hangs := range map[string]func(int) bool{"all answer": func(int) bool { return false }, "most hang": func(i int) bool { return i < 35 }} {
+	for name, tt := range map[string]struct {
+		hanging int
+		ages    bool
+	}{"all answer": {}, "most hang": {hanging: 35}, "one changes between two questions": {ages: true}} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestCluster(t)
-			client, newest := newManyNodes(t, r.tr, hangs)
+			client, newest := newManyNodes(t, r.tr, func(i int) bool { return i < tt.hanging }, tt.ages)
 			r.node[n1].s.cfg.Peers = client
 			c := r.client(n1, r.tok.viewer)
 			var got []string

@@ -268,7 +268,7 @@ type SessionFilter struct {
 }
 
 // Soon has a list of which each node has a part, or a document, answer after a moment with what is known by then, however many nodes
-// there are: List.Missing names those that have not answered yet, and Meta.Age says how old the rest is.
+// there are: List.Gathering and List.Renewing say that nodes are still being asked, and Meta.Age how old the list is.
 func Soon() Option { return param("soon", "true") }
 
 // Sessions lists sessions, by ID. List.Missing names nodes that did not answer.

@@ -61,3 +61,26 @@ func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 		}
 	})
 }
+
+// TestFormerLeaderFallsSilent: whoever has lost its lease must not keep the others from electing.
+func TestFormerLeaderFallsSilent(t *testing.T) {
+	for i := range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			c, l := settled(t, 5)
+			defer c.stopAll()
+			time.Sleep(time.Duration(i) * repeatAfter / 10)
+			others := c.others(l)
+			for _, m := range others[1:] {
+				c.net.Cut(c.hosts[l.id], c.hosts[m.id])
+			}
+			for l.store.raft.State() == raft.Leader {
+				time.Sleep(time.Millisecond)
+			}
+			ended := time.Now()
+			time.Sleep(repeatAfter)
+			if late := l.store.heartbeats.lastAnswer(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
+				t.Errorf("a heartbeat was answered %v after the term", late)
+			}
+		})
+	}
+}

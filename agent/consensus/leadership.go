@@ -103,6 +103,8 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 			if leads {
 				s.wg.Go(func() { s.beginTerm(t) })
 				s.wg.Go(func() { s.recallHeartbeats(t) })
+			} else {
+				s.trans.repeats.news.wake() // Raft sends heartbeats for as long as one is held back
 			}
 			s.released.wake() // whoever was held back checks again
 		case <-s.stop:

@@ -132,11 +132,15 @@ func (l *moment) rest() (least, most time.Duration) {
 		return partialLook, partialLook
 	}
 	tired := 100 * l.took
-	if l.gathered && l.reused <= 0 { // the next look asks all nodes again
+	if l.gathered {
 		tired = min(tired, gatherLook)
-		return max(tired, liveLeast), max(tired, liveMost)
+		return max(tired, liveLeast), max(tired, liveMost, l.reused)
 	}
-	return min(max(tired, liveLeast), liveSoon), max(min(max(2*tired, liveMost), liveTired), l.reused)
+	most = 2 * tired
+	if l.reused > 0 { // renewing its list takes a part of that hundredth, too
+		most *= 2
+	}
+	return min(max(tired, liveLeast), liveSoon), min(max(most, liveMost), liveTired)
 }
 
 // pause waits until it is time for another look.

@@ -18,7 +18,7 @@ import (
 )
 
 // TestOverTrunks runs tests of what goes wrong between doors once more, with doors to which one request is a crowd. By its name a
-// site knows that.
+// site knows that. TestMovesAmidTrouble is not among them: its seeds are for the timing without trunks.
 func TestOverTrunks(t *testing.T) {
 	runAgain(t,
 		TestAnswerCutShort, TestAnswerIdle, TestBodies, TestBothWaysDoTheSame, TestClientGone, TestEndlessAnswersEnd, TestEngineDeadAgentAlive,

@@ -434,6 +434,8 @@ func TestStaleConnection(t *testing.T) {
 	}{
 		{"get", get(), true},
 		{"post", &Request{Method: "POST", Target: "/"}, false},
+		{"put with content", &Request{Method: "PUT", Target: "/", Content: []byte("x")}, true},
+		{"delete, once", &Request{Method: "DELETE", Target: "/", Once: true}, false},
 		{"put whose body has gone", &Request{Method: "PUT", Target: "/", Body: strings.NewReader("x"), ContentLength: 1}, false},
 		{"put whose body waits", &Request{Method: "PUT", Target: "/", Header: http.Header{"Expect": {"100-continue"}},
 			Body: strings.NewReader("x"), ContentLength: 1}, true},

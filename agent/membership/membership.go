@@ -18,7 +18,7 @@ import (
 )
 
 // refreshInterval is how often Peers takes up new loads, and changes that memberlist does not report.
-const refreshInterval = 250 * time.Millisecond
+const refreshInterval = 200 * time.Millisecond
 
 // How long leaving may take when the caller sets no deadline.
 const (
@@ -47,7 +47,8 @@ type Membership struct {
 	alive      atomic.Int64  // members that are not failed or left
 	refreshNow chan struct{} // memberlist reported a change
 	subs       subscribers
-	queried    queried // Run's own
+	stirred    atomic.Int64 // when memberlist last told of a state, in Unix nanoseconds
+	queried    queried      // Run's own
 
 	life lifetime
 }
@@ -71,10 +72,10 @@ func Open(cfg Config) (_ *Membership, err error) {
 	m.life.init()
 	m.reports = newReports(cfg, func() int { return int(m.alive.Load()) }, metrics)
 	m.publish([]peer.Peer{m.selfPeer()})
-	m.transport = openTransport(cfg, m.addresses, metrics, cfg.Log)
+	m.transport = openTransport(cfg, m.addresses, metrics, m.stir)
 	d := &delegate{
 		self: cfg.Self, boot: cfg.Boot, meta: encodeMeta(localMeta(cfg)), addresses: m.addresses, reports: m.reports,
-		onChange: func() { signal(m.refreshNow) }, now: cfg.Now, log: cfg.Log,
+		onChange: func() { m.stir(); signal(m.refreshNow) }, now: cfg.Now, log: cfg.Log,
 	}
 	if m.list, err = memberlist.Create(memberlistConfig(cfg, m.transport, d)); err != nil {
 		return nil, fmt.Errorf("open membership: %w", errors.Join(err, m.transport.Shutdown(), metrics.Close()))
@@ -107,7 +108,6 @@ func (m *Membership) Run(ctx context.Context) error {
 		}
 		select {
 		case <-m.refreshNow:
-			m.transport.stirred.Store(true)
 		case <-cadence.Next(refreshInterval):
 		case <-ctx.Done():
 			return nil
@@ -173,7 +173,7 @@ func (m *Membership) logTransition(t transition) {
 
 // Peers lists every node that gossip has known within the last 24 hours, including
 // this one, sorted by ID, with the highest boot of each. The list is shared: do not
-// modify it. Its loads are up to 0.25 s older than the newest report.
+// modify it. Its loads are up to 0.2 s older than the newest report.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
 // Peer looks one node up in Peers.

@@ -50,9 +50,20 @@ type queried struct {
 // queryAnyway bounds how late a change is noticed that memberlist had nobody to tell of.
 const queryAnyway = 2 * time.Second
 
+// stirredFor is how long memberlist is asked at each refresh after it told of a state: one change brings others.
+const stirredFor = 10 * time.Second
+
+// stir notes that memberlist has told of a state. The first time in a while, it is asked at once.
+func (m *Membership) stir() {
+	now := time.Now()
+	if now.Sub(time.Unix(0, m.stirred.Swap(now.UnixNano()))) > stirredFor {
+		signal(m.refreshNow)
+	}
+}
+
 // states are the nodes as memberlist has them. It gossips each change, so while it sends none it need not be asked.
 func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
-	if !m.transport.stirred.Swap(false) && time.Since(m.queried.at) < queryAnyway {
+	if time.Since(time.Unix(0, m.stirred.Load())) > stirredFor && time.Since(m.queried.at) < queryAnyway {
 		return m.queried.peers, nil
 	}
 	m.queried = queried{}

@@ -8,11 +8,9 @@ import (
 	"net"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -32,7 +30,7 @@ type transport struct {
 	pool      *pool
 	in        *inbound
 	pings     pings
-	stirred   atomic.Bool // a node's state may have changed: see Membership.states
+	stir      func() // tells that a node's state may have changed
 	packets   chan *memberlist.Packet
 	streams   chan net.Conn
 
@@ -48,10 +46,10 @@ type transport struct {
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 // openTransport serves the listeners, which it owns from now on.
-func openTransport(cfg Config, b *addressBook, m *metrics, log zerolog.Logger) *transport {
+func openTransport(cfg Config, b *addressBook, m *metrics, stir func()) *transport {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &transport{
-		cfg: cfg, addresses: b, metrics: m,
+		cfg: cfg, addresses: b, metrics: m, stir: stir,
 		packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn),
 		ctx:     ctx, cancel: cancel,
@@ -59,9 +57,9 @@ func openTransport(cfg Config, b *addressBook, m *metrics, log zerolog.Logger) *
 	}
 	f.pool = newPool(func(ctx context.Context, to peer.ID, addr string) (net.Conn, error) {
 		return cfg.Dial(ctx, to, addr, false)
-	}, m, log)
+	}, m, cfg.Log)
 	f.in = &inbound{
-		peerOf: cfg.PeerOf, packets: f.packets, streams: f.streams, metrics: m, log: log, done: ctx.Done(),
+		peerOf: cfg.PeerOf, packets: f.packets, streams: f.streams, metrics: m, log: cfg.Log, done: ctx.Done(),
 		open: make(map[net.Conn]bool), byPeer: make(map[peer.ID][]net.Conn),
 	}
 	f.accept.Go(func() { f.in.accept(cfg.Packets, f.in.servePackets) })
@@ -108,7 +106,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		return time.Time{}, net.ErrClosed
 	}
 	if tellsOfStates(b) {
-		t.stirred.Store(true)
+		t.stir()
 	}
 	to, superseded, err := t.resolve(a)
 	switch {

@@ -67,15 +67,23 @@ type member struct {
 // tracked is a listener whose accepted connections can be closed, as the port's are.
 type tracked struct {
 	net.Listener
-	conns chan net.Conn
+	conns  chan net.Conn
+	closed atomic.Bool
 }
 
 func (l *tracked) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err == nil {
-		l.conns <- c
+		if l.conns <- c; l.closed.Load() { // meanwhile, and Close may have missed it: Raft would read it for ever
+			c.Close()
+		}
 	}
 	return c, err
+}
+
+func (l *tracked) Close() error {
+	l.closed.Store(true)
+	return l.Listener.Close()
 }
 
 func id(i int) peer.ID { return peer.ID(fmt.Sprintf("aaaaaaaaaaaaaaa%c", 'a'+i)) }
@@ -154,7 +162,7 @@ func (c *group) start(i peer.ID) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	m.ln = &tracked{ln, make(chan net.Conn, 1000)}
+	m.ln = &tracked{Listener: ln, conns: make(chan net.Conn, 1000)}
 	if m.pulseLn, err = c.hosts[i].Listen(c.t.Context(), "tcp", pulsePort); err != nil {
 		c.t.Fatal(err)
 	}

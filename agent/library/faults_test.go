@@ -136,7 +136,7 @@ func TestOldStateDecidesNothing(t *testing.T) {
 		if _, err := m.publish("a", "old", "deleted", "old"); err != nil {
 			t.Fatal(err)
 		}
-		snapshot := len(c.past)
+		snapshot := c.entries()
 		if _, err := m.publish("a", "new", "deleted", "", "b", "new"); err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func TestOldStateDecidesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		old := oldState{fsm.New(fsm.Options{})}
-		for _, entry := range c.past[:snapshot] {
+		for _, entry := range snapshot {
 			if _, err := old.FSM.Apply(entry); err != nil {
 				t.Fatal(err)
 			}

@@ -78,6 +78,13 @@ func (c *cluster) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
 	return out[0], out[0].Err()
 }
 
+// entries are all so far. Nodes add more at any time.
+func (c *cluster) entries() [][]byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.past
+}
+
 // View implements node.State.
 func (c *cluster) View() fsm.View { return c.fsm.View() }
 

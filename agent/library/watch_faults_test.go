@@ -305,10 +305,7 @@ func (l *lagging) sync() {
 	if l.cut {
 		return
 	}
-	l.c.mu.Lock()
-	todo := l.c.past[l.n:]
-	l.c.mu.Unlock()
-	for _, e := range todo {
+	for _, e := range l.c.entries()[l.n:] {
 		if _, err := l.f.Apply(e); err != nil {
 			panic(err)
 		}

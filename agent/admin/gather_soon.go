@@ -56,6 +56,14 @@ type gatheredList[T any] struct {
 	outdated bool // something has been changed here since
 }
 
+// keptFor is how much longer the list is the answer.
+func (l *gatheredList[T]) keptFor(now time.Time) time.Duration {
+	if l.outdated || l.took <= soonAfter {
+		return 0
+	}
+	return keepGathered - now.Sub(l.at)
+}
+
 func (g *gathering[T]) isDone() bool {
 	select {
 	case <-g.done:
@@ -78,7 +86,7 @@ func (g *gathering[T]) latest(now time.Time) *gatheredList[T] {
 }
 
 func (g *gathering[T]) isGood(now time.Time) bool {
-	return !g.isDone() || !g.whole.outdated && g.whole.took > soonAfter && now.Sub(g.whole.at) < keepGathered
+	return !g.isDone() || g.whole.keptFor(now) > 0
 }
 
 // of returns what is there for a question, or has begin gather it. It returns nil where that is not possible now.
@@ -156,6 +164,9 @@ func (a *gatherings[T]) answer(c *call, gather func(*call, *progress[T]) api.Lis
 	if l := g.latest(time.Now()); l != nil {
 		out, c.age = l.List, max(c.age, time.Since(l.at))
 		out.Renewing = asking
+		if left := l.keptFor(time.Now()); !asking && left > 0 {
+			c.w.Header().Set(api.HeaderKept, (left + time.Millisecond - 1).Truncate(time.Millisecond).String()) // never too early
+		}
 		return out, nil
 	}
 	if soFar := g.soFar.list.Load(); soFar != nil {
@@ -176,5 +187,5 @@ func (c *call) question() string {
 
 // withSoon lets somebody ask with ?soon.
 func withSoon(r *route) {
-	withQuery("soon", "answer after a moment with what is known by then: gathering says that nodes are being asked for the first time, renewing that they are asked again, age how old the list is")(r)
+	withQuery("soon", "answer after a moment with what is known by then: gathering says that nodes are being asked for the first time, renewing that they are asked again, age how old the list is, and the header "+api.HeaderKept+" for how much longer it is the answer")(r)
 }

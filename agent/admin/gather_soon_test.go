@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,6 +38,21 @@ func TestSessionsSoon(t *testing.T) {
 		time.Sleep(askTimeout + time.Second)
 		if age := look("when beta has not answered", 0, 2, 1); age == 0 || age > askTimeout {
 			t.Errorf("age %v", age)
+		}
+		kept := func() string {
+			return r.admin(request{method: http.MethodGet, path: "/v1/sessions?soon=true"}).header.Get(api.HeaderKept)
+		}
+		left, err := time.ParseDuration(kept())
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(left - time.Millisecond)
+		if got := kept(); got != "1ms" {
+			t.Errorf("just before it is renewed the list is kept for %q", got)
+		}
+		time.Sleep(time.Millisecond)
+		if got := kept(); got != "" {
+			t.Errorf("a list that is being renewed is kept for %q", got)
 		}
 		r.net.HealAll()
 		if err := c.CloseSession(context.Background(), "other"); err != nil {

@@ -86,8 +86,9 @@ func listSessions(c *call) (api.List[api.Session], error) {
 func (c *call) sessionNodes(v fsm.View) []peer.ID {
 	s := c.clusterState(v)
 	var out []peer.ID
-	for _, n := range s.nodes() {
-		gone := n.Status == peer.StatusFailed || n.Status == peer.StatusLeft
+	for _, n := range s.members() {
+		p := s.peers[n.ID]
+		gone := p != nil && (p.Status == peer.StatusFailed || p.Status == peer.StatusLeft)
 		if n.ID == s.self || !gone || c.stale {
 			out = append(out, n.ID)
 		}

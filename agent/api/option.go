@@ -11,7 +11,8 @@ import (
 const (
 	HeaderIndex       = "X-Usher-Index"
 	HeaderStale       = "X-Usher-Stale"
-	HeaderAge         = "X-Usher-Age" // whole seconds
+	HeaderAge         = "X-Usher-Age"  // whole seconds
+	HeaderKept        = "X-Usher-Kept" // with Soon: for how much longer the same list is the answer, as in 9.4s
 	HeaderIdempotency = "Idempotency-Key"
 )
 

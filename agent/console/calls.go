@@ -2,11 +2,14 @@ package console
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/agent/api"
 )
 
 // calls brings the requests of an api.Client to the API's handlers in this process, in the name of the browser whose
@@ -19,14 +22,36 @@ type calls struct {
 	// confirmed says that a majority has confirmed this node's state since the request began. What is read after that
 	// is no older, and needs no more questions to others.
 	confirmed bool
-	gathered  bool          // other nodes were asked for their part of a list
-	reused    time.Duration // for how much longer the API answers with the list that it has
-	key       string        // names the change that follows, so that it is done once however often it is sent
+	gathered  bool     // other nodes were asked for their part of a list
+	kept      keptList // the last one that was read; zero: none
+	key       string   // names the change that follows, so that it is done once however often it is sent
+}
+
+// keptList is a gathered list that the API answers with for a while, and then renews when it is next asked for it.
+type keptList struct {
+	address *url.URL
+	left    time.Duration // of that while
+}
+
+// renew asks for a list so that the API renews it. What goes wrong with that, the next look finds, too.
+func (c *calls) renew(ctx context.Context, l keptList) {
+	c.serve((&http.Request{Method: http.MethodGet, URL: l.address, Header: http.Header{}}).WithContext(ctx))
 }
 
 // RoundTrip implements http.RoundTripper.
 func (c *calls) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.gathered = c.gathered || strings.HasPrefix(r.URL.Path, "/v1/sessions") || strings.HasPrefix(r.URL.Path, "/v1/documents/")
+	w := c.serve(r)
+	if left, err := time.ParseDuration(w.header.Get(api.HeaderKept)); err == nil {
+		c.kept = keptList{r.URL, left}
+	}
+	return &http.Response{
+		Status: http.StatusText(w.status), StatusCode: w.status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		Header: w.header, Body: io.NopCloser(&w.body), ContentLength: int64(w.body.Len()), Request: r,
+	}, nil
+}
+
+func (c *calls) serve(r *http.Request) *answer {
 	in := r.Clone(r.Context())
 	in.URL = &url.URL{Path: r.URL.Path, RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery}
 	in.Host, in.RemoteAddr, in.TLS = c.browser.Host, c.browser.RemoteAddr, c.browser.TLS
@@ -56,10 +81,7 @@ func (c *calls) RoundTrip(r *http.Request) (*http.Response, error) {
 			c.cookies(line)
 		}
 	}
-	return &http.Response{
-		Status: http.StatusText(w.status), StatusCode: w.status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: w.header, Body: io.NopCloser(&w.body), ContentLength: int64(w.body.Len()), Request: r,
-	}, nil
+	return w
 }
 
 // mayBringPass reports whether a request counts as the user's own. A page may be opened from anywhere, as by a link in an

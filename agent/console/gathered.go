@@ -17,9 +17,6 @@ func gatheredOf[T any](v *visit, l api.List[T]) gathered {
 	if l.Gathering {
 		return gathered{Asking: true, Said: v.T("The nodes are being asked.")}
 	}
-	if l.Age > 0 && !l.Renewing {
-		v.calls.reused = gatherLook - l.Age.D()
-	}
 	var out gathered
 	if len(l.Missing) > 0 {
 		out.Missing = v.T("These nodes did not answer:") + " " + v.Some(names(l.Missing))

@@ -44,8 +44,8 @@ type moment struct {
 	*frame
 	at       time.Time
 	took     time.Duration
-	gathered bool          // other nodes were asked
-	reused   time.Duration // as calls has it
+	gathered bool // other nodes were asked
+	kept     keptList
 	newer    chan struct{} // closed when there is another one
 }
 
@@ -132,15 +132,18 @@ func (l *moment) rest() (least, most time.Duration) {
 		return partialLook, partialLook
 	}
 	tired := 100 * l.took
+	least, most = min(tired, liveSoon), min(2*tired, liveTired)
 	if l.gathered {
-		tired = min(tired, gatherLook)
-		return max(tired, liveLeast), max(tired, liveMost, l.reused)
+		least = min(tired, gatherLook)
+		most = least
 	}
-	most = 2 * tired
-	if l.reused > 0 { // renewing its list takes a part of that hundredth, too
-		most *= 2
+	if l.kept.left > 0 { // renewing the list takes most of that hundredth
+		most = 10 * tired
+		if most > l.kept.left {
+			most = max(least, l.kept.left+liveMost) // a second for the nodes to answer: see pause
+		}
 	}
-	return min(max(tired, liveLeast), liveSoon), min(max(most, liveMost), liveTired)
+	return max(least, liveLeast), max(most, liveMost)
 }
 
 // pause waits until it is time for another look.
@@ -153,20 +156,40 @@ func (v *visit) pause(over context.Context, seen *moment) error {
 	case <-over.Done():
 		return v.ctx().Err()
 	}
-	if end, ok := over.Deadline(); ok {
-		most = min(most, time.Until(end))
+	if left := seen.kept.left; left > 0 && left < most { // a look that only sets off the renewal would show nothing new
+		if stop, err := v.awaitChange(over, seen, left); stop || err != nil {
+			return err
+		}
+		v.calls.renew(v.ctx(), seen.kept)
 	}
-	if most <= least {
-		return nil
+	_, err := v.awaitChange(over, seen, most)
+	return err
+}
+
+// awaitChange waits until a look is so old. It stops earlier, and says so, when the state changes or over ends.
+func (v *visit) awaitChange(over context.Context, seen *moment, age time.Duration) (stopped bool, err error) {
+	wait := age - time.Since(seen.at)
+	end, ends := over.Deadline()
+	if ends {
+		wait = min(wait, time.Until(end))
 	}
-	return v.recognize(api.WaitIndex(seen.Cluster.Revision, most-least))
+	if wait > 0 {
+		if err := v.recognize(api.WaitIndex(seen.Cluster.Revision, wait)); err != nil {
+			return true, err
+		}
+	}
+	if ends && time.Until(end) <= 0 {
+		<-over.Done() // its timer may be a moment behind
+		return true, nil
+	}
+	return v.Me.Revision > seen.Cluster.Revision, nil
 }
 
 // lookAt makes a page for all who may see the same.
 func (v *visit) lookAt(p page) (*moment, error) {
 	began := time.Now()
 	all := v.shared()
-	v.calls.gathered, v.calls.reused = false, 0
+	v.calls.gathered, v.calls.kept = false, keptList{}
 	if err := all.look(); err != nil {
 		return nil, err
 	}
@@ -178,7 +201,7 @@ func (v *visit) lookAt(p page) (*moment, error) {
 		return nil, &api.Problem{Status: 410}
 	}
 	f, err := all.render(s)
-	return &moment{frame: f, at: time.Now(), took: time.Since(began), gathered: v.calls.gathered, reused: v.calls.reused, newer: make(chan struct{})}, err
+	return &moment{frame: f, at: time.Now(), took: time.Since(began), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
 }
 
 // audience names all who see the same page as this browser.

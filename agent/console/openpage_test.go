@@ -188,3 +188,36 @@ func getPage(t *testing.T, h http.Handler, address string, header http.Header) *
 	h.ServeHTTP(w, r)
 	return w
 }
+
+// TestOneLookForEachRenewal: a gathered list is renewed in time and shown a second later, and the page is not made in between.
+func TestOneLookForEachRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const gathering = 600 * time.Millisecond
+		var looks atomic.Int64
+		f := patient(api.Whoami{Role: "admin"}, &looks)
+		done, renewals := time.Now(), 0
+		var shown []time.Duration // the age of the list at each look
+		h := New(Config{API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.URL.Path {
+			case "/v1/status":
+				time.Sleep(12 * time.Millisecond) // a large cluster
+			case "/v1/sessions":
+				if time.Since(done) >= gatherLook {
+					done = time.Now().Add(gathering)
+					renewals++
+				}
+				if age := time.Since(done); age >= 0 {
+					w.Header().Set(api.HeaderKept, (gatherLook - age).String())
+				}
+				if int(looks.Load()) > len(shown) {
+					shown = append(shown, time.Since(done).Abs())
+				}
+			}
+			f.ServeHTTP(w, r)
+		})})
+		followFor(t, h, "/console/sessions", 10*(gatherLook+gathering)+time.Second)
+		if renewals != 10 || len(shown) != 11 || slices.Max(shown) > time.Second {
+			t.Errorf("%d renewals; the page showed lists of these ages: %v", renewals, shown)
+		}
+	})
+}

@@ -39,6 +39,7 @@ const (
 	DialTimeout  = 5 * time.Second
 	applyTimeout = 10 * time.Second // of a call with commands
 	peerIdle     = time.Minute
+	shortAnswer  = 64 << 10
 )
 
 // NewClient makes a Client over dial, which must return a connection whose
@@ -109,8 +110,18 @@ func bodyOf(in any) (body []byte, contentType string, err error) {
 	}
 }
 
+// readBody reads a short body of a known length, as most are, into a buffer that fits.
+func readBody(resp *upstream.Response) ([]byte, error) {
+	if n := resp.ContentLength; n > 0 && n <= shortAnswer {
+		b := make([]byte, n)
+		_, err := io.ReadFull(resp.Body, b)
+		return b, err
+	}
+	return io.ReadAll(io.LimitReader(resp.Body, api.MaxAnswer))
+}
+
 func readAnswerOf(resp *upstream.Response, node peer.ID, out api.Answer) error {
-	b, err := io.ReadAll(io.LimitReader(resp.Body, api.MaxAnswer))
+	b, err := readBody(resp)
 	if err != nil {
 		return fmt.Errorf("call node %s: read answer: %w", node, err)
 	}

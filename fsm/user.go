@@ -113,6 +113,7 @@ func (c *RemoveUser) apply(t *tx) *Error {
 		return err
 	}
 	t.del(tableUsers, old)
-	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name })
+	ignoreCase := settingText(t.txn, "user.ignore_case") == "true" // a token may be from before that was set
+	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
 	return nil
 }

@@ -248,8 +248,10 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 		}
 	})
 	v := p.visitor(t, 0)
-	for line.read.Load() == 0 {
-		v.visit()
+	for end := time.Now().Add(time.Minute); line.read.Load() == 0; v.visit() {
+		if time.Now().After(end) {
+			t.Fatal("no request has taken a trunk")
+		}
 	}
 	if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
 		t.Errorf("%v allocations for a request", n)

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -256,10 +257,12 @@ func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f
 // TestProviderThatHangs: nobody waits longer than they want to, and who is signed in hardly at all.
 func TestProviderThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		at, hangs, asked := oidctest.New("https://corp.example", "usher", "secret", redirect), true, 0
+		at := oidctest.New("https://corp.example", "usher", "secret", redirect)
+		var answers atomic.Bool
+		var asked atomic.Int64
 		p := oidc.New(oidc.Config{Issuer: at.Issuer, ClientID: "usher", Now: time.Now, Client: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
-			asked++
-			if hangs {
+			asked.Add(1)
+			if !answers.Load() {
 				<-r.Context().Done()
 				return nil, r.Context().Err()
 			}
@@ -280,10 +283,10 @@ func TestProviderThatHangs(t *testing.T) {
 		check("a user who is signed in", p.AddressSoon, time.Second, false)
 		check("the next one", p.AddressSoon, 0, false)
 		time.Sleep(30 * time.Second)
-		if check("one after half a minute", p.AddressSoon, 0, false); asked != 1 {
-			t.Errorf("asked %d times", asked)
+		if check("one after half a minute", p.AddressSoon, 0, false); asked.Load() != 1 {
+			t.Errorf("asked %d times", asked.Load())
 		}
-		hangs = false
+		answers.Store(true)
 		check("somebody new once it answers", p.Address, 0, true)
 		time.Sleep(30 * time.Second)
 		check("a user after a minute", p.AddressSoon, 0, true)

@@ -36,6 +36,7 @@ import (
 	"github.com/ushercluster/usher/agent/datadir"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/membership"
 	"github.com/ushercluster/usher/agent/setup"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -393,6 +394,7 @@ func (c *Cluster) close() {
 	for _, n := range c.Up() {
 		n.Stop()
 	}
+	time.Sleep(membership.ProbeTimeout) // a bubble wants all goroutines ended
 	for _, n := range c.nodes {
 		files, err := os.ReadDir(n.Config.DataDir)
 		if err != nil {

@@ -131,7 +131,7 @@ func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 	mc.DisableTcpPings = true
 	// Half of the probe interval: enough for a first packet that needs a TCP and a TLS
 	// handshake, and leaves as much again for the indirect probes.
-	mc.ProbeTimeout = 500 * time.Millisecond
+	mc.ProbeTimeout = ProbeTimeout
 	mc.ProbeInterval = time.Second
 	mc.PushPullInterval = 15 * time.Second
 	mc.GossipToTheDeadTime = 30 * time.Second

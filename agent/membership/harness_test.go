@@ -83,6 +83,7 @@ func (c *cluster) stop() {
 	if open := c.net.Conns(); open != 0 {
 		c.t.Errorf("%d ends of connections left open", open)
 	}
+	time.Sleep(ProbeTimeout)
 }
 
 // add makes a machine that knows those before it and is known to them.

@@ -19,6 +19,10 @@ import (
 // AwarenessMaxMultiplier.
 const longestProbe = 8 * time.Second
 
+// ProbeTimeout is how long a ping waits for its answer. A goroutine of memberlist outlives Close by so long, doing nothing, if
+// another node has asked for a ping in that very moment.
+const ProbeTimeout = 500 * time.Millisecond
+
 // sequence is the part of a ping and of an ack that matters here.
 type sequence struct{ SeqNo uint32 }
 

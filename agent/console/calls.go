@@ -22,7 +22,7 @@ type calls struct {
 	// confirmed says that a majority has confirmed this node's state since the request began. What is read after that
 	// is no older, and needs no more questions to others.
 	confirmed bool
-	gathered  bool     // other nodes were asked for their part of a list
+	gathered  bool     // other nodes were asked, and waited for
 	kept      keptList // the last one that was read; zero: none
 	key       string   // names the change that follows, so that it is done once however often it is sent
 }
@@ -40,7 +40,8 @@ func (c *calls) renew(ctx context.Context, l keptList) {
 
 // RoundTrip implements http.RoundTripper.
 func (c *calls) RoundTrip(r *http.Request) (*http.Response, error) {
-	c.gathered = c.gathered || strings.HasPrefix(r.URL.Path, "/v1/sessions") || strings.HasPrefix(r.URL.Path, "/v1/documents/")
+	ofNodes := strings.HasPrefix(r.URL.Path, "/v1/sessions") || strings.HasPrefix(r.URL.Path, "/v1/documents/")
+	c.gathered = c.gathered || ofNodes && !r.URL.Query().Has("soon")
 	w := c.serve(r)
 	if left, err := time.ParseDuration(w.header.Get(api.HeaderKept)); err == nil {
 		c.kept = keptList{r.URL, left}

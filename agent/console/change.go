@@ -143,7 +143,9 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 	s.Code = http.StatusUnprocessableEntity
 	var p *api.Problem
 	var wrong *fieldError
-	switch {
+	switch blank := q.blankField(form); {
+	case blank != nil: // browsers let spaces pass, and what the API says to no name is of no help
+		blank.Wrong = v.T("This is needed.")
 	case errors.As(err, &wrong):
 		if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == wrong.Field }); i >= 0 {
 			q.Fields[i].Wrong = wrong.Text
@@ -158,6 +160,16 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 		}
 	}
 	v.show(w, s)
+}
+
+// blankField is the first one that must be filled in and was sent without a word; nil if there is none.
+func (q *question) blankField(form url.Values) *field {
+	for i, f := range q.Fields {
+		if f.Must && f.Kind != "file" && form.Has(f.Name) && strings.TrimSpace(form.Get(f.Name)) == "" {
+			return &q.Fields[i]
+		}
+	}
+	return nil
 }
 
 // Opened reports whether the fields behind the one that folds them are shown: something is in them.

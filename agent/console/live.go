@@ -37,6 +37,7 @@ func (c *console) servePage(p page) http.HandlerFunc {
 			v.fail(w, err)
 			return
 		}
+		c.open.noteLoad(v.audience())
 		s, err := p(v)
 		if err != nil {
 			v.fail(w, err)
@@ -75,7 +76,7 @@ func (v *visit) follow(over context.Context, p page, has []string) (*frame, erro
 	o := v.console.open.join(audience)
 	defer v.console.open.leave(o)
 	last := o.latest()
-	old := last != nil && last.Cluster.Revision < v.Me.Revision // the browser may have seen what changed since, such as by its own doing
+	old := last != nil && o.isBehind(last, v.Me.Revision)
 	for ; ; old = false {
 		if last != nil && !old {
 			if f := last.without(has); len(f.Made) > 0 || over.Err() != nil {

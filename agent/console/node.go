@@ -34,11 +34,13 @@ func node(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Sessions = sessions.Items
+	if p.Sessions = sessions.Items; isCounted(sessions) {
+		p.Node.Load.Sessions = sessions.Totals.States[n.Name]
+	}
 	if !v.Partial() && n.Status == peer.StatusAlive {
 		p.Day, _ = v.askDay(n.Name, nil) // else it does not answer, which the page says
 		if p.Day != nil {
-			p.Day.Lanes[0].Now = strconv.Itoa(n.Load.Sessions) // as the first line has it; figures are a minute or two behind
+			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // as the first line has it; figures are a minute or two behind
 		}
 	}
 	return &sheet{Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Acts: p.acts(p.all()...), Parts: []string{"day", "node"}, Data: p}, nil

@@ -16,7 +16,7 @@ const (
 	liveSoon   = 800 * time.Millisecond // a change of the state is visible within a second, on a busy machine, too
 	liveMost   = time.Second            // for what changes without the state, such as load
 	liveTired  = 5 * time.Second        // likewise, on a busy machine
-	gatherLook = 10 * time.Second       // for lists that all nodes have a part of, if gathering them takes its time
+	gatherLook = 10 * time.Second       // for pages that wait for other nodes, if those take their time
 
 	partialLook = 5 * time.Second // for who may not wait for changes
 	keepLook    = 10 * time.Second
@@ -35,16 +35,17 @@ type openPage struct {
 	browsers int           // guarded by openPages.mu
 	left     time.Time     // likewise: when the last one went
 
-	mu   sync.Mutex
-	last *moment
+	mu     sync.Mutex
+	last   *moment
+	loaded time.Time // when a browser last got the whole page, which is made for it alone
 }
 
 // moment is a page as it was at one.
 type moment struct {
 	*frame
-	at       time.Time
+	at       time.Time // when it was done
 	took     time.Duration
-	gathered bool // other nodes were asked
+	gathered bool // as calls has it
 	kept     keptList
 	newer    chan struct{} // closed when there is another one
 }
@@ -74,6 +75,26 @@ func (a *openPages) leave(o *openPage) {
 	defer a.mu.Unlock()
 	o.browsers--
 	o.left = time.Now()
+}
+
+// noteLoad says that a browser is getting a whole page.
+func (a *openPages) noteLoad(audience string) {
+	a.mu.Lock()
+	o := a.all[audience]
+	a.mu.Unlock()
+	if o != nil {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.loaded = time.Now()
+	}
+}
+
+// isBehind reports whether a browser may have a newer page than a look. Not all that changes is in the state: who has ended a
+// session must not get it back.
+func (o *openPage) isBehind(l *moment, revision uint64) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return l.Cluster.Revision < revision || l.at.Add(-l.took).Before(o.loaded)
 }
 
 // latest is the last look, unless it is too old to show.
@@ -132,18 +153,19 @@ func (l *moment) rest() (least, most time.Duration) {
 		return partialLook, partialLook
 	}
 	tired := 100 * l.took
-	least, most = min(tired, liveSoon), min(2*tired, liveTired)
 	if l.gathered {
-		least = min(tired, gatherLook)
-		most = least
+		tired = min(tired, gatherLook)
+		return max(tired, liveLeast), max(tired, liveMost)
 	}
-	if l.kept.left > 0 { // renewing the list takes most of that hundredth
-		most = 10 * tired
-		if most > l.kept.left {
-			most = max(least, l.kept.left+liveMost) // a second for the nodes to answer: see pause
-		}
+	least, most = min(max(tired, liveLeast), liveSoon), 2*tired
+	if l.kept.left > 0 { // renewing its list takes a part of that hundredth, too
+		most *= 2
 	}
-	return max(least, liveLeast), max(most, liveMost)
+	most = min(max(most, liveMost), liveTired)
+	if l.kept.left > 0 && l.kept.left < most {
+		most = max(l.kept.left, least) + liveMost // a second for the nodes to answer: see pause
+	}
+	return least, most
 }
 
 // pause waits until it is time for another look.

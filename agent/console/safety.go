@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // safety answers whether the cluster could lose a disk tonight.
@@ -33,7 +34,9 @@ func (v *visit) survives(libraries []api.Library) *sheet {
 	switch {
 	case s.Voters == 1:
 		return &sheet{Title: v.T("The cluster would not survive a lost disk"), Lead: v.T("One server alone has its settings, tasks, licenses and tokens. Keep a backup elsewhere, or add two servers.")}
-	case spare <= 0:
+	case spare < 0:
+		return &sheet{Title: v.T("Changes have stopped"), Lead: v.T("Too few of the servers that vote answer, and the newest changes may be on the others alone. Bring those back.")}
+	case spare == 0:
 		return &sheet{Title: v.T("One lost disk would stop all changes"), Lead: v.T("Too few of the servers that vote would be left. Bring back those that are away, or add one.")}
 	}
 	var alone []string
@@ -87,6 +90,13 @@ func (v *visit) servers() table {
 		}
 	}
 	add(v.Cluster.Raft.Voters, v.T("yes"))
+	if s := v.Cluster.Servers; s.Reachable < s.Voters {
+		for i, voter := range v.Cluster.Raft.Voters {
+			if n, err := v.api.Node(v.ctx(), voter.Name); err == nil && n.Status != peer.StatusAlive { // else it was removed just now
+				t.Rows[i].More, t.Rows[i].Wants = v.Reach(n).Text, true
+			}
+		}
+	}
 	add(v.Cluster.Raft.Nonvoters[:min(len(v.Cluster.Raft.Nonvoters), rowsAtOnce)], v.T("not yet"))
 	return t
 }

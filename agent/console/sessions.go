@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 
@@ -22,10 +23,13 @@ const nodeChips = 12
 
 func sessions(v *visit) (*sheet, error) {
 	p := &sessionsPage{visit: v}
+	filter, open := api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, v.Cluster.Counts.Sessions
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
-		l, err := v.api.Sessions(ctx, api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, append(opts, api.Soon())...)
-		p.Gathered = gatheredOf(v, l)
+		l, err := v.api.Sessions(ctx, filter, append(opts, api.Soon())...)
+		if p.Gathered = gatheredOf(v, l); filter == (api.SessionFilter{}) && isCounted(l) {
+			open = l.Totals.All
+		}
 		return l, err
 	}, "-seen", v.T("User, address or document"))
 	if err != nil {
@@ -41,9 +45,15 @@ func sessions(v *visit) (*sheet, error) {
 	}
 	lead := v.T("Users whose work an engine holds.")
 	if !v.Partial() {
-		lead = v.Count(v.Cluster.Counts.Sessions, "One session is open.", "%s sessions are open.")
+		lead = v.Count(open, "One session is open.", "%s sessions are open.")
 	}
 	return &sheet{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
+}
+
+// isCounted reports whether a list has the count of every node that was asked. A page then tells that number, so that it does not
+// contradict itself: load reports are a moment behind.
+func isCounted(l api.List[api.Session]) bool {
+	return l.Totals != nil && !l.Gathering && len(l.Missing) == 0
 }
 
 func names(all []api.Ref) []string {
@@ -114,7 +124,7 @@ func askMoveSession(v *visit) (*question, error) {
 		to = append(to, option{name, name})
 	}
 	return &question{
-		Title: v.T("Move the session of %s away from %s?", v.UserOf(s), s.Node.Name),
+		Title: v.T("Move the session of %s away from %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
 		Text: []string{
 			v.T("What the user has selected or not saved is lost: only the engine there has it. The next click comes to the new engine."),
 			v.T("This ends: %s, %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"), v.Count(s.InFlight, "1 request", "%s requests")),
@@ -162,7 +172,7 @@ func askEndSession(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title:   v.T("End the session of %s?", v.UserOf(s)),
+		Title:   v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
 		Text:    []string{v.T("Last seen: %s. What is not saved is lost; the next click begins anew.", v.Ago(s.LastSeen))},
 		Command: command("usher", "session", "close", s.ID), Do: v.T("End the session"), Leave: v.T("Let it go on"), Danger: true, Back: at("sessions"),
 	}, nil

@@ -23,3 +23,18 @@ func TestNodesToChoose(t *testing.T) {
 		}
 	}
 }
+
+// TestSessionsAreCountedOnce: the first line has the number of the list, unless a node is missing from it.
+func TestSessionsAreCountedOnce(t *testing.T) {
+	for _, missing := range [][]api.Ref{nil, {ref("bi3")}} {
+		f := testCluster()
+		l := f["GET /v1/sessions"].(api.List[api.Session])
+		l.Totals.All, l.Totals.States["bi2"], l.Missing = 777, 777, missing
+		f["GET /v1/sessions"] = l
+		for _, address := range []string{"/console/sessions", "/console/nodes/bi2"} {
+			if page := visitPage(t, f, http.MethodGet, address, "").Body.String(); strings.Contains(page, "777 sessions") != (missing == nil) {
+				t.Errorf("%s without %v: the list's number is shown: %t", address, missing, missing != nil)
+			}
+		}
+	}
+}

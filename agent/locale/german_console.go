@@ -72,6 +72,7 @@ func germanConsole() map[string]string {
 		"Called %s":                            "Was %s heißt",
 		"cancelled":                            "abgebrochen",
 		"central":                              "zentral",
+		"This is needed.":                      "Das wird gebraucht.",
 		"Choose one of these.":                 "Wählen Sie eines davon.",
 		"Colours: as the system":               "Farben: wie das System",
 		"Colours: dark":                        "Farben: dunkel",

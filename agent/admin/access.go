@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	record "github.com/ushercluster/usher/agent/access"
@@ -69,14 +70,19 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 	q.User, q.Document, q.Most = canonicalUser(v, q.User), documentKey(v, q.Document), w.limit
 	asked := c.sessionNodes(v)
 	return c.s.accesses.answer(c, func(c *call, soFar *progress[api.Access]) api.List[api.Access] {
+		newest := newNewestTimes(w.limit + 1)
 		ask := func(ctx context.Context, n api.Ref) (api.FoundAccesses, error) {
 			q := q
+			q.Since = newest.since(q.Since)
 			if !from.at.IsZero() {
 				q.Before = from.before(n.ID)
 			}
 			part, err := c.accessesOn(ctx, n.ID, q)
 			for i := range part.Items {
 				part.Items[i].Node = n
+			}
+			if err == nil {
+				newest.add(part.Items)
 			}
 			return part, err
 		}
@@ -90,6 +96,36 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 			return out
 		})
 	})
+}
+
+// newestTimes are those of the rows that would make a page, of all that have come so far. Nodes that are asked later need not look
+// further back.
+type newestTimes struct {
+	mu    sync.Mutex
+	first firstOf[time.Time]
+}
+
+func newNewestTimes(rows int) *newestTimes {
+	return &newestTimes{first: firstOf[time.Time]{most: rows, compare: func(a, b time.Time) int { return b.Compare(a) }}}
+}
+
+func (t *newestTimes) add(rows []api.Access) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range rows {
+		t.first.add(r.At)
+	}
+	t.first.tighten()
+}
+
+// since is the time before which no row has room, or the one that the caller has asked for.
+func (t *newestTimes) since(asked time.Time) time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if last, full := t.first.last(); full {
+		return last
+	}
+	return asked
 }
 
 // nodesBut are all nodes but some.

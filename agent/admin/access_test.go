@@ -59,3 +59,20 @@ func TestMergeAccesses(t *testing.T) {
 		}
 	}
 }
+
+// TestHowFarBackNodesLook: as far as the caller wants, until there are rows enough for a page.
+func TestHowFarBackNodesLook(t *testing.T) {
+	newest, asked := newNewestTimes(3), time.Unix(1, 0)
+	for _, step := range []struct {
+		answer []int64
+		since  int64
+	}{{nil, 1}, {[]int64{50, 40}, 1}, {[]int64{60, 30}, 40}, {[]int64{40}, 40}, {[]int64{55}, 50}} {
+		var rows []api.Access
+		for _, second := range step.answer {
+			rows = append(rows, api.Access{At: time.Unix(second, 0)})
+		}
+		if newest.add(rows); newest.since(asked).Unix() != step.since {
+			t.Errorf("after %v: since %d, want %d", step.answer, newest.since(asked).Unix(), step.since)
+		}
+	}
+}

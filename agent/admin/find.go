@@ -68,7 +68,8 @@ const maxSortKey = 200
 
 // sortKey is a text by which rows compare as they are to be sorted, and unique.
 func sortKey[R any](q findRequest, f finder[R], r R) string {
-	return string(append(appendColumn(nil, f.columns[q.column], q.descending, r), f.key(r)...))
+	var room [128]byte // for most keys, on the stack
+	return string(append(appendColumn(room[:0], f.columns[q.column], q.descending, r), f.key(r)...))
 }
 
 // appendColumn appends what comes before a row's own key in its sortKey. column is nil for the order of the keys.

@@ -27,6 +27,13 @@ func (f *firstOf[R]) add(r R) {
 	}
 }
 
+// tighten makes last exact; add alone lets it lag behind.
+func (f *firstOf[R]) tighten() {
+	if len(f.rows) > f.most {
+		f.sorted()
+	}
+}
+
 // sorted are those that have room.
 func (f *firstOf[R]) sorted() []R {
 	slices.SortFunc(f.rows, f.compare)

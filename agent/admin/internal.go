@@ -37,7 +37,7 @@ func internalRoutes() []route {
 			withQuery("since", ""), withQuery("before", ""), withQuery("kind", ""), withQuery("user", ""), withQuery("document", ""), withQuery("limit", "")),
 		internalRoute(http.MethodGet, "/v1/internal/snapshots", "The snapshots that this node has saved", internalSnapshots),
 		internalRoute(http.MethodGet, "/v1/internal/sessions", "This node's sessions", internalSessions, withFind(slices.Sorted(maps.Keys(sessionFinder().columns))...),
-			withQuery("engine", ""), withQuery("document", ""), withQuery("user", "")),
+			withQuery("engine", ""), withQuery("document", ""), withQuery("user", ""), withQuery("before", "")),
 		internalRoute(http.MethodDelete, "/v1/internal/sessions/{id}", "End one of this node's sessions", internalCloseSession),
 		internalRoute(http.MethodPost, "/v1/internal/sessions/{id}/move", "Move one of this node's sessions to another engine, or choose the engine", internalMoveSession),
 	}
@@ -124,7 +124,12 @@ func internalSessions(c *call, _ api.Nothing) (api.List[api.Session], error) {
 	if err != nil {
 		return api.List[api.Session]{}, err
 	}
-	return c.s.localSessions(sessionQuery{SessionFilter: rpc.SessionFilter{Engine: c.param("engine"), Document: c.param("document"), User: c.param("user")}, findRequest: w}), nil
+	before, err := c.cursorParam("before")
+	if err != nil {
+		return api.List[api.Session]{}, err
+	}
+	of := rpc.SessionFilter{Engine: c.param("engine"), Document: c.param("document"), User: c.param("user")}
+	return c.s.localSessions(sessionQuery{SessionFilter: of, findRequest: w, before: before}), nil
 }
 
 func internalCloseSession(c *call, _ api.Nothing) (api.Nothing, error) {

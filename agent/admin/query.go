@@ -160,14 +160,22 @@ func (c *call) parsePage() (pageRequest, error) {
 		}
 		w.limit = n
 	}
-	if q.Has("cursor") {
-		b, err := base64.RawURLEncoding.DecodeString(q.Get("cursor"))
-		if err != nil || len(b) == 0 || len(b) > 1024 {
-			return w, invalidParameter("cursor", q.Get("cursor"), "use next of the page before, as it is")
-		}
-		w.after, w.hasCursor = string(b), true
+	var err error
+	w.after, err = c.cursorParam("cursor")
+	w.hasCursor = w.after != ""
+	return w, err
+}
+
+// cursorParam reads the key that a cursor stands for; "" if there is none.
+func (c *call) cursorParam(name string) (string, error) {
+	if !c.query().Has(name) {
+		return "", nil
 	}
-	return w, nil
+	b, err := base64.RawURLEncoding.DecodeString(c.param(name))
+	if err != nil || len(b) == 0 || len(b) > 1024 {
+		return "", invalidParameter(name, c.param(name), "use next of the page before, as it is")
+	}
+	return string(b), nil
 }
 
 // limitOr is the limit of a list that has no pages; all is what counts without one.

@@ -23,8 +23,9 @@ import (
 type sessionQuery struct {
 	rpc.SessionFilter
 	findRequest
-	only  string                 // the ID of the session that is looked for: whoever has it ends the search
-	soFar *progress[api.Session] // gets what there is while others are asked; may be nil
+	before string                 // the key from which on rows are only counted; "": none
+	only   string                 // the ID of the session that is looked for: whoever has it ends the search
+	soFar  *progress[api.Session] // gets what there is while others are asked; may be nil
 }
 
 func sessionFinder() finder[api.Session] {
@@ -122,11 +123,11 @@ func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.
 }
 
 // gatherAll returns a page of the sessions of many nodes. Few of each can be on it, so each is asked for a few first, and
-// those whose few all are on it for more.
+// those whose few all are on it for more. Who is asked later leaves out what is far behind the rows that are there by then.
 func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {
 	few := q
 	few.limit = min(q.limit, 2+4*q.limit/max(1, len(nodes)))
-	asked := newAskedNodes(refsOf(v, nodes))
+	asked := newAskedNodes(refsOf(v, nodes), 2*q.limit+1)
 	q.soFar.offer(func() api.List[api.Session] { return cutSessions(q, asked.first(q.limit+1)) })
 	c.ask(v, asked, few)
 	out, last := asked.first(q.limit+1), asked.last
@@ -137,7 +138,7 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 		}
 		maps.DeleteFunc(last, func(_ peer.ID, key string) bool { return end != "" && key >= end })
 		if len(last) > 0 {
-			again := newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last))))
+			again := newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last))), 2*q.limit+1)
 			c.ask(v, again, q)
 			whole := again.first(q.limit + 1)
 			for _, n := range whole.Missing { // what it has told is better than nothing
@@ -174,6 +175,8 @@ func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) {
 	defer giveUp()
 	began, applications, f := time.Now(), v.Applications(), sessionFinder()
 	askEach(enough, a.nodes, func(ctx context.Context, node api.Ref) {
+		q := q
+		q.before = a.bound()
 		part, err := c.sessionsOn(ctx, node.ID, q)
 		rows := make([]keyed[*api.Session], len(part.Items))
 		for i := range part.Items {
@@ -221,6 +224,7 @@ func (c *call) sessionsOn(ctx context.Context, id peer.ID, q sessionQuery) (api.
 	if q.hasCursor {
 		cursor = cursorOf(q.after)
 	}
+	q.Before = cursorOf(q.before)
 	return c.s.cfg.Peers.Sessions(ctx, id, q.SessionFilter, q.limit, cursor)
 }
 
@@ -234,6 +238,9 @@ func (s *Server) localSessions(q sessionQuery) api.List[api.Session] {
 		all[i].Documents = list(all[i].Documents)
 	}
 	found, totals := match(q.findRequest, all, sessionFinder())
+	if q.before != "" {
+		found = slices.DeleteFunc(found, func(r keyed[api.Session]) bool { return r.key >= q.before })
+	}
 	out := listOf(q.pageRequest, found, func(r keyed[api.Session]) string { return r.key }, func(r keyed[api.Session]) api.Session {
 		if describe := s.cfg.DescribeSession; describe != nil {
 			describe(&r.row)

@@ -3,6 +3,7 @@ package admin
 import (
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -16,6 +17,7 @@ type askedNodes struct {
 
 	mu        sync.Mutex
 	rows      []keyed[*api.Session] // are only appended
+	best      firstOf[string]       // keys
 	totals    api.Totals
 	uncounted bool               // by one of them, so that the totals are too low
 	more      bool               // one of them has more rows
@@ -23,9 +25,23 @@ type askedNodes struct {
 	last      map[peer.ID]string // the key of what each told last that has more
 }
 
-func newAskedNodes(nodes []api.Ref) *askedNodes {
+// newAskedNodes makes one for whoever needs so many rows at most.
+func newAskedNodes(nodes []api.Ref, needed int) *askedNodes {
 	slices.SortFunc(nodes, byName)
-	return &askedNodes{nodes: nodes, totals: api.Totals{States: map[string]int{}}, told: map[peer.ID]bool{}, last: map[peer.ID]string{}}
+	n := len(nodes)
+	return &askedNodes{
+		nodes: nodes, best: firstOf[string]{most: needed, compare: strings.Compare},
+		totals: api.Totals{States: make(map[string]int, n)}, told: make(map[peer.ID]bool, n), last: map[peer.ID]string{},
+	}
+}
+
+// bound is a key from which on no more rows are needed; "" while there are too few.
+func (a *askedNodes) bound() string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	key, full := a.best.last()
+	a.more = a.more || full // who leaves rows out does not say so
+	return key
 }
 
 // add takes a node's answer, whose items are rows, or the error in its place. It returns how many are still to come.
@@ -49,6 +65,10 @@ func (a *askedNodes) add(q sessionQuery, node api.Ref, part api.List[api.Session
 	}
 	a.totals.Rows += part.Totals.Rows
 	a.rows = append(a.rows, rows...)
+	for _, r := range rows {
+		a.best.add(r.key)
+	}
+	a.best.tighten()
 	if n := len(rows); part.Next != "" && n > 0 {
 		a.more, a.last[node.ID] = true, rows[n-1].key
 	}

@@ -24,7 +24,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// newManyNodes answers for forty nodes more. hangs says which of them never do. With ages, the sessions of the busiest are
+// newManyNodes answers for a hundred nodes more. hangs says which of them never do. With ages, the sessions of the busiest are
 // the oldest of all from its second answer on.
 func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bool) (client *rpc.Client, newest []string) {
 	t.Helper()
@@ -33,16 +33,16 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 		t.Fatal(err)
 	}
 	hash := join.Hash()
-	tr.must(t, &fsm.CreateJoinToken{ID: join.ID(), Hash: hash[:], Uses: 40, Expires: fsm.StampOf(tr.Now().Add(time.Hour))})
+	tr.must(t, &fsm.CreateJoinToken{ID: join.ID(), Hash: hash[:], Uses: 100, Expires: fsm.StampOf(tr.Now().Add(time.Hour))})
 	servers := map[string]*Server{}
 	var all []api.Session
 	var firstAnswer sync.Map // by node: who gives it
-	for i := range 40 {
+	for i := range 100 {
 		id := peer.ID(fmt.Sprintf("bbbbbbbbbbbbbb%c%c", 'a'+i/20, 'a'+i%20))
 		tr.must(t, &fsm.AdmitNode{TokenID: join.ID(), Node: testNode(id, fmt.Sprintf("many-%02d", i), peer.ClassServer)})
 		b := &fakeBackend{sharedState: tr, self: id}
 		for n := range 60 {
-			seen := epoch().Add(-time.Duration(n*41+i) * time.Second)
+			seen := epoch().Add(-time.Duration(n*101+i) * time.Second)
 			if i == 7 { // most of the newest are there
 				seen = epoch().Add(-time.Duration(n) * time.Second)
 			}
@@ -93,7 +93,7 @@ func TestSessionsOfManyNodes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hanging int
 		ages    bool
-	}{"all answer": {}, "most hang": {hanging: 35}, "one changes between two questions": {ages: true}} {
+	}{"all answer": {}, "most hang": {hanging: 85}, "one changes between two questions": {ages: true}} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestCluster(t)
 			client, newest := newManyNodes(t, r.tr, func(i int) bool { return i < tt.hanging }, tt.ages)
@@ -117,5 +117,30 @@ func TestSessionsOfManyNodes(t *testing.T) {
 				t.Errorf("(-want +got)\n%s", diff)
 			}
 		})
+	}
+}
+
+// TestRowsBeforeABound: a node leaves out the others, and counts them all the same.
+func TestRowsBeforeABound(t *testing.T) {
+	r := newTestCluster(t)
+	r.node[n2].b.sessions = []api.Session{testSession("a", n2), testSession("b", n2), testSession("c", n2)}
+	l, err := r.node[n1].s.cfg.Peers.Sessions(t.Context(), n2, rpc.SessionFilter{Before: cursorOf(sessionKey(testSession("b", n2)))}, 2, "")
+	if err != nil || len(l.Items) != 1 || l.Items[0].ID != "a" || l.Next != "" || l.Totals.Rows != 3 {
+		t.Errorf("%+v, %v", l, err)
+	}
+}
+
+// TestBound: there is none until more rows have come than are needed, and then there is a next page whatever nodes say.
+func TestBound(t *testing.T) {
+	a := newAskedNodes(nil, 3)
+	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {
+		var rows []keyed[*api.Session]
+		for _, key := range strings.Split(step.answer, "") {
+			rows = append(rows, keyed[*api.Session]{key, &api.Session{ID: key}})
+		}
+		a.add(sessionQuery{}, api.Ref{ID: peer.ID(step.answer)}, api.List[api.Session]{Totals: &api.Totals{}}, rows, nil)
+		if got := a.bound(); got != step.bound || (a.first(2).Next != "") != (got != "") {
+			t.Errorf("after %s: bound %q, want %q; next %q", step.answer, got, step.bound, a.first(2).Next)
+		}
 	}
 }

@@ -24,7 +24,7 @@ func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (boo
 // Sessions is a page of the sessions beside a node, at most limit of them behind the cursor.
 func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, limit int, cursor string) (api.List[api.Session], error) {
 	values := url.Values{"limit": {strconv.Itoa(limit)}}
-	for key, v := range map[string]string{"engine": of.Engine, "document": of.Document, "user": of.User, "search": of.Search, "sort": of.Sort, "cursor": cursor} {
+	for key, v := range map[string]string{"engine": of.Engine, "document": of.Document, "user": of.User, "search": of.Search, "sort": of.Sort, "before": of.Before, "cursor": cursor} {
 		if v != "" {
 			values.Set(key, v)
 		}
@@ -40,7 +40,9 @@ type SessionFilter struct {
 	Document string
 	User     string
 
-	Search, Sort string // as in the API; older nodes ignore them, and leave out the totals
+	// Older nodes ignore these, and leave out the totals.
+	Search, Sort string // as in the API
+	Before       string // a cursor: rows from there on are counted, and left out
 }
 
 // SessionMove moves a session away from a node's engine. Choose only says where to, and closes nothing.

@@ -4,12 +4,16 @@ package console
 
 import (
 	"context"
+	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -44,6 +48,7 @@ func sessionsOf(node peer.ID) []api.Session {
 type others struct {
 	late map[string]bool
 	rows map[string][]json.RawMessage
+	seen map[string][]time.Time // when each of them was
 }
 
 // startOthers has a copy of this program serve them. They stand for other machines: what they take is not the node's, and comes second.
@@ -67,7 +72,7 @@ func serveOthers(ctx context.Context, task string) error {
 	if _, err := fmt.Sscan(task, &address, &nodes, &late); err != nil {
 		return fmt.Errorf("read the task: %w", err)
 	}
-	o := &others{late: map[string]bool{}, rows: map[string][]json.RawMessage{}}
+	o := &others{late: map[string]bool{}, rows: map[string][]json.RawMessage{}, seen: map[string][]time.Time{}}
 	for i := range nodes {
 		id := nodeID(i)
 		o.late[string(id)] = i > 0 && i <= late
@@ -76,7 +81,7 @@ func serveOthers(ctx context.Context, task string) error {
 			if err != nil {
 				return err
 			}
-			o.rows[string(id)] = append(o.rows[string(id)], row)
+			o.rows[string(id)], o.seen[string(id)] = append(o.rows[string(id)], row), append(o.seen[string(id)], s.LastSeen)
 		}
 	}
 	s := &http.Server{Addr: address, Handler: http.HandlerFunc(o.serve), ReadHeaderTimeout: time.Minute}
@@ -97,12 +102,18 @@ func (o *others) serve(w http.ResponseWriter, r *http.Request) {
 	var out any
 	switch now := time.Now(); r.URL.Path {
 	case "/v1/internal/sessions":
-		rows := o.rows[r.Host]
-		out = map[string]any{"items": rows[:min(limit, len(rows))], "next": "more", "totals": api.Totals{Rows: rowsOfNode, All: rowsOfNode, States: map[string]int{}}}
+		rows, next := o.rows[r.Host], "more"
+		if since, ok := lastSeenIn(r.URL.Query()); ok {
+			if n := slices.IndexFunc(o.seen[r.Host], since.After); n >= 0 && n <= limit {
+				rows, next = rows[:n], ""
+			}
+		}
+		out = map[string]any{"items": rows[:min(limit, len(rows))], "next": next, "totals": api.Totals{Rows: rowsOfNode, All: rowsOfNode, States: map[string]int{}}}
 	case "/v1/internal/access":
 		found := api.FoundAccesses{}
-		for i := range limit {
-			found.Items = append(found.Items, api.Access{At: now.Add(time.Duration(-i) * time.Minute), Kind: api.AccessOpened, User: "user-" + r.Host, Document: "document-0777", Client: "10.1.2.3"})
+		since, _ := time.Parse(time.RFC3339Nano, r.URL.Query().Get("since")) // without it, the zero time
+		for at := now; len(found.Items) < limit && !at.Before(since); at = at.Add(-time.Minute) {
+			found.Items = append(found.Items, api.Access{At: at, Kind: api.AccessOpened, User: "user-" + r.Host, Document: "document-0777", Client: "10.1.2.3"})
 		}
 		out = found
 	case "/v1/internal/turned-away":
@@ -115,6 +126,16 @@ func (o *others) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(out) // whoever asked may have gone
+}
+
+// lastSeenIn reads how far back sessions are wanted, where those that were seen last come first. The cursor then begins with
+// that time in nanoseconds, all bits but the first turned over.
+func lastSeenIn(q url.Values) (time.Time, bool) {
+	key, err := base64.RawURLEncoding.DecodeString(q.Get("before"))
+	if err != nil || len(key) < 8 || q.Get("sort") != "-seen" {
+		return time.Time{}, false
+	}
+	return time.Unix(0, int64(binary.BigEndian.Uint64(key)^math.MaxInt64)), true //nolint:gosec // the bits of an int64
 }
 
 // clientOf calls the other nodes.

@@ -18,6 +18,9 @@ const (
 	liveTired  = 5 * time.Second        // likewise, on a busy machine
 	gatherLook = 10 * time.Second       // for pages that wait for other nodes, if those take their time
 
+	// Renewing a kept list takes a part of that hundredth for each node, so the more there are, the less is left for looks in between.
+	restPerNode = 10 * time.Millisecond
+
 	partialLook = 5 * time.Second // for who may not wait for changes
 	keepLook    = 10 * time.Second
 )
@@ -157,13 +160,12 @@ func (l *moment) rest() (least, most time.Duration) {
 		tired = min(tired, gatherLook)
 		return max(tired, liveLeast), max(tired, liveMost)
 	}
-	least, most = min(max(tired, liveLeast), liveSoon), 2*tired
-	if l.kept.left > 0 { // renewing its list takes a part of that hundredth, too
-		most *= 2
-	}
-	most = min(max(most, liveMost), liveTired)
-	if l.kept.left > 0 && l.kept.left < most {
-		most = max(l.kept.left, least) + liveMost // a second for the nodes to answer: see pause
+	least, most = min(max(tired, liveLeast), liveSoon), min(max(3*tired, liveMost), liveTired)
+	if left := l.kept.left; left > 0 {
+		most = max(most, restPerNode*time.Duration(l.Cluster.Counts.Nodes))
+		if left < most+liveMost {
+			most = max(left, least) + liveMost // a second for the nodes to answer: see pause
+		}
 	}
 	return least, most
 }

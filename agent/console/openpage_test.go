@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
@@ -195,35 +196,84 @@ func getPage(t *testing.T, h http.Handler, address string, header http.Header) *
 }
 
 // TestKeptListIsRenewed: a gathered list is renewed in time and shown a second later, and the page is not made while it is renewed.
+// In between it is made the less often, the more nodes there are to ask.
 func TestKeptListIsRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const gathering = 600 * time.Millisecond
-		var looks atomic.Int64
-		f := patient(api.Whoami{Role: "admin"}, &looks)
-		done, renewals := time.Now(), 0
-		var shown []time.Duration // the age of the list at each look
-		h := New(Config{API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			switch r.URL.Path {
-			case "/v1/status":
-				time.Sleep(12 * time.Millisecond) // a large cluster
-			case "/v1/sessions":
-				if time.Since(done) >= gatherLook {
-					done = time.Now().Add(gathering)
-					renewals++
-				}
-				if age := time.Since(done); age >= 0 {
-					w.Header().Set(api.HeaderKept, (gatherLook - age).String())
-				}
-				if int(looks.Load()) > len(shown) {
-					shown = append(shown, time.Since(done))
-				}
+	for nodes, between := range map[int]int{3: 8, 1000: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			list := &keptFake{fakeAPI: patient(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: nodes, done: time.Now()}
+			followFor(t, New(Config{API: list}), "/console/sessions", 10*(gatherLook+gatheringTakes)+time.Second)
+			fresh := slices.DeleteFunc(slices.Clone(list.shown), func(age time.Duration) bool { return age > time.Second })
+			if list.renewals != 10 || len(fresh) < 11 || slices.Min(list.shown) < 0 || (len(list.shown)-11)/10 != between {
+				t.Errorf("%d nodes: %d renewals; the page showed lists of these ages: %v", nodes, list.renewals, list.shown)
 			}
-			f.ServeHTTP(w, r)
-		})})
-		followFor(t, h, "/console/sessions", 10*(gatherLook+gathering)+2*time.Second)
-		fresh := slices.DeleteFunc(slices.Clone(shown), func(age time.Duration) bool { return age > time.Second })
-		if renewals != 10 || len(fresh) != 11 || slices.Min(shown) < 0 || len(shown) > 2*11+1 {
-			t.Errorf("%d renewals; the page showed lists of these ages: %v", renewals, shown)
+		})
+	}
+}
+
+// TestChangeBesideAKeptList: a change of the state does not wait for the list's renewal.
+func TestChangeBesideAKeptList(t *testing.T) {
+	for _, after := range []time.Duration{100 * time.Millisecond, 5 * time.Second, gatherLook + 100*time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			changes := time.Now().Add(after)
+			f := testCluster().with(fakeAPI{"GET /v1/whoami": func(r *http.Request) any {
+				if d, err := time.ParseDuration(r.URL.Query().Get("wait")); err == nil {
+					if r.URL.Query().Get("index") == "7" {
+						d = min(d, time.Until(changes))
+					}
+					time.Sleep(d)
+				}
+				return api.Whoami{Role: "admin"}
+			}})
+			list := &keptFake{fakeAPI: f, nodes: 1000, done: time.Now(), changes: changes}
+			followFor(t, New(Config{API: list}), "/console/sessions", after+time.Second)
+			if list.looked.Before(changes) {
+				t.Errorf("a change after %v is not shown a second later", after)
+			}
+		})
+	}
+}
+
+const gatheringTakes = 600 * time.Millisecond
+
+// keptFake is the API of a cluster whose sessions take their time to gather. It is for one browser.
+type keptFake struct {
+	fakeAPI
+	nodes   int
+	changes time.Time // when the state does; zero: never
+
+	done     time.Time // when the list was, or will be
+	renewals int
+	looked   time.Time       // when the page was last made
+	looking  bool            // it is being made
+	shown    []time.Duration // the age of the list at each look
+}
+
+// ServeHTTP implements http.Handler.
+func (k *keptFake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	f := k.fakeAPI
+	switch r.URL.Path {
+	case "/v1/status":
+		status := testCluster()["GET /v1/status"].(api.Status)
+		status.Counts.Nodes = k.nodes
+		f, k.looked, k.looking = fakeAPI{"GET /v1/status": status}, time.Now(), true
+	case "/v1/sessions":
+		if time.Since(k.done) >= gatherLook {
+			k.done = time.Now().Add(gatheringTakes)
+			k.renewals++
 		}
-	})
+		if age := time.Since(k.done); age >= 0 {
+			w.Header().Set(api.HeaderKept, (gatherLook - age).String())
+		}
+		if k.looking {
+			k.shown, k.looking = append(k.shown, time.Since(k.done)), false
+		}
+	}
+	answer := httptest.NewRecorder()
+	f.ServeHTTP(answer, r)
+	maps.Copy(w.Header(), answer.Header())
+	if w.Header().Set(api.HeaderIndex, "7"); !k.changes.IsZero() && !time.Now().Before(k.changes) {
+		w.Header().Set(api.HeaderIndex, "8")
+	}
+	w.WriteHeader(answer.Code)
+	_, _ = answer.Body.WriteTo(w)
 }

@@ -76,6 +76,7 @@ func (v *visit) savedSnapshots() (table, error) {
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, {Text: s.Name, Code: true}}})
 	}
 	t.Gathered = gatheredOf(v, all)
+	v.calls.kept = keptList{} // few nodes have a part in it, and the rest of the page must not wait
 	return t, err
 }
 

@@ -166,6 +166,7 @@ func measure(ctx context.Context, r *report.Run, o options, c *large, v *visitor
 	}{
 		{"home, open", homes[:1], 1},
 		{"the list of sessions, open", []string{"sessions"}, 1},
+		{"people, open", []string{"people"}, 1},
 		{fmt.Sprintf("%d of one kind", o.pages), homes, float64(o.pages)},
 		{fmt.Sprintf("%d of five kinds", o.pages), all, float64(o.pages)},
 	} {

@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// How often a page is looked at that browsers follow. It takes a hundredth of a core at most, however much there is to show:
-// after a look that took 5 ms the page is left alone for half a second.
+// How often a page is looked at that browsers follow. While the state rests, that takes less than a hundredth of a core, however much
+// there is to show: after a look that took 5 ms the page is left alone for half a second at least.
 const (
 	liveLeast  = 200 * time.Millisecond // between looks, while the state changes all the time
 	liveSoon   = 800 * time.Millisecond // a change of the state is visible within a second, on a busy machine, too

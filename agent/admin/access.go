@@ -68,7 +68,7 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 		return none, err
 	}
 	q.User, q.Document, q.Most = canonicalUser(v, q.User), documentKey(v, q.Document), w.limit
-	asked := c.sessionNodes(v)
+	asked := c.clusterState(v).sessionNodes()
 	return c.s.accesses.answer(c, func(c *call, soFar *progress[api.Access]) api.List[api.Access] {
 		newest := newNewestTimes(w.limit + 1)
 		ask := func(ctx context.Context, n api.Ref) (api.FoundAccesses, error) {

@@ -67,7 +67,7 @@ func showDocument(c *call) (api.Document, error) {
 	if at, ok := slices.BinarySearchFunc(all, key, func(d *api.Document, key string) int { return strings.Compare(d.Key, key) }); ok {
 		out = c.describeDocument(v, *all[at])
 	}
-	sessions, err := c.gatherOrSoon(v, c.sessionNodes(v), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, findRequest: findRequest{pageRequest: pageRequest{limit: most}}})
+	sessions, err := c.gatherOrSoon(v, c.clusterState(v).sessionNodes(), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, findRequest: findRequest{pageRequest: pageRequest{limit: most}}})
 	if err != nil {
 		return api.Document{}, err
 	}

@@ -63,7 +63,7 @@ func listSessions(c *call) (api.List[api.Session], error) {
 		}
 		node, q.Engine = string(id.Node()), id.Name()
 	}
-	nodes := c.sessionNodes(v)
+	nodes := c.clusterState(v).sessionNodes()
 	if node != "" {
 		n, err := findNode(v, node)
 		if err != nil {
@@ -84,13 +84,12 @@ func listSessions(c *call) (api.List[api.Session], error) {
 
 // sessionNodes are the nodes that may have sessions. Those that gossip reports as failed have none,
 // unless this node is the one that is cut off.
-func (c *call) sessionNodes(v fsm.View) []peer.ID {
-	s := c.clusterState(v)
+func (s clusterState) sessionNodes() []peer.ID {
 	var out []peer.ID
 	for _, n := range s.members() {
 		p := s.peers[n.ID]
 		gone := p != nil && (p.Status == peer.StatusFailed || p.Status == peer.StatusLeft)
-		if n.ID == s.self || !gone || c.stale {
+		if n.ID == s.self || !gone || !s.raft.Quorum {
 			out = append(out, n.ID)
 		}
 	}
@@ -278,7 +277,7 @@ func showSession(c *call) (api.Session, error) {
 // sessionIn asks the nodes of a view for one session.
 func (c *call) sessionIn(v fsm.View, id string) (api.Session, error) {
 	q := sessionQuery{only: id, findRequest: findRequest{pageRequest: pageRequest{limit: 1, after: id, hasCursor: true}}}
-	nodes := c.sessionNodes(v)
+	nodes := c.clusterState(v).sessionNodes()
 	search := [][]peer.ID{nodes}
 	if n := c.s.sessions.nodeOf(id); slices.Contains(nodes, n) {
 		search = [][]peer.ID{{n}, nodes}
@@ -325,7 +324,7 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	var mu sync.Mutex
 	var missing []api.Ref
 	if !closed {
-		others := slices.DeleteFunc(c.sessionNodes(v), func(n peer.ID) bool { return n == c.self() })
+		others := slices.DeleteFunc(c.clusterState(v).sessionNodes(), func(n peer.ID) bool { return n == c.self() })
 		askEach(c.boundedContext(), refsOf(v, others), func(ctx context.Context, n api.Ref) {
 			ok, err := c.closeOn(ctx, n.ID, id)
 			mu.Lock()

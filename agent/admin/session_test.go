@@ -113,6 +113,17 @@ func TestSilentNodesAreNamed(t *testing.T) {
 	})
 }
 
+// TestFailedNodesAreNotAsked: but one that is cut off takes all others for failed, and asks them all the same.
+func TestFailedNodesAreNotAsked(t *testing.T) {
+	r := newTestCluster(t)
+	for _, quorum := range []bool{true, false} {
+		s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: quorum}, peers: peersByID{n2: {Status: peer.StatusFailed}}}
+		if got := s.sessionNodes(); slices.Contains(got, n2) == quorum || !slices.Contains(got, n1) || !slices.Contains(got, n3) {
+			t.Errorf("with a majority: %v; asked are %v", quorum, got)
+		}
+	}
+}
+
 // TestMoveSession: whoever may end a session may move it, where it is; and the audit says who moved whom.
 func TestMoveSession(t *testing.T) {
 	r := newTestCluster(t)

@@ -21,7 +21,7 @@ func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
 	if err != nil {
 		return api.List[api.TurnedAway]{}, err
 	}
-	nodes := c.sessionNodes(v)
+	nodes := c.clusterState(v).sessionNodes()
 	return c.s.turnedAway.answer(c, func(c *call, soFar *progress[api.TurnedAway]) api.List[api.TurnedAway] {
 		ask := func(ctx context.Context, n api.Ref) ([]api.TurnedAway, error) {
 			part, err := c.turnedAwayOn(ctx, n.ID)

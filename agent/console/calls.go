@@ -35,7 +35,9 @@ type keptList struct {
 
 // renew asks for a list so that the API renews it. What goes wrong with that, the next look finds, too.
 func (c *calls) renew(ctx context.Context, l keptList) {
-	c.serve((&http.Request{Method: http.MethodGet, URL: l.address, Header: http.Header{}}).WithContext(ctx))
+	address := *l.address
+	address.RawQuery += "&stale" // it has ?soon; nobody reads the answer, so no majority is asked
+	c.serve((&http.Request{Method: http.MethodGet, URL: &address, Header: http.Header{}}).WithContext(ctx))
 }
 
 // RoundTrip implements http.RoundTripper.

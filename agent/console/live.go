@@ -37,7 +37,9 @@ func (c *console) servePage(p page) http.HandlerFunc {
 			v.fail(w, err)
 			return
 		}
-		c.open.noteLoad(v.audience())
+		followed := r.URL.Query()
+		followed.Del("done") // as the script does
+		c.open.noteLoad(v.audienceOf(followed))
 		s, err := p(v)
 		if err != nil {
 			v.fail(w, err)
@@ -75,10 +77,10 @@ func (v *visit) follow(over context.Context, p page, has []string) (*frame, erro
 	audience := v.audience()
 	o := v.console.open.join(audience)
 	defer v.console.open.leave(o)
-	last := o.latest()
-	old := last != nil && o.isBehind(last, v.Me.Revision)
+	last, loaded := o.latest(), o.lastLoad()
+	old := last != nil && last.Cluster.Revision < v.Me.Revision // the browser may have seen what changed since, such as by its own doing
 	for ; ; old = false {
-		if last != nil && !old {
+		if last != nil && (!old && !last.began.Before(loaded) || over.Err() != nil) {
 			if f := last.without(has); len(f.Made) > 0 || over.Err() != nil {
 				return f, nil
 			}

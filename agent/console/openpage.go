@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"net/url"
 	"strings"
 	"sync"
 	"time"
@@ -46,11 +47,10 @@ type openPage struct {
 // moment is a page as it was at one.
 type moment struct {
 	*frame
-	at       time.Time // when it was done
-	took     time.Duration
-	gathered bool // as calls has it
-	kept     keptList
-	newer    chan struct{} // closed when there is another one
+	began, at time.Time // the look; at is when it was done
+	gathered  bool      // as calls has it
+	kept      keptList
+	newer     chan struct{} // closed when there is another one
 }
 
 func (a *openPages) join(audience string) *openPage {
@@ -92,12 +92,12 @@ func (a *openPages) noteLoad(audience string) {
 	}
 }
 
-// isBehind reports whether a browser may have a newer page than a look. Not all that changes is in the state: who has ended a
-// session must not get it back.
-func (o *openPage) isBehind(l *moment, revision uint64) bool {
+// lastLoad is when a browser last got the whole page. Looks that began before are not for one that begins to follow: not all
+// that changes is in the state, and who has ended a session must not get it back.
+func (o *openPage) lastLoad() time.Time {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return l.Cluster.Revision < revision || l.at.Add(-l.took).Before(o.loaded)
+	return o.loaded
 }
 
 // latest is the last look, unless it is too old to show.
@@ -155,7 +155,7 @@ func (l *moment) rest() (least, most time.Duration) {
 	if l.Partial() {
 		return partialLook, partialLook
 	}
-	tired := 100 * l.took
+	tired := 100 * l.at.Sub(l.began)
 	if l.gathered {
 		tired = min(tired, gatherLook)
 		return max(tired, liveLeast), max(tired, liveMost)
@@ -225,16 +225,19 @@ func (v *visit) lookAt(p page) (*moment, error) {
 		return nil, &api.Problem{Status: 410}
 	}
 	f, err := all.render(s)
-	return &moment{frame: f, at: time.Now(), took: time.Since(began), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
+	return &moment{frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
 }
 
 // audience names all who see the same page as this browser.
-func (v *visit) audience() string {
+func (v *visit) audience() string { return v.audienceOf(v.r.URL.Query()) }
+
+// audienceOf is audience for another query.
+func (v *visit) audienceOf(query url.Values) string {
 	who := v.Me.Role
 	if v.isAlone() {
 		who += " " + v.Me.Kind + " " + v.Me.ID
 	}
-	return strings.Join([]string{who, v.Language, v.Zone(), v.r.URL.RequestURI()}, "\n")
+	return strings.Join([]string{who, v.Language, v.Zone(), v.r.URL.EscapedPath(), query.Encode()}, "\n")
 }
 
 // isAlone reports whether the API tells the caller something else than others of the same role.

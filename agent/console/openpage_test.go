@@ -98,16 +98,47 @@ func noOlderPage(t *testing.T, after string) {
 		nodes.Items[0].State = peer.StateDraining
 		f["GET /v1/nodes"], revision = nodes, after
 
-		seen := partOf.FindAllStringSubmatch(getPage(t, h, "/console/nodes", nil).Body.String(), -1)
-		has := make([]string, len(seen))
-		for i, p := range seen {
-			has[i] = p[1] + "=" + p[2]
-		}
-		news := getPage(t, h, "/console/nodes", http.Header{partsHeader: {strings.Join(has, " ")}})
-		if old := partOf.FindAllString(news.Body.String(), -1); news.Code != http.StatusOK || len(old) > 0 {
-			t.Errorf("status %d, parts %q", news.Code, old)
-		}
+		getsNothingOlder(t, h)
 	})
+}
+
+// TestNoLookFromBefore: nor one that was under way when it got its page.
+func TestNoLookFromBefore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := patient(api.Whoami{Role: "admin"}, new(atomic.Int64))
+		before := f["GET /v1/nodes"].(api.List[api.Node])
+		after := before
+		after.Items = slices.Clone(before.Items)
+		after.Items[0].State = peer.StateDraining
+		var asked atomic.Bool
+		f["GET /v1/nodes"] = func(*http.Request) any {
+			if asked.Swap(true) {
+				return after
+			}
+			time.Sleep(300 * time.Millisecond)
+			return before
+		}
+		h := New(Config{API: f})
+		var other sync.WaitGroup
+		defer other.Wait()
+		other.Go(func() { followFor(t, h, "/console/nodes", 500*time.Millisecond) })
+		time.Sleep(100 * time.Millisecond)
+		getsNothingOlder(t, h)
+	})
+}
+
+// getsNothingOlder loads a page as after a change, and follows it while nothing changes any more.
+func getsNothingOlder(t *testing.T, h http.Handler) {
+	t.Helper()
+	seen := partOf.FindAllStringSubmatch(getPage(t, h, "/console/nodes?done=1", nil).Body.String(), -1)
+	has := make([]string, len(seen))
+	for i, p := range seen {
+		has[i] = p[1] + "=" + p[2]
+	}
+	news := getPage(t, h, "/console/nodes", http.Header{partsHeader: {strings.Join(has, " ")}})
+	if old := partOf.FindAllString(news.Body.String(), -1); news.Code != http.StatusOK || len(old) > 0 {
+		t.Errorf("status %d, parts %q", news.Code, old)
+	}
 }
 
 // atRevision answers with another revision of the state.

@@ -50,10 +50,10 @@ func sessions(v *visit) (*sheet, error) {
 	return &sheet{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
 }
 
-// isCounted reports whether a list has the count of every node that was asked. A page then tells that number, so that it does not
+// isCounted reports whether a list has the count of every node, and of this moment. A page then tells that number, so that it does not
 // contradict itself: load reports are a moment behind.
 func isCounted(l api.List[api.Session]) bool {
-	return l.Totals != nil && !l.Gathering && len(l.Missing) == 0
+	return l.Totals != nil && !l.Gathering && !l.Renewing && l.Age == 0 && len(l.Missing) == 0
 }
 
 func names(all []api.Ref) []string {

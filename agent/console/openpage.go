@@ -156,11 +156,11 @@ func (l *moment) rest() (least, most time.Duration) {
 		return partialLook, partialLook
 	}
 	tired := 100 * l.at.Sub(l.began)
-	if l.gathered {
-		tired = min(tired, gatherLook)
-		return max(tired, liveLeast), max(tired, liveMost)
-	}
 	least, most = min(max(tired, liveLeast), liveSoon), min(max(3*tired, liveMost), liveTired)
+	if l.gathered {
+		least = min(max(tired, liveLeast), gatherLook)
+		most = max(most, least)
+	}
 	if left := l.kept.left; left > 0 {
 		most = max(most, restPerNode*time.Duration(l.Cluster.Counts.Nodes))
 		if left < most+liveMost {

@@ -229,13 +229,16 @@ func getPage(t *testing.T, h http.Handler, address string, header http.Header) *
 // TestKeptListIsRenewed: a gathered list is renewed in time and shown a second later, and the page is not made while it is renewed.
 // In between it is made the less often, the more nodes there are to ask.
 func TestKeptListIsRenewed(t *testing.T) {
-	for nodes, between := range map[int]int{3: 8, 1000: 0} {
+	for _, c := range []struct {
+		page           string
+		nodes, between int
+	}{{"sessions", 3, 8}, {"sessions", 1000, 0}, {"sessions?open=any", 1000, 0}} {
 		synctest.Test(t, func(t *testing.T) {
-			list := &keptFake{fakeAPI: patient(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: nodes, done: time.Now()}
-			followFor(t, New(Config{API: list}), "/console/sessions", 10*(gatherLook+gatheringTakes)+time.Second)
+			list := &keptFake{fakeAPI: patient(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: c.nodes, done: time.Now()}
+			followFor(t, New(Config{API: list}), "/console/"+c.page, 10*(gatherLook+gatheringTakes)+time.Second)
 			fresh := slices.DeleteFunc(slices.Clone(list.shown), func(age time.Duration) bool { return age > time.Second })
-			if list.renewals != 10 || len(fresh) < 11 || slices.Min(list.shown) < 0 || (len(list.shown)-11)/10 != between {
-				t.Errorf("%d nodes: %d renewals; the page showed lists of these ages: %v", nodes, list.renewals, list.shown)
+			if list.renewals != 10 || len(fresh) < 11 || slices.Min(list.shown) < 0 || (len(list.shown)-11)/10 != c.between {
+				t.Errorf("%+v: %d renewals; the page showed lists of these ages: %v", c, list.renewals, list.shown)
 			}
 		})
 	}

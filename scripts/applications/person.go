@@ -11,9 +11,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/devtools"
 )
@@ -107,7 +109,7 @@ func (p *person) shows(host string, err error) error {
 const (
 	builtinLives = `document.querySelector("#state")?.textContent.includes("kept in this engine")`
 	jupyterLives = `window.jupyterapp?.shell.currentWidget?.sessionContext?.session?.kernel?.connectionStatus === "connected"`
-	shinyLives   = `window.Shiny?.shinyapp?.isConnected() && document.querySelector("#all").textContent !== ""`
+	shinyLives   = `document.readyState === "complete" && window.Shiny?.shinyapp?.isConnected() && document.querySelector("#all").textContent !== ""`
 	shinyGray    = `document.querySelector("#shiny-disconnected-overlay")`
 	shinySays    = `["#process", "#own", "#all"].map(s => document.querySelector(s).textContent).join(" ")`
 )
@@ -220,7 +222,7 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 	}
 	if node == door { // else there is nobody to ask before the agent is back
 		t.lead(then)
-	} else if err := t.cluster.Whole(ctx, stepWithin); err != nil {
+	} else if err := t.awaitShiny(ctx, node, then); err != nil {
 		return "", err
 	}
 	if err := t.ada.open(shiny, t.url(shiny, "/"), "!"+shinyGray+" && "+shinyLives); err != nil {
@@ -234,6 +236,24 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 		return "", fmt.Errorf("process %s with %s clicks instead of %s with 0 1", again, clicks, process)
 	}
 	return fmt.Sprintf(": gray %.1f s after the agent was told to stop, then the same process", gray.Seconds()), t.cluster.Whole(ctx, stepWithin)
+}
+
+// awaitShiny waits until a door would send users to Shiny at a node. One that has given the node up by itself learns later than
+// gossip that it is back, and moves sessions until then.
+func (t *trial) awaitShiny(ctx context.Context, node, door int) error {
+	if err := t.cluster.Whole(ctx, stepWithin); err != nil {
+		return err
+	}
+	name := t.cluster.Agents[node].Name
+	return cluster.Until(ctx, stepWithin, "the door takes "+name+" for present", func(ctx context.Context) error {
+		r, err := t.cluster.Agents[door].Client.ExplainRoute(ctx, api.RouteQuery{User: "ada", Document: "shiny:any"}, "")
+		if err == nil && !slices.ContainsFunc(r.Engines, func(e api.RouteEngine) bool {
+			return e.Node.Name == name && e.Engine.Name() == "shiny" && e.Verdict != api.RouteOut
+		}) {
+			return fmt.Errorf("it says %+v", r.Engines)
+		}
+		return err
+	})
 }
 
 // cookies are those that Ada's browser sends to a host.

@@ -10,6 +10,8 @@ from starlette.routing import Route
 total = 0
 
 page = ui.page_fluid(
+    # A browser asks for an icon at a time of its own, and a request that comes while the agent is down moves the session.
+    ui.head_content(ui.tags.link(rel="icon", href="data:,")),
     ui.input_action_button("add", "Add"),
     ui.p("process: ", ui.output_text("process", inline=True)),
     ui.p("user: ", ui.output_text("user", inline=True)),

@@ -54,8 +54,8 @@ type askRequest struct {
 	// Release gives back the places that were kept for the session at the engines,
 	// because it went elsewhere; there is nothing to answer.
 	Release bool `json:"release,omitempty"`
-	// Taken says with Release that the engines may have taken the session, which stays where it was.
-	Taken bool `json:"taken,omitempty"`
+	// Withdrawn is, with Release, the attempt in which the engines may have taken the session. It stays where it was.
+	Withdrawn moveAttempt `json:"withdrawn,omitempty"`
 	// Key asks whether the one engine would refuse the session of a client's key, which it may have already.
 	Key bool `json:"key,omitempty"`
 }
@@ -214,8 +214,8 @@ func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	if q.Release {
 		for _, name := range q.Engines {
 			d.owner.release(id, name)
-			if e := d.owner.engines[name]; e != nil && q.Taken {
-				d.owner.table.giveBack(id, e)
+			if e := d.owner.engines[name]; e != nil && q.Withdrawn != 0 {
+				d.owner.table.giveBack(stay{id, e}, q.Withdrawn)
 			}
 		}
 		return out, nil

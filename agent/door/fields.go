@@ -31,6 +31,7 @@ const (
 	fieldPass     = "X-Usher-Pass"      // by which the user is signed in: a passMark, in hexadecimal digits
 	fieldLeft     = "X-Usher-Left"      // the engine that the session had to leave, and why: a departure
 	fieldMoves    = "X-Usher-Moves"     // with "move": how often the session has moved, this time included
+	fieldAttempt  = "X-Usher-Attempt"   // with takePath: a moveAttempt
 	fieldMovedTo  = "X-Usher-Moved-To"  // with moved: the engine that has the session
 	fieldVia      = "X-Usher-Via"       // relay this to that node, once
 	fieldRefused  = "X-Usher-Refused"   // the owner's refusal

@@ -34,8 +34,8 @@ type claim struct {
 	door      string // node name of the door where the user arrived
 	movedFrom string // node name
 	left      departure
-	moves     uint16  // of the session, this one included; with openMove
-	taken     bool    // an operator moves it here; it does not travel
+	moves     uint16 // of the session, this one included; with openMove
+	attempt   moveAttempt
 	decided   stamp   // by that door; 0 when the engine was not chosen just now
 	from      peer.ID // the agent that sent the claim; it does not travel
 	visit     visit   // see look; it does not travel
@@ -210,7 +210,7 @@ func (o *owner) open(ctx context.Context, e *ownedEngine, c claim) (*row, *failu
 	fresh.choice = o.choose(e.id, c.open, c.document)
 	fresh.notePass(c.pass)
 	if fresh.moves = c.moves; c.left.from != "" {
-		fresh.origin = &origin{c.left, now, c.taken}
+		fresh.origin = &origin{c.left, now, c.attempt}
 	}
 	r, to := o.table.open(fresh, c.arrival(), now)
 	switch {

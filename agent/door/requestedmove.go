@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/upstream"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -104,10 +104,10 @@ func (d *Door) MoveSession(ctx context.Context, id SessionID, to peer.EngineID) 
 	if to == r.engine.id {
 		return Interrupted{}, notMoved("the session is on %s already", d.engineName(to))
 	}
-	c.engine = to.Name()
+	c.engine, c.attempt = to.Name(), moveAttempt(d.attempts.Add(1))
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
 		if f.sent { // it may have been taken
-			d.withdraw(id, to)
+			d.withdraw(id, to, c.attempt)
 		}
 		return Interrupted{}, notMoved("%s", d.refusedWords(to, f))
 	}
@@ -128,7 +128,7 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c claim) *failure {
 	if node == d.cfg.Self {
 		return d.owner.take(ctx, c)
 	}
-	q := &upstream.Request{Method: http.MethodPost, Target: takePath, Host: string(node), Header: http.Header{}}
+	q := &upstream.Request{Method: http.MethodPost, Target: takePath, Host: string(node), Header: http.Header{fieldAttempt: {strconv.FormatInt(int64(c.attempt), 10)}}}
 	c.write(q.Header)
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
@@ -144,24 +144,17 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c claim) *failure {
 	return nil
 }
 
-// withdraw tells another agent that a session stays here. It is waited for: the next attempt may be to move it there again.
-// Where nobody hears of it, what was opened there idles out.
-func (d *Door) withdraw(id SessionID, from peer.EngineID) {
-	ctx, cancel := context.WithTimeout(d.life.ctx, askLife)
-	defer cancel()
-	var a answerBatch
-	q := askRequest{Session: id.String(), Engines: []string{from.Name()}, Release: true, Taken: true}
-	if err := d.control(ctx, from.Node(), askPath, askBatch{[]askRequest{q}}, &a); err != nil {
-		d.log.Debug().Str(logs.Peer, string(from.Node())).Err(err).Msg("agent not told that a session does not move there")
-	}
-}
-
 // answerTake opens a session for another agent.
 func (d *Door) answerTake(p *reply) *failure {
 	c, err := p.req.claim.claim(p.req.conn.agent)
 	if err != nil || c.open != openMove {
 		return &failure{final: problemHead, err: err}
 	}
+	attempt, err := strconv.ParseInt(p.r.Header.Get(fieldAttempt), 10, 64)
+	if err != nil || attempt == 0 {
+		return &failure{final: problemHead, err: err}
+	}
+	c.attempt = moveAttempt(attempt)
 	c.from = peer.ID(c.door) // where the user came in; who asks has only chosen the engine
 	if f := d.owner.take(p.r.Context(), c); f != nil {
 		return f
@@ -176,7 +169,6 @@ func (o *owner) take(ctx context.Context, c claim) *failure {
 	if e == nil {
 		return refused(refusedNotHere)
 	}
-	c.taken = true
 	r, f := o.open(ctx, e, c)
 	if f != nil {
 		return f

@@ -352,7 +352,7 @@ func TestTakenAndNotLetGo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.engine = first.engine.id.Name()
+		c.engine, c.attempt = first.engine.id.Name(), 1
 		if f := first.door.owner.take(context.Background(), c); f != nil {
 			t.Fatal(f)
 		}

@@ -33,7 +33,7 @@ const intended = math.MaxInt
 // sent here because it moved the session itself. What comes by a cookie may be of any time.
 func (c *claim) arrival() int {
 	switch {
-	case c.taken, c.open == openNew, c.open == openKey:
+	case c.attempt != 0, c.open == openNew, c.open == openKey:
 		return intended
 	case c.open == openMove:
 		return int(c.moves)
@@ -101,16 +101,4 @@ func (t *table) handOver(r *row, to peer.EngineID) (open []socket, requests int,
 		return nil, 0, false
 	}
 	return slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets), true
-}
-
-// giveBack removes a session that was taken and that nobody has come for: its former engine still has it. To take it was to
-// forget that it had been here before, and whoever has a cookie from then has to find it.
-func (t *table) giveBack(id SessionID, e *ownedEngine) {
-	s := t.shard(id)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.rows[id]; r != nil && r.engine == e && r.left().why == MovedOnRequest && r.requests == 0 && r.inFlight == 0 {
-		s.remove(r)
-		s.moved.add(stay{id, e}, successor{r.left().from, max(r.moves, 1) - 1})
-	}
 }

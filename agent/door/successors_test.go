@@ -19,7 +19,7 @@ func TestLateRequestsFollow(t *testing.T) {
 		{"by a cookie", claim{}, "b/x"},
 		{"another door had moved it here", claim{open: openMove, moves: 2}, "b/x"},
 		{"it comes back from another engine that is lost", claim{open: openMove, moves: 4}, ""},
-		{"an operator moves it back", claim{open: openMove, moves: 1, taken: true}, ""},
+		{"an operator moves it back", claim{open: openMove, moves: 1, attempt: 1}, ""},
 		{"a client's key leads here", claim{open: openKey}, ""},
 	} {
 		if got := s.of(stay{SessionID{1}, e}, c.arrival()); got != c.want {

@@ -62,6 +62,8 @@ type shard struct {
 	ended map[SessionID]int64 // when; so that a cookie does not revive its session
 	order []SessionID         // of ended, oldest first
 	moved successors
+
+	withdrawn withdrawals
 }
 
 func newTable(over Over) *table {
@@ -189,6 +191,9 @@ func (t *table) open(fresh *row, arrival int, now int64) (r *row, to peer.Engine
 	}
 	if to := s.moved.of(at, arrival); to != "" {
 		return nil, to
+	}
+	if fresh.awaited() && s.withdrawn.has(fresh.id, fresh.origin.attempt) {
+		return nil, fresh.left().from
 	}
 	if old != nil {
 		s.remove(old)

@@ -115,6 +115,7 @@ func TestDribble(t *testing.T) {
 		var err error
 		for n := 0; n < 10_000 && err == nil; n++ {
 			err = u.frames.WriteWindowUpdate(0, 1)
+			synctest.Wait() // for the byte: windows that come faster than we write add up, and do no harm
 		}
 		if u.endedBy() != int(http2.ErrCodeEnhanceYourCalm) {
 			t.Errorf("ended by %d, %v", u.endedBy(), err)

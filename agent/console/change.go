@@ -83,8 +83,15 @@ func (c *console) serveChange(ch change) http.HandlerFunc {
 			return
 		}
 		form, err := readForm(w, r)
+		if _, long := errors.AsType[*http.MaxBytesError](err); long {
+			v.fail(w, &api.Problem{
+				Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge,
+				Detail: v.T("The form is larger than %s, and nothing was changed. Go back, and send less at a time.", v.Size(maxForm)),
+			})
+			return
+		}
 		if err != nil {
-			v.fail(w, &api.Problem{Status: http.StatusBadRequest, Detail: "the form did not arrive whole"})
+			v.fail(w, &api.Problem{Status: http.StatusBadRequest, Detail: v.T("The form did not arrive whole, and nothing was changed. Go back, and send it again.")})
 			return
 		}
 		v.calls.key = form.Get("key")
@@ -142,14 +149,16 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 	s := v.questionSheet(q)
 	s.Code = http.StatusUnprocessableEntity
 	var p *api.Problem
-	var wrong *fieldError
-	switch blank := q.blankField(form); {
-	case blank != nil: // browsers let spaces pass, and what the API says to no name is of no help
-		blank.Wrong = v.T("This is needed.")
-	case errors.As(err, &wrong):
+	wrong, ofField := errors.AsType[*fieldError](err)
+	if ofField {
 		if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == wrong.Field }); i >= 0 {
 			q.Fields[i].Wrong = wrong.Text
 		}
+	}
+	switch blank := q.blankField(form); {
+	case blank != nil: // browsers let spaces pass, and what the API says to no name is of no help
+		blank.Wrong = v.T("This is needed.")
+	case ofField:
 	case !errors.As(err, &p) || p.Code == api.CodeUnauthenticated:
 		v.fail(w, err)
 		return

@@ -15,3 +15,11 @@ func TestBlankField(t *testing.T) {
 		}
 	}
 }
+
+// TestFormTooLong: the page says how much is too much.
+func TestFormTooLong(t *testing.T) {
+	w := visitPage(t, testCluster(), http.MethodPost, "/console/set-secret", "name=a&value="+strings.Repeat("x", maxForm))
+	if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), "MiB") {
+		t.Errorf("status %d: %s", w.Code, w.Body)
+	}
+}

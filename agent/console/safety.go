@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"net/url"
 	"slices"
 
@@ -24,7 +25,11 @@ func safety(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.tables(page, saved, v.servers(), v.authority(ca)), nil
+	servers, err := v.servers()
+	if err != nil {
+		return nil, err
+	}
+	return v.tables(page, saved, servers, v.authority(ca)), nil
 }
 
 // survives says how many disks the cluster can do without: the servers must keep their majority, and each library a copy.
@@ -80,7 +85,7 @@ func (v *visit) savedSnapshots() (table, error) {
 	return t, err
 }
 
-func (v *visit) servers() table {
+func (v *visit) servers() (table, error) {
 	t := table{Title: v.T("Servers"), Of: v.T("Server"), Head: []string{v.T("Votes")}, None: v.T("None is known.")}
 	add := func(all []api.Ref, votes string) {
 		for _, s := range all {
@@ -93,13 +98,18 @@ func (v *visit) servers() table {
 	add(v.Cluster.Raft.Voters, v.T("yes"))
 	if s := v.Cluster.Servers; s.Reachable < s.Voters {
 		for i, voter := range v.Cluster.Raft.Voters {
-			if n, err := v.api.Node(v.ctx(), voter.Name); err == nil && n.Status != peer.StatusAlive { // else it was removed just now
+			n, err := v.api.Node(v.ctx(), voter.Name)
+			switch p, refused := errors.AsType[*api.Problem](err); {
+			case refused && (p.Code == api.CodeNotFound || p.Code == api.CodeRemoved): // just now
+			case err != nil:
+				return t, err
+			case n.Status != peer.StatusAlive:
 				t.Rows[i].More, t.Rows[i].Wants = v.Reach(n).Text, true
 			}
 		}
 	}
 	add(v.Cluster.Raft.Nonvoters[:min(len(v.Cluster.Raft.Nonvoters), rowsAtOnce)], v.T("not yet"))
-	return t
+	return t, nil
 }
 
 func (v *visit) authority(ca api.Authority) table {

@@ -57,7 +57,7 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 	if from.at, err = c.timeParam("until"); err != nil {
 		return none, err
 	}
-	if w.hasCursor {
+	if w.hasCursor() {
 		var ok bool
 		if from, ok = parseAccessPoint(w.after); !ok {
 			return none, invalidParameter("cursor", c.param("cursor"), "use next of the page before, as it is")

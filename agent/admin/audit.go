@@ -66,7 +66,7 @@ func (c *call) auditPage(test func(fsm.View) auditMatcher) (api.List[api.Audit],
 		return api.List[api.Audit]{}, err
 	}
 	before := ^uint64(0)
-	if w.hasCursor {
+	if w.hasCursor() {
 		if before, err = strconv.ParseUint(w.after, 10, 64); err != nil {
 			return api.List[api.Audit]{}, invalidParameter("cursor", c.param("cursor"), "use next of the page before, as it is")
 		}

@@ -147,7 +147,7 @@ func match[R any](q findRequest, rows []R, f finder[R]) ([]keyed[R], api.Totals)
 		}
 		totals.Rows++
 		key = append(appendColumn(key[:0], column, q.descending, r), f.key(r)...)
-		if last, full := page.last(); full && string(key) >= last.key || q.hasCursor && string(key) <= q.after {
+		if last, full := page.last(); full && string(key) >= last.key || q.hasCursor() && string(key) <= q.after {
 			continue // as most do: their keys take no memory
 		}
 		page.add(keyed[R]{string(key), r})

@@ -63,7 +63,7 @@ func TestFindInPages(t *testing.T) {
 					break
 				}
 				last := page.Items[len(page.Items)-1]
-				w.after, w.hasCursor = sortKey(w, f, last), true
+				w.after = sortKey(w, f, last)
 			}
 			if !slices.Equal(got, whole.Items) {
 				t.Errorf("%+v in pages of %d: %v, not %v", q, limit, got, whole.Items)

@@ -145,10 +145,11 @@ const defaultLimit = 100
 // pageRequest is the requested page: at most limit items after the key after. Keys are compared as
 // text, in the order of the list.
 type pageRequest struct {
-	limit     int
-	after     string
-	hasCursor bool // there was a cursor
+	limit int
+	after string
 }
+
+func (w pageRequest) hasCursor() bool { return w.after != "" }
 
 func (c *call) parsePage() (pageRequest, error) {
 	w := pageRequest{limit: defaultLimit}
@@ -162,7 +163,6 @@ func (c *call) parsePage() (pageRequest, error) {
 	}
 	var err error
 	w.after, err = c.cursorParam("cursor")
-	w.hasCursor = w.after != ""
 	return w, err
 }
 
@@ -192,7 +192,7 @@ func cursorOf(key string) string { return base64.RawURLEncoding.EncodeToString([
 // pageOf returns the requested page of rows sorted by key, ascending, and the cursor of the next
 // page. The cursor names the last item, so that pages stay correct while rows come and go.
 func pageOf[T any](w pageRequest, rows []T, key func(T) string) (page []T, next string) {
-	if w.hasCursor {
+	if w.hasCursor() {
 		rows = rows[sort.Search(len(rows), func(i int) bool { return key(rows[i]) > w.after }):]
 	}
 	if len(rows) <= w.limit {

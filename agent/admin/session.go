@@ -117,7 +117,7 @@ func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.
 		if part.Next == "" {
 			return out
 		}
-		q.after, q.hasCursor = sortKey(q.findRequest, sessionFinder(), part.Items[len(part.Items)-1]), true
+		q.after = sortKey(q.findRequest, sessionFinder(), part.Items[len(part.Items)-1])
 	}
 }
 
@@ -220,7 +220,7 @@ func (c *call) sessionsOn(ctx context.Context, id peer.ID, q sessionQuery) (api.
 		return api.List[api.Session]{}, errNoPeers
 	}
 	cursor := ""
-	if q.hasCursor {
+	if q.hasCursor() {
 		cursor = cursorOf(q.after)
 	}
 	q.Before = cursorOf(q.before)
@@ -276,7 +276,7 @@ func showSession(c *call) (api.Session, error) {
 
 // sessionIn asks the nodes of a view for one session.
 func (c *call) sessionIn(v fsm.View, id string) (api.Session, error) {
-	q := sessionQuery{only: id, findRequest: findRequest{pageRequest: pageRequest{limit: 1, after: id, hasCursor: true}}}
+	q := sessionQuery{only: id, findRequest: findRequest{pageRequest: pageRequest{limit: 1, after: id}}}
 	nodes := c.clusterState(v).sessionNodes()
 	search := [][]peer.ID{nodes}
 	if n := c.s.sessions.nodeOf(id); slices.Contains(nodes, n) {

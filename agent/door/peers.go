@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -15,7 +16,7 @@ func (d *Door) newPeerPools(m *upstream.Metrics) *upstream.Pools[peer.ID] {
 	return upstream.NewPools(func(id peer.ID) upstream.Config {
 		return upstream.Config{
 			Dial:      func(ctx context.Context) (net.Conn, error) { return d.dialPeer(ctx, id) },
-			DialTrunk: func(ctx context.Context) (net.Conn, error) { return d.cfg.Peers.DialTrunk(ctx, id) },
+			DialTrunk: func(ctx context.Context) (net.Conn, error) { return d.dialTrunk(ctx, id) },
 			Crowd:     d.cfg.Peers.Crowd, DialTimeout: peerDial, MaxDials: peerDials,
 			Buffers: &d.buffers, Metrics: m, Now: d.cfg.Now, AnyByte: true, KeepsIdle: true,
 		}
@@ -40,4 +41,13 @@ func (d *Door) dialPeer(ctx context.Context, to peer.ID) (net.Conn, error) {
 		return nil, fmt.Errorf("dial agent %s: %w", to, err)
 	}
 	return conn, nil
+}
+
+// dialTrunk connects a trunk to another agent's door. No request waits for it, so only the log can say why there is none.
+func (d *Door) dialTrunk(ctx context.Context, to peer.ID) (net.Conn, error) {
+	conn, err := d.cfg.Peers.DialTrunk(ctx, to)
+	if err != nil {
+		d.log.Debug().Str(logs.Peer, string(to)).Err(err).Msg("no trunk to an agent: each request takes a connection")
+	}
+	return conn, err
 }

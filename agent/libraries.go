@@ -1,12 +1,19 @@
 package agent
 
 import (
+	"context"
+	"net"
 	"os"
 	"path/filepath"
 
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/agent/membership"
+	"github.com/ushercluster/usher/agent/scheduler"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // SharedLibraryDir is where the packages make room for libraries: engines may read there, whoever they run as.
@@ -43,4 +50,32 @@ func documentsInUse(peers []peer.Peer) (out []string) {
 		}
 	}
 	return out
+}
+
+// runFiles prepares this node's copies of libraries for a task's run.
+func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (scheduler.FileChanges, error) {
+	return func(ctx context.Context, j scheduler.Job) (scheduler.FileChanges, error) {
+		if j.Action == fsm.ActionHTTP {
+			return nil, nil
+		}
+		run, err := files.BeginRun(ctx, library.RunConfig{Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads})
+		if run == nil || err != nil {
+			return nil, err // not a nil *library.Run
+		}
+		return run, nil
+	}
+}
+
+// libraryConfig connects the libraries to the cluster port and to the engines.
+func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
+	cfg := a.cfg
+	return library.Config{
+		Node: a.node, Dir: libraryDir(cfg), Folders: cfg.LibraryFolders(), Memory: filepath.Join(cfg.DataDir, datadir.LibraryDisks),
+		Dial: a.nodes.dialerFor(transport.ProtoContent), Listener: a.port.Listen(transport.ProtoContent),
+		Remote:     func(c net.Conn) peer.ID { id, _ := remoteID(c); return id },
+		Alive:      func(id peer.ID) bool { return a.nodes.Peer(id).Status == peer.StatusAlive },
+		Changed:    func(name string, paths []string) { a.engines.filesChanged(name, libraryFolder(cfg, name), paths) },
+		InUse:      func() []string { return documentsInUse(gossip.Peers()) },
+		Registerer: a.registry,
+	}
 }

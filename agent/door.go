@@ -1,0 +1,77 @@
+package agent
+
+import (
+	"context"
+	"math"
+	"net"
+
+	"github.com/ushercluster/usher/agent/access"
+	"github.com/ushercluster/usher/agent/doctor/probe"
+	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/license/seats"
+	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// doorParts are what the door needs of the parts that are built before it.
+type doorParts struct {
+	tls                  *doorTLS
+	projected            *projection.Projection
+	cookieKeys, passKeys *vault.Ring
+	accesses             *access.Log
+	seats                *seats.Allocator
+}
+
+// doorConfig connects the door to its listeners, the engines, the other doors and the replicated state.
+func (a *Agent) doorConfig(p doorParts) door.Config {
+	n := a.node
+	local := make([]door.Engine, len(a.engines.engines))
+	for i, e := range a.engines.engines {
+		local[i] = e
+	}
+	return door.Config{
+		Self: n.Self, Users: a.listeners.door, Local: local, Redirect: a.listeners.redirect,
+		TLS:           p.tls.config(),
+		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(),
+		Peers: door.Peers{
+			Listener: a.port.Listen(transport.ProtoSession),
+			Remote:   func(c net.Conn) peer.ID { id, _ := remoteID(c); return id },
+			Dial:     a.nodes.dialerFor(transport.ProtoSession),
+			Trunks:   a.port.Listen(transport.ProtoTrunk), DialTrunk: a.nodes.dialerFor(transport.ProtoTrunk),
+		},
+		Directory: p.projected.Directory, Settings: p.projected.Settings, Keys: p.cookieKeys.Keys, Rules: p.projected, Identify: p.projected.Identify,
+		PassKeys: p.passKeys.Keys, SignOuts: p.projected.SignOuts,
+		SignOut: func(ctx context.Context, user string, pass uint64) error {
+			_, err := n.Propose(ctx, &fsm.EndPass{Node: n.Self, User: user, Pass: pass})
+			return err
+		},
+		LogOut: func(ctx context.Context, of uint64) error {
+			_, err := n.Propose(ctx, &fsm.LogOut{Node: n.Self, Of: of})
+			return err
+		},
+		Portal: &door.PortalSource{Documents: p.projected.PortalDocuments, Reloads: p.projected.PortalReloads, Sessions: sessionsOf(a.calls)},
+		Record: p.accesses.Add,
+		Member: func(ctx context.Context, m door.Membership) error { return seatMember(ctx, n, m) },
+		Admit:  func(ctx context.Context, o door.Opening) error { return admitSession(ctx, n.View(), p.seats, o) },
+		Over: func(id door.SessionID, engine peer.EngineID, unused bool) {
+			if v := n.View(); v.TakesSeats(engine.Name()) || v.Seat(fsm.SessionID(id)) != nil {
+				p.seats.SessionEnded(fsm.SessionID(id), unused)
+			}
+		},
+		Now: n.Now, Log: logs.For(n.Log, "door"), AccessLog: logs.For(n.Log, "access"), AccessOut: a.opts.AccessOut, Registerer: a.registry,
+	}
+}
+
+// maxOpenFiles is how many files and connections this process may have open; 0 is any
+// number, or not known.
+func maxOpenFiles() int {
+	f := probe.Files()
+	if f.Err != nil || f.Limit > math.MaxInt32 {
+		return 0
+	}
+	return int(f.Limit)
+}

@@ -340,6 +340,7 @@ func (w wire) over() time.Duration {
 		w.Error(err)
 	}
 	w.Close()
+	synctest.Wait() // the hub closes first, and tells of it then
 	return time.Since(began)
 }
 

@@ -116,8 +116,8 @@ func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f
 	if x.lost(node) {
 		return refused(refusedGone), true
 	}
-	if s, _ := x.d.peerWatch.of(node); s == reachedByOther {
-		f := x.forwardByRelay(ctx, h, node)
+	if s, via := x.d.peerWatch.of(node); s == reachedByOther {
+		f := x.forwardByRelay(ctx, h, node, via)
 		return f, f == nil || !f.ofRelay
 	}
 	q := x.d.request(x.reply, h, x.body)
@@ -147,9 +147,8 @@ func (d *Door) isLost(dir *Directory, node peer.ID) bool {
 
 // forwardByRelay has the request served by way of the agent that reaches the owner, which this door
 // does not.
-func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node peer.ID) *failure {
-	_, via := x.d.peerWatch.of(node)
-	if via == "" || !x.body.whole() {
+func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *failure {
+	if !x.body.whole() {
 		return refused(refusedUnreachable)
 	}
 	q := x.d.request(x.reply, h, x.body)

@@ -287,7 +287,7 @@ func (p *Pool) release(c *conn) {
 func (p *Pool) dropIdle(c *conn) {
 	p.mu.Lock()
 	for i, other := range p.idle {
-		if other == c {
+		if other == c && !p.closed { // else CloseAll has ended it, not the destination
 			p.idle = append(p.idle[:i], p.idle[i+1:]...)
 			p.mu.Unlock()
 			p.learnRest(p.cfg.Now().Sub(c.idleSince), false)

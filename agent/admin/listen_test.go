@@ -27,6 +27,9 @@ func (r *testCluster) raw(text string) net.Conn {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	if text == "" { // even that cannot be written to one that is refused at once
+		return c
+	}
 	if _, err := io.WriteString(c, text); err != nil {
 		r.t.Fatal(err)
 	}

@@ -1,10 +1,13 @@
 // Command gotest runs the tests of all Go packages and counts them.
 //
-//	gotest [-short] [-race [-but PATTERN]] [PACKAGE...]
+//	gotest [-short] [-run REGEXP] [-race [-but PATTERN] | -shake N] [PACKAGE...]
 //
 // With -race they run twice: as users get the program, and then under the race detector, where some
 // skip themselves (agent/race). A test that no run has done is printed as SKIPPED, with its reason;
 // but one that is for people alone says so, and is not: t.Skip("by hand: ...").
+//
+// With -shake each test runs N times, with a runtime that keeps changing the order of goroutines. What fails
+// by chance once in hundreds of runs then fails once in a few.
 package main
 
 import (
@@ -17,6 +20,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -44,8 +48,13 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	short := flags.Bool("short", false, "leave out what takes long")
 	race := flags.Bool("race", false, "once more, under the race detector")
 	but := flags.String("but", "", "packages that are left out under the race detector")
+	only := flags.String("run", "", "only the tests that match")
+	shakes := flags.Int("shake", 0, "so many times, with goroutines in ever other orders")
 	if err := flags.Parse(args); err != nil {
 		return err
+	}
+	if *race && *shakes > 0 {
+		return errors.New("say -race or -shake, not both")
 	}
 	packages := flags.Args()
 	if len(packages) == 0 {
@@ -54,6 +63,22 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	var how []string
 	if *short {
 		how = append(how, "-short")
+	}
+	if *only != "" {
+		how = append(how, "-run", *only)
+	}
+	if *shakes > 0 {
+		dir, err := os.MkdirTemp("", "gotest")
+		if err != nil {
+			return fmt.Errorf("make room for the overlay: %w", err)
+		}
+		defer os.RemoveAll(dir)
+		overlay, err := writeOverlay(ctx, dir)
+		if err != nil {
+			return err
+		}
+		// On one processor, a goroutine that yields stays behind all others.
+		how = append(how, "-overlay", overlay, "-cpu=1", "-count", strconv.Itoa(*shakes))
 	}
 	t := newTally(out)
 	if err := t.test(ctx, "CGO_ENABLED=0", how, packages); err != nil {

@@ -69,7 +69,9 @@ func (t *tally) take(e event) {
 		a.keep(e)
 	case "pass", "fail", "skip":
 		if e.Test != "" {
-			a.ended[e.Test] = e.Action
+			if a.ended[e.Test] != "fail" { // in an earlier one of several runs
+				a.ended[e.Test] = e.Action
+			}
 			return
 		}
 		delete(t.open, e.Package)

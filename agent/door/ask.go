@@ -214,9 +214,9 @@ func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	if q.Release {
 		for _, name := range q.Engines {
 			d.owner.release(id, name)
-			if e := d.owner.engines[name]; e != nil && q.Withdrawn != 0 {
-				d.owner.table.giveBack(stay{id, e}, q.Withdrawn)
-			}
+		}
+		if q.Withdrawn != 0 {
+			d.owner.table.giveBack(id, from, q.Withdrawn)
 		}
 		return out, nil
 	}

@@ -53,7 +53,7 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 		all[i].head = "GET /doc/sales/bytes/1024 HTTP/1.1\r\nHost: app.example\r\nUser-Agent: Mozilla/5.0 (X11; Linux x86_64; rv:128.0)\r\n" +
 			"Accept: text/html,application/xhtml+xml,*/*;q=0.8\r\nAccept-Language: en-US,en;q=0.5\r\nAccept-Encoding: gzip, deflate, br\r\n" +
 			"Cookie: " + own + cookieName + "=" + value + "\r\n\r\n"
-		d.owner.table.open(fresh, 0, time.Now().UnixNano())
+		d.owner.table.open(fresh, new(claim), time.Now().UnixNano())
 		d.owner.table.leave(fresh, time.Now().UnixNano(), true)
 	}
 	return d, all

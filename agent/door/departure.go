@@ -64,8 +64,8 @@ type origin struct {
 	departure
 	at int64 // when it came
 
-	// attempt is not 0 while the engine which it left still has it, for all that is known here: see table.settle.
-	attempt moveAttempt
+	// awaited says that the engine which it left still has it, for all that is known here: see table.settle.
+	awaited bool
 }
 
 // left is what the session has left; zero where it began here.
@@ -84,12 +84,12 @@ func (t *table) arrived(r *row, c claim, now int64) {
 	s := t.shard(r.id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.attempt != 0 && (r.overtook(c) || s.withdrawn.has(r.id, c.attempt)) {
+	if c.taken() && (!s.attempts.stands(&c) || r.moves > c.moves && r.left() != c.left) { // it is late
 		return
 	}
 	r.moves = max(r.moves, c.moves)
-	if r.left() != c.left || c.attempt != 0 {
-		r.origin = &origin{c.left, now, c.attempt}
+	if r.left() != c.left || c.taken() {
+		r.origin = &origin{c.left, now, c.taken()}
 	}
 }
 
@@ -107,8 +107,8 @@ func (t *table) settle(at stay, c *claim) peer.EngineID {
 	if c.open == "" && c.left != r.left() {
 		return r.left().from
 	}
-	r.origin.attempt = 0
+	r.origin.awaited = false
 	return ""
 }
 
-func (r *row) awaited() bool { return r.origin != nil && r.origin.attempt != 0 }
+func (r *row) awaited() bool { return r.origin != nil && r.origin.awaited }

@@ -34,12 +34,12 @@ type claim struct {
 	door      string // node name of the door where the user arrived
 	movedFrom string // node name
 	left      departure
-	moves     uint16 // of the session, this one included; with openMove
-	attempt   moveAttempt
-	decided   stamp   // by that door; 0 when the engine was not chosen just now
-	from      peer.ID // the agent that sent the claim; it does not travel
-	visit     visit   // see look; it does not travel
-	fetches   bool    // likewise
+	moves     uint16      // of the session, this one included; with openMove
+	attempt   moveAttempt // by which an operator moves it here
+	decided   stamp       // by that door; 0 when the engine was not chosen just now
+	from      peer.ID     // the agent that sent the claim; it does not travel
+	visit     visit       // see look; it does not travel
+	fetches   bool        // likewise
 }
 
 // owner keeps the sessions of the engines beside this agent. It alone counts them.
@@ -210,9 +210,9 @@ func (o *owner) open(ctx context.Context, e *ownedEngine, c claim) (*row, *failu
 	fresh.choice = o.choose(e.id, c.open, c.document)
 	fresh.notePass(c.pass)
 	if fresh.moves = c.moves; c.left.from != "" {
-		fresh.origin = &origin{c.left, now, c.attempt}
+		fresh.origin = &origin{c.left, now, c.taken()}
 	}
-	r, to := o.table.open(fresh, c.arrival(), now)
+	r, to := o.table.open(fresh, &c, now)
 	switch {
 	case to != "":
 		return nil, movedOn(to)

@@ -32,7 +32,7 @@ func TestOver(t *testing.T) {
 	var got []string
 	tb := newTable(func(id SessionID, _ peer.EngineID, unused bool) { got = append(got, fmt.Sprint(id[0], unused)) })
 	open := func(n byte) *row {
-		r, _ := tb.open(&row{id: SessionID{n}, engine: e, created: now.UnixNano(), seen: now.UnixNano()}, 0, now.UnixNano())
+		r, _ := tb.open(&row{id: SessionID{n}, engine: e, created: now.UnixNano(), seen: now.UnixNano()}, new(claim), now.UnixNano())
 		return r
 	}
 	tb.cancel(open(1), true, now.UnixNano())  // never began
@@ -182,7 +182,7 @@ func TestDocumentsOfSessions(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	tb := newTable(nil)
 	for s := range byte(3) {
-		r, _ := tb.open(&row{id: SessionID{s}, engine: e}, 0, 1)
+		r, _ := tb.open(&row{id: SessionID{s}, engine: e}, new(claim), 1)
 		for d := range 40 {
 			tb.note(r, string(rune('a'+s))+"-"+string(rune('a'+d)), netip.Addr{})
 			tb.note(r, "shared", netip.Addr{})
@@ -223,7 +223,7 @@ func TestOfferTellsAverages(t *testing.T) {
 func TestFirstDocument(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	d := &Door{cfg: Config{Now: time.Now}, wall: time.Now, owner: &owner{table: newTable(nil)}}
-	r, _ := d.owner.table.open(&row{id: SessionID{1}, engine: e}, 0, 1)
+	r, _ := d.owner.table.open(&row{id: SessionID{1}, engine: e}, new(claim), 1)
 	for _, document := range []string{"stock", "sales"} {
 		d.owner.table.note(r, document, netip.Addr{})
 	}

@@ -263,7 +263,7 @@ func TestSettledSessions(t *testing.T) {
 	const sec = int64(time.Second)
 	lag := int64(askLag)
 	open := func(id byte, door peer.ID, decided stamp, at int64) {
-		r, _ := tb.open(&row{id: SessionID{id}, engine: e, door: door, decided: decided}, 0, at)
+		r, _ := tb.open(&row{id: SessionID{id}, engine: e, door: door, decided: decided}, new(claim), at)
 		tb.leave(r, at, true)
 	}
 	open(1, "a", 1000, 1*sec)

@@ -93,7 +93,8 @@ func (d *Door) ChooseMove(ctx context.Context, id SessionID, among []peer.Engine
 // WebSockets and event streams end, so that the browser comes back, and other requests have closeTimeout to finish. Whoever
 // has its cookie, old or new, gets to the new engine.
 func (d *Door) MoveSession(ctx context.Context, id SessionID, to peer.EngineID) (Interrupted, error) {
-	if _, another := d.leavers.LoadOrStore(id, true); another {
+	attempt := moveAttempt(d.attempts.Add(1))
+	if _, another := d.leavers.LoadOrStore(id, attempt); another {
 		return Interrupted{}, notMoved("somebody else is moving the session at this moment")
 	}
 	defer d.leavers.Delete(id)
@@ -104,10 +105,10 @@ func (d *Door) MoveSession(ctx context.Context, id SessionID, to peer.EngineID) 
 	if to == r.engine.id {
 		return Interrupted{}, notMoved("the session is on %s already", d.engineName(to))
 	}
-	c.engine, c.attempt = to.Name(), moveAttempt(d.attempts.Add(1))
+	c.engine, c.attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
 		if f.sent { // it may have been taken
-			d.withdraw(id, to, c.attempt)
+			d.withdraw(r.engine, to, c)
 		}
 		return Interrupted{}, notMoved("%s", d.refusedWords(to, f))
 	}
@@ -169,8 +170,12 @@ func (o *owner) take(ctx context.Context, c claim) *failure {
 	if e == nil {
 		return refused(refusedNotHere)
 	}
+	if !o.table.beginAttempt(&c) {
+		return movedOn(c.left.from)
+	}
 	r, f := o.open(ctx, e, c)
 	if f != nil {
+		o.table.giveBack(c.session, c.left.from.Node(), c.attempt) // what an earlier attempt has left
 		return f
 	}
 	now := o.now().UnixNano()

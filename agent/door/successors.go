@@ -33,7 +33,7 @@ const intended = math.MaxInt
 // sent here because it moved the session itself. What comes by a cookie may be of any time.
 func (c *claim) arrival() int {
 	switch {
-	case c.attempt != 0, c.open == openNew, c.open == openKey:
+	case c.taken(), c.open == openNew, c.open == openKey:
 		return intended
 	case c.open == openMove:
 		return int(c.moves)

@@ -63,7 +63,7 @@ type shard struct {
 	order []SessionID         // of ended, oldest first
 	moved successors
 
-	withdrawn withdrawals
+	attempts lastAttempts
 }
 
 func newTable(over Over) *table {
@@ -176,10 +176,13 @@ func (r *row) enter(now int64) {
 // open inserts a row, or takes the one that another request opened meanwhile, and
 // counts a request of it. It returns nil when that request was another user's. A row of another engine of this node gives way: the
 // session has moved. It may have moved on from here, too: then nothing is opened, and to is where it went.
-func (t *table) open(fresh *row, arrival int, now int64) (r *row, to peer.EngineID) {
+func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID) {
 	s, at := t.shard(fresh.id), stay{fresh.id, fresh.engine}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if c.taken() && !s.attempts.stands(c) {
+		return nil, c.left.from
+	}
 	old := s.rows[fresh.id]
 	if old != nil && old.engine == fresh.engine && !old.closing {
 		var by passMark
@@ -189,11 +192,8 @@ func (t *table) open(fresh *row, arrival int, now int64) (r *row, to peer.Engine
 		in, _, _ := t.join(old, fresh.user, by, now)
 		return in, ""
 	}
-	if to := s.moved.of(at, arrival); to != "" {
+	if to := s.moved.of(at, c.arrival()); to != "" {
 		return nil, to
-	}
-	if fresh.awaited() && s.withdrawn.has(fresh.id, fresh.origin.attempt) {
-		return nil, fresh.left().from
 	}
 	if old != nil {
 		s.remove(old)

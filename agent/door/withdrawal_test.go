@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // TestWithdrawalOutlastsACut: the request to take a session arrives when the network is back, long after its owner has given up.
@@ -15,7 +17,7 @@ func TestWithdrawalOutlastsACut(t *testing.T) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		to, id := s.others(owner)[0], owner.door.Sessions(nil)[0].ID
-		if !owner.door.answers(context.Background(), to.door.cfg.Self) { // opens the connection in which the request waits
+		if !owner.door.answers(context.Background(), to.id) { // opens the connection in which the request waits
 			t.Fatal("no answer")
 		}
 		s.net.Cut(owner.host, to.host)
@@ -43,21 +45,129 @@ func TestWithdrawalsInAnyOrder(t *testing.T) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			to := s.others(owner)[0]
-			_, c, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
+			r, c, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
 			if err != nil {
 				t.Fatal(err)
 			}
 			c.engine = to.engine.id.Name()
 			for step := range strings.FieldsSeq(order) {
 				if c.attempt = moveAttempt(step[len(step)-1] - '0'); step[0] == '-' {
-					owner.door.withdraw(c.session, to.engine.id, c.attempt)
+					owner.door.withdraw(r.engine, to.engine.id, c)
 				} else {
-					_ = owner.door.takeAt(context.Background(), to.door.cfg.Self, c) // nobody hears the answer to a late one
+					_ = owner.door.takeAt(context.Background(), to.id, c) // nobody hears the answer to a late one
 				}
 			}
 			if got := to.door.HasSession(c.session); got != taken {
 				t.Errorf("%s: taken is %v, want %v", order, got, taken)
 			}
 		})
+	}
+}
+
+// TestLateAttemptChangesNothing: an attempt that was given up and its withdrawal arrive after the next one has moved the session.
+func TestLateAttemptChangesNothing(t *testing.T) {
+	var leave func() // what the user has open
+	for name, meanwhile := range map[string]func(*site, *browser, *node, *node) (now *node){
+		"its user has a WebSocket there": func(s *site, b *browser, _, to *node) *node {
+			to.engine.on(echo)
+			defer to.engine.on(nil)
+			ws, _, err := b.dial(s.nodes[0], "/ws")
+			if err != nil {
+				s.t.Fatal(err)
+			}
+			leave = func() { _ = ws.CloseNow() }
+			return to
+		},
+		"it has moved on": func(s *site, _ *browser, from, to *node) *node {
+			next := s.others(from)[1]
+			if _, err := s.moveOnRequest(to, next); err != nil {
+				s.t.Fatal(err)
+			}
+			return next
+		},
+	} {
+		bubble(t, 3, func(s *site) {
+			b, owner := s.bound()
+			defer b.leaveConnections()
+			to := s.others(owner)[0]
+			r, late, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			late.engine, late.attempt = to.engine.id.Name(), 1
+			if _, err := s.moveOnRequest(owner, to); err != nil {
+				t.Fatal(err)
+			}
+			leave = func() {}
+			now := meanwhile(s, b, owner, to)
+			defer leave()
+			_ = owner.door.takeAt(context.Background(), to.id, late) // nobody hears the answer
+			owner.door.withdraw(r.engine, to.engine.id, late)
+			if got := s.owners(late.session); !slices.Equal(got, []string{now.name}) || b.ok(owner, "/").seen.Engine != now.name {
+				t.Errorf("%s: the session is on %v, want %s", name, got, now.name)
+			}
+		})
+	}
+}
+
+// TestWithdrawalWhileAnAttemptWaitsForItsSeat: that of an earlier attempt does nothing, its own ends it. The seat is where the session is.
+func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
+	for withdrawn, moves := range map[moveAttempt]bool{1: true, 2: false} {
+		bubble(t, 2, func(s *site) {
+			b, owner := s.bound()
+			defer b.leaveConnections()
+			to := s.others(owner)[0]
+			r, c, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.engine, c.attempt = to.engine.id.Name(), 1
+			if f := owner.door.takeAt(context.Background(), to.id, c); f != nil {
+				t.Fatal(f)
+			}
+			seated := make(chan peer.EngineID, 2)
+			s.mu.Lock()
+			s.admit = func(_ context.Context, o Opening) error {
+				if seated <- o.Engine; o.Engine == to.engine.id {
+					late := c
+					late.attempt = withdrawn
+					owner.door.withdraw(r.engine, to.engine.id, late)
+				}
+				return nil
+			}
+			s.mu.Unlock()
+			c.attempt = 2
+			f := owner.door.takeAt(context.Background(), to.id, c)
+			if has := to.door.HasSession(c.session); has != moves || (f == nil) != moves {
+				t.Errorf("%d withdrawn: taken is %v, the answer %v", withdrawn, has, f)
+			}
+			if <-seated; !moves && (len(seated) == 0 || <-seated != owner.engine.id) {
+				t.Errorf("%d withdrawn: the seat was not taken back", withdrawn)
+			}
+		})
+	}
+}
+
+// TestRefusedMoveBesideOneAgent: the session is not lost that has moved between two engines of an agent, and then cannot move on.
+func TestRefusedMoveBesideOneAgent(t *testing.T) {
+	o := &owner{
+		engines: map[string]*ownedEngine{}, table: newTable(nil), settings: DefaultSettings, now: time.Now,
+		state:  func(peer.EngineID) peer.State { return peer.StateActive },
+		choose: noChoice,
+	}
+	for name, health := range map[string]peer.Health{"y": peer.Healthy, "z": peer.Dead} {
+		o.engines[name] = &ownedEngine{
+			id: peer.MakeEngineID("a", name), Engine: &stubEngine{health: health}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{},
+		}
+	}
+	move := func(from, to string, attempt moveAttempt) *failure {
+		left := departure{peer.MakeEngineID("a", from), MovedOnRequest}
+		return o.take(context.Background(), claim{session: SessionID{1}, engine: to, open: openMove, left: left, attempt: attempt})
+	}
+	if f, refused := move("x", "y", 1), move("y", "z", 2); f != nil || refused == nil {
+		t.Fatalf("to an engine that is well: %v, to a dead one: %v", f, refused)
+	}
+	if !o.table.has(stay{SessionID{1}, o.engines["y"]}) {
+		t.Error("the session is gone")
 	}
 }

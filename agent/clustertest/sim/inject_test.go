@@ -310,7 +310,7 @@ func (r *run) down(ctx context.Context, n *node, lasts time.Duration, end func()
 func (r *run) up(n *node) {
 	n.turn.take()
 	defer n.turn.give()
-	if n.live.Load() != nil {
+	if n.live.Load() != nil || r.closing.Load() {
 		return
 	}
 	if err := n.start(); err != nil {

@@ -60,7 +60,8 @@ type run struct {
 	values   atomic.Uint64
 	later    atomic.Int64 // by how much all clocks were set forward
 	torn     atomic.Int64
-	members  sync.Mutex // held over a change of the voters
+	closing  atomic.Bool // no node is started any more: nobody would stop it
+	members  sync.Mutex  // held over a change of the voters
 	unwatch  context.CancelFunc
 	watching sync.WaitGroup
 }
@@ -283,6 +284,7 @@ func (r *run) compare() {
 
 // close stops the nodes and prints what happened, if somebody wants to know.
 func (r *run) close() {
+	r.closing.Store(true)
 	for _, n := range r.nodes {
 		n.turn.take()
 		n.stop()

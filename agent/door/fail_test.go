@@ -2,6 +2,7 @@ package door
 
 import (
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -382,6 +384,29 @@ func TestOwnerCutOffOfTwo(t *testing.T) {
 			t.Errorf("%+v", a.seen)
 		}
 		s.net.HealAll()
+	})
+}
+
+// An agent that starts takes connections before it speaks to doors. A request is sent once more when it is heard at last.
+func TestOwnerAnswersTheSecondInquiry(t *testing.T) {
+	var refusals atomic.Int32
+	starting := func(_ *node, cfg *Config) {
+		dial := cfg.Peers.Dial
+		cfg.Peers.Dial = func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			if refusals.Add(-1) >= 0 {
+				return nil, errors.New("handshake refused")
+			}
+			return dial(ctx, to)
+		}
+	}
+	bubbleWith(t, 2, starting, func(s *site) {
+		b, owner := s.bound()
+		defer b.leaveConnections()
+		s.dropIdle(s.nodes[0])
+		refusals.Store(3) // the request, an inquiry, the request
+		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || a.seen.Engine != owner.name || refusals.Load() >= 0 {
+			t.Errorf("%d %s by %q, %d refusals are left", a.status, a.code, a.seen.Engine, refusals.Load())
+		}
 	})
 }
 

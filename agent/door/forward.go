@@ -17,6 +17,9 @@ import (
 // own word on a slow engine comes first.
 const ownerGrace = 5 * time.Second
 
+// maxOwnerTries bounds how often one attempt of a request is sent to an owner that cannot be reached.
+const maxOwnerTries = 3
+
 // allowOwner gives an owner more time than its engine has.
 func allowOwner(q *upstream.Request, more time.Duration) {
 	if q.HeadTimeout += more; q.AnswerIdle > 0 {
@@ -86,7 +89,7 @@ func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure
 // that reaches that. h carries the claim.
 func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, missed *failure) *failure {
 	f := missed
-	for range 2 { // the agent may answer an inquiry after it was too slow for this
+	for try := 1; ; try++ {
 		var over bool
 		if missed == nil {
 			f, over = x.tryOwner(ctx, h, node)
@@ -94,6 +97,7 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 		if missed = nil; over || f == nil || f.refused != refusedUnreachable {
 			return f
 		}
+		failed := x.d.cfg.Now()
 		if s, _ := x.d.peerWatch.of(node); s == reachable || f.ofRelay { // is it only this door, or is it still?
 			select {
 			case <-x.d.inquire(node):
@@ -104,11 +108,12 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			f.refused = refusedGone
 			return f
 		}
-		if !x.replayable(f) {
+		// The agent may answer an inquiry after it was too slow for the request, or has started again meanwhile.
+		answers := !x.d.peers.To(node).Heard().Before(failed)
+		if !x.replayable(f) || try == maxOwnerTries || try > 1 && !answers {
 			return f
 		}
 	}
-	return f
 }
 
 // tryOwner is one attempt of forwardToOwner. over says that another one is of no use.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -179,40 +180,39 @@ func (f *powerCut) Inject(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("write what is to be lost: %w", err)
 		}
-		// A sync of the agent's takes along what was written so far: so it is written until
-		// the disk refuses.
-		line := []byte("this was never synced\n")
-		if _, err := file.Write(line); err != nil {
-			return errors.Join(fmt.Errorf("write what is to be lost: %w", err), file.Close())
-		}
+		// The agent syncs its whole file system now and then, which takes along what was written so far. So the last line is
+		// written right before the cut, and for the case that this thread is held up between the two, another writes too.
 		writing, stop := context.WithCancel(ctx)
 		defer stop()
-		underWay, ended := make(chan struct{}), make(chan int64, 1)
+		var written atomic.Int64
+		write := func() error {
+			k, err := file.WriteString("this was never synced\n")
+			written.Add(int64(k))
+			return err
+		}
+		underWay, ended := make(chan struct{}), make(chan struct{})
 		go func() {
-			size := int64(len(line))
-			for i := 1; writing.Err() == nil; i++ {
-				k, err := file.Write(line)
-				if size += int64(k); err != nil {
-					break
-				}
+			defer close(ended)
+			for i := 1; writing.Err() == nil && write() == nil; i++ {
 				if i == unsyncedLead {
 					close(underWay)
 				}
 				time.Sleep(100 * time.Microsecond)
 			}
 			_ = file.Close() // the disk is gone
-			ended <- size
 		}()
 		select {
 		case <-underWay:
-		case size := <-ended:
-			return fmt.Errorf("write what is to be lost: the disk refuses it after %d bytes", size)
+		case <-ended:
+		}
+		if err := write(); err != nil {
+			return fmt.Errorf("write what is to be lost: %w", err)
 		}
 		err = n.CutPower(ctx)
 		stop()
-		size := <-ended
+		<-ended
 		f.mu.Lock()
-		f.written[n] = size
+		f.written[n] = written.Load()
 		f.mu.Unlock()
 		return err
 	})

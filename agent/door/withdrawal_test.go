@@ -10,6 +10,17 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
+// firstAttempt is the engine of the only session beside a node, and the claim that would move that to another one.
+func (s *site) firstAttempt(from, to *node) (*ownedEngine, claim) {
+	s.t.Helper()
+	r, c, err := from.door.leaving(from.door.Sessions(nil)[0].ID)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	c.engine, c.attempt = to.engine.id.Name(), 1
+	return r.engine, c
+}
+
 // TestWithdrawalOutlastsACut: the request to take a session arrives when the network is back, long after its owner has given up.
 func TestWithdrawalOutlastsACut(t *testing.T) {
 	bubble(t, 3, func(s *site) {
@@ -45,14 +56,10 @@ func TestWithdrawalsInAnyOrder(t *testing.T) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			to := s.others(owner)[0]
-			r, c, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
-			if err != nil {
-				t.Fatal(err)
-			}
-			c.engine = to.engine.id.Name()
+			here, c := s.firstAttempt(owner, to)
 			for step := range strings.FieldsSeq(order) {
 				if c.attempt = moveAttempt(step[len(step)-1] - '0'); step[0] == '-' {
-					owner.door.withdraw(r.engine, to.engine.id, c)
+					owner.door.withdraw(here, to.engine.id, c)
 				} else {
 					_ = owner.door.takeAt(context.Background(), to.id, c) // nobody hears the answer to a late one
 				}
@@ -90,11 +97,7 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			to := s.others(owner)[0]
-			r, late, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
-			if err != nil {
-				t.Fatal(err)
-			}
-			late.engine, late.attempt = to.engine.id.Name(), 1
+			here, late := s.firstAttempt(owner, to)
 			if _, err := s.moveOnRequest(owner, to); err != nil {
 				t.Fatal(err)
 			}
@@ -102,7 +105,7 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 			now := meanwhile(s, b, owner, to)
 			defer leave()
 			_ = owner.door.takeAt(context.Background(), to.id, late) // nobody hears the answer
-			owner.door.withdraw(r.engine, to.engine.id, late)
+			owner.door.withdraw(here, to.engine.id, late)
 			if got := s.owners(late.session); !slices.Equal(got, []string{now.name}) || b.ok(owner, "/").seen.Engine != now.name {
 				t.Errorf("%s: the session is on %v, want %s", name, got, now.name)
 			}
@@ -117,11 +120,7 @@ func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			to := s.others(owner)[0]
-			r, c, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
-			if err != nil {
-				t.Fatal(err)
-			}
-			c.engine, c.attempt = to.engine.id.Name(), 1
+			here, c := s.firstAttempt(owner, to)
 			if f := owner.door.takeAt(context.Background(), to.id, c); f != nil {
 				t.Fatal(f)
 			}
@@ -131,7 +130,7 @@ func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 				if seated <- o.Engine; o.Engine == to.engine.id {
 					late := c
 					late.attempt = withdrawn
-					owner.door.withdraw(r.engine, to.engine.id, late)
+					owner.door.withdraw(here, to.engine.id, late)
 				}
 				return nil
 			}

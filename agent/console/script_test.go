@@ -109,7 +109,7 @@ func TestScript(t *testing.T) {
 			for _, zone := range []string{"Asia/Tokyo", "Europe/London", "UTC"} {
 				p.Do("Emulation.setTimezoneOverride", map[string]any{"timezoneId": zone}, nil)
 				p.Visit(url)
-				p.Until("document.documentElement?.dataset.zone === '" + zone + "' && document.readyState === 'complete'")
+				p.Until("document.documentElement?.dataset.zone === '" + zone + "'")
 			}
 		}},
 		{"two rows with one name", func(t *testing.T) { // a session that moves is at both engines for a moment

@@ -76,7 +76,7 @@ func TestConsole(t *testing.T) {
 	step("run a task, and follow it", func(t *testing.T) {
 		p.Visit(console + "tasks")
 		p.Eval("document.querySelector('tbody th a').click()")
-		p.Until("document.querySelector('main a[href$=\"/run\"]')")
+		p.Until("location.pathname.startsWith('/console/tasks/')")
 		ask("run")
 		p.Until("document.querySelector('.steps')?.textContent.includes('Succeeded')")
 	})

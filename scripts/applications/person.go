@@ -109,7 +109,7 @@ func (p *person) shows(host string, err error) error {
 const (
 	builtinLives = `document.querySelector("#state")?.textContent.includes("kept in this engine")`
 	jupyterLives = `window.jupyterapp?.shell.currentWidget?.sessionContext?.session?.kernel?.connectionStatus === "connected"`
-	shinyLives   = `document.readyState === "complete" && window.Shiny?.shinyapp?.isConnected() && document.querySelector("#all").textContent !== ""`
+	shinyLives   = `window.Shiny?.shinyapp?.isConnected() && document.querySelector("#all").textContent !== ""`
 	shinyGray    = `document.querySelector("#shiny-disconnected-overlay")`
 	shinySays    = `["#process", "#own", "#all"].map(s => document.querySelector(s).textContent).join(" ")`
 )

@@ -31,7 +31,7 @@ func (p *Tab) Close() {
 func (p *Tab) Visit(url string) {
 	p.b.T.Helper()
 	p.b.must(p.page.Go(url))
-	p.Until(fmt.Sprintf("location.href.startsWith(%q) && document.readyState === 'complete'", url))
+	p.Until(fmt.Sprintf("location.href.startsWith(%q)", url))
 }
 
 // Write types a text where the focus is.

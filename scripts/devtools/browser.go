@@ -26,7 +26,8 @@ type Browser struct {
 	cmd    *exec.Cmd
 	cancel context.CancelFunc
 	conn   *websocket.Conn
-	last   int // number of the last call
+	last   int             // number of the last call
+	tabs   map[string]*Tab // by session
 }
 
 // Find is the program on PATH; "" for none.
@@ -56,7 +57,7 @@ func Start(ctx context.Context, program, profile string, more ...string) (*Brows
 	if os.Geteuid() == 0 { // for whom it starts in no other way
 		args = append(args, "--no-sandbox")
 	}
-	b := &Browser{}
+	b := &Browser{tabs: map[string]*Tab{}}
 	b.ctx, b.cancel = context.WithCancel(ctx)
 	b.cmd = exec.CommandContext(b.ctx, program, append(args, "about:blank")...)
 	b.cmd.WaitDelay = 10 * time.Second // for children that keep its standard error
@@ -119,12 +120,16 @@ func (b *Browser) do(session, method string, in, out any) error {
 			ID     int
 			Result json.RawMessage
 			Error  *struct{ Message string }
+			event
 		}
 		err := wsjson.Read(b.ctx, b.conn, &answer)
 		switch {
 		case err != nil:
 			return fmt.Errorf("%s: %w", method, err)
-		case answer.ID != b.last: // an event
+		case answer.ID != b.last:
+			if tab := b.tabs[answer.SessionID]; tab != nil {
+				tab.hear(answer.event)
+			}
 			continue
 		case answer.Error != nil && strings.Contains(answer.Error.Message, "navigated or closed"): // while the script ran, or by it
 			return nil

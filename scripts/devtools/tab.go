@@ -11,6 +11,32 @@ import (
 type Tab struct {
 	b       *Browser
 	session string
+	frame   string // the outermost
+	leaving bool   // another page is asked for, and has not taken this one's place yet
+}
+
+// event is what the browser tells unasked, as far as it is about frames.
+type event struct {
+	SessionID string
+	Method    string
+	Params    struct {
+		FrameID     string
+		Frame       struct{ ID string }
+		Disposition string
+	}
+}
+
+// hear follows the tab from page to page.
+func (t *Tab) hear(e event) {
+	if e.Params.FrameID != t.frame && e.Params.Frame.ID != t.frame {
+		return
+	}
+	switch e.Method {
+	case "Page.frameRequestedNavigation":
+		t.leaving = t.leaving || e.Params.Disposition == "currentTab"
+	case "Page.frameNavigated", "Page.navigatedWithinDocument", "Page.frameStoppedLoading": // the last one if nothing came of it
+		t.leaving = false
+	}
 }
 
 // Open makes a page that shows nothing yet.
@@ -23,7 +49,8 @@ func (b *Browser) Open() (*Tab, error) {
 	if err := b.Do("Target.attachToTarget", map[string]any{"targetId": target.TargetID, "flatten": true}, &to); err != nil {
 		return nil, err
 	}
-	t := &Tab{b, to.SessionID}
+	t := &Tab{b: b, session: to.SessionID, frame: target.TargetID}
+	b.tabs[t.session] = t
 	return t, t.Do("Page.enable", nil, nil)
 }
 
@@ -108,15 +135,16 @@ func (t *Tab) eval(script string, in map[string]any) (string, error) {
 	return string(out.Result.Value), nil
 }
 
-// Until asks until a condition holds, at most for the time. A page says by itself when it has changed, but not a page that
-// another one takes the place of.
+// Until asks until a condition holds, at most for the time. Only a page that is loaded whole, and is not being left, can meet
+// it: what the caller does next must find the page that it has waited for, with its scripts.
 func (t *Tab) Until(limit time.Duration, condition string) error {
 	over := time.NewTimer(limit)
 	defer over.Stop()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if got, err := t.Eval("Boolean(" + condition + ")"); err != nil || got == "true" {
+		got, err := t.Eval("document.readyState === 'complete' && Boolean(" + condition + ")")
+		if !t.leaving && (err != nil || got == "true") {
 			return err
 		}
 		select {

@@ -30,7 +30,7 @@ import (
 // What an agent sends on other connections earns it that time because it may be late with one
 // answer while it has its hands full: with the WebSockets of another door that come all at once,
 // say. To end ours over that would make more of them. But one that is starved sends a byte now and
-// then, too.
+// then, too. It is asked a second time: after a cut, TCP may hold the first question back for seconds.
 //
 // One agent's word is never enough to move a session, for that loses the user's work
 // (SWIM asks in the same way before it suspects: Das, Gupta, Motivala, 2002, 3.1). Once
@@ -223,8 +223,14 @@ func (d *Door) inquiry(id peer.ID) {
 	began, pool := d.cfg.Now(), d.peers.To(id)
 	ctx, cancel := context.WithTimeout(d.life.ctx, 2*limit)
 	defer cancel()
-	answered := make(chan bool, 1)
+	answered := make(chan bool, 2)
 	go func() { answered <- d.answers(ctx, id) }()
+	again := time.AfterFunc(limit, func() {
+		if pool.Heard().After(began) && d.answers(ctx, id) {
+			answered <- true
+		}
+	})
+	defer again.Stop()
 	var here bool
 	var words []probeResult
 	select {

@@ -367,6 +367,32 @@ func TestLateButNotSilent(t *testing.T) {
 	})
 }
 
+// When a cut heals, what was asked meanwhile may be stuck behind TCP's pauses, and the witness has spoken long ago. An agent that is
+// heard again is not given up over that.
+func TestQuestionStuckAfterACut(t *testing.T) {
+	bubble(t, 3, func(s *site) {
+		b, owner := s.bound()
+		defer b.leaveConnections()
+		owner.engine.on(echo)
+		ws, _, err := b.dial(s.nodes[0], "/socket")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer ws.CloseNow()
+		ws.say(t, "hello")
+		defer owner.pause()()
+		time.Sleep(time.Second)
+		owner.agents.Store(nil) // what has arrived so far stays where it is
+		for range 10 {
+			ws.say(t, "back again")
+			time.Sleep(400 * time.Millisecond)
+		}
+		if st, _ := s.nodes[0].door.peerWatch.of(owner.id); st != reachable {
+			t.Errorf("the node is %v", st)
+		}
+	})
+}
+
 // What was heard before a node is cut off earns it no more than the time since.
 func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 	for phase := time.Duration(0); phase < 400*time.Millisecond; phase += 50 * time.Millisecond {

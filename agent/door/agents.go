@@ -120,7 +120,11 @@ func (d *Door) relay(p *reply) *failure {
 	defer done()
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
-		return diagnose(ctx, err).ofOwner()
+		f := diagnose(ctx, err).ofOwner()
+		if f.sent && f.refused != "" { // only the refusal travels, and no other says that an engine may have seen the request
+			f.refused = refusedLost
+		}
+		return f
 	}
 	if resp.Pinned != nil {
 		// Authentication by connection does not survive a relay: end it rather than

@@ -137,6 +137,28 @@ func TestPostToOwnerCutOff(t *testing.T) {
 	})
 }
 
+// The same by way of another agent, whose word alone says that the owner is lost.
+func TestRelayedPostToOwnerCutOff(t *testing.T) {
+	for method, want := range map[string]struct{ status, seen int }{http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2}} {
+		bubble(t, 3, func(s *site) {
+			s.net.SetDelay(time.Millisecond)
+			b, owner := s.bound()
+			defer b.leaveConnections()
+			s.net.Cut(s.nodes[0].host, owner.host)
+			defer s.net.HealAll()
+			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
+				t.Fatalf("it has moved to %s", a.seen.Engine)
+			}
+			owner.engine.on(func(http.ResponseWriter, *http.Request) { s.net.Isolate(owner.host) })
+			before := s.requests()
+			a, err := b.do(s.nodes[0], method, "/order", "")
+			if n := s.requests() - before; err != nil || a.status != want.status || n != want.seen {
+				t.Errorf("%s: %d %s, %v; engines got it %d times", method, a.status, a.code, err, n)
+			}
+		})
+	}
+}
+
 // requests counts those that came to any engine.
 func (s *site) requests() int {
 	n := 0

@@ -68,7 +68,9 @@ type Allocator struct {
 	lease            lease
 	unreachableSince time.Time // zero: it can reach the cluster
 
-	orphans map[fsm.SessionID]time.Time // only for Run: seats without a session, and since when
+	// Only for Run, and since when:
+	orphans map[fsm.SessionID]time.Time // seats without a session
+	strays  map[fsm.SessionID]time.Time // sessions whose seat is at another node
 }
 
 // New makes an Allocator; Run does its background work.

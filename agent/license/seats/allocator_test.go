@@ -253,6 +253,27 @@ func (h *testCluster) wantSeats(seats, why string) {
 
 func sessionSeats(n int) []fsm.Term { return []fsm.Term{{Kind: fsm.SeatSession, Count: n}} }
 
+// The reports of two moves may overtake each other, and a node that was cut off may speak for a session that has left it.
+func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
+	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
+		b.mustOpen(1, "ann")
+		if err := a.openSession(1, "ann", true); err != nil {
+			t.Fatal(err)
+		}
+		before := h.state.View().Revision()
+		time.Sleep(20 * time.Second)
+		h.wantSeats("a:1 b:", "it is used nowhere")
+		b.keepActive(2 * time.Minute)
+		h.wantSeats("a: b:1", "it is used on b")
+		if n := h.state.View().Revision() - before; n > 2 {
+			t.Errorf("the seat was pulled to and fro: %d changes", n)
+		}
+		a.end(id(1))
+		synctest.Wait()
+		a.mustRefuse(2, "ben")
+	})
+}
+
 func TestASeatFollowsItsSession(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")

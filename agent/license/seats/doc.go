@@ -5,7 +5,7 @@
 //	                          ├ one command through Raft: the state decides
 //	                          └ no majority: users with named seats, and seats that the node has leased
 //	session ends  ──► SessionEnded ──► reported in batches
-//	every 5 s     ──► Run ────► sessions without a seat, seats without a session, expired passes
+//	every 5 s     ──► Run ────► sessions without a seat here, seats without a session, expired passes
 //	central node  ──► Reclaim ► seats of nodes that are lost
 //
 // Only the state grants seats (package fsm); nothing here counts them. An open session is never

@@ -20,8 +20,7 @@ type queue struct {
 }
 
 const (
-	// maxQueue bounds the queue. If the end of a session is dropped, reconcile finds its seat; if a
-	// move is dropped, the session gets another seat when that of its former node is free.
+	// maxQueue bounds the queue. What is dropped, reconcile finds.
 	maxQueue          = 100_000
 	retryDelay        = time.Second // after a failure
 	checkInterval     = time.Second
@@ -135,7 +134,7 @@ func sendInBatches[T any](all *[]T, send func([]T) error) error {
 }
 
 // reconcile finds seats without a session, which are released after the idle timeout, or at once if their engine was given to
-// an application that takes none; sessions without a seat; and expired passes.
+// an application that takes none; sessions without a seat, or with one at another node; and expired passes.
 func (a *Allocator) reconcile(ctx context.Context) {
 	open := map[fsm.SessionID]Session{}
 	for _, s := range a.cfg.Sessions() {
@@ -166,12 +165,33 @@ func (a *Allocator) reconcile(ctx context.Context) {
 		empty[seat.Session] = since
 	}
 	a.orphans = empty
+	a.fetchSeats(v, open)
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout) // the rest follows next time
 	defer cancel()
 	a.renewPasses(ctx, passes)
 	if limited {
 		a.requestSeats(ctx, v, open)
 	}
+}
+
+// fetchSeats moves here the seats of sessions that have been used here since their seat was seen at another node. Two nodes may
+// have a session open after a cut, and their reports arrive in any order: only its use says which one is right.
+func (a *Allocator) fetchSeats(v fsm.View, open map[fsm.SessionID]Session) {
+	strays := map[fsm.SessionID]time.Time{}
+	for id, s := range open {
+		if seat := v.Seat(id); seat == nil || seat.Node == a.cfg.Self {
+			continue
+		}
+		switch since, ok := a.strays[id]; {
+		case !ok:
+			strays[id] = a.cfg.Now()
+		case s.Seen.After(since):
+			a.reportMove(s)
+		default:
+			strays[id] = since
+		}
+	}
+	a.strays = strays
 }
 
 // renewPasses gets the next usage pass for sessions that continue, and closes those for which there

@@ -84,7 +84,7 @@ func (t *table) arrived(r *row, c claim, now int64) {
 	s := t.shard(r.id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.taken() && (!s.attempts.stands(&c) || r.moves > c.moves && r.left() != c.left) { // it is late
+	if c.taken() && (!s.attempts.stands(&c) || r.moves >= c.moves && r.left() != c.left) { // it is late
 		return
 	}
 	r.moves = max(r.moves, c.moves)

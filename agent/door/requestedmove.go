@@ -107,7 +107,7 @@ func (d *Door) MoveSession(ctx context.Context, id SessionID, to peer.EngineID) 
 	}
 	c.engine, c.attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
-		if f.sent { // it may have been taken
+		if f.sent || f.gone { // it may have been taken, also if the operator has not waited
 			d.withdraw(r.engine, to, c)
 		}
 		return Interrupted{}, notMoved("%s", d.refusedWords(to, f))

@@ -53,6 +53,9 @@ func (d *Door) withdraw(here *ownedEngine, there peer.EngineID, c claim) {
 		for {
 			select {
 			case <-ctx.Done():
+				if d.life.ctx.Err() == nil {
+					d.log.Warn().Str(logs.Peer, d.nodeName(there.Node())).Msg("an agent could not be told that a session does not move there: it may list that until it idles out")
+				}
 				return
 			case <-time.After(askAgainMost):
 			}

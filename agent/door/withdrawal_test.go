@@ -21,25 +21,60 @@ func (s *site) firstAttempt(from, to *node) (*ownedEngine, claim) {
 	return r.engine, c
 }
 
-// TestWithdrawalOutlastsACut: the request to take a session arrives when the network is back, long after its owner has given up.
+// TestWithdrawalOutlastsACut: the request to take a session arrives when the network is back, long after its owner has given up, or
+// the operator.
 func TestWithdrawalOutlastsACut(t *testing.T) {
+	for _, patience := range []time.Duration{time.Minute, 200 * time.Millisecond} {
+		bubble(t, 3, func(s *site) {
+			s.net.SetDelay(time.Millisecond)
+			b, owner := s.bound()
+			defer b.leaveConnections()
+			to := s.others(owner)[0]
+			id := s.moveIntoACut(owner, to, patience, func() { s.net.Cut(owner.host, to.host) })
+			time.Sleep(10 * time.Second)
+			s.net.HealAll()
+			time.Sleep(10 * time.Second)
+			if got := s.owners(id); !slices.Equal(got, []string{owner.name}) {
+				t.Errorf("after %s the session is on %v, want %s", patience, got, owner.name)
+			}
+		})
+	}
+}
+
+// moveIntoACut tries to move the only session beside a node. The request waits in the network until that heals.
+func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) SessionID {
+	s.t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	if !from.door.answers(ctx, to.id) { // opens the connection
+		s.t.Fatal("no answer")
+	}
+	cut()
+	defer time.AfterFunc(patience, cancel).Stop()
+	id := from.door.Sessions(nil)[0].ID
+	if _, err := from.door.MoveSession(ctx, id, to.engine.id); err == nil {
+		s.t.Fatal("it moved")
+	}
+	return id
+}
+
+// TestLateAttemptAfterAFailover: the owner is lost amid a move, and its user comes to the same engine that way. The work there stays.
+func TestLateAttemptAfterAFailover(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.net.SetDelay(time.Millisecond)
 		b, owner := s.bound()
 		defer b.leaveConnections()
-		to, id := s.others(owner)[0], owner.door.Sessions(nil)[0].ID
-		if !owner.door.answers(context.Background(), to.id) { // opens the connection in which the request waits
-			t.Fatal("no answer")
+		to := s.others(owner)[0]
+		s.operator(s.others(owner)[1], peer.StateDraining)
+		s.moveIntoACut(owner, to, time.Minute, func() { s.net.Isolate(owner.host) })
+		time.Sleep(2 * time.Second)
+		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != to.name {
+			t.Fatalf("it has failed over to %s", a.seen.Engine)
 		}
-		s.net.Cut(owner.host, to.host)
-		if _, err := owner.door.MoveSession(context.Background(), id, to.engine.id); err == nil {
-			t.Fatal("it moved")
-		}
-		time.Sleep(10 * time.Second)
 		s.net.HealAll()
-		time.Sleep(10 * time.Second)
-		if got := s.owners(id); !slices.Equal(got, []string{owner.name}) {
-			t.Errorf("the session is on %v, want %s", got, owner.name)
+		time.Sleep(20 * time.Second)
+		if a := b.ok(s.nodes[0], "/"); a.seen.Engine != to.name {
+			t.Errorf("its user has worked on %s, and is led to %s", to.name, a.seen.Engine)
 		}
 	})
 }

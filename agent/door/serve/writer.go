@@ -110,11 +110,13 @@ func (w *writer) sendContinue() {
 	}
 }
 
-// awaitsContinue reports whether the client still waits for a 100, which it will not get now.
-func (w *writer) awaitsContinue() bool {
+// forgoContinue reports whether the client still waits for a 100. It gets none from now on: that would be inside the answer.
+func (w *writer) forgoContinue() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.continues
+	waits := w.continues
+	w.continues = false
+	return waits
 }
 
 func appendStatus(b []byte, status int) []byte {
@@ -184,7 +186,7 @@ func (w *writer) connection(b []byte) []byte {
 			w.c.keep = false
 		}
 	}
-	if w.body != nil && w.body.large(w.r.ContentLength) || w.awaitsContinue() {
+	if w.forgoContinue() || w.body != nil && w.body.large(w.r.ContentLength) {
 		w.c.keep = false
 	}
 	upgrade := w.header["Upgrade"] != nil // a 426 names what it wants

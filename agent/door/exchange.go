@@ -266,7 +266,9 @@ func (x *exchange) forward(missed *failure) {
 			x.refuse(pr)
 			return
 		}
-		b = x.d.moves.follow(b, x.lost)
+		if missed == nil { // else that is first judged, for the engine at which it happened
+			b = x.d.moves.follow(b, x.lost)
+		}
 		if !x.set.has(b.engine) { // it was given to another application since
 			b, pr = x.reopen(ctx, b, tried)
 			continue

@@ -1,8 +1,10 @@
 package door
 
 import (
+	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"net"
@@ -80,6 +82,33 @@ func TestRequestsMoveTogether(t *testing.T) {
 		wait.Wait()
 		if len(engines) != 1 {
 			t.Errorf("one session went to %v", engines)
+		}
+	})
+}
+
+// A request on the fast path may hear of the end of its session when another one has opened the next: it goes there, too.
+func TestLateRefusalOnTheFastPath(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		at, owner := s.nodes[0], s.nodes[1]
+		b := s.boundTo(owner)
+		defer b.leaveConnections()
+		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName, b.cookies[cookieName])
+		time.Sleep(10 * time.Millisecond) // it waits for its body
+		owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
+		next := b.ok(at, "/").seen.Header.Get(fieldSession)
+		fmt.Fprint(c, "hi")
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), next) {
+			t.Errorf("the GET has opened session %s, the POST got %d %s, %v", next, resp.StatusCode, body, err)
 		}
 	})
 }

@@ -235,6 +235,19 @@ func TestAnswerCutShort(t *testing.T) {
 	})
 }
 
+// The page for a head that was not read is written without knowing its method.
+func TestTargetTooLong(t *testing.T) {
+	bubble(t, 1, func(s *site) {
+		b := s.browser()
+		defer b.leaveConnections()
+		for _, method := range []string{http.MethodGet, http.MethodHead} {
+			if a, err := b.do(s.nodes[0], method, "/"+strings.Repeat("x", 33<<10), ""); err != nil || a.status != http.StatusRequestURITooLong {
+				t.Errorf("%s: status %d, an error: %t", method, a.status, err != nil)
+			}
+		}
+	})
+}
+
 func TestInformationalAndTrailers(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -296,6 +309,27 @@ func TestExpectContinue(t *testing.T) {
 				t.Errorf("%s: %q, %v", path, line, err)
 			}
 			c.Close()
+		}
+	})
+}
+
+// An engine may begin its answer without a 100. None comes later, when the door is ready for the body after all.
+func TestNoContinueInsideAnAnswer(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		half := strings.Repeat("x", 50)
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			c, _, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer c.Close()
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n"+half)
+			time.Sleep(3 * time.Second)
+			_, _ = io.WriteString(c, half)
+		})
+		if a, err := b.do(at, http.MethodPost, "/", "hello", "Expect", "100-continue"); err != nil || a.body != half+half {
+			t.Errorf("%d %q, %v", a.status, a.body, err)
 		}
 	})
 }

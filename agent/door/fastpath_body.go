@@ -50,10 +50,10 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 			if !x.c.Await(limit) {
 				return errCutShort
 			}
-			if _, err := x.c.WriteBoth(x.out, p); err != nil {
+			_, err := x.c.WriteBoth(x.out, p)
+			if x.out = x.out[:0]; err != nil { // of which a part may be out
 				return &clientError{err}
 			}
-			x.out = x.out[:0]
 		default:
 			x.out = append(x.out, p...)
 		}

@@ -60,7 +60,7 @@ func (d *Door) handshake(c *clientConn) bool {
 // newHTTP2Server makes requests of HTTP/2 come by connections of HTTP/1.1 in memory, which the users' server serves.
 func (d *Door) newHTTP2Server() *h2.Server {
 	return h2.New(h2.Config{
-		Start: d.serveStreams, MaxHead: maxHeadBytes, Idle: keepAlive, Now: d.wall, Log: d.log,
+		Start: d.serveStreams, MaxHead: maxHeadBytes, Idle: keepAlive, Now: d.cfg.Now, Log: d.log,
 		OverHTTP1: authenticatesConnection,
 		TakenBack: func(nc net.Conn) { d.countReset(nc.(*clientConn)) },
 		Delay:     func(nc net.Conn) time.Duration { return d.delayAfterResets(nc.(*clientConn)) },

@@ -32,7 +32,7 @@ func TestOverHTTP2(t *testing.T) {
 		TestUsersEndTheirSessions, TestUsersOfAHeader, TestWebSocketCookies, TestWebSocketsFromAnotherApplication,
 		TestWhereThePortalIs, TestWhoIsAskedToSignIn,
 		TestTwoApplications, TestSignedInFastPath, TestPasswordForm, TestForgedForm, TestGuesses,
-		TestLookAgain, TestFormOfAnotherHost,
+		TestLookAgain, TestFormOfAnotherHost, TestAnswerCutShort, TestNoContinueInsideAnAnswer, TestTargetTooLong,
 	)
 }
 

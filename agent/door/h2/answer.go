@@ -102,6 +102,9 @@ func (x *Conn) translate(p []byte) (int, error) {
 	case inTunnel:
 		return len(p), x.writeData(p, false)
 	}
+	if a.bodiless {
+		return len(p), nil // the page for a head that could not be read: its writer does not know the method
+	}
 	return 0, fmt.Errorf("%d bytes behind an answer", len(p))
 }
 
@@ -133,7 +136,8 @@ func (x *Conn) writeHead() error {
 		a.body.Start(framing, limits)
 		a.stage, a.chunked = inBody, framing.Kind == http1.Chunked
 		kind, _ := r.Get("content-type")
-		a.call = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc"))
+		a.call = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc")) &&
+			!bytes.HasPrefix(kind, []byte("application/grpc-web")) // whose clients see no trailers
 	}
 	begin := len(a.out)
 	a.out = appendStatusField(append(appendHeader(a.out, 0, frameHeaders, flags, 0), noTable), status)

@@ -2,6 +2,7 @@ package h2_test
 
 import (
 	"bytes"
+	"cmp"
 	"io"
 	"net"
 	"net/http"
@@ -491,10 +492,10 @@ func TestIdleWithoutEnds(t *testing.T) {
 	})
 }
 
-// A call of gRPC that breaks off ends with a status after which clients repeat it.
+// A call of gRPC that breaks off ends with a status after which clients repeat it. One of gRPC-Web is reset: browsers see no trailers.
 func TestCallBreaksOff(t *testing.T) {
-	handler := func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/grpc+proto")
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", cmp.Or(r.Header.Get("Content-Type"), "application/grpc"))
 		_, _ = io.WriteString(w, "message")
 		_ = http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)
@@ -506,6 +507,10 @@ func TestCallBreaksOff(t *testing.T) {
 		}
 		u.head(3, true)
 		if a := u.answer(3); a.field("grpc-status") != "14" {
+			t.Errorf("%+v", a)
+		}
+		u.head(5, true, ":method: POST", ":scheme: https", ":authority: a", ":path: /Talk", "content-type: application/grpc-web+proto")
+		if a := u.answer(5); a.ended || a.reset != http2.ErrCodeInternal {
 			t.Errorf("%+v", a)
 		}
 	})

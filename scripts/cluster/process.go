@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -264,7 +265,14 @@ func Processor(ctx context.Context, pids ...int) (time.Duration, error) {
 // taken before the process that it is for listens.
 const firstPort, lastPort = 20_000, 32_767
 
-// FreePorts are addresses on loopback that nobody listens on now.
+// Ports are tried in turn, from one chosen by chance: one that is handed out looks free until its process has started, and
+// while that restarts.
+var (
+	portOffset = rand.Int64N(lastPort - firstPort + 1)
+	portsTried atomic.Int64
+)
+
+// FreePorts are addresses on loopback that nobody listens on now, and that no other caller has got lately.
 func FreePorts(ctx context.Context, n int) ([]string, error) {
 	var out []string
 	var last error
@@ -272,13 +280,13 @@ func FreePorts(ctx context.Context, n int) ([]string, error) {
 		if len(out) == n {
 			return out, nil
 		}
-		addr := fmt.Sprintf("127.0.0.1:%d", firstPort+rand.IntN(lastPort-firstPort+1))
+		addr := fmt.Sprintf("127.0.0.1:%d", firstPort+(portOffset+portsTried.Add(1))%(lastPort-firstPort+1))
 		ln, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 		if err != nil {
 			last = err
 			continue
 		}
-		defer ln.Close() // all are held until all are known, so that they differ
+		_ = ln.Close() // nobody has connected
 		out = append(out, addr)
 	}
 	return nil, fmt.Errorf("find a free port: %w", last)

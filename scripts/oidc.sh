@@ -50,7 +50,7 @@ start_cluster() {
 }
 
 start_provider() {
-  npm install --prefix "$work" --silent --ignore-scripts --no-audit --no-fund oidc-provider@8.8.1
+  npm install --prefix "$work" --loglevel=error --ignore-scripts --no-audit --no-fund oidc-provider@8.8.1
   cat >"$work/provider.mjs" <<'JS'
 import http from 'node:http';
 import Provider from 'oidc-provider';

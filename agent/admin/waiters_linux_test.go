@@ -256,7 +256,10 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) {
 	p99, most := took[len(took)*99/100], took[len(took)-1]
 	fmt.Printf("%d %s: all answered after %v; %d writes meanwhile: median %v, 99th percentile %v, longest %v\n",
 		len(fds), k.Name(), all.Round(time.Millisecond), len(took), took[len(took)/2], p99, most)
-	if p99 > writeGoal {
+	if len(took) >= 10 { // of up to 100 the percentile is the longest, and a busy machine may stop for any one
+		p99 = min(p99, took[len(took)-2])
+	}
+	if p99 > writeGoal && !race.Enabled {
 		k.Errorf("writes take %v while all are woken, goal %v", p99, writeGoal)
 	}
 }

@@ -36,8 +36,7 @@ func newPairAmong(tb testing.TB, nodes int) *pair {
 
 // What a request of a session costs two doors must not grow by more than a fifth from 3 to 100
 // nodes. The processor time of this process is compared, less what engine and user take of it,
-// in short rounds by turns: of each the cheapest counts, for other programs on the machine
-// only ever add.
+// in short rounds by turns. The median of the rounds counts: the machine's speed changes between them.
 func TestRequestsCostTheSameAmongManyNodes(t *testing.T) {
 	race.Alone(t, "the race detector takes most of the time")
 	engine := newBareEngine(t)
@@ -48,23 +47,24 @@ func TestRequestsCostTheSameAmongManyNodes(t *testing.T) {
 	defer c.Close()
 	alone := &visitor{tb: t, c: c, buf: make([]byte, 8<<10), request: []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n\r\n")}
 	visitors := [3]*visitor{alone, newPairAmong(t, 3).visitor(t, 0), newPairAmong(t, 100).visitor(t, 0)}
-	const rounds, requests = 15, 500
-	var least [3]time.Duration
-	for round := range rounds {
+	const rounds, requests = 51, 200
+	ratios := make([]float64, rounds)
+	for round := range ratios {
+		var spent [3]time.Duration
 		for i, v := range visitors {
 			before := processorTime(t)
 			for range requests {
 				v.visit()
 			}
-			if spent := processorTime(t) - before; round == 0 || spent < least[i] {
-				least[i] = spent
-			}
+			spent[i] = processorTime(t) - before
 		}
+		ratios[round] = float64(spent[2]-spent[0]) / float64(spent[1]-spent[0])
 	}
-	few, many := (least[1]-least[0])/requests, (least[2]-least[0])/requests
-	t.Logf("%s for a request among 3 nodes, %s among 100; %s without doors", few, many, least[0]/requests)
-	if many > few*6/5 {
-		t.Errorf("a request costs %s among 100 nodes and %s among 3: more than a fifth on top", many, few)
+	slices.Sort(ratios)
+	median := ratios[rounds/2]
+	t.Logf("among 100 nodes a request costs %.2f of what it does among 3", median)
+	if median > 1.2 {
+		t.Error("that is more than a fifth on top")
 	}
 }
 

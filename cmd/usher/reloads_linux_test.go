@@ -54,7 +54,8 @@ func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 	for i, addr := range free {
 		r.openEngine(t, self, dir, fmt.Sprintf("engine-%d", i+1), addr)
 	}
-	if r.Cluster, err = cluster.Open(ctx, cluster.Config{Binary: self, Dir: dir, Nodes: 3, Engines: r.engines}); err != nil {
+	patient := []string{"--election-timeout", "2s"} // the reloads take all processors
+	if r.Cluster, err = cluster.Open(ctx, cluster.Config{Binary: self, Dir: dir, Nodes: 3, Engines: r.engines, Flags: patient}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -120,9 +121,8 @@ func TestReloadsWhileTheCentralNodeIsKilled(t *testing.T) {
 	t.Setenv(stubEnv, "real")
 	for name, back := range map[string]bool{"it comes back": true, "it stays away": false} {
 		t.Run(name, func(t *testing.T) {
-			r := startReloadTest(t.Context(), t)
-			t.Parallel() // all have their ports
-			r.killCentral(t, back)
+			t.Parallel()
+			startReloadTest(t.Context(), t).killCentral(t, back)
 		})
 	}
 }
@@ -203,7 +203,7 @@ func (r *reloadTest) comeDue(ctx context.Context, t *testing.T, client *api.Clie
 	if _, err := client.SetSetting(ctx, "scheduler.parallel", strconv.Itoa(reloadsAtOnce)); err != nil {
 		t.Fatal(err)
 	}
-	due := time.Now().Add(2 * time.Second)
+	due := time.Now().Add(10 * time.Second) // a task that is stored after that first runs tomorrow
 	for i := range reloadsAtOnce {
 		name := fmt.Sprintf("large-%d", i)
 		if _, err := client.PutTask(ctx, name, api.TaskSpec{Document: name, Every: api.Duration(24 * time.Hour), Start: due}); err != nil {

@@ -5,14 +5,17 @@ package load
 import (
 	"context"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
@@ -242,15 +245,24 @@ func TestSeededBugs(t *testing.T) {
 
 func TestStartFails(t *testing.T) {
 	c := newCluster(t, 1)
-	c.kill(c.nodes[0], true)
 	rec, err := history.Open(filepath.Join(t.TempDir(), "h"), time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer rec.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if _, err := Start(ctx, Config{Nodes: c.config(), Rec: rec, Writers: 1, Pace: quick}); err == nil || !strings.Contains(err.Error(), "it is so") {
+	var asked atomic.Int32
+	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) == 2 { // the first answer has arrived
+			cancel()
+		}
+		c.nodes[0].refuse(w, http.StatusServiceUnavailable, api.CodeNoQuorum)
+	}))
+	defer refuses.Close()
+	nodes := c.config()
+	nodes[0].API = refuses.URL
+	if _, err := Start(ctx, Config{Nodes: nodes, Rec: rec, Writers: 1}); err == nil || !strings.Contains(err.Error(), "it is so") {
 		t.Errorf("a cluster without quorum: %v", err)
 	}
 	for _, cfg := range []Config{{}, {Nodes: c.config(), Rec: rec, Sessions: 1}, {Nodes: c.config(), Rec: rec, Writers: 57}} {

@@ -3,33 +3,58 @@ package door
 import (
 	"bytes"
 	"net/http"
-	"slices"
 	"sync"
 
 	"github.com/ushercluster/usher/agent/door/upstream"
 	"github.com/ushercluster/usher/agent/grant"
 )
 
-// admission is a WebSocket or an event stream that grants have let in. It ends when they no longer do.
+// admission is a WebSocket or an event stream of a user who is at this door. It ends when it would no longer be let in.
 type admission struct {
 	application string
-	may         *grant.Holder
-	asked       grant.Request
-	end         func() // does not block
+	unsigned    bool     // its user is not signed in, and did not have to be
+	granted     *granted // nil: there were no grants
+	end         func()   // does not block
 }
 
-// admit notes what the request was let in for; nil where there are no grants.
+// granted is who has asked grants for what.
+type granted struct {
+	may   *grant.Holder
+	asked grant.Request
+}
+
+// admit notes what the request was let in for.
 func (r *request) admit(end func()) *admission {
+	a := &admission{application: r.set.Application.Name, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
 	if r.set.Grants == nil {
-		return nil
+		return a
 	}
-	a := &admission{application: r.set.Application.Name, may: r.may, end: end}
-	a.asked.Path = bytes.Clone(r.asked.Path)
+	a.granted = &granted{may: r.may, asked: grant.Request{Path: bytes.Clone(r.asked.Path)}}
 	for _, name := range r.asked.Documents {
-		a.asked.Documents = append(a.asked.Documents, bytes.Clone(name))
+		a.granted.asked.Documents = append(a.granted.asked.Documents, bytes.Clone(name))
 	}
 	return a
 }
+
+// holds judges it by the present settings of its application, nil when that was removed.
+func (a *admission) holds(now *Settings) bool {
+	g := a.granted
+	switch {
+	case now == nil:
+		return g == nil
+	case now.Grants == nil:
+		return !a.unsigned || !now.needsSignIn()
+	case g == nil: // the first grant: nobody has noted what it is for. It comes again if it may
+		return false
+	case g.may.Of() == now.Grants:
+		return true
+	}
+	g.may = g.may.Under(now.Grants)
+	return g.may.Judge(&g.asked).By != ""
+}
+
+// needsSignIn reports whether nobody comes in without. Grants may let in anyone.
+func (s *Settings) needsSignIn() bool { return s.SignIn != nil && !s.SignIn.Open && s.Grants == nil }
 
 // admissions are those that are open for the users of this door. The zero value is empty.
 type admissions struct {
@@ -37,11 +62,7 @@ type admissions struct {
 	open map[*admission]struct{}
 }
 
-// add takes nil, too.
 func (l *admissions) add(a *admission) {
-	if a == nil {
-		return
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.open == nil {
@@ -50,7 +71,7 @@ func (l *admissions) add(a *admission) {
 	l.open[a] = struct{}{}
 }
 
-// remove has returned before anybody calls end, or after.
+// remove has returned before anybody calls end, or after. It takes nil, too.
 func (l *admissions) remove(a *admission) {
 	if a == nil {
 		return
@@ -60,22 +81,15 @@ func (l *admissions) remove(a *admission) {
 	delete(l.open, a)
 }
 
-// review judges anew where grants have changed.
+// review ends those that do not hold any more.
 func (l *admissions) review(set *Settings) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for a := range l.open {
-		now := set.named(a.application)
-		switch {
-		case now != nil && (now.Grants == nil || now.Grants == a.may.Of()):
-			continue
-		case now != nil:
-			if a.may = a.may.Under(now.Grants); a.may.Judge(&a.asked).By != "" {
-				continue
-			}
+		if !a.holds(set.named(a.application)) {
+			a.end()
+			delete(l.open, a)
 		}
-		a.end()
-		delete(l.open, a)
 	}
 }
 
@@ -97,34 +111,6 @@ func isStream(method []byte, h http.Header) bool {
 	return len(h["Content-Type"]) == 1 && upstream.EventStream(method, []byte(h["Content-Type"][0]))
 }
 
-// fences are the applications that had grants when the door looked last.
-type fences struct {
-	seen  *Settings
-	up    []string
-	fresh []string // since then; other doors may still let everybody in
-}
-
-// look returns the applications that got their first grant before the last look.
-func (f *fences) look(set *Settings) []string {
-	due := f.fresh
-	f.fresh = nil
-	if set == f.seen {
-		return due
-	}
-	var up []string
-	for _, own := range set.all() {
-		if own.Grants == nil {
-			continue
-		}
-		name := own.Application.Name
-		if up = append(up, name); f.seen != nil && !slices.Contains(f.up, name) {
-			f.fresh = append(f.fresh, name)
-		}
-	}
-	f.seen, f.up = set, up
-	return due
-}
-
 // all are the settings of all applications.
 func (s *Settings) all() []*Settings {
 	if s.applications == nil {
@@ -135,18 +121,6 @@ func (s *Settings) all() []*Settings {
 		out = append(out, own)
 	}
 	return out
-}
-
-// endUngranted ends what is open, and that grants do not let in any more. When an application gets its first grant, nobody knows
-// what was opened for which user and document: all of it ends once, and comes again if it may.
-func (d *Door) endUngranted() {
-	set := d.settings()
-	d.admissions.review(set)
-	due := d.fences.look(set)
-	if len(due) == 0 {
-		return
-	}
-	d.endOpen(func(r *row) bool { return slices.Contains(due, set.OfEngine(r.engine.Name()).Application.Name) })
 }
 
 // endOpen ends the WebSockets and event streams of the sessions that isOver chooses. The sessions stay.

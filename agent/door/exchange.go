@@ -39,8 +39,8 @@ type exchange struct {
 	user     string        // who asks; "" for nobody that is known
 	engine   peer.EngineID // that answered, or was tried last
 	session  SessionID
-	cancel   context.CancelFunc // of what goes on for the request; nil where there are no grants
-	stream   *admission         // of the answer, if grants have let an event stream in
+	cancel   context.CancelFunc // of what goes on for the request; nil where no event stream can come
+	stream   *admission         // of the answer, if that is an event stream
 	vouched  *serviceWord       // nil where no service is asked
 }
 
@@ -254,7 +254,7 @@ func (x *exchange) takeBody() bool {
 func (x *exchange) forward(missed *failure) {
 	ctx, done := x.body.context(x.r.Context())
 	defer done()
-	if x.set.Grants != nil {
+	if x.r.Method == http.MethodGet { // others get no event streams
 		ctx, x.cancel = context.WithCancel(ctx)
 		defer func() { x.d.admissions.remove(x.stream); x.cancel() }()
 	}
@@ -268,6 +268,10 @@ func (x *exchange) forward(missed *failure) {
 		}
 		if missed == nil { // else that is first judged, for the engine at which it happened
 			b = x.d.moves.follow(b, x.lost)
+		}
+		if b.open == openNew && x.set.SignIn != nil && b.session != b.session.ownedBy(x.user) { // for another user who came with that cookie
+			b, pr = x.open(ctx, tried)
+			continue
 		}
 		if !x.set.has(b.engine) { // it was given to another application since
 			b, pr = x.reopen(ctx, b, tried)

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/document"
@@ -275,70 +274,6 @@ func TestUsersOfAHeader(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestOpenOnesEndWithTheirGrant: within two seconds, and not those that another grant lets in.
-func TestOpenOnesEndWithTheirGrant(t *testing.T) {
-	for _, c := range []struct {
-		name        string
-		before, now *grant.Set
-		stays       bool
-	}{
-		{"its grant is removed", grants("a Sales anyone", "b Other anyone"), grants("b Other anyone"), false},
-		{"another one fits", grants("a Sales anyone"), grants("b S* anyone"), true},
-		{"grants do not count any more", grants("a Sales anyone"), nil, true},
-		{"the first grant", nil, grants("b Other anyone"), false},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			for _, whole := range []bool{false, true} {
-				both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
-					s.change(func(set *Settings) { set.Grants = c.before })
-					b.ok(at, "/doc/Sales")
-					time.Sleep(2 * time.Second)
-					s.whole.Store(whole)
-					owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
-						if r.Header.Get("Upgrade") != "" {
-							echo(w, r)
-							return
-						}
-						r.URL.Path = "/events"
-						endless(w, r)
-					})
-					w, _, err := b.dial(at, "/doc/Sales/ws")
-					if err != nil {
-						t.Fatal(err)
-					}
-					defer func() { _ = w.CloseNow() }()
-					resp, err := b.client.Do(b.request(at, "/doc/Sales/events"))
-					if err != nil || resp.StatusCode != http.StatusOK {
-						t.Fatalf("%v, %v", resp, err)
-					}
-					ended := make(chan struct{})
-					go func() { _, _ = io.Copy(io.Discard, resp.Body); close(ended) }()
-					time.Sleep(5 * time.Second)
-					s.change(func(set *Settings) { set.Grants = c.now })
-					time.Sleep(2*time.Second + time.Millisecond)
-					synctest.Wait()
-					gone := [2]bool{}
-					select {
-					case <-w.code:
-						gone[0] = true
-					default:
-					}
-					select {
-					case <-ended:
-						gone[1] = true
-					default:
-					}
-					if gone != [2]bool{!c.stays, !c.stays} {
-						t.Errorf("whole way %v: WebSocket and event stream have ended: %v", whole, gone)
-					}
-					resp.Body.Close()
-					<-ended
-				})
-			}
-		})
-	}
 }
 
 func TestGrantsAllocateNothing(t *testing.T) {

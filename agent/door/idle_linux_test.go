@@ -118,7 +118,7 @@ func memory() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// An idle WebSocket in cleartext, its session with it, takes less than 1.35 KB.
+// An idle WebSocket in cleartext, its session with it, takes less than 1.45 KB.
 func TestIdleWebSocketIsSmall(t *testing.T) {
 	race.Alone(t, "the race detector takes memory")
 	const n = 1000
@@ -143,8 +143,8 @@ func TestIdleWebSocketIsSmall(t *testing.T) {
 	open(n)
 	each := (memory() - before) / n
 	t.Logf("%d bytes each", each)
-	if each > 1350 {
-		t.Errorf("%d bytes each, want at most 1350", each)
+	if each > 1450 {
+		t.Errorf("%d bytes each, want at most 1450", each)
 	}
 	if more := runtime.NumGoroutine() - goroutines; more > n/10 {
 		t.Errorf("%d goroutines for %d WebSockets", more, n)

@@ -269,12 +269,13 @@ func (o *owner) limit(e *ownedEngine) int {
 }
 
 // forget drops the sessions of engines that have been dead for engine.fail_after, whose users are
-// now sent elsewhere, and returns the WebSockets to close.
+// now sent elsewhere. It ends their event streams, and returns the WebSockets to close.
 func (o *owner) forget() []socket {
 	var over []socket
 	for _, e := range o.engines {
 		if f := o.dead(e); f != nil && f.deadFor >= o.settings().OfEngine(e.Name()).Place.FailAfter {
 			over = append(over, o.table.drop(e)...)
+			e.pool.End(func(_ uint64, stream bool) bool { return stream }) // one that stops may go on with them, and no sign-out would find them
 		}
 	}
 	return over

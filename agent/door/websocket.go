@@ -22,7 +22,7 @@ type proxiedWebSocket struct {
 	began     time.Time
 	line      *accessLine // of the access log; nil for none
 	warn      func()      // the user has been silent for nearly too long; nil: nobody is told
-	admission *admission  // by grants; nil: without any
+	admission *admission  // nil where the request is another agent's
 }
 
 // tunnel opens a WebSocket between the client and resp's connection, which leads to node,

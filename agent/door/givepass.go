@@ -51,6 +51,9 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 		}
 	}
 	fresh := p.ID == 0 // otherwise the provider has only been asked again
+	if fresh {
+		p.ID = x.idOfAllTabs(p)
+	}
 	for p.ID == 0 {
 		var id [8]byte
 		if _, err := io.ReadFull(x.d.cfg.Rand, id[:]); err != nil {
@@ -71,6 +74,26 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 	}
 	x.d.log.Info().Str(fieldLogUser, p.Name).Str("provider", p.Provider).Str("allowed_by", by).Int("groups", len(p.Groups)).Int("groups_left_out", left).Msg("user signed in")
 	return nil
+}
+
+// idOfAllTabs is the number of a first pass, 0 for any. Tabs that come back from the provider together have no pass yet, and the
+// browser keeps one of theirs, while other hosts may have got another: signing out has to end them all. What they have in common is
+// the oldest login.
+func (x *exchange) idOfAllTabs(p *pass.Pass) uint64 {
+	var oldest *begunLogin
+	for _, l := range x.logins() {
+		if l != nil && l.spent == 0 && (oldest == nil || l.until.Before(oldest.until)) {
+			oldest = l
+		}
+	}
+	if oldest == nil {
+		return 0
+	}
+	id := binary.BigEndian.Uint64(oldest.derive("pass\x00" + p.Subject + "\x00" + p.Name))
+	if x.d.signOuts().Ended(id, p.Name, p.Revision) {
+		return 0
+	}
+	return id
 }
 
 // describe notes what the provider says of a user. It returns how many groups were left out.

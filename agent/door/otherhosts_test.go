@@ -341,6 +341,54 @@ func TestSignOutOfAllHosts(t *testing.T) {
 	})
 }
 
+// TestSignOutAfterTwoTabs: a browser that restores its tabs signs in twice at once, and hosts get different passes.
+func TestSignOutAfterTwoTabs(t *testing.T) {
+	hostsBubble(t, func(s *signInSite) {
+		v := s.traveller()
+		defer v.leave()
+		_, to := v.step(wikiURL + "/")
+		_, first := v.step(to)
+		_, second := v.step(signInURL + "/")
+		main := v.at(signInURL)
+		sent := maps.Clone(main.cookies) // both leave the browser before either is answered
+		for _, callback := range []string{first, second} {
+			main.cookies = maps.Clone(sent)
+			if a, at := v.open(callback); a.status != http.StatusOK {
+				t.Fatalf("%d at %s", a.status, at)
+			}
+		}
+		if a, err := main.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther {
+			t.Fatal(a.status, err)
+		}
+		if a := v.at(wikiURL).get(s.nodes[0], "/"); a.status != http.StatusUnauthorized {
+			t.Errorf("the other host answers %d", a.status)
+		}
+	})
+}
+
+// TestSignOutAtADoorWithoutKeys: one that has just started cannot read whose pass it is, and leaves it for another try.
+func TestSignOutAtADoorWithoutKeys(t *testing.T) {
+	hostsBubble(t, func(s *signInSite) {
+		v := s.traveller()
+		defer v.leave()
+		v.lands(wikiURL + "/")
+		v.lands(signInURL + "/")
+		signOut := func(want int) {
+			t.Helper()
+			if a, err := v.at(signInURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != want {
+				t.Errorf("%d, %v; want %d", a.status, err, want)
+			}
+		}
+		keys := s.keys.Swap(&[]Key{})
+		signOut(http.StatusServiceUnavailable)
+		s.keys.Store(keys)
+		signOut(http.StatusSeeOther)
+		if a := v.at(wikiURL).get(s.nodes[0], "/"); a.status != http.StatusUnauthorized {
+			t.Errorf("the other host answers %d", a.status)
+		}
+	})
+}
+
 // TestRecheckAtOtherHosts: after an hour the next page passes by the provider, and while that is away users go on.
 func TestRecheckAtOtherHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {

@@ -351,11 +351,32 @@ func TestPlantedPass(t *testing.T) {
 				t.Errorf("%s: %d, want %d", name, a.status, want)
 			}
 		}
-		for name, value := range map[string]string{"changed": value[:len(value)-2] + "AA", "another kind": s.sealed(pass.Begun), "empty": ""} {
+		for name, value := range map[string]string{"changed": value[:len(value)-12] + "AAAAAAAAAAAA", "another kind": s.sealed(pass.Begun), "empty": ""} {
 			b.cookies = map[string]string{passCookie: value}
 			if a := b.get(s.nodes[0], "/data"); a.status != 401 {
 				t.Errorf("%s: %d", name, a.status)
 			}
+		}
+	})
+}
+
+// TestPlantedCookieOfAnEndedSession: a door remembers what it has opened in its place, but not for another user.
+func TestPlantedCookieOfAnEndedSession(t *testing.T) {
+	signInBubble(t, 1, func(s *signInSite) {
+		nd, ada, mallory := s.nodes[0], s.browser(), s.browser()
+		defer ada.leaveConnections()
+		defer mallory.leaveConnections()
+		s.signIn(mallory, "mallory")
+		nd.door.CloseSession(nd.door.Sessions(nil)[0].ID)
+		s.signIn(ada, "ada")
+		ada.cookies[cookieName] = mallory.cookies[cookieName]
+		hers := ada.ok(nd, "/").seen.Header.Get(fieldSession)
+		if _, err := ada.do(nd, http.MethodPost, "/usher/sign-out", ""); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		if mallory.ok(nd, "/").seen.Header.Get(fieldSession) == hers {
+			t.Error("the engine takes mallory's request for one of ada's session")
 		}
 	})
 }

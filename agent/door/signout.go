@@ -23,6 +23,10 @@ func (x *exchange) signOut() {
 	if !x.comesFromHere(signOutPage) {
 		return
 	}
+	if _, err := x.d.passOf(x.req); err != nil || x.dir == nil || !x.d.passes.Ready() { // nobody could note whose pass has ended
+		x.refuse(problemNotReady)
+		return
+	}
 	word := signedOutWord
 	if !x.takePassBack() {
 		word += "?later"

@@ -94,7 +94,7 @@ func (c *call) stateProblem(e *fsm.Error) *api.Problem {
 	case fsm.CodeFeature:
 		next = "upgrade usher on every server"
 	}
-	absent := e.Code == fsm.CodeNotFound && c.r.Method == http.MethodPut
+	absent := e.Code == fsm.CodeNotFound && c.r.Method == http.MethodPut && c.condition.match != fsm.Absent // else something else is missing
 	if c.condition.given && (e.Code == fsm.CodeConflict || absent) {
 		return problem(http.StatusPreconditionFailed, api.CodePrecondition, e.Message, "read it again, then repeat the change")
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -89,5 +90,15 @@ func TestNobodyGranted(t *testing.T) {
 	grant("default")
 	if s, err := c.SetSetting(ctx, "sign_in.access", "granted"); err != nil || len(s.Warnings) != 0 {
 		t.Errorf("with a grant: %v, %v", s.Warnings, err)
+	}
+}
+
+// TestGrantOfNoApplication: that its name is free is the condition, and that holds.
+func TestGrantOfNoApplication(t *testing.T) {
+	r := newTestCluster(t)
+	spec := api.GrantSpec{Application: "nosuch", Document: "*", To: []string{"anyone"}}
+	_, err := r.client(n1, r.tok.admin).PutGrant(t.Context(), "all", spec, api.IfAbsent())
+	if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeNotFound {
+		t.Errorf("got %v, want that the application is not found", err)
 	}
 }

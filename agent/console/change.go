@@ -31,7 +31,6 @@ type question struct {
 	Try     string   // what the button says that tries it out; do gets "try" then
 	Tried   []string // and what came of it
 
-	changed bool   // meanwhile, by somebody else
 	Key     string // names the change, so that it is done once however often it is sent
 	Problem *api.Problem
 }
@@ -45,7 +44,9 @@ type field struct {
 	Code, Must         bool
 	Rows               int    // of an area; 0: 6
 	Wrong              string // what is not right about the value
-	Now                string // the value that there is, if somebody has typed another one
+	Contested          bool   // Value was typed, and somebody else has stored another one meanwhile
+
+	stored *string // the value that there is, if Value is another one: see propose
 }
 
 type option struct{ Value, Name string }
@@ -194,22 +195,6 @@ func (q *question) Opened(fold int) bool {
 	return false
 }
 
-// refill keeps what somebody has typed. Where another one has changed a value meanwhile, both are shown.
-func (q *question) refill(form url.Values) {
-	for i := range q.Fields {
-		f := &q.Fields[i]
-		switch {
-		case f.Kind == "password" || f.Kind == "file" || f.Kind == "fold" || f.Kind == "end":
-		case f.Name == "etag":
-			q.changed = q.changed || form.Get("etag") != f.Value
-		case f.Kind == "hidden":
-			f.Value = form.Get(f.Name)
-		default:
-			f.Value, f.Now = form.Get(f.Name), f.Value
-		}
-	}
-}
-
 func (v *visit) questionSheet(q *question) *sheet {
 	if q.Key == "" {
 		b := make([]byte, 16)
@@ -228,14 +213,6 @@ type questionPage struct {
 
 // Action is where the form goes.
 func (p *questionPage) Action() string { return p.r.URL.EscapedPath() }
-
-// Meanwhile is the value that somebody else has given a field while this form was open.
-func (p *questionPage) Meanwhile(f field) string {
-	if !p.changed || f.Now == f.Value {
-		return ""
-	}
-	return f.Now
-}
 
 // Encoding of the form.
 func (p *questionPage) Encoding() string {

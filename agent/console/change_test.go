@@ -8,7 +8,7 @@ import (
 
 // TestBlankField: spaces, which browsers take for an answer, bring the form back with that field marked.
 func TestBlankField(t *testing.T) {
-	for address, form := range map[string]string{"sign-user-out": "user=+", "set-secret": "name=+&value=x", "describe-document": "document=&title=x"} {
+	for address, form := range map[string]string{"sign-user-out": "user=+", "set-secret": "name=+&value=x", "describe-document": "document=&title=x", "pause-tasks": "reason=+"} {
 		w := visitPage(t, testCluster(), http.MethodPost, "/console/"+address, form)
 		if w.Code != http.StatusUnprocessableEntity || strings.Count(w.Body.String(), `aria-invalid="true"`) != 1 {
 			t.Errorf("%s: status %d: %s", address, w.Code, w.Body)
@@ -21,5 +21,17 @@ func TestFormTooLong(t *testing.T) {
 	w := visitPage(t, testCluster(), http.MethodPost, "/console/set-secret", "name=a&value="+strings.Repeat("x", maxForm))
 	if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), "MiB") {
 		t.Errorf("status %d: %s", w.Code, w.Body)
+	}
+}
+
+// TestCommandNamesWhatItChanges: without these words it would change something else.
+func TestCommandNamesWhatItChanges(t *testing.T) {
+	for address, words := range map[string]string{
+		"seats/ada/release?document=sales": "release ada --document sales",
+		"move-central?to=bi2":              "central move bi2",
+	} {
+		if w := visitPage(t, testCluster(), http.MethodGet, "/console/"+address, ""); !strings.Contains(w.Body.String(), words) {
+			t.Errorf("%s: status %d: %s", address, w.Code, w.Body)
+		}
 	}
 }

@@ -188,7 +188,10 @@ func (v *visit) closes(documents []string) string {
 
 func grantCommand(spec api.GrantSpec) []string {
 	out := []string{"usher", "grant", "add"}
-	for _, f := range [][2]string{{"--document", spec.Document}, {"--path", spec.Path}, {"--application", strings.TrimPrefix(spec.Application, fsm.DefaultApplication)}} {
+	if spec.Application == fsm.DefaultApplication {
+		spec.Application = ""
+	}
+	for _, f := range [][2]string{{"--document", spec.Document}, {"--path", spec.Path}, {"--application", spec.Application}} {
 		if f[1] != "" {
 			out = append(out, f[0], f[1])
 		}

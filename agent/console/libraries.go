@@ -21,7 +21,7 @@ func libraries(v *visit) (*sheet, error) {
 		Acts: v.acts(act{Name: v.T("New library"), Href: at("new-library"), Needs: "admin", Colour: "main"}),
 	}
 	var out []table
-	behind := 0
+	behind, bare := 0, 0
 	for _, l := range all.Items {
 		t := table{
 			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Copy"), v.T("Folder")}, None: v.T("No node carries it."),
@@ -38,6 +38,7 @@ func libraries(v *visit) (*sheet, error) {
 		}
 		slices.SortStableFunc(l.Carriers, func(a, b api.Carrier) int { return b2i(a.Complete) - b2i(b.Complete) })
 		t.Finder, behind = v.first(l.Whole+l.Behind), behind+l.Behind
+		bare += b2i(len(l.Carriers) == 0)
 		for _, c := range l.Carriers {
 			copied := mark{"", "ok", v.T("whole")}
 			if !c.Complete {
@@ -50,6 +51,8 @@ func libraries(v *visit) (*sheet, error) {
 	switch {
 	case len(all.Items) == 0:
 		s.Title = v.T("There is no library yet")
+	case bare > 0:
+		s.Title = v.Count(bare, "One library is on no node", "%s libraries are on no node")
 	case behind > 0:
 		s.Title = v.Count(behind, "One copy is behind", "%s copies are behind")
 	}
@@ -57,6 +60,9 @@ func libraries(v *visit) (*sheet, error) {
 }
 
 const gib = 1 << 30
+
+// wholeGiB rounds up, so that no limit looks like none.
+func wholeGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
 
 func askLibrary(v *visit) (*question, error) {
 	q := &question{
@@ -69,7 +75,7 @@ func askLibrary(v *visit) (*question, error) {
 			{Name: "least", Label: v.T("Copies without which there is no change"), Kind: "number", Value: "1"},
 			{Name: "quota", Label: v.T("Most room for its files, in GiB"), Kind: "number", Value: "0", Help: v.T("0: no limit.")},
 			{Name: "tags", Label: v.T("Only nodes with the tags"), Help: v.T("Separated by commas. Empty: all with an engine.")},
-			{Name: "ignore", Label: v.T("Files that it does not take"), Hint: "*.tmp"},
+			{Name: "ignore", Label: v.T("Files that it does not take"), Kind: "area", Rows: 3, Hint: "*.tmp", Help: v.T("One pattern a line.")},
 		},
 	}
 	name := v.r.PathValue("library")
@@ -82,7 +88,7 @@ func askLibrary(v *visit) (*question, error) {
 	}
 	q.Command = command("usher", "library", "set", name, "--copies", "N")
 	q.Title, q.Text, q.Fields[0] = v.T("Edit %s", name), nil, field{Name: "etag", Kind: "hidden", Value: l.Etag}
-	for i, value := range []string{l.Mode, strconv.Itoa(l.Copies), strconv.Itoa(l.Least), strconv.FormatInt(l.Quota/gib, 10), strings.Join(l.Tags, ", "), strings.Join(l.Ignore, ", ")} {
+	for i, value := range []string{l.Mode, strconv.Itoa(l.Copies), strconv.Itoa(l.Least), strconv.FormatInt(wholeGiB(l.Quota), 10), strings.Join(l.Tags, ", "), strings.Join(l.Ignore, "\n")} {
 		q.Fields[i+1].Value = value
 	}
 	return q, nil
@@ -97,12 +103,21 @@ func putLibrary(v *visit, form url.Values) (*sheet, error) {
 		}
 	}
 	name, only := v.r.PathValue("library"), api.IfMatch(form.Get("etag"))
+	spec := api.LibrarySpec{
+		Mode: form.Get("mode"), Copies: &n[0], Least: &n[1], Quota: int64(n[2]) * gib, Tags: words(form.Get("tags")), Ignore: lines(form.Get("ignore")),
+	}
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	} else { // a quota that the form cannot show exactly stays, unless somebody has typed another one
+		was, err := v.api.Library(v.ctx(), name, api.FewCarriers(1))
+		if err != nil {
+			return nil, err
+		}
+		if int64(n[2]) == wholeGiB(was.Quota) {
+			spec.Quota = was.Quota
+		}
 	}
-	_, err := v.api.PutLibrary(v.ctx(), name, api.LibrarySpec{
-		Mode: form.Get("mode"), Copies: &n[0], Least: &n[1], Quota: int64(n[2]) * gib, Tags: words(form.Get("tags")), Ignore: words(form.Get("ignore")),
-	}, only)
+	_, err := v.api.PutLibrary(v.ctx(), name, spec, only)
 	return goTo(at("libraries")), err
 }
 
@@ -113,7 +128,7 @@ func askClean(v *visit) (*question, error) {
 		Fields: []field{{Name: "older", Label: v.T("Those that were replaced"), Kind: "select", Value: "720h", Options: []option{
 			{"24h", v.T("more than a day ago")}, {"168h", v.T("more than a week ago")}, {"720h", v.T("more than 30 days ago")}, {"2160h", v.T("more than 90 days ago")},
 		}}},
-		Command: command("usher", "library", "clean", name, "--older", "30d"), Try: v.T("How much is that?"), Do: v.T("Forget them"), Leave: v.T("Keep them"), Danger: true, Back: at("libraries"),
+		Command: command("usher", "library", "clean", name, "--older", "AGE"), Try: v.T("How much is that?"), Do: v.T("Forget them"), Leave: v.T("Keep them"), Danger: true, Back: at("libraries"),
 	}, nil
 }
 
@@ -132,6 +147,7 @@ func clean(v *visit, form url.Values) (*sheet, error) {
 		return nil, err
 	}
 	q.refill(form)
+	q.Command = command("usher", "library", "clean", v.r.PathValue("library"), "--older", strconv.Itoa(int(older.Hours()/24))+"d")
 	q.Tried = []string{v.T("%s, which are %s on each node at most.", v.Count(got.Versions, "1 version", "%s versions"), v.Size(got.Bytes))}
 	return v.questionSheet(q), nil
 }

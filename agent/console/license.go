@@ -288,10 +288,14 @@ func giveSeat(v *visit, form url.Values) (*sheet, error) {
 
 func askRelease(v *visit) (*question, error) {
 	user := v.r.PathValue("user")
+	words := []string{"usher", "license", "release", user}
+	if document := v.Query("document"); document != "" {
+		words = append(words, "--document", document)
+	}
 	return &question{
 		Title: v.T("Release the seat of %s?", user), Text: []string{v.T("Open sessions go on. Somebody else may have the seat after a while, which the license sets.")},
 		Fields:  []field{{Name: "document", Kind: "hidden", Value: v.Query("document")}},
-		Command: command("usher", "license", "release", user), Do: v.T("Release it"), Leave: v.T("Leave it"), Back: at("license"),
+		Command: command(words...), Do: v.T("Release it"), Leave: v.T("Leave it"), Back: at("license"),
 	}, nil
 }
 

@@ -221,6 +221,9 @@ func askMoveCentral(v *visit) (*question, error) {
 		Fields:  []field{{Name: "to", Label: v.T("To"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("whichever suits best")}}}},
 		Command: command("usher", "central", "move"), Do: v.T("Move it"), Leave: v.T("Leave it"), Back: at("nodes"),
 	}
+	if to := v.Query("to"); to != "" {
+		q.Command = command("usher", "central", "move", to)
+	}
 	for _, s := range v.Cluster.Raft.Voters {
 		if v.Cluster.Central == nil || s.ID != v.Cluster.Central.ID {
 			q.Fields[0].Options = append(q.Fields[0].Options, option{s.Name, s.Name})

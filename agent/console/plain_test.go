@@ -126,9 +126,9 @@ func (b *plainBrowser) read(n *html.Node, page string, at *url.URL, form *html.N
 	}
 }
 
-// send sends a form as it comes.
-func (b *plainBrowser) send(form *html.Node, page string, at *url.URL) {
-	values, buttons := url.Values{}, 0
+// untouched is what a browser sends of a form as it comes.
+func untouched(form *html.Node) (values url.Values, buttons int) {
+	values = url.Values{}
 	for n := range form.Descendants() {
 		name, value := attribute(n, "name"), attribute(n, "value")
 		if value == "" && has(n, "required") {
@@ -144,12 +144,18 @@ func (b *plainBrowser) send(form *html.Node, page string, at *url.URL) {
 				}
 			}
 		case n.Data == "textarea" && n.FirstChild != nil:
-			value = n.FirstChild.Data
+			value = strings.ReplaceAll(n.FirstChild.Data, "\n", "\r\n")
 			fallthrough
 		case n.Data == "textarea", n.Data == "input" && (attribute(n, "type") != "checkbox" || has(n, "checked")):
 			values.Set(name, value)
 		}
 	}
+	return values, buttons
+}
+
+// send sends a form as it comes.
+func (b *plainBrowser) send(form *html.Node, page string, at *url.URL) {
+	values, buttons := untouched(form)
 	to := resolve(at, attribute(form, "action"))
 	if !strings.EqualFold(attribute(form, "method"), http.MethodPost) {
 		b.next = append(b.next, visitOf{http.MethodGet, strings.Split(to, "?")[0] + "?" + values.Encode(), "", page})

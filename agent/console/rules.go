@@ -56,7 +56,9 @@ func askRule(v *visit) (*question, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.Title, q.Command = v.T("Edit the rule %s", name), command("usher", "rule", "add", name, "--replace", "--condition", "EXPRESSION")
+	q.Title = v.T("Edit the rule %s", name)
+	q.Command = command("usher", "rule", "add", name, "--replace", // which keeps nothing of it
+		"--action", r.Action, "--resource", r.Resource, "--priority", strconv.Itoa(r.Priority), "--comment", r.Comment, "--condition", "EXPRESSION")
 	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: r.Etag}
 	for i, value := range []string{r.Action, r.Resource, r.Condition, strconv.Itoa(r.Priority), r.Comment} {
 		q.Fields[i+1].Value = value

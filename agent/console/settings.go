@@ -105,6 +105,9 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 
 // SetCommand does what the form of a setting does.
 func (v *visit) SetCommand(s api.Setting) string {
+	if s.Type == "secret" || s.Type == "picture" {
+		return command("usher", "setting", "set", s.Key, "--file", "FILE")
+	}
 	return command("usher", "setting", "set", s.Key, "--", "VALUE")
 }
 
@@ -115,7 +118,7 @@ func askSet(v *visit) (*question, error) {
 	}
 	f := field{Name: "value", Label: v.T("New value"), Value: s.Value, Code: true, Help: sentence(s.Accepts)}
 	if value := v.Query("value"); value != "" { // that another page proposes
-		f.Value = value
+		f.propose(value)
 	}
 	if s.Type == "secret" {
 		f.Kind, f.Value = "password", ""
@@ -132,12 +135,23 @@ func askSet(v *visit) (*question, error) {
 
 func set(v *visit, form url.Values) (*sheet, error) {
 	key := v.r.PathValue("key")
-	opts := []api.Option{}
+	only := api.IfAbsent()
 	if etag := form.Get("etag"); etag != "" { // one with its default has none
-		opts = append(opts, api.IfMatch(etag))
+		only = api.IfMatch(etag)
 	}
-	_, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), opts...)
-	return goTo(settingAt(key)), err
+	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), only)
+	return v.afterSetting(key, s.Warnings), err
+}
+
+// afterSetting leads back to a setting that was changed, or first says what that does which its author may not want.
+func (v *visit) afterSetting(key string, warnings []string) *sheet {
+	if len(warnings) == 0 {
+		return goTo(settingAt(key))
+	}
+	for i, w := range warnings {
+		warnings[i] = sentence(w)
+	}
+	return &sheet{Title: v.T("%s is changed, but look at this", key), Lead: strings.Join(warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
 }
 
 func askUnset(v *visit) (*question, error) {
@@ -147,14 +161,19 @@ func askUnset(v *visit) (*question, error) {
 	}
 	return &question{
 		Title: v.T("Back to the default of %s?", s.Key), Text: []string{v.T("It is %q now, and %q by default.", v.SettingText(s), s.Default)},
+		Fields:  []field{{Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Take it back"), Leave: v.T("Leave it"), Back: at("settings"),
 	}, nil
 }
 
-func unset(v *visit, _ url.Values) (*sheet, error) {
+func unset(v *visit, form url.Values) (*sheet, error) {
 	key := v.r.PathValue("key")
-	_, err := v.api.UnsetSetting(v.ctx(), key)
-	return goTo(settingAt(key)), err
+	var only []api.Option
+	if etag := form.Get("etag"); etag != "" {
+		only = append(only, api.IfMatch(etag))
+	}
+	s, err := v.api.UnsetSetting(v.ctx(), key, only...)
+	return v.afterSetting(key, s.Warnings), err
 }
 
 func askImport(v *visit) (*question, error) {

@@ -87,7 +87,10 @@ func (v *visit) taskSpec(form url.Values) (api.TaskSpec, error) {
 		}
 		call.URL, t.HTTP = what, call
 		if form.Has("header") {
-			call.Method, call.Body = strings.ToUpper(strings.TrimSpace(form.Get("method"))), form.Get("body")
+			call.Method = strings.ToUpper(strings.TrimSpace(form.Get("method")))
+			if body := withLF(form.Get("body")); body != withLF(call.Body) {
+				call.Body = body
+			}
 			if call.Method == "" && call.Body != "" {
 				call.Method = "POST"
 			}
@@ -100,6 +103,9 @@ func (v *visit) taskSpec(form url.Values) (api.TaskSpec, error) {
 		t.Program = what
 	default:
 		t.Document = what
+	}
+	if t.Document == "" {
+		t.Engine = ""
 	}
 	t.Cron, t.Tag, t.Zone = strings.TrimSpace(form.Get("cron")), strings.TrimSpace(form.Get("tag")), strings.TrimSpace(form.Get("zone"))
 	t.Triggers = lines(form.Get("triggers"))

@@ -2,6 +2,7 @@ package console
 
 import (
 	"net/url"
+	"strings"
 )
 
 func askPause(v *visit) (*question, error) {
@@ -57,6 +58,9 @@ func askPauseAll(v *visit) (*question, error) {
 }
 
 func pauseAll(v *visit, form url.Values) (*sheet, error) {
+	if strings.TrimSpace(form.Get("reason")) == "" { // which would pause nothing
+		return nil, &fieldError{"reason", v.T("This is needed.")}
+	}
 	_, err := v.api.SetSetting(v.ctx(), pauseSetting, form.Get("reason"))
 	return goTo(at("tasks")), err
 }

@@ -44,7 +44,7 @@ func tasks(v *visit) (*sheet, error) {
 		}
 	}
 	all := act{Name: v.T("Pause all"), Href: at("pause-tasks"), Needs: "admin"}
-	if slices.ContainsFunc(v.Alarms, func(w api.Warning) bool { return w.Code == api.WarnSchedulePaused }) {
+	if slices.ContainsFunc(v.Cluster.Alarms, func(w api.Warning) bool { return w.Code == api.WarnSchedulePaused }) {
 		all = act{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
 		lead = v.T("All tasks are paused.") + " " + lead
 	}

@@ -87,6 +87,7 @@ func germanConsole() map[string]string {
 		"different":                            "abweichend",
 		"Document":                             "Dokument",
 		"document":                             "Dokument",
+		"Meanwhile somebody has emptied it.":   "Inzwischen hat jemand das Feld geleert.",
 		"Done.":                                "Erledigt.",
 		"Download":                             "Herunterladen",
 		"Draining and activating nodes":        "Knoten auslaufen lassen und aktivieren",

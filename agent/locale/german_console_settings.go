@@ -21,6 +21,7 @@ func germanConsoleSettings() map[string]string {
 		"All copies are the same":                "Alle Kopien sind gleich",
 		"Allowed: %s.":                           "Erlaubt: %s.",
 		"and a user":                             "und ein Benutzer",
+		"%s is changed, but look at this":        "%s ist geändert, aber beachten Sie dies",
 		"Back to %s":                             "Zurück zu %s",
 		"Back to the default":                    "Zurück zum Standard",
 		"Back to the default of %s?":             "%s auf den Standard zurücksetzen?",

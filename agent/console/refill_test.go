@@ -1,0 +1,121 @@
+package console
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/net/html"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// formOf is what a browser would send of the question on a page.
+func formOf(t *testing.T, page *httptest.ResponseRecorder) url.Values {
+	t.Helper()
+	all, err := html.Parse(strings.NewReader(page.Body.String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n := range all.Descendants() {
+		if n.Data == "form" && attribute(n.Parent, "aria-labelledby") == "question" {
+			values, _ := untouched(n)
+			return values
+		}
+	}
+	t.Fatalf("status %d, and no question: %s", page.Code, page.Body)
+	return nil
+}
+
+// sentTo has the API take what is sent to a route.
+func sentTo[T any](t *testing.T, f fakeAPI, route string) *T {
+	var sent T
+	f[route] = func(r *http.Request) any {
+		if err := json.NewDecoder(r.Body).Decode(&sent); err != nil {
+			t.Error(err)
+		}
+		return struct{}{}
+	}
+	return &sent
+}
+
+// After a conflict a form keeps what was typed, has the other one's changes, and says where both have changed the same.
+func TestConflictIsMerged(t *testing.T) {
+	const address, resource = "/console/applications/grafana/edit", "/v1/applications/grafana"
+	f := testCluster()
+	form := formOf(t, visitPage(t, f, http.MethodGet, address, ""))
+	form.Set("hosts", "mine.example")
+	form.Set("engines", "mine*")
+
+	other := f["GET "+resource].(api.Application)
+	other.Etag, other.Engines, other.Seats, other.RequestHeaders = "99", []string{"theirs*"}, !other.Seats, nil
+	f["GET "+resource], f["PUT "+resource] = other, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: "it has changed"}
+	again := visitPage(t, f, http.MethodPost, address, form.Encode())
+	if page := again.Body.String(); !strings.Contains(page, "theirs*") || strings.Contains(page, "grafana.example") {
+		t.Errorf("it should show their engines, and no hosts but mine: %s", page)
+	}
+
+	saved := sentTo[api.ApplicationSpec](t, f, "PUT "+resource)
+	visitPage(t, f, http.MethodPost, address, formOf(t, again).Encode())
+	if !slices.Equal(saved.Hosts, []string{"mine.example"}) || !slices.Equal(saved.Engines, []string{"mine*"}) || saved.Seats != other.Seats || len(saved.RequestHeaders) > 0 {
+		t.Errorf("saved %+v", saved)
+	}
+}
+
+// What a form cannot show exactly, or a browser sends otherwise, stays as it is.
+func TestUntouchedFormChangesNothing(t *testing.T) {
+	f := testCluster()
+	save := func(address string) {
+		t.Helper()
+		if got := visitPage(t, f, http.MethodPost, address, formOf(t, visitPage(t, f, http.MethodGet, address, "")).Encode()); got.Code != http.StatusSeeOther {
+			t.Fatalf("%s: status %d: %s", address, got.Code, got.Body)
+		}
+	}
+	for _, quota := range []int64{0, 500 << 20, 100e9} {
+		l := f["GET /v1/libraries/documents"].(api.Library)
+		l.Quota, l.Ignore = quota, []string{"*,v", "*.tmp"}
+		f["GET /v1/libraries/documents"] = l
+		saved := sentTo[api.LibrarySpec](t, f, "PUT /v1/libraries/documents")
+		if save("/console/libraries/documents/edit"); saved.Quota != quota || !slices.Equal(saved.Ignore, l.Ignore) {
+			t.Errorf("a library with the quota %d: %+v", quota, saved)
+		}
+	}
+	for _, body := range []string{"a=1\nb=2\n", "\r\na=1\r\n"} {
+		task := f["GET /v1/tasks/report-orders"].(api.Task)
+		task.Document, task.HTTP = "", &api.HTTPCall{Method: http.MethodPost, URL: "https://hook.example/", Body: body}
+		f["GET /v1/tasks/report-orders"] = task
+		saved := sentTo[api.TaskSpec](t, f, "PUT /v1/tasks/report-orders")
+		save("/console/tasks/report-orders/edit")
+		if diff := cmp.Diff(task.HTTP, saved.HTTP); diff != "" {
+			t.Errorf("a call (-was +saved):\n%s", diff)
+		}
+	}
+}
+
+// A setting is changed only if it is as it was shown, also where that was its default. What the API warns of is said.
+func TestChangeOfASetting(t *testing.T) {
+	for _, tt := range []struct{ change, method, etag, want string }{
+		{"set", http.MethodPut, "", "*"},
+		{"set", http.MethodPut, "7", `"7"`},
+		{"unset", http.MethodDelete, "7", `"7"`},
+	} {
+		var condition string
+		f := testCluster().with(fakeAPI{
+			"GET /v1/settings/log.level": api.Setting{Row: api.Row{Etag: tt.etag}, Key: "log.level", Value: "info"},
+			tt.method + " /v1/settings/log.level": func(r *http.Request) any {
+				condition = r.Header.Get("If-Match") + r.Header.Get("If-None-Match")
+				return api.Setting{Warnings: []string{"this fills the disk"}}
+			},
+		})
+		address := "/console/settings/log.level/" + tt.change
+		got := visitPage(t, f, http.MethodPost, address, formOf(t, visitPage(t, f, http.MethodGet, address, "")).Encode())
+		if condition != tt.want || !strings.Contains(got.Body.String(), "fills the disk") {
+			t.Errorf("%+v: on condition %q, status %d: %s", tt, condition, got.Code, got.Body)
+		}
+	}
+}

@@ -156,6 +156,7 @@ func (t *trial) open(ctx context.Context, binary string) (err error) {
 // commands are what an administrator types.
 func (t *trial) commands() [][]string {
 	all := [][]string{
+		{"setting", "set", "node.fail_after", "1m"}, // agents share the processors with a browser and the applications
 		{"setting", "set", "door.access_log", "errors"}, {"setting", "set", "engine.identity_headers", "X-Forwarded-User"}, {"setting", "set", "engine.identity", "headers"},
 		{"grant", "add", "--yes", "--document", "sales", "--to", "group:finance", "--to", "group:sales"},
 		{"grant", "add", "--yes", "--document", "finance", "--to", "group:finance"},

@@ -190,10 +190,13 @@ func (w *World) Close() error {
 	defer cancel()
 	w.End(ctx)
 	_, err := sweep(ctx, w.pid)
-	if left := Leftovers(w.pid); len(left) > 0 {
-		err = errors.Join(err, fmt.Errorf("it could not be removed: %v", left))
-	}
-	return err
+	// A loop device goes when its last holder lets go.
+	return errors.Join(err, cluster.Until(ctx, 20*time.Second, "everything is removed", func(context.Context) error {
+		if left := Leftovers(w.pid); len(left) > 0 {
+			return fmt.Errorf("left are %v", left)
+		}
+		return nil
+	}))
 }
 
 // End kills all agents and lets their clients go; directories stay.

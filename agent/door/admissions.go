@@ -9,39 +9,44 @@ import (
 	"github.com/ushercluster/usher/agent/grant"
 )
 
-// admission is a WebSocket or an event stream of a user who is at this door. It ends when it would no longer be let in.
+// admission is a WebSocket or an event stream of a user who is at this door. It ends when grants, or the need to sign in, would keep
+// it out.
 type admission struct {
-	application string
-	unsigned    bool     // its user is not signed in, and did not have to be
-	granted     *granted // nil: there were no grants
-	end         func()   // does not block
+	engine   string   // its name
+	unsigned bool     // its user is not signed in, and did not have to be
+	granted  *granted // nil: there were no grants
+	end      func()   // does not block
 }
 
-// granted is who has asked grants for what.
+// granted is who has asked the grants of an application for what.
 type granted struct {
-	may   *grant.Holder
-	asked grant.Request
+	application string
+	may         *grant.Holder
+	asked       grant.Request
 }
 
 // admit notes what the request was let in for.
-func (r *request) admit(end func()) *admission {
-	a := &admission{application: r.set.Application.Name, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
+func (r *request) admit(engine string, end func()) *admission {
+	a := &admission{engine: engine, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
 	if r.set.Grants == nil {
 		return a
 	}
-	a.granted = &granted{may: r.may, asked: grant.Request{Path: bytes.Clone(r.asked.Path)}}
+	a.granted = &granted{r.set.Application.Name, r.may, grant.Request{Path: bytes.Clone(r.asked.Path)}}
 	for _, name := range r.asked.Documents {
 		a.granted.asked.Documents = append(a.granted.asked.Documents, bytes.Clone(name))
 	}
 	return a
 }
 
-// holds judges it by the present settings of its application, nil when that was removed.
-func (a *admission) holds(now *Settings) bool {
-	g := a.granted
+// holds judges it by the present settings.
+func (a *admission) holds(set *Settings) bool {
+	g, now := a.granted, set.OfEngine(a.engine) // which may have changed hands
+	if g != nil {
+		now = set.named(g.application)
+	}
 	switch {
 	case now == nil:
-		return g == nil
+		return false
 	case now.Grants == nil:
 		return !a.unsigned || !now.needsSignIn()
 	case g == nil: // the first grant: nobody has noted what it is for. It comes again if it may
@@ -86,7 +91,7 @@ func (l *admissions) review(set *Settings) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for a := range l.open {
-		if !a.holds(set.named(a.application)) {
+		if !a.holds(set) {
 			a.end()
 			delete(l.open, a)
 		}

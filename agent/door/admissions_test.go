@@ -110,6 +110,26 @@ func TestFirstGrantAtALateDoor(t *testing.T) {
 	})
 }
 
+// When host and engines go to another application, it is that one's first grant which counts.
+func TestFirstGrantAfterEnginesChangedHands(t *testing.T) {
+	for _, ofNew := range []bool{true, false} {
+		both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+			over, leave := s.keepOpen(b, at, owner, 0)
+			defer leave()
+			s.change(func(former *Settings) {
+				wiki := *former
+				wiki.Application = ApplicationSettings{Name: "wiki", Hosts: []string{"app.example.test"}}
+				map[bool]*Settings{true: &wiki, false: former}[ofNew].Grants = grants("b Other anyone")
+				former.AddApplications([]*Settings{&wiki}, func(string) string { return "wiki" })
+			})
+			time.Sleep(3 * time.Second)
+			if got := over(); got != [2]bool{ofNew, ofNew} {
+				t.Errorf("a grant of the new one %v: WebSocket and event stream have ended: %v", ofNew, got)
+			}
+		})
+	}
+}
+
 // When users have to sign in from now on, what is open for those who have not ends.
 func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
 	for _, c := range []struct{ offered, signedIn bool }{{false, false}, {true, false}, {true, true}} {

@@ -80,7 +80,7 @@ func (d *Door) serveUser(req *request, missed *failure) http.HandlerFunc {
 			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {
 				g.line = req.line(x.engine, x.session)
 			}
-			g.warn, g.admission = x.idleWarning(), req.admit(nil)
+			g.warn, g.admission = x.idleWarning(), req.admit(x.engine.Name(), nil)
 		}
 		x.run(missed)
 		if p := x.reply; !p.handedOver {

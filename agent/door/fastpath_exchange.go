@@ -203,7 +203,7 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 		if kind, ok := resp.Get("content-type"); ok && upstream.EventStream(x.r.Method, kind) {
 			w.Streams()
 			if x.r.conn.agent == "" {
-				stream = x.r.admit(w.Cut)
+				stream = x.r.admit(x.binding.engine.Name(), w.Cut)
 				x.d.admissions.add(stream)
 			}
 		}

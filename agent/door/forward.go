@@ -66,7 +66,7 @@ func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure
 			h[fieldNode] = []string{served}
 		}
 		if x.cancel != nil && isStream(x.req.Method, h) {
-			x.stream = x.req.admit(x.cancel)
+			x.stream = x.req.admit(b.engine.Name(), x.cancel)
 			x.d.admissions.add(x.stream)
 		}
 	}

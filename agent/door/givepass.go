@@ -80,18 +80,16 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 // browser keeps one of theirs, while other hosts may have got another: signing out has to end them all. What they have in common is
 // the oldest login.
 func (x *exchange) idOfAllTabs(p *pass.Pass) uint64 {
+	var id uint64
 	var oldest *begunLogin
 	for _, l := range x.logins() {
-		if l != nil && l.spent == 0 && (oldest == nil || l.until.Before(oldest.until)) {
-			oldest = l
+		if l == nil || l.spent > 0 || oldest != nil && !l.until.Before(oldest.until) {
+			continue
 		}
-	}
-	if oldest == nil {
-		return 0
-	}
-	id := binary.BigEndian.Uint64(oldest.derive("pass\x00" + p.Subject + "\x00" + p.Name))
-	if x.d.signOuts().Ended(id, p.Name, p.Revision) {
-		return 0
+		// That of a tab which has stayed at the provider may have served before.
+		if its := binary.BigEndian.Uint64(l.derive("pass\x00" + p.Subject + "\x00" + p.Name)); !x.d.signOuts().Ended(its, p.Name, p.Revision) {
+			id, oldest = its, l
+		}
 	}
 	return id
 }

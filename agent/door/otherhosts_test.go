@@ -346,6 +346,18 @@ func TestSignOutAfterTwoTabs(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
+		signOut := func(at string) {
+			t.Helper()
+			if a, err := v.at(at).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther {
+				t.Fatal(a.status, err)
+			}
+		}
+		v.step(signInURL + "/") // a tab that stays at the provider, through a whole visit
+		time.Sleep(2 * time.Second)
+		v.lands(wikiURL + "/")
+		signOut(wikiURL)
+		time.Sleep(time.Minute)
+
 		_, to := v.step(wikiURL + "/")
 		_, first := v.step(to)
 		_, second := v.step(signInURL + "/")
@@ -357,9 +369,7 @@ func TestSignOutAfterTwoTabs(t *testing.T) {
 				t.Fatalf("%d at %s", a.status, at)
 			}
 		}
-		if a, err := main.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther {
-			t.Fatal(a.status, err)
-		}
+		signOut(signInURL)
 		if a := v.at(wikiURL).get(s.nodes[0], "/"); a.status != http.StatusUnauthorized {
 			t.Errorf("the other host answers %d", a.status)
 		}

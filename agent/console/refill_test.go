@@ -67,6 +67,25 @@ func TestConflictIsMerged(t *testing.T) {
 	}
 }
 
+// Times that somebody else has given a task are not mistaken for a change of mine.
+func TestConflictOverATask(t *testing.T) {
+	const address, resource = "/console/tasks/orders-daily/edit", "/v1/tasks/orders-daily"
+	f := testCluster()
+	form := formOf(t, visitPage(t, f, http.MethodGet, address, ""))
+	form.Set("tag", "mine")
+	other := f["GET "+resource].(api.Task)
+	other.Etag, other.Cron = "99", "0 9 * * *"
+	f["GET "+resource] = other
+	saved := sentTo[api.TaskSpec](t, f, "PUT "+resource)
+	again := visitPage(t, f, http.MethodPost, address, form.Encode())
+	if again.Code != http.StatusPreconditionFailed {
+		t.Errorf("status %d", again.Code)
+	}
+	if visitPage(t, f, http.MethodPost, address, formOf(t, again).Encode()); saved.Cron != other.Cron || saved.Tag != "mine" {
+		t.Errorf("saved %+v", saved)
+	}
+}
+
 // What a form cannot show exactly, or a browser sends otherwise, stays as it is.
 func TestUntouchedFormChangesNothing(t *testing.T) {
 	f := testCluster()

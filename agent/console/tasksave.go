@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -17,19 +18,21 @@ func putTask(v *visit, form url.Values) (*sheet, error) {
 		return nil, err
 	}
 	name, only := v.r.PathValue("task"), api.IfMatch(form.Get("etag"))
-	if form.Get("try") != "" {
-		return v.previewTask(t, form, false)
-	}
+	unseen := false
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
-	} else if form.Get("seen") != timing(t) {
+	} else {
 		was, err := v.api.Task(v.ctx(), name)
 		if err != nil {
 			return nil, err
 		}
-		if timing(was.TaskSpec) != timing(t) {
-			return v.previewTask(t, form, true)
+		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // first the form is merged: a preview would be of what it had
+			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Somebody else has changed it meanwhile. Look at it again.")}
 		}
+		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
+	}
+	if try := form.Get("try") != ""; try || unseen {
+		return v.previewTask(t, form, !try)
 	}
 	_, err = v.api.PutTask(v.ctx(), name, t, only)
 	return goTo(at("tasks", name)), err

@@ -432,7 +432,7 @@ func (p *runFiles) end(revision uint64) error {
 		// Of what has changed nobody can tell what was people's. So after a failure it goes aside; and else what they have saved
 		// on top of what the run wrote is a change of its own.
 		if revision == 0 {
-			return p.finish(p.f.Put, wrote, true)
+			return p.finish(p.putOver, wrote, true)
 		}
 		if err := p.f.Propose(slices.Collect(maps.Values(p.taken))); err != nil {
 			return err
@@ -443,6 +443,19 @@ func (p *runFiles) end(revision uint64) error {
 		return err
 	}
 	return p.finish(p.f.Put, slices.Concat(wrote, strays), revision > 0)
+}
+
+// putOver is Put over what a failed run has written. What stays in a shared folder must not pass for somebody's change.
+func (p *runFiles) putOver(files []folder.File) ([]folder.File, error) {
+	left, err := p.f.Put(files)
+	if !p.r.shared.Load() {
+		return left, err
+	}
+	paths := make([]string, len(left))
+	for i := range left {
+		paths[i] = left[i].Path
+	}
+	return left, errors.Join(err, p.f.Forget(paths))
 }
 
 // removeRun has the copy put in place what it has held back for a run, as far as finish did not.
@@ -579,11 +592,12 @@ func (p *runFiles) lookAfter(ctx context.Context, last bool) error {
 	if err != nil || len(wrote)+len(strangers) == 0 && !last {
 		return err
 	}
-	return p.finish(p.f.Put, append(wrote, strangers...), last)
+	return p.finish(p.putOver, append(wrote, strangers...), last)
 }
 
 // strangers are files that the run may have made: they are newer than its beginning, and nothing else is known of them. So
-// they are not noted, and go aside.
+// they are not noted, and go aside. In a shared folder older ones count, too, for programs keep the times of what they copy: all
+// that could be published was when the run began, and these would be now.
 func (p *runFiles) strangers(there map[string]folder.Stat) ([]string, error) {
 	began, err := p.f.RunBegan(p.fence)
 	if err != nil {
@@ -595,7 +609,8 @@ func (p *runFiles) strangers(there map[string]folder.Stat) ([]string, error) {
 	}
 	var out []string
 	for path, is := range there {
-		if is.Changed >= began.UnixNano() && p.mayWrite(path) && !rules.Ignores(ignore, path) {
+		made := is.Changed >= began.UnixNano() || p.r.shared.Load() && unfitName(path) == nil
+		if made && p.mayWrite(path) && !rules.Ignores(ignore, path) {
 			out = append(out, path)
 		}
 	}

@@ -498,6 +498,9 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		return false, nil
 	case err != nil:
 		return false, err
+	case (p.file.Size != p.Stat.Size || p.file.Changed.UnixNano() != p.Stat.Changed) && w.f.Writers(p.Path) != folder.NoWriters: // another save has begun
+		w.r.release(p.file.Content)
+		return false, nil
 	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted: // touched alone
 		w.r.release(p.file.Content)
 		return false, w.f.Agree(p.file)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/content"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -39,6 +40,66 @@ func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func(
 	}
 	during()
 	run.Close(false)
+}
+
+// TestPutBackFailsOnce: while what a failed run has written cannot be put back, it is nobody's save.
+func TestPutBackFailsOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, all := sharedCluster(t, 2)
+		a, b := all[0], all[1]
+		b.write("sales", "v0")
+		time.Sleep(time.Minute)
+		failedRun(t, c, a, "documents/sales", func() {
+			a.write("sales", "half")
+			if err := os.Remove(filepath.Join(a.dir, ".usher", "past", content.ID(sum("v0")).String())); err != nil { // it has to come again
+				t.Error(err)
+			}
+		})
+		time.Sleep(5 * time.Minute)
+		if a.file("sales") != "v0" || b.file("sales") != "v0" {
+			t.Errorf("%q here, %q on the other node", a.file("sales"), b.file("sales"))
+		}
+	})
+}
+
+// TestStoppedRunWithOldTimes: what a run has unpacked is not published after a restart.
+func TestStoppedRunWithOldTimes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, all := sharedCluster(t, 2)
+		a := all[0]
+		run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.write("qvd/new", "of a failed run")
+		if err := os.Chtimes(filepath.Join(a.dir, "qvd/new"), time.Time{}, time.Unix(6e8, 1)); err != nil {
+			t.Fatal(err)
+		}
+		run.Close(true)
+		a.stop()
+		a.start(c)
+		time.Sleep(5 * time.Minute)
+		if got := all[1].file("qvd/new"); got != "" || !a.known("qvd/new", "of a failed run") {
+			t.Errorf("the other node has %q, aside is %q", got, a.aside())
+		}
+	})
+}
+
+// TestFileCalledLostAndFound: only a folder of that name is passed over.
+func TestFileCalledLostAndFound(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.machine(1)
+		m.start(c)
+		c.carriers(1)
+		if _, err := m.publish("lost+found", "x", "sales", "v0"); err != nil {
+			t.Fatal(err)
+		}
+		failedRun(t, c, m, "documents/sales", func() { m.write("sales", "half") })
+		if got := m.file("sales"); got != "v0" {
+			t.Errorf("after a failed run it is %q", got)
+		}
+	})
 }
 
 // TestSavesAfterAFailedRun: nothing that people save in the hour after it vanishes.

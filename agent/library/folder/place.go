@@ -403,11 +403,26 @@ func sealed() time.Time { return time.Unix(500_000_000, 0) }
 
 // toPast puts a version away.
 func (f *Folder) toPast(name string, id content.ID) error {
-	if info, err := f.root.Lstat(past + "/" + id.String()); err == nil && info.ModTime().Equal(sealed()) { // nobody has that open
+	if f.hasSealed(id) {
 		return f.remove(name)
 	}
 	f.seal(name)
 	return f.rename(name, past+"/"+id.String())
+}
+
+// retire is toPast for a version that was in place. If a program still has it open for writing and there is a sealed copy, it goes
+// aside: what that saves would be lost with it.
+func (f *Folder) retire(name string, had record) error {
+	if f.hasSealed(had.Content) && f.Writers(name) == SomeWriters {
+		return f.setAside(name, had.Path)
+	}
+	return f.toPast(name, had.Content)
+}
+
+// hasSealed reports whether there is a past version that nobody has changed.
+func (f *Folder) hasSealed(id content.ID) bool {
+	info, err := f.root.Lstat(past + "/" + id.String())
+	return err == nil && info.ModTime().Equal(sealed())
 }
 
 // StorePast puts bytes that have arrived to the past versions.
@@ -531,7 +546,7 @@ func (f *Folder) keepPast(name string, had record) bool {
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	return had.Revision != 0 && !had.Deleted && had.describes(info) && f.toPast(name, had.Content) == nil
+	return had.Revision != 0 && !had.Deleted && had.describes(info) && f.retire(name, had) == nil
 }
 
 // putAway keeps what came out of place: a version that was put there goes to past, all else aside. trust says that size and
@@ -555,7 +570,7 @@ func (f *Folder) putAway(name string, e exchange, trust bool) error {
 		case err != nil:
 			return err
 		case known && id == had.Content:
-			return f.toPast(name, id)
+			return f.retire(name, had)
 		case !want.Deleted && id == want.Content: // others had the same
 			return f.remove(name)
 		}

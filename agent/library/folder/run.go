@@ -102,7 +102,7 @@ func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Odd, error) {
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case name == own || name == "lost+found":
+		case d.IsDir() && (name == own || name == "lost+found"):
 			return fs.SkipDir
 		case d.IsDir():
 			return nil

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io/fs"
+	"unicode/utf8"
 
 	"go.etcd.io/bbolt"
 
@@ -34,7 +35,7 @@ func (f *Folder) Files(after string, n int) (out []File, err error) {
 // long ago.
 func (f *Folder) Given() bool { return f.idx.revision(unknown) == isGiven }
 
-// Forget drops what is known of paths at which there is nothing.
+// Forget drops what is known of paths.
 func (f *Folder) Forget(paths []string) error {
 	if len(paths) == 0 {
 		return nil
@@ -69,7 +70,9 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case name == own || name == "lost+found":
+		case d.IsDir() && (name == own || name == "lost+found"):
+			return fs.SkipDir
+		case d.IsDir() && !utf8.ValidString(name): // it cannot be listed, and no library has such a path
 			return fs.SkipDir
 		case !d.Type().IsRegular():
 			return nil

@@ -1,0 +1,101 @@
+package library
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/fsm"
+)
+
+// TestOpenWhileReplaced: somebody has opened a file, and saves when another version has taken its place.
+func TestOpenWhileReplaced(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, all := sharedCluster(t, 2)
+		a, b := all[0], all[1]
+		b.write("sales", "v0")
+		time.Sleep(time.Minute)
+		file, err := os.OpenFile(filepath.Join(a.dir, "sales"), os.O_RDWR, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		b.write("sales", "Bob's")
+		c.eventually(time.Minute, "Bob's version", func() bool { return a.file("sales") == "Bob's" })
+		if _, err := file.WriteString("Ada's work"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * sweepEvery)
+		if !a.known("sales", "Ada's work") {
+			t.Errorf("it is lost: aside is %q", a.aside())
+		}
+	})
+}
+
+// TestSaveBeginsBeforeTheCopy: a file was closed when it was seen, and is being written again when its turn comes.
+func TestSaveBeginsBeforeTheCopy(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		a, b := c.machine(1), c.machine(2)
+		var once sync.Once
+		a.start(beforeProposals{c, func() {
+			once.Do(func() {
+				file, err := os.Create(filepath.Join(a.dir, "sales"))
+				if err == nil {
+					t.Cleanup(func() { _ = file.Close() })
+					_, err = file.WriteString("half")
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}})
+		b.start(c)
+		c.carriers(2)
+		a.write("sales", "the first save, whole")
+		time.Sleep(time.Minute)
+		if a.file("sales") != "half" || b.file("sales") == "half" {
+			t.Errorf("its writer has %q open, and the other node has %q", a.file("sales"), b.file("sales"))
+		}
+	})
+}
+
+// beforeProposals is a cluster that does something when a watcher is about to copy a file.
+type beforeProposals struct {
+	*cluster
+	do func()
+}
+
+// View implements Node.
+func (c beforeProposals) View() fsm.View {
+	if bytes.Contains(debug.Stack(), []byte("(*watcher).propose(")) {
+		c.do()
+	}
+	return c.cluster.View()
+}
+
+// TestFolderWithANameOfLatin1: it does not keep a copy whose index is lost from being kept up to date.
+func TestFolderWithANameOfLatin1(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.machine(1)
+		m.start(c)
+		c.carriers(1)
+		m.write("M\xe4rz/a", "data")
+		m.stop()
+		index, err := filepath.Glob(filepath.Join(m.dir, ".usher", "index*"))
+		if err != nil || len(index) != 1 || os.Remove(index[0]) != nil {
+			t.Fatalf("the index is %q: %v", index, err)
+		}
+		m.start(c)
+		time.Sleep(time.Minute)
+		if p := m.problem(); p != "" {
+			t.Error(p)
+		}
+	})
+}

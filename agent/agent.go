@@ -31,6 +31,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // Options are what surrounds an agent. The zero Options are a node of a real
@@ -245,11 +246,19 @@ func (a *Agent) open(ctx context.Context) error {
 // listen binds the door, its redirect, the admin API and its socket.
 func (a *Agent) listen(ctx context.Context) error {
 	cfg, l := a.cfg, &a.listeners
-	bind := func(what, addr, flag string, to *net.Listener) error {
+	forAPI := func(addr string) (net.Listener, error) { return a.opts.Network.Listen(ctx, "tcp", addr) }
+	forUsers := func(addr string) (net.Listener, error) {
+		ln, err := a.opts.Network.Listen(ctx, "tcp", addr)
+		if err != nil {
+			return nil, err
+		}
+		return rawio.NewListener(ln)
+	}
+	bind := func(what, addr, flag string, listen func(string) (net.Listener, error), to *net.Listener) error {
 		if addr == "" {
 			return nil
 		}
-		ln, err := a.opts.Network.Listen(ctx, "tcp", addr)
+		ln, err := listen(addr)
 		if err != nil {
 			return config.Permanent(config.ListenError(what, addr, flag, err))
 		}
@@ -261,13 +270,13 @@ func (a *Agent) listen(ctx context.Context) error {
 	if l.doorCerts, err = openDoorCertificates(cfg.Door, a.node); err != nil {
 		return err
 	}
-	if err := bind("door", cfg.Door.Listen, "--door", &l.door); err != nil {
+	if err := bind("door", cfg.Door.Listen, "--door", forUsers, &l.door); err != nil {
 		return err
 	}
-	if err := bind("redirect to the door", cfg.Door.Redirect, "--door-redirect", &l.redirect); err != nil {
+	if err := bind("redirect to the door", cfg.Door.Redirect, "--door-redirect", forUsers, &l.redirect); err != nil {
 		return err
 	}
-	if err := bind("admin API", cfg.API.Listen, "--api", &l.api); err != nil {
+	if err := bind("admin API", cfg.API.Listen, "--api", forAPI, &l.api); err != nil {
 		return err
 	}
 	if l.api != nil && cfg.API.TLSCert != "" {

@@ -6,12 +6,17 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Accepted connections have the listener's keep-alive: without it a user whose machine has
-// gone would be kept for ever.
+// Accepted connections have the listener's options: without keep-alive a user whose machine has
+// gone would be kept for ever. Those of rawio's listener get no others.
 func TestAcceptedConnectionsAreKeptAlive(t *testing.T) {
 	ln, err := System{}.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err == nil {
+		ln, err = rawio.NewListener(ln)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // bareEngine is an engine on a real socket that allocates nothing for a request.
@@ -71,6 +73,19 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
+// listenForUsers listens as the agent does for them.
+func listenForUsers(tb testing.TB) net.Listener {
+	l, err := transport.System{}.Listen(tb.Context(), "tcp", "127.0.0.1:0")
+	if err == nil {
+		l, err = rawio.NewListener(l)
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
 // pair is two doors on real sockets; the engine is beside the second.
 type pair struct {
 	doors [2]*Door
@@ -87,7 +102,7 @@ func newPairWith(tb testing.TB, change func(*Config)) *pair {
 // newPairBeside has that engine beside the second door.
 func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
 	ids := [2]peer.ID{peer.ID(strings.Repeat("a", 16)), peer.ID(strings.Repeat("b", 16))}
-	p := &pair{users: [2]net.Listener{listen(tb), listen(tb)}}
+	p := &pair{users: [2]net.Listener{listenForUsers(tb), listenForUsers(tb)}}
 	peers, trunks := [2]net.Listener{listen(tb), listen(tb)}, [2]net.Listener{listen(tb), listen(tb)}
 	dial := func(l net.Listener) peerDialer {
 		return func(ctx context.Context, _ peer.ID) (net.Conn, error) {

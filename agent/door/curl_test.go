@@ -40,7 +40,7 @@ func TestOptionsWithCurl(t *testing.T) {
 	cert, _ := certificate(t)
 	var redirect net.Listener
 	p := newPairBeside(t, engine, func(c *Config) {
-		redirect = listen(t)
+		redirect = listenForUsers(t)
 		c.TLS, c.Settings, c.Redirect = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, settings.Load, redirect
 	})
 	at := func(l net.Listener) string { return strings.Replace(l.Addr().String(), "127.0.0.1", "app.example", 1) }

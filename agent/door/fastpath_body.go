@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/http1"
 	"github.com/ushercluster/usher/agent/door/serve"
 	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // copy carries the body, behind the head in out; its last bytes are left in out.
@@ -203,7 +204,7 @@ const (
 func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 	r := w.Reader()
 	src, from := w.Net().(*net.TCPConn)
-	dst, to := x.c.Direct().(*net.TCPConn)
+	dst, to := rawio.AsSocket(x.c.Direct())
 	if !from || !to || r.Remaining() < splicedBody {
 		return false, nil
 	}

@@ -49,7 +49,7 @@ func certificate(tb testing.TB) (tls.Certificate, *x509.CertPool) {
 // securePair is two doors that speak TLS to users.
 func securePair(tb testing.TB) (*pair, *x509.CertPool, net.Listener) {
 	cert, pool := certificate(tb)
-	redirect := listen(tb)
+	redirect := listenForUsers(tb)
 	first := true
 	p := newPairWith(tb, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}

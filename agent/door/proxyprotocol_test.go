@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/transport/memnet"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // Who a proxy says is asking is who is asking: for engines, the access log and the limits of connections,
@@ -257,7 +258,7 @@ func TestProxiedCensus(t *testing.T) {
 // Behind the header the socket is what it was, so that what is done to sockets goes on being
 // done, and nothing is allocated for a request.
 func TestProxiedSocket(t *testing.T) {
-	l := listen(t)
+	l := listenForUsers(t)
 	out, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -274,7 +275,7 @@ func TestProxiedSocket(t *testing.T) {
 	if err := d.readProxyHeader(c); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := c.Direct().(*net.TCPConn); !ok || c.RemoteAddr().String() != "192.0.2.7:51234" {
+	if _, ok := rawio.AsSocket(c.Direct()); !ok || c.RemoteAddr().String() != "192.0.2.7:51234" {
 		t.Errorf("%T of %s", c.Direct(), c.RemoteAddr())
 	}
 	var b [8]byte

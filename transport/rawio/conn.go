@@ -11,9 +11,9 @@ import (
 	"syscall"
 )
 
-// conn is what NewConn returns for a TCP connection.
+// conn is what NewConn returns for a Socket.
 type conn struct {
-	*net.TCPConn
+	Socket
 	out *Writer
 
 	raw     syscall.RawConn
@@ -27,23 +27,23 @@ type conn struct {
 
 // NewConn returns nc as a connection that reads and writes as this package does, for those who
 // want a net.Conn, such as crypto/tls. One goroutine may read, and one write, at a time.
-// What is no TCP connection is returned as it is.
+// What is no Socket is returned as it is.
 func NewConn(nc net.Conn) net.Conn {
-	tc, ok := nc.(*net.TCPConn)
+	s, ok := AsSocket(nc)
 	if !ok {
 		return nc
 	}
-	raw, err := tc.SyscallConn()
+	raw, err := s.SyscallConn()
 	if err != nil {
 		return nc
 	}
-	c := &conn{TCPConn: tc, raw: raw, out: NewWriter(tc)}
+	c := &conn{Socket: s, raw: raw, out: NewWriter(s)}
 	c.attempt = c.try
 	return c
 }
 
 // NetConn is the connection below, as *tls.Conn has it.
-func (c *conn) NetConn() net.Conn { return c.TCPConn }
+func (c *conn) NetConn() net.Conn { return c.Socket }
 
 // Write implements net.Conn.
 func (c *conn) Write(p []byte) (int, error) { return c.out.Write(p) }

@@ -3,7 +3,6 @@ package rawio
 import (
 	"errors"
 	"io"
-	"net"
 	"os"
 	"syscall"
 
@@ -60,7 +59,7 @@ func PutPipe(p *Pipe) {
 
 // ReadFrom takes up to most bytes of what a socket has received, and waits for the first under its read deadline. The pipe is
 // empty.
-func (p *Pipe) ReadFrom(c *net.TCPConn, most int64) (int, error) {
+func (p *Pipe) ReadFrom(c Socket, most int64) (int, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return 0, err
@@ -85,7 +84,7 @@ func (p *Pipe) fill(fd uintptr) (done bool) {
 }
 
 // WriteTo empties the pipe into a socket, under its write deadline.
-func (p *Pipe) WriteTo(c *net.TCPConn) error {
+func (p *Pipe) WriteTo(c Socket) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err

@@ -2,10 +2,7 @@
 
 package rawio
 
-import (
-	"errors"
-	"net"
-)
+import "errors"
 
 // Pipe is there on Linux only.
 type Pipe struct{}
@@ -17,7 +14,7 @@ func GetPipe() *Pipe { return nil }
 func PutPipe(*Pipe) {}
 
 // ReadFrom is never called.
-func (p *Pipe) ReadFrom(*net.TCPConn, int64) (int, error) { return 0, errors.ErrUnsupported }
+func (p *Pipe) ReadFrom(Socket, int64) (int, error) { return 0, errors.ErrUnsupported }
 
 // WriteTo is never called.
-func (p *Pipe) WriteTo(*net.TCPConn) error { return errors.ErrUnsupported }
+func (p *Pipe) WriteTo(Socket) error { return errors.ErrUnsupported }

@@ -45,7 +45,7 @@ type Writer struct {
 // NewWriter returns a Writer for conn, which is net's own or any other.
 func NewWriter(conn net.Conn) *Writer {
 	w := &Writer{conn: conn}
-	if c, ok := conn.(*net.TCPConn); ok {
+	if c, ok := AsSocket(conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			w.raw, w.attempt = raw, w.try
 		}

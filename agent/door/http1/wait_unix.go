@@ -13,14 +13,13 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// initDirect enables reads from the connection's descriptor. Only net's own types qualify:
+// initDirect enables reads from the connection's descriptor. Only plain sockets qualify:
 // others may transform what Read returns.
 func (r *Reader) initDirect() {
 	var err error
-	switch c := r.conn.(type) {
-	case *net.TCPConn:
-		r.direct.raw, err = c.SyscallConn()
-	case *net.UnixConn:
+	if s, ok := rawio.AsSocket(r.conn); ok {
+		r.direct.raw, err = s.SyscallConn()
+	} else if c, ok := r.conn.(*net.UnixConn); ok {
 		r.direct.raw, err = c.SyscallConn()
 	}
 	if err != nil {

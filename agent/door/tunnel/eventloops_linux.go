@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/internal/cadence"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // maxLoops is how many loops there are at most: each can keep a core busy.
@@ -31,8 +32,8 @@ type eventLoops struct {
 // addTunnel gives a tunnel to a loop. It returns false when the connections are not plain TCP, or the
 // system lacks something.
 func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
-	client, _ := plain(cfg.Client).(*net.TCPConn)
-	server, _ := cfg.Server.(*net.TCPConn)
+	client, _ := rawio.AsSocket(plain(cfg.Client))
+	server, _ := rawio.AsSocket(cfg.Server)
 	if client == nil || server == nil {
 		return false
 	}
@@ -53,7 +54,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	_ = client.Close() // the descriptors are ours now
 	_ = server.Close()
 	p := &polledTunnel{t: t, loop: lp, timeout: orElse(cfg.WriteTimeout, writeTimeout)}
-	if _, bare := cfg.Client.(*net.TCPConn); !bare {
+	if _, bare := rawio.AsSocket(cfg.Client); !bare {
 		p.wrapper = cfg.Client
 	}
 	if s, ok := cfg.Client.(interface{ Detach() io.Closer }); ok {
@@ -135,8 +136,8 @@ func plain(nc net.Conn) net.Conn {
 }
 
 // duplicate makes a second descriptor of a connection, which does not block, as the first.
-func duplicate(tc *net.TCPConn) (fd int, err error) {
-	raw, err := tc.SyscallConn()
+func duplicate(s rawio.Socket) (fd int, err error) {
+	raw, err := s.SyscallConn()
 	if err != nil {
 		return -1, err
 	}

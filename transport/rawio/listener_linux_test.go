@@ -1,0 +1,350 @@
+package rawio
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/net/nettest"
+	"golang.org/x/sys/unix"
+)
+
+func lazyListener(t *testing.T, addr string) net.Listener {
+	t.Helper()
+	ln, err := net.Listen("tcp", addr)
+	if err == nil {
+		ln, err = NewListener(ln)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	return ln
+}
+
+func connect(t *testing.T, ln net.Listener, addr string) (here *lazyConn, there *net.TCPConn) {
+	t.Helper()
+	out, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	in, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { in.Close(); out.Close() })
+	return in.(*lazyConn), out.(*net.TCPConn)
+}
+
+func lazyPair(t *testing.T) (here *lazyConn, there *net.TCPConn) {
+	t.Helper()
+	ln := lazyListener(t, "127.0.0.1:0")
+	return connect(t, ln, ln.Addr().String())
+}
+
+// watched asks the system whether a poller of this process watches a descriptor.
+func watched(t *testing.T, fd int) bool {
+	t.Helper()
+	files, err := os.ReadDir("/proc/self/fdinfo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range files {
+		info, _ := os.ReadFile("/proc/self/fdinfo/" + f.Name()) // that of the folder has gone
+		for line := range strings.Lines(string(info)) {
+			if w := strings.Fields(line); len(w) > 1 && w[0] == "tfd:" && w[1] == strconv.Itoa(fd) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// awaitBytes waits for a socket behind the back of Go's poller.
+func awaitBytes(t *testing.T, fd int) {
+	t.Helper()
+	for {
+		_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
+		if err == nil {
+			return
+		}
+		if !errors.Is(err, unix.EINTR) {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestLazyConnIsANetConn(t *testing.T) {
+	for name, wrap := range map[string]func(net.Conn) net.Conn{
+		"by itself":     func(nc net.Conn) net.Conn { return nc },
+		"below NewConn": func(nc net.Conn) net.Conn { return &inTurn{Conn: NewConn(nc)} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			nettest.TestConn(t, func() (net.Conn, net.Conn, func(), error) {
+				here, there := lazyPair(t)
+				return wrap(here), there, func() { here.Close(); there.Close() }, nil
+			})
+		})
+	}
+}
+
+// inTurn keeps to what NewConn asks: one reads, and one writes, at a time.
+type inTurn struct {
+	net.Conn
+	reading, writing sync.Mutex
+}
+
+func (c *inTurn) Read(p []byte) (int, error) {
+	c.reading.Lock()
+	defer c.reading.Unlock()
+	return c.Conn.Read(p)
+}
+
+func (c *inTurn) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	return c.Conn.Write(p)
+}
+
+func TestPollerHearsOnlyOfWhoWaits(t *testing.T) {
+	here, there := lazyPair(t)
+	c, p := NewConn(here).(*conn), make([]byte, 100)
+	_, _ = io.WriteString(there, said)
+	awaitBytes(t, here.fd)
+	if n, err := c.Read(p); err != nil || string(p[:n]) != said {
+		t.Fatalf("%q, %v", p[:n], err)
+	}
+	if _, err := c.Write([]byte(said)); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(there); err != nil || string(got) != said {
+		t.Fatalf("%q, %v", got, err)
+	}
+	if watched(t, here.fd) {
+		t.Error("watched, though nothing had to wait")
+	}
+	late(c, func() { _, _ = io.WriteString(there, "more") })
+	if n, err := c.Read(p); err != nil || string(p[:n]) != "more" {
+		t.Fatalf("%q, %v", p[:n], err)
+	}
+	if !watched(t, here.fd) {
+		t.Error("not watched after a read that found nothing")
+	}
+}
+
+// A write that begins on the bare descriptor goes on where it was.
+func TestLazyConnWritesMoreThanFits(t *testing.T) {
+	here, there := lazyPair(t)
+	want := bytes.Repeat([]byte(said), 1<<19)
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		if n, err := NewWriter(here).WriteBoth(want[:7:7], want[7:]); n != len(want) || err != nil {
+			t.Errorf("wrote %d of %d, %v", n, len(want), err)
+		}
+		here.Close()
+	})
+	defer writer.Wait()
+	if got, err := io.ReadAll(there); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("read %d of %d or others, %v", len(got), len(want), err)
+	}
+}
+
+// It splices as net's own does, under the deadline of the source.
+func TestLazyConnReadsFrom(t *testing.T) {
+	here, there := lazyPair(t)
+	src, engine := pair(t)
+	_, _ = io.WriteString(engine, said)
+	if n, err := here.ReadFrom(&io.LimitedReader{R: src, N: 3}); n != 3 || err != nil {
+		t.Fatal(n, err)
+	}
+	_ = src.SetReadDeadline(time.Unix(1, 0))
+	if n, err := here.ReadFrom(src); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal(n, err)
+	}
+	here.Close()
+	if got, err := io.ReadAll(there); err != nil || string(got) != said[:3] {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+func TestLazyConnErrors(t *testing.T) {
+	read := func(c net.Conn) error { _, err := c.Read(make([]byte, 1)); return err }
+	write := func(c net.Conn) error { _, err := c.Write([]byte(said)); return err }
+	calls := map[string]func(*lazyConn) error{
+		"Read": func(c *lazyConn) error { return read(c) }, "raw read": func(c *lazyConn) error { return read(NewConn(c)) },
+		"Write": func(c *lazyConn) error { return write(c) }, "raw write": func(c *lazyConn) error { return write(NewConn(c)) },
+	}
+	check := func(t *testing.T, prepare func(*lazyConn), want error) {
+		t.Helper()
+		for name, call := range calls {
+			here, _ := lazyPair(t)
+			prepare(here)
+			err := call(here)
+			if ne, ok := err.(net.Error); !ok || !errors.Is(err, want) || ne.Timeout() != errors.Is(want, os.ErrDeadlineExceeded) { //nolint:errorlint // as crypto/tls asks
+				t.Errorf("%s: %#v, want %v", name, err, want)
+			}
+		}
+	}
+	t.Run("late", func(t *testing.T) {
+		check(t, func(c *lazyConn) { _ = c.SetDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded)
+	})
+	calls["Close"], calls["CloseWrite"] = (*lazyConn).Close, (*lazyConn).CloseWrite
+	calls["SetDeadline"] = func(c *lazyConn) error { return c.SetDeadline(time.Time{}) }
+	calls["ReadFrom"] = func(c *lazyConn) error { _, err := c.ReadFrom(strings.NewReader(said)); return err }
+	t.Run("closed bare", func(t *testing.T) { check(t, func(c *lazyConn) { c.Close() }, net.ErrClosed) })
+	t.Run("closed polled", func(t *testing.T) {
+		check(t, func(c *lazyConn) { _ = c.SetDeadline(time.Time{}); c.Close() }, net.ErrClosed)
+	})
+}
+
+// The number of a closed descriptor is the next connection's. Whatever goes on while one is closed must not reach the next.
+func TestClosedLazyConnLeavesItsNumberAlone(t *testing.T) {
+	ln := lazyListener(t, "127.0.0.1:0")
+	for i := range 300 {
+		old, gone := connect(t, ln, ln.Addr().String())
+		there, err := net.Dial("tcp", ln.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var others sync.WaitGroup
+		others.Go(func() {
+			for w := NewWriter(old); ; {
+				if _, err := w.Write([]byte("old")); err != nil {
+					return
+				}
+			}
+		})
+		others.Go(func() { old.Close() })
+		if i%2 == 0 {
+			others.Go(func() { _ = old.SetDeadline(time.Time{}) })
+		}
+		old.Close()
+		next, err := ln.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		others.Wait()
+		_, err = io.WriteString(next, "next")
+		next.Close()
+		got, _ := io.ReadAll(there)
+		there.Close()
+		gone.Close()
+		if err != nil || string(got) != "next" {
+			t.Fatalf("round %d: %.20q, %v", i, got, err)
+		}
+	}
+}
+
+func TestLazyConnAddresses(t *testing.T) {
+	for _, host := range []string{"127.0.0.1", "::1"} {
+		t.Run(host, func(t *testing.T) {
+			if host == "::1" && !nettest.SupportsIPv6() {
+				t.Skip("no IPv6")
+			}
+			ln := lazyListener(t, net.JoinHostPort(host, "0"))
+			here, there := connect(t, ln, ln.Addr().String())
+			for range 2 {
+				if got, want := here.RemoteAddr().String()+" "+here.LocalAddr().String(), there.LocalAddr().String()+" "+there.RemoteAddr().String(); got != want {
+					t.Errorf("%s, want %s", got, want)
+				}
+				here.Close()
+			}
+		})
+	}
+}
+
+// What a listener for both families is told, and one on a link.
+func TestSockaddr(t *testing.T) {
+	for want, in := range map[string]unix.RawSockaddrInet6{
+		"192.0.2.7:0":   {Family: unix.AF_INET6, Addr: [16]byte(net.ParseIP("::ffff:192.0.2.7"))},
+		"[fe80::1%3]:0": {Family: unix.AF_INET6, Addr: [16]byte(net.ParseIP("fe80::1")), Scope_id: 3},
+	} {
+		var s sockaddr
+		if _, err := binary.Encode(s[:], binary.NativeEndian, in); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.tcpAddr(); got.String() != want {
+			t.Errorf("%s, want %s", &got, want)
+		}
+	}
+}
+
+// Tasks start programs, which must not keep a user's connection open.
+func TestLazyConnIsNotInherited(t *testing.T) {
+	here, _ := lazyPair(t)
+	if flags, err := unix.FcntlInt(uintptr(here.fd), unix.F_GETFD, 0); err != nil || flags&unix.FD_CLOEXEC == 0 {
+		t.Errorf("flags %#x, %v", flags, err)
+	}
+}
+
+func TestListenerCloses(t *testing.T) {
+	ln := lazyListener(t, "127.0.0.1:0")
+	own := ln.(*listener)
+	waits := make(chan struct{})
+	tell := sync.OnceFunc(func() { close(waits) })
+	own.attempt = func(fd uintptr) bool { defer tell(); return own.try(fd) }
+	go func() { <-waits; ln.Close() }()
+	if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Accept: %v", err)
+	}
+	if err := ln.Close(); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Close again: %v", err)
+	}
+}
+
+// Nothing of the listener that was taken over stays open.
+func TestListenerFreesItsPort(t *testing.T) {
+	ln := lazyListener(t, "127.0.0.1:0")
+	there, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer there.Close()
+	ln.Close()
+	_ = there.SetDeadline(time.Now().Add(time.Minute))
+	if _, err := there.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("a connection that was never accepted: %v", err)
+	}
+}
+
+// Servers go on after an error that calls itself temporary, and the connection has waited.
+func TestAcceptWithoutDescriptors(t *testing.T) {
+	ln := lazyListener(t, "127.0.0.1:0")
+	there, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer there.Close()
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}); err != nil {
+		t.Fatal(err)
+	}
+	_, err = ln.Accept()
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	var temporary interface{ Temporary() bool }
+	if !errors.Is(err, syscall.EMFILE) || !errors.As(err, &temporary) || !temporary.Temporary() {
+		t.Fatalf("%#v", err)
+	}
+	here, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	here.Close()
+}

@@ -71,10 +71,14 @@ func (r *request) assertion() []byte {
 	if len(r.set.Assertion.names) == 0 || len(r.user) == 0 {
 		return nil
 	}
-	if k := r.signedIn; k != nil && r.set.Assertion.lasting {
+	switch k := r.signedIn; {
+	case k == nil:
+		return r.set.Assertion.value(r.user, r.groups)
+	case r.set.Assertion.lasting:
 		return k.asserted
+	default:
+		return r.set.Assertion.value(r.user, k.groups)
 	}
-	return r.set.Assertion.value(r.user, r.groups)
 }
 
 // appendAssertion tells the engine who asks.

@@ -12,11 +12,24 @@ type cookieLine struct {
 	text  string
 	count uint8
 	ours  [maxPlaces]cookiePlace
-	pass  *knownPass // by which somebody is signed in; nil when nobody is
+	pass  *knownPass // that is among them, and counts for all requests; nil when none is
 
 	secure  bool // the user's connection was TLS
 	name    string
 	session cookie.Token // what sessionOf found for that name
+}
+
+// newCookieLine has a copy of the pass right behind it: both are seldom in the processor's caches, and so are waited for once.
+func newCookieLine(pass *knownPass) *cookieLine {
+	if pass == nil {
+		return new(cookieLine)
+	}
+	both := &struct {
+		line cookieLine
+		pass knownPass
+	}{pass: *pass}
+	both.line.pass, both.pass.value, both.pass.next = &both.pass, "", nil
+	return &both.line
 }
 
 // Bounds of what is remembered: idle connections have to stay small, and browsers whose cookies change all the time gain nothing.
@@ -38,7 +51,6 @@ func (r *request) recallCookies(field int) bool {
 	if k == nil || r.set.User.cookie != "" {
 		return false
 	}
-	// Pass and text are seldom in the processor's caches. Looked at together, they are waited for once.
 	if k.pass != nil && (k.pass.set != r.set || !r.began.Before(k.pass.until)) || k.text != string(line) {
 		return false
 	}
@@ -56,7 +68,7 @@ func (r *request) recallCookies(field int) bool {
 // each other: nothing is noted.
 func (r *request) rememberCookies(session cookie.Token) {
 	c, name := r.conn, r.set.sessionCookie()
-	if k := r.cookieLine; k != nil && k.pass == r.signedIn && k.name == name && k.secure == r.client.secure {
+	if k := r.cookieLine; k != nil && (k.pass == r.signedIn || k.pass == r.passByCookie()) && k.name == name && k.secure == r.client.secure {
 		return
 	}
 	if c.by != nil || !r.KeepAlive || r.cookieFields != 1 || len(r.cookies) > maxPlaces || r.set.User.cookie != "" || c.cookieLines == maxCookieLines {
@@ -66,7 +78,8 @@ func (r *request) rememberCookies(session cookie.Token) {
 	if len(line) > maxCookieLine {
 		return
 	}
-	k := &cookieLine{text: string(line), count: uint8(len(r.cookies)), pass: r.signedIn, secure: r.client.secure, name: name, session: session}
+	k := newCookieLine(r.passByCookie())
+	k.text, k.count, k.secure, k.name, k.session = string(line), uint8(len(r.cookies)), r.client.secure, name, session
 	offset := func(part []byte) uint16 { return uint16(cap(line) - cap(part)) } //nolint:gosec // parts of a slice have less behind them
 	for i := range r.cookies {
 		s := &r.cookies[i]
@@ -77,6 +90,14 @@ func (r *request) rememberCookies(session cookie.Token) {
 	c.cookies = k
 	c.cookieLines++
 	c.shareText(k.text)
+}
+
+// passByCookie is the pass by which the user is signed in, if that depends on the cookies alone.
+func (r *request) passByCookie() *knownPass {
+	if r.inFrame() || r.byProgram() {
+		return nil
+	}
+	return r.signedIn
 }
 
 // shareText has what is remembered of single cookies stand in a text that has them all.

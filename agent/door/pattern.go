@@ -129,7 +129,7 @@ func (p *Pattern) appendName(dst []byte, q *http1.Request) []byte {
 			return dst[:begin]
 		}
 		var segment []byte
-		segment, rest, more = bytes.Cut(rest, []byte("/"))
+		segment, rest, more = cutSegment(rest)
 		at := len(dst)
 		dst = appendUnescaped(dst, segment, false)
 		switch {
@@ -141,6 +141,16 @@ func (p *Pattern) appendName(dst []byte, q *http1.Request) []byte {
 		}
 	}
 	return dst
+}
+
+// cutSegment is bytes.Cut at a slash. Segments are short: that would cost more in calls than in looking.
+func cutSegment(path []byte) (segment, rest []byte, more bool) {
+	for i, c := range path {
+		if c == '/' {
+			return path[:i], path[i+1:], true
+		}
+	}
+	return path, nil, false
 }
 
 // appendParameter appends the first value of a query's parameter, decoded. What is not well-formed

@@ -51,7 +51,7 @@ type request struct {
 	document []byte     // its key; empty when none is named
 	otherKey []byte     // its key where the case of names counts, if that is another one
 	user     []byte     // who asks; empty for nobody that is known
-	groups   string     // of the user, as engines are told: see AssertionSettings.WithGroups
+	groups   string     // of a user without a pass, as engines are told: see AssertionSettings.WithGroups
 	signedIn *knownPass // by which pass
 	refused  *problem   // why it may not go on to an engine; nil when it may
 
@@ -64,8 +64,17 @@ type request struct {
 	scratch []byte // for what is needed in another form than the head has it
 }
 
+// requests have the room that most need right behind them: each further page of memory is waited for.
 var requests = sync.Pool{New: func() any {
-	return &request{scratch: make([]byte, 0, 512), actions: make([]fieldAction, 0, 32), cookies: make([]sessionCookie, 0, 4)}
+	r := new(struct {
+		request
+		documents [1][]byte
+		actions   [32]fieldAction
+		cookies   [4]sessionCookie
+		scratch   [512]byte
+	})
+	r.request = request{asked: grant.Request{Documents: r.documents[:0]}, actions: r.actions[:0], cookies: r.cookies[:0], scratch: r.scratch[:0]}
+	return &r.request
 }}
 
 // maxScratch is what a buffer may have grown to for being kept.

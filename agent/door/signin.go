@@ -45,20 +45,21 @@ func readMark(b [markLen]byte) passMark {
 // knownPass is a pass that was opened on a connection, to be compared from then on. It never changes. What each request looks at
 // comes first: see grant.Holder.
 type knownPass struct {
-	by     *SignInSettings // under which it counts
-	set    *Settings       // likewise: its grants, and what its engines are told
-	outs   *pass.SignOuts
-	keys   *Key                  // the first of those that there were: a removed server's open nothing any more
-	asked  unique.Handle[string] // the host that was asked, as the browser wrote it; all connections have the same few
-	framed bool                  // it is that of a frame, and counts for some requests alone: see framePassOf
+	by    *SignInSettings // under which it counts
+	set   *Settings       // likewise: its grants, and what its engines are told
+	outs  *pass.SignOuts
+	keys  *Key                  // the first of those that there were: a removed server's open nothing any more
+	asked unique.Handle[string] // the host that was asked, as the browser wrote it; all connections have the same few
 
-	mark     *passMark // for the session's owner, who may keep it
-	until    time.Time // by the door's clock
-	recheck  time.Time
-	name     []byte
-	groups   string       // that engines are told of: see AssertionSettings
-	may      grant.Holder // where there are grants
-	asserted []byte       // what engines are told, where that is lasting
+	mark    *passMark // for the session's owner, who may keep it
+	until   time.Time // by the door's clock
+	recheck time.Time
+	name    []byte
+	may     grant.Holder // where there are grants
+
+	groups   string // that engines are told of: see AssertionSettings
+	asserted []byte // what engines are told, where that is lasting
+	framed   bool   // it is that of a frame, and counts for some requests alone: see framePassOf
 
 	value  string
 	lapses time.Time  // before until where the application is strict
@@ -87,7 +88,7 @@ func (d *Door) passKeys() *Key {
 
 // passOf is the pass of whoever asks; nil when there is none that counts. An error says that it may count in a moment.
 func (d *Door) passOf(r *request) (*knownPass, error) {
-	if k := r.cookieLine; k != nil && k.pass != nil && !k.pass.framed && k.pass.counts(r, d.signOuts(), d.passKeys()) {
+	if k := r.cookieLine; k != nil && k.pass != nil && k.pass.counts(r, d.signOuts(), d.passKeys()) {
 		return k.pass, nil // recallCookies has seen that it has not run out
 	}
 	kind := r.signIn.cookieKind()
@@ -185,7 +186,7 @@ func (d *Door) identifyByPass(r *request) *problem {
 	case k == nil && err != nil:
 		return problemPassKey
 	case k != nil:
-		if r.user, r.groups, r.signedIn = k.name, k.groups, k; r.set.Grants != nil {
+		if r.user, r.signedIn = k.name, k; r.set.Grants != nil {
 			r.may = &k.may
 		}
 		if !r.began.Before(k.recheck) && (r.wants() == aPage || k.framed && r.loadsFrame()) {

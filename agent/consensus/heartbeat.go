@@ -15,12 +15,12 @@ type heartbeats struct {
 	every  time.Duration
 
 	answered sync.Map      // raft.ServerID: time.Time of the last answer
-	beat     atomic.Int64  // how many were over at the last answer
-	beaten   chan struct{} // a beat has had its first answer; has room for one
+	beat     atomic.Int64  // how many were over when the last heartbeat was sent
+	beating  chan struct{} // the first heartbeat of a beat is being sent; has room for one
 }
 
 func newHeartbeats(election time.Duration) *heartbeats {
-	return &heartbeats{origin: time.Now(), every: election * 2 / 5, beaten: make(chan struct{}, 1)}
+	return &heartbeats{origin: time.Now(), every: election * 2 / 5, beating: make(chan struct{}, 1)}
 }
 
 // lastAnswer is zero for a server that has given none.
@@ -39,30 +39,43 @@ func (h *heartbeats) due(id raft.ServerID) time.Time {
 	return last.Add(h.every - last.Sub(h.origin)%h.every)
 }
 
-// awaitHeartbeat holds one back until it is due. It returns false if the term ends first: the heartbeat would put the next election off.
-func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
-	t, left := s.term.now(), time.Until(s.heartbeats.due(id))
-	return t.ctx == nil || left <= 0 || waitFor(s.life, t.ctx.Done(), left) && t.ctx.Err() == nil
+// lastBeatWithin is how long it takes until the last beat within that time; all of it if there is none.
+func (h *heartbeats) lastBeatWithin(d time.Duration, now time.Time) time.Duration {
+	if left := d - now.Add(d).Sub(h.origin)%h.every; left > 0 {
+		return left
+	}
+	return d
 }
 
-// heartbeatAnswered is told when a server has answered a heartbeat.
-func (s *Store) heartbeatAnswered(id raft.ServerID) {
-	h, now := s.heartbeats, time.Now()
-	h.answered.Store(id, now)
-	if beat := int64(now.Sub(h.origin) / h.every); h.beat.Swap(beat) != beat {
+// untilRepeat has a repeat go with a heartbeat, when the process is awake anyway.
+func (s *Store) untilRepeat() time.Duration {
+	return s.heartbeats.lastBeatWithin(repeatAfter, time.Now())
+}
+
+// awaitHeartbeat holds one back until it is due. It returns false if the term ends first: the heartbeat would put the next election off.
+func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
+	h := s.heartbeats
+	if t, left := s.term.now(), time.Until(h.due(id)); t.ctx != nil && left > 0 && (!waitFor(s.life, t.ctx.Done(), left) || t.ctx.Err() != nil) {
+		return false
+	}
+	if beat := int64(time.Since(h.origin) / h.every); h.beat.Swap(beat) != beat {
 		select {
-		case h.beaten <- struct{}{}:
+		case h.beating <- struct{}{}:
 		default:
 		}
 	}
+	return true
 }
 
-// recallHeartbeats has Raft ask for the next heartbeats as soon as the last ones are answered, while the process is awake:
-// its own timers would wake it once more for each follower. They remain for when no answer comes.
+// heartbeatAnswered is told when a server has answered a heartbeat.
+func (s *Store) heartbeatAnswered(id raft.ServerID) { s.heartbeats.answered.Store(id, time.Now()) }
+
+// recallHeartbeats has Raft ask for the next heartbeats before the last ones are answered. It would set a timer for each follower
+// else, which wakes the process even if it was stopped meanwhile.
 func (s *Store) recallHeartbeats(t term) {
 	for {
 		select {
-		case <-s.heartbeats.beaten:
+		case <-s.heartbeats.beating:
 			s.raft.VerifyLeader() // its outcome is of no interest
 		case <-t.ctx.Done():
 			return

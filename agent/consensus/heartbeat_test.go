@@ -48,6 +48,22 @@ func TestWhenHeartbeatsAreDue(t *testing.T) {
 	}
 }
 
+func TestRepeatsGoWithHeartbeats(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ election, now, want time.Duration }{
+		{400 * ms, 0, 960 * ms},
+		{400 * ms, 70 * ms, 890 * ms},
+		{400 * ms, 120 * ms, 1000 * ms},
+		{5000 * ms, 70 * ms, 1000 * ms}, // none comes so soon
+		{5000 * ms, 1500 * ms, 500 * ms},
+	} {
+		h := newHeartbeats(c.election)
+		if got := h.lastBeatWithin(time.Second, h.origin.Add(c.now)); got != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
 // TestRefusedHeartbeatDeposesNobody: such an answer may be to a heartbeat of an earlier term, which a cut has kept on its way.
 func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// repeatAfter is how long a follower goes without hearing again what it knows.
+// repeatAfter is how long a follower goes without hearing again what it knows, at most.
 const repeatAfter = time.Second
 
 // repeats holds back what Raft tells each follower every 50 to 100 ms though nothing is new: which entry is the last, and
@@ -46,14 +46,14 @@ func (r *repeats) endEntry() {
 	r.entries--
 }
 
-// await waits while the follower knows what the request says, for repeatAfter at most.
-func (r *repeats) await(id raft.ServerID, req *raft.AppendEntriesRequest) {
+// await waits while the follower knows what the request says, for as long as longest says at most.
+func (r *repeats) await(id raft.ServerID, req *raft.AppendEntriesRequest, longest func() time.Duration) {
 	news := r.news.listen()
 	r.mu.Lock()
 	known := len(req.Entries) == 0 && r.entries == 0 && r.told[id] == knowledgeOf(req)
 	r.mu.Unlock()
 	if known {
-		waitFor(context.Background(), news, repeatAfter)
+		waitFor(context.Background(), news, longest())
 	}
 }
 

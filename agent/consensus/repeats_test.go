@@ -39,7 +39,7 @@ func TestRepeatsAreHeldBack(t *testing.T) {
 				step.before()
 			}
 			began := time.Now()
-			r.await("b", step.req)
+			r.await("b", step.req, func() time.Duration { return repeatAfter })
 			if took := time.Since(began); took != step.waits {
 				t.Errorf("%s: waited %v, not %v", step.name, took, step.waits)
 			}

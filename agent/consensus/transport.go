@@ -37,6 +37,8 @@ type localServer interface {
 	awaitReachable(raft.ServerID)
 	// awaitHeartbeat waits until the next one is due; false: it is not to be sent any more.
 	awaitHeartbeat(raft.ServerID) bool
+	// untilRepeat is how long a request may be held back that says nothing new.
+	untilRepeat() time.Duration
 	// heartbeatAnswered is told when a server has answered a heartbeat.
 	heartbeatAnswered(raft.ServerID)
 	// diskHangs reports whether this server's disk hangs.
@@ -207,7 +209,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 		return withFreshConn(func() error { return t.heartbeat(id, to, req, resp) })
 	}
 	t.local.awaitReachable(id)
-	t.repeats.await(id, req)
+	t.repeats.await(id, req, t.local.untilRepeat)
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
 	t.repeats.answered(id, req, err == nil && resp.Success)
 	if n := len(req.Entries); n > 0 && err == nil {

@@ -46,7 +46,7 @@ const (
 // Times that do not follow from node.fail_after.
 const (
 	watchInterval = 100 * time.Millisecond
-	restInterval  = 2 * watchInterval      // while no inquiry can be due sooner
+	restInterval  = 250 * time.Millisecond // while no inquiry can be due sooner; every other one ends with other chores
 	checkEvery    = time.Second            // the connections on which a request waits, by the kernel
 	askAgain      = 500 * time.Millisecond // an agent that is not reachable, after the first inquiry
 	askAgainMost  = 4 * time.Second        // and after many; see askPause

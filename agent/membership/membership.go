@@ -17,8 +17,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// refreshInterval is how often Peers takes up new loads, and changes that memberlist does not report.
-const refreshInterval = 200 * time.Millisecond
+// How often Peers takes up new loads, and changes that memberlist does not report.
+const (
+	refreshInterval = 200 * time.Millisecond
+	restingInterval = time.Second // while memberlist tells of no state, and reports have no news
+)
 
 // How long leaving may take when the caller sets no deadline.
 const (
@@ -106,11 +109,28 @@ func (m *Membership) Run(ctx context.Context) error {
 		for _, t := range m.refresh(ctx) {
 			joins.syncSuspect(ctx, t)
 		}
-		select {
-		case <-m.refreshNow:
-		case <-cadence.Next(refreshInterval):
-		case <-ctx.Done():
+		if !m.awaitRefresh(ctx) {
 			return nil
+		}
+	}
+}
+
+// awaitRefresh waits until one is due; false when ctx has ended.
+func (m *Membership) awaitRefresh(ctx context.Context) bool {
+	due, news := cadence.Next(restingInterval), m.reports.news
+	if m.isStirred() {
+		due, news = cadence.Next(refreshInterval), nil
+	}
+	for {
+		select {
+		case <-news:
+			due, news = cadence.Next(refreshInterval), nil
+		case <-due:
+			return true
+		case <-m.refreshNow:
+			return true
+		case <-ctx.Done():
+			return false
 		}
 	}
 }
@@ -173,7 +193,8 @@ func (m *Membership) logTransition(t transition) {
 
 // Peers lists every node that gossip has known within the last 24 hours, including
 // this one, sorted by ID, with the highest boot of each. The list is shared: do not
-// modify it. Its loads are up to 0.2 s older than the newest report.
+// modify it. What its loads say of engines and refusals is up to 0.2 s older than the newest
+// report, the rest up to a second.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
 // Peer looks one node up in Peers.

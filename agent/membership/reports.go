@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
+	"reflect"
 	"slices"
 	"sort"
 	"strings"
@@ -45,6 +46,11 @@ func (r report) newer(old report) bool {
 		return r.Boot > old.Boot
 	}
 	return r.Load.Seq > old.Load.Seq
+}
+
+// hasNews reports whether r says something of engines or refusals that an earlier report of the same node did not.
+func (r report) hasNews(old report) bool {
+	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !reflect.DeepEqual(r.Load.Engines, old.Load.Engines)
 }
 
 var healthCodes = []peer.Health{0: "", 1: peer.Healthy, 2: peer.Unhealthy, 3: peer.Dead, busyCode: peer.Unhealthy}
@@ -263,6 +269,7 @@ type reports struct {
 	nodes   func() int // alive, this one included
 	metrics *metrics
 	queue   memberlist.TransmitLimitedQueue
+	news    chan struct{} // a report had some; has room for one
 
 	mu       sync.Mutex
 	byNode   map[peer.ID]storedReport
@@ -278,7 +285,7 @@ type storedReport struct {
 }
 
 func newReports(c Config, nodes func() int, m *metrics) *reports {
-	r := &reports{self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, byNode: make(map[peer.ID]storedReport)}
+	r := &reports{self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, news: make(chan struct{}, 1), byNode: make(map[peer.ID]storedReport)}
 	r.queue = memberlist.TransmitLimitedQueue{NumNodes: nodes, RetransmitMult: reportMult}
 	return r
 }
@@ -291,8 +298,16 @@ func (r *reports) publish(l peer.Load) {
 	r.seq++
 	l.Seq, l.Received = r.seq, r.now()
 	own := fit(report{ID: r.self, Boot: r.boot, Load: l})
-	r.byNode[r.self] = storedReport{own, encodeReport(own)}
+	r.keep(storedReport{own, encodeReport(own)})
 	r.unsent = true
+}
+
+// keep is called with the lock held.
+func (r *reports) keep(newest storedReport) {
+	if newest.hasNews(r.byNode[newest.ID].report) {
+		signal(r.news)
+	}
+	r.byNode[newest.ID] = newest
 }
 
 // broadcasts gives memberlist what to put into a packet, at most limit bytes.
@@ -347,7 +362,7 @@ func (r *reports) store(raw []byte) (id peer.ID, news bool) {
 		return "", false
 	}
 	got.Load.Received = r.now()
-	r.byNode[got.ID] = storedReport{got, raw}
+	r.keep(storedReport{got, raw})
 	r.metrics.reportsReceived.Inc()
 	return got.ID, true
 }

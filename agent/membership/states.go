@@ -61,9 +61,13 @@ func (m *Membership) stir() {
 	}
 }
 
+func (m *Membership) isStirred() bool {
+	return time.Since(time.Unix(0, m.stirred.Load())) <= stirredFor
+}
+
 // states are the nodes as memberlist has them. It gossips each change, so while it sends none it need not be asked.
 func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
-	if time.Since(time.Unix(0, m.stirred.Load())) > stirredFor && time.Since(m.queried.at) < queryAnyway {
+	if !m.isStirred() && time.Since(m.queried.at) < queryAnyway {
 		return m.queried.peers, nil
 	}
 	m.queried = queried{}

@@ -61,6 +61,9 @@ func idleCluster(ctx context.Context, args []string, out, progress io.Writer) er
 	return r.Finish([]string{fmt.Sprintf("3 nodes; %d rounds of %s", rounds, d)}, []report.Table{t}, goals...)
 }
 
+// forming is for how long a new cluster is not idle: it gives out votes and keys, and looks closely at who has joined.
+const forming = 15 * time.Second
+
 // idling is the percentage of a core that a leader takes in each round, without tasks and with them.
 type idling struct{ bare, planted []float64 }
 
@@ -71,23 +74,23 @@ func idlingOf(ctx context.Context, r *report.Run, binary string, tasks, rounds i
 			return err
 		}
 		r.Say("%s without tasks", filepath.Base(binary))
-		if out.bare, err = p.restInRounds(ctx, rounds, d); err != nil {
+		if out.bare, err = p.restInRounds(ctx, forming, rounds, d); err != nil {
 			return err
 		}
 		r.Say("%s with %d tasks", filepath.Base(binary), tasks)
 		if err := p.plant(ctx, tasks, time.Now().Add(far)); err != nil {
 			return err
 		}
-		out.planted, err = p.restInRounds(ctx, rounds, d)
+		out.planted, err = p.restInRounds(ctx, idleSettle, rounds, d)
 		return err
 	})
 	return out, err
 }
 
-// restInRounds is the percentage of a core that the central node takes in each round.
-func (p *planner) restInRounds(ctx context.Context, rounds int, d time.Duration) ([]float64, error) {
+// restInRounds is the percentage of a core that the central node takes in each round, once it has settled.
+func (p *planner) restInRounds(ctx context.Context, settle time.Duration, rounds int, d time.Duration) ([]float64, error) {
 	central := []int{p.Agents[p.at].PID()}
-	from, err := markAfter(ctx, idleSettle, central)
+	from, err := markAfter(ctx, settle, central)
 	if err != nil {
 		return nil, err
 	}

@@ -49,6 +49,34 @@ func TestLoadReachesAll(t *testing.T) {
 	}
 }
 
+// In a cluster at rest, what placement goes by is taken up as soon as ever, and the rest within a second.
+func TestNewsOfReportsAreTakenUpSoon(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *cluster) {
+		c.settle(5 * time.Second)
+		time.Sleep(time.Minute)
+		from, to := c.nodes[0], c.nodes[1]
+		l := peer.Load{Engines: []peer.EngineLoad{{Name: "shiny", Health: peer.Healthy}}}
+		for i := range 30 {
+			time.Sleep(time.Duration(i) * 37 * time.Millisecond)
+			longest := refreshInterval
+			switch l.CPUPermille = i + 1; i % 3 {
+			case 0:
+				l.Engines[0].Sessions++
+			case 1:
+				l.Refuses += "!"
+			case 2:
+				longest = restingInterval
+			}
+			from.m.Report(l)
+			for _, nd := range []*node{from, to} {
+				boot, _ := nd.m.Peer(from.id)
+				c.within(3*time.Second, "arrived", func() bool { return nd.m.reports.load(from.id, boot.Boot).CPUPermille == l.CPUPermille })
+				c.within(longest+longest/10, "taken up", func() bool { p, _ := nd.m.Peer(from.id); return p.Load.CPUPermille == l.CPUPermille })
+			}
+		}
+	})
+}
+
 // The budget holds even with the largest reports every second.
 func TestTrafficIsBounded(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {

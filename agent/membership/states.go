@@ -67,7 +67,7 @@ func (m *Membership) isStirred() bool {
 
 // states are the nodes as memberlist has them. It gossips each change, so while it sends none it need not be asked.
 func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
-	if !m.isStirred() && time.Since(m.queried.at) < queryAnyway {
+	if !m.isStirred() && time.Since(m.queried.at) < queryAnyway-restingInterval/2 { // the next refresh would be too late
 		return m.queried.peers, nil
 	}
 	m.queried = queried{}

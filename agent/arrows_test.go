@@ -21,7 +21,7 @@ const module = "github.com/ushercluster/usher/"
 var layers = [][]string{
 	0: { // vocabulary, and what could serve any program
 		"fsm/peer", "agent/datadir", "agent/logs", "transport/rawio", "agent/door/proxyproto", "agent/backup", "agent/scrub", "agent/durable", "agent/internal/egress", "agent/internal/cadence", "agent/internal/deadline", "agent/scheduler/output", "agent/charset", "agent/content",
-		"agent/door/corpus", "agent/race", "fsm/seatoracle", "agent/oidc/oidctest", "agent/locale", "agent/ldap/ldaptest", "agent/kerberos/kerberostest", "agent/account", "agent/saml/samltest",
+		"agent/door/corpus", "agent/testtier", "fsm/seatoracle", "agent/oidc/oidctest", "agent/locale", "agent/ldap/ldaptest", "agent/kerberos/kerberostest", "agent/account", "agent/saml/samltest",
 	},
 	1: {"fsm", "transport", "transport/memnet", "agent/api", "agent/door/http1", "agent/yamlfile", "agent/keypair", "agent/internal/inquiry", "agent/library/folder", "agent/library/archive", "agent/door/cookie", "agent/door/trunk"},
 	2: { // parts that do not know each other
@@ -57,7 +57,7 @@ var plain = []string{
 
 // forTests are packages that only tests import, and who else may.
 var forTests = map[string][]string{
-	"transport/memnet": {"agent/clustertest"}, "agent/door/corpus": nil, "agent/race": nil, "fsm/seatoracle": nil, "agent/oidc/oidctest": {"cmd/usher"}, "agent/ldap/ldaptest": nil, "agent/kerberos/kerberostest": nil, "agent/saml/samltest": nil,
+	"transport/memnet": {"agent/clustertest"}, "agent/door/corpus": nil, "agent/testtier": nil, "fsm/seatoracle": nil, "agent/oidc/oidctest": {"cmd/usher"}, "agent/ldap/ldaptest": nil, "agent/kerberos/kerberostest": nil, "agent/saml/samltest": nil,
 }
 
 // confined are libraries that one package alone may import.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 	"github.com/ushercluster/usher/scripts/devtools"
 )
@@ -282,7 +282,7 @@ func (c chromiumTab) hasWindow(title string) bool {
 // TestBrowserInAFrame: a dashboard in another site's frame signs in, keeps its session and uploads, in a browser that keeps no cookies
 // of third parties. No other site shows it, and none speaks for its user.
 func TestBrowserInAFrame(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	f, trust := newFramedBoard(t)
 	c := browser.Start(t, trust, "--test-third-party-cookie-phaseout")
 	f.try(chromiumTab{c, c.Open("about:blank")})

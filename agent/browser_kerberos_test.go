@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/ldap/ldaptest"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
@@ -115,7 +115,7 @@ kdc = FILE:DIR/log
 // TestBrowserHasATicket: in a domain, Chromium and curl are signed in without a question. Outside of it the form takes a password, and
 // no window of the browser's own asks for one.
 func TestBrowserHasATicket(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	const host = "bi.example"
 	keytab := startDomain(t, "HTTP/"+host, "HTTP/127.0.0.1") // Chromium takes the address for the host's name, because it does not look for it
 	people := ldaptest.New(t,

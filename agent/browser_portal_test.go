@@ -4,13 +4,13 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
 // TestPortalInBrowser: somebody finds a document, marks it, opens it, and ends the session, at a desk and on a phone, and without script.
 func TestPortalInBrowser(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	c, b := browser.Start(t), newBrowsed(t)
 	for document, spec := range map[string]api.CatalogueSpec{
 		"sales": {Title: "Sales today", Text: "What was sold since midnight", Category: "Business"}, "people": {Category: "Business"}, "evil": {Title: evil, Text: evil, Category: evil},

@@ -24,8 +24,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/agent/saml/samltest"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 	"github.com/ushercluster/usher/scripts/devtools"
 )
@@ -136,7 +136,7 @@ func newSitesCertificate(t *testing.T, hosts ...string) (cert, key, trust string
 
 // TestBrowserSignsIn: a person signs in, works with three applications, and signs out.
 func TestBrowserSignsIn(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	sites := signInSites()
 	cert, key, trust := newSitesCertificate(t, sites[0].host, sites[1].host, sites[2].host)
 	c := browser.Start(t, trust)
@@ -242,7 +242,7 @@ func (b *browsed) untilClosed(t *testing.T, s *site) {
 
 // TestBrowserSignsInBySAML: the provider's page posts its answer from another site, so that the browser sends no cookies along.
 func TestBrowserSignsInBySAML(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	s := signInSites()[0]
 	cert, key, trust := newSitesCertificate(t, s.host)
 	c := browser.Start(t, trust)

@@ -17,8 +17,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/engine/builtin"
-	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/scripts/browser"
 )
@@ -165,7 +165,7 @@ func (b *browsed) visit(t *testing.T, user string) bool {
 
 // TestBrowsers drives a real one against a real agent, in some ten seconds.
 func TestBrowsers(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	c := browser.Start(t)
 	b := newBrowsed(t)
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -10,14 +10,14 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/oidc"
 	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
 // TestAdministratorsBrowser has a real browser sign in at a console whose door is another site for it: localhost and 127.0.0.1 are two. So
 // it shows that cookies go where they have to, and then gives a terminal its user's rights.
 func TestAdministratorsBrowser(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	b := newBrowsed(t)
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-memdb"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/seatoracle"
 )
 
@@ -25,7 +25,7 @@ var (
 // compares them after every step.
 func TestSeatsAgreeWithTheOracle(t *testing.T) {
 	n := *histories
-	if race.Enabled {
+	if testtier.Race {
 		n = (n + 9) / 10
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // all is garbage soon: half of the time would go into finding that out

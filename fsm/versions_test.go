@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/released"
 )
 
@@ -24,7 +24,7 @@ var alterations = flag.Int("versions.alterations", 10, "how many altered command
 // TestTwoVersionsAgree applies one log by the released version and by this one, as servers do while a cluster is upgraded:
 // the log of the released level, and behind each command altered ones. All results and all states have to be equal.
 func TestTwoVersionsAgree(t *testing.T) {
-	race.Alone(t, "it builds the released version")
+	testtier.E2E(t, "it builds the released version")
 	source := released.Source(t.Context(), t)
 	program, err := os.ReadFile(filepath.Join("testdata", "replay", "main.go"))
 	if err == nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -238,7 +238,7 @@ func TestModifiedTokensAreRefused(t *testing.T) {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	tried, enough := 0, *mutations
-	if race.Enabled {
+	if testtier.Race {
 		enough /= 10
 	}
 	for tried < enough {

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -161,7 +161,7 @@ func resident(t *testing.T) int64 {
 // of writes while all wake.
 func TestManyWaiters(t *testing.T) {
 	n := *manyWaiters
-	if race.Enabled {
+	if testtier.Race {
 		n = min(n, 200) // each is ten times as slow
 	}
 	var limit unix.Rlimit
@@ -195,7 +195,7 @@ func TestManyWaiters(t *testing.T) {
 				t.Errorf("%d goroutines for %d waiters", more, n)
 			}
 			fmt.Printf("%d %s: %d bytes each, resident %d; for 10,000: %.0f MB\n", n, t.Name(), each, eachRSS, float64(each)/100)
-			if each > waiterGoal && !race.Enabled { // which takes memory of its own
+			if each > waiterGoal && !testtier.Race { // which takes memory of its own
 				t.Errorf("%d bytes for each of %d waiters, goal %d", each, n, waiterGoal)
 			}
 			k.wakeAll(fds, streams)
@@ -259,7 +259,7 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) {
 	if len(took) >= 10 { // of up to 100 the percentile is the longest, and a busy machine may stop for any one
 		p99 = min(p99, took[len(took)-2])
 	}
-	if p99 > writeGoal && !race.Enabled {
+	if p99 > writeGoal && !testtier.Race {
 		k.Errorf("writes take %v while all are woken, goal %v", p99, writeGoal)
 	}
 }

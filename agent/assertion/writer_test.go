@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // testKeys are two that engines read, and the certificates 1 and 2.
@@ -237,7 +237,7 @@ func TestEveryNodeHasTheSameCertificate(t *testing.T) {
 }
 
 func TestKnownUsersCostNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	for kind := range products() {
 		w := writer(t, kind, "", time.Now)
 		name := []byte("ada@corp.example")

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // everything keeps what is written to it.
@@ -91,7 +91,7 @@ func sendSecret(t *testing.T, c *Cluster, client *api.Client) {
 // TestCanaries plants secrets by every way in and looks for them in all that an agent writes: Raft's
 // log, snapshots, the copy of the state, backups, logs, the debug pages and the API's answers.
 func TestCanaries(t *testing.T) {
-	race.Alone(t, "it looks through a hundred MB byte by byte")
+	testtier.Slow(t, "it looks through a hundred MB byte by byte")
 	const engineSecret, query, bearer, open = "canary-of-the-engine-5150", "canary-in-a-query-5151", "canary-of-a-user-5152", "canary-that-is-no-secret"
 	synctest.Test(t, func(t *testing.T) {
 		var written everything

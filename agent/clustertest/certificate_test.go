@@ -20,8 +20,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport"
 )
@@ -179,7 +179,7 @@ func TestCertificateByAWrongClock(t *testing.T) {
 // passes, so that they and the certificates are renewed. No request fails, and in the end the old CA's
 // word is worth nothing.
 func TestKeysChangeUnderLoad(t *testing.T) {
-	race.Alone(t, "ten thousand requests")
+	testtier.Slow(t, "ten thousand requests")
 	synctest.Test(t, func(t *testing.T) {
 		var clock later
 		c := New(t, 4, clock.use, func(n *Node) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -65,7 +65,7 @@ func (w *wrongClock) set(ahead time.Duration) { w.ahead.Store(int64(ahead)) }
 // it. It costs lateness at most: after some minutes it runs each minute again, no run was lost or doubled, and the
 // cluster's time is right. The clock of the central node is a.
 func TestWrongClocks(t *testing.T) {
-	race.Alone(t, "hours of a cluster's time")
+	testtier.Slow(t, "hours of a cluster's time")
 	type all []*wrongClock
 	for _, tt := range []struct {
 		name   string

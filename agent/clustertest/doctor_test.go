@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/doctor"
 	"github.com/ushercluster/usher/agent/examiner"
 	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // verdicts are those of the checks that do not depend on the machine that tests run on.
@@ -165,7 +165,7 @@ func contents(t *testing.T, dir string) map[string]string {
 
 // Nothing that is secret leaves an agent by its pages, even where it stands in the log.
 func TestDebugPagesHoldNoSecrets(t *testing.T) {
-	race.Alone(t, "half a minute of regular expressions under the race detector")
+	testtier.Slow(t, "half a minute of regular expressions under the race detector")
 	const secret = "planted-engine-secret-5150"
 	synctest.Test(t, func(t *testing.T) {
 		ring := new(logs.Ring)

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 var (
@@ -34,7 +34,7 @@ var (
 // state, each version can be read, and nobody has ever seen bytes that nobody wrote, or an older version after a newer one.
 func TestLibraryFaults(t *testing.T) {
 	seeds := uint64(*librarySeeds)
-	if race.Enabled {
+	if testtier.Race {
 		seeds = 1
 	}
 	for seed := range seeds {

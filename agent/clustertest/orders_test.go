@@ -12,8 +12,8 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -139,7 +139,7 @@ func ordersOf(nodes, steps int, actions ...action) []order {
 // can be changed: at once after a removal that was not refused, and after kills when the nodes are back, or when usher
 // recover was run because they never come. The shortest order that does not is the one that fails.
 func TestOrdersOfChanges(t *testing.T) {
-	race.Alone(t, "hundreds of clusters")
+	testtier.Slow(t, "hundreds of clusters")
 	all := []action{actRemove, actLeave, actDrain, actStandby, actKill, actReturn}
 	votes := []action{actRemove, actLeave, actKill, actReturn} // the others take no vote
 	for steps := 1; steps <= max(*orderSteps, 2); steps++ {

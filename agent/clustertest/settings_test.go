@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -86,7 +86,7 @@ func TestEverySettingIsFeltOnEveryNode(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	race.Alone(t, "a minute under the race detector, nine seconds without")
+	testtier.Slow(t, "a minute under the race detector, nine seconds without")
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, 3)
 		for _, r := range changes {

@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/oidc"
 	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/agent/vault"
 )
 
@@ -280,7 +280,7 @@ func TestConsoleAsksWhoSignedIn(t *testing.T) {
 // answer of a login in its hands. Nobody sees an error page or is somebody else, and the provider is asked again only by those who
 // have lost an answer; it knows them by then, without a password.
 func TestSignInWhileDoorsDie(t *testing.T) {
-	race.Alone(t, "a thousand users")
+	testtier.Slow(t, "a thousand users")
 	synctest.Test(t, func(t *testing.T) {
 		s := newSignInSite(t)
 		var all sync.WaitGroup

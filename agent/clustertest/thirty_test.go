@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // dials are those that agents made, by protocol; handshakes are those of them that got as far.
@@ -89,7 +89,7 @@ var scaleCounts = flag.Bool("scale", false, "count the dials of thirty agents wh
 // all start together. When each dialled whomever it missed without measure, and all asked the same few about it, eight silent
 // ones made 13,000 dials and 4,800 handshakes.
 func TestThirtyAgents(t *testing.T) {
-	race.Alone(t, "thirty agents")
+	testtier.Slow(t, "thirty agents")
 	const size, watched = 30, 12 * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, size)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/consensus/crash"
 	"github.com/ushercluster/usher/agent/consensus/pulse"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -253,7 +253,7 @@ func TestSecondInRank(t *testing.T) {
 // TestLeadersThatCrashAgainAndAgain has two of five machines that die whenever they
 // lead, under load, and that get the central role again and again.
 func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
-	race.Alone(t, "takes five times as long under the race detector")
+	testtier.Slow(t, "takes five times as long under the race detector")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -502,7 +502,7 @@ func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
 
 // TestWhoeverLeadsCrashes kills the leader of five as soon as there is one, under load.
 func TestWhoeverLeadsCrashes(t *testing.T) {
-	race.Alone(t, "takes five times as long under the race detector")
+	testtier.Slow(t, "takes five times as long under the race detector")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()

@@ -8,14 +8,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // TestAFollowerThatReturns is cut off under writes, and has all of them two seconds after
 // the cut has healed, however long it was away and whoever leads then.
 func TestAFollowerThatReturns(t *testing.T) {
-	race.Alone(t, "takes five times as long under the race detector")
+	testtier.Slow(t, "takes five times as long under the race detector")
 	for _, c := range []struct {
 		name  string
 		away  time.Duration

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
 // TestEveryPageIsAccessible has Chromium look at all that TestPages compares, wide and narrow, light and dark, and at a dialog.
 func TestEveryPageIsAccessible(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	c := &changing{api: testCluster()}
 	url := c.start(t)
 	b := browser.Start(t)

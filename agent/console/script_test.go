@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
@@ -70,7 +70,7 @@ func (c *changing) start(t *testing.T) string {
 
 // TestScript drives a real browser: what its script does with pages that change, and with people.
 func TestScript(t *testing.T) {
-	race.Alone(t, "starts a browser")
+	testtier.E2E(t, "starts a browser")
 	c := &changing{api: testCluster()}
 	url := c.start(t)
 	b := browser.Start(t)

@@ -3,7 +3,7 @@ package document
 import (
 	"testing"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 func TestKey(t *testing.T) {
@@ -49,7 +49,7 @@ func FuzzFold(f *testing.F) {
 }
 
 func TestFoldAllocatesNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	name := []byte(`Finanzen\Übersicht 2026.qvw`)
 	b := make([]byte, 0, 64)
 	if n := testing.AllocsPerRun(100, func() { b = Names{IgnoreCase: true}.Fold(append(b[:0], name...), 0) }); n != 0 {

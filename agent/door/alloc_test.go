@@ -12,7 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/document"
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/rawio"
@@ -202,7 +202,7 @@ func (v *visitor) visit() []byte {
 }
 
 func TestFastPathAllocatesNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	for i, names := range []document.Names{{}, {IgnoreCase: true}, {}, {}, {}, {}, {}, {}} {
 		settings := DefaultSettings()
 		settings.Session.Names = names

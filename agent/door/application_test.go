@@ -14,7 +14,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -68,7 +68,7 @@ func TestApplicationAtHost(t *testing.T) {
 			t.Errorf("%.40q is %q, want %q", host, got, want)
 		}
 	}
-	if race.Enabled {
+	if testtier.Race {
 		return
 	}
 	for host := range hosts {

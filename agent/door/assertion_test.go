@@ -16,7 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // headEngine keeps the head of the last request.
@@ -209,7 +209,7 @@ func TestPublicKeys(t *testing.T) {
 }
 
 func TestKnownUsersAllocateNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	settings := DefaultSettings()
 	settings.User, settings.Assertion = UserHeader("X-Token", false), assertTold("X-WEBAUTH-USER")
 	p := newPairWith(t, func(c *Config) { c.Settings, c.Identify = func() *Settings { return settings }, identifyByWord })

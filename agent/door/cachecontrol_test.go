@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 func TestKeepFromSharedCaches(t *testing.T) {
@@ -50,7 +50,7 @@ func TestCachesGetNoSession(t *testing.T) {
 
 // TestPrivateAnswersAllocateNothing: most engines say how long browsers may keep an answer.
 func TestPrivateAnswersAllocateNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	settings := DefaultSettings()
 	settings.Grants = grants("all * anyone")
 	for says, want := range map[string]string{

@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/door/corpus"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -75,7 +75,7 @@ func (r *recorder) settled(right func([]corpus.Seen) bool) []corpus.Seen {
 // short one, at the owner and by way of it: of each case the engine sees what the corpus says,
 // and nothing else.
 func TestCorpus(t *testing.T) {
-	race.Alone(t, "thousands of requests")
+	testtier.Slow(t, "thousands of requests")
 	all, err := corpus.Load()
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestCorpus(t *testing.T) {
 
 // TestCorpusOverHTTP2 asks by HTTP/2 what it can say of the corpus. The decisions are the same, on the slow path and the fast one.
 func TestCorpusOverHTTP2(t *testing.T) {
-	race.Alone(t, "thousands of requests")
+	testtier.Slow(t, "thousands of requests")
 	all, err := corpus.Load()
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/pass"
 	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 const (
@@ -456,7 +456,7 @@ func TestFrameOfAnApplicationAtAPath(t *testing.T) {
 
 // TestFramedFastPath: a frame's requests cost no allocation either.
 func TestFramedFastPath(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	settings := DefaultSettings()
 	settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Frames: framesOf(t, intranet)}
 	outs := &pass.SignOuts{}

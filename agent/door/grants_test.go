@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/grant"
 	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -277,7 +277,7 @@ func TestUsersOfAHeader(t *testing.T) {
 }
 
 func TestGrantsAllocateNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	settings := DefaultSettings()
 	fenced(settings)
 	settings.Grants = grants("sales ?ales* anyone", "reports /reports/* anyone")

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -38,7 +38,7 @@ func newPairAmong(tb testing.TB, nodes int) *pair {
 // nodes. The processor time of this process is compared, less what engine and user take of it,
 // in short rounds by turns. The median of the rounds counts: the machine's speed changes between them.
 func TestRequestsCostTheSameAmongManyNodes(t *testing.T) {
-	race.Alone(t, "the race detector takes most of the time")
+	testtier.Slow(t, "the race detector takes most of the time")
 	engine := newBareEngine(t)
 	c, err := net.Dial("tcp", engine.Host())
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -120,7 +120,7 @@ func memory() int64 {
 
 // An idle WebSocket in cleartext, its session with it, takes less than 1.45 KB.
 func TestIdleWebSocketIsSmall(t *testing.T) {
-	race.Alone(t, "the race detector takes memory")
+	testtier.SkipUnderRace(t, "the race detector takes memory")
 	const n = 1000
 	var files unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil || files.Cur < 5*n {

@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // TestTwoHundredThousandSessions: an owner keeps as many as one node may have, exactly
 // counted, in under 300 bytes each, and ends them all in one sweep.
 func TestTwoHundredThousandSessions(t *testing.T) {
-	race.Alone(t, "the race detector's memory is not ours")
+	testtier.SkipUnderRace(t, "the race detector's memory is not ours")
 	const sessions, documents, users = 200_000, 500, 20_000
 	now := time.Unix(1_800_000_000, 0)
 	set := DefaultSettings()

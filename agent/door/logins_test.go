@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // logins is an engine that logs in connections, as NTLM does in three steps (MS-NTHT 2.1):
@@ -135,7 +135,7 @@ func (v *caller) visit() {
 // is ever answered in another's name, and a login lasts as long as the connection.
 func TestNobodyGetsAnothersLogin(t *testing.T) {
 	users := 1000
-	if race.Enabled {
+	if testtier.Race {
 		users = 100
 	}
 	bubble(t, 2, func(s *site) {

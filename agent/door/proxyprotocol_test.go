@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/transport/memnet"
 	"github.com/ushercluster/usher/transport/rawio"
 )
@@ -285,7 +285,7 @@ func TestProxiedSocket(t *testing.T) {
 }
 
 func TestProxiedAllocatesNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	p := newPairWith(t, func(c *Config) {
 		set := *c.Settings()
 		set.TrustedNetworks = prefixes("127.0.0.0/8")

@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/pass"
 	"github.com/ushercluster/usher/agent/oidc"
 	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 const (
@@ -1084,7 +1084,7 @@ func TestProviderDown(t *testing.T) {
 
 // TestSignedInFastPath: it costs no allocation to know who is signed in.
 func TestSignedInFastPath(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	settings := DefaultSettings()
 	settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour}
 	outs := &pass.SignOuts{}

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -237,7 +237,7 @@ func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
 }
 
 func TestTrunkAllocatesNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	var line trunkLine
 	p := newPairWith(t, func(c *Config) {
 		dial := c.Peers.DialTrunk

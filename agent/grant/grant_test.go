@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/race"
 	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -184,7 +184,7 @@ func TestIndex(t *testing.T) {
 }
 
 func TestJudgeAllocatesNothing(t *testing.T) {
-	race.Alone(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates")
 	h := New(grantsOf("a Finance* user:ada", "r /reports/* user:ada"), fsm.DefaultApplication, names(false)).Holder("ada", nil)
 	q := &Request{Documents: [][]byte{[]byte("Finance 2026")}, Path: []byte("/reports/2026/Finance")}
 	if n := testing.AllocsPerRun(100, func() { h.Judge(q) }); n != 0 {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/branding"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -114,7 +114,7 @@ func TestOwners(t *testing.T) {
 		}
 		shiny.Engines = nil // patterns are not looked at again
 	}
-	if n := testing.AllocsPerRun(100, func() { o.name("shiny-later") }); n > 0 && !race.Enabled {
+	if n := testing.AllocsPerRun(100, func() { o.name("shiny-later") }); n > 0 && !testtier.Race {
 		t.Errorf("%v allocations", n)
 	}
 }

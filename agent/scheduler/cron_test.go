@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 func TestParseCron(t *testing.T) {
@@ -311,7 +311,7 @@ func compareWithOracle(t *testing.T, zone *time.Location, begin, end time.Time) 
 }
 
 func TestCronAgainstOracle(t *testing.T) {
-	race.Alone(t, "some ten seconds")
+	testtier.Slow(t, "some ten seconds")
 	for _, name := range []string{
 		"UTC", "Europe/Berlin", "Europe/London", "America/New_York", "America/Sao_Paulo", "Asia/Kolkata",
 		"Australia/Lord_Howe", // moves by half an hour

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -27,7 +27,7 @@ var (
 // task overlap, nothing runs without a committed start, starts are late by seconds at most, and what does
 // not succeed has a fault to show for it. scripts/soak.sh runs it at length.
 func TestSoak(t *testing.T) {
-	race.Alone(t, "some twenty seconds")
+	testtier.Slow(t, "some twenty seconds")
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, *soakSeed, 5)
 		s := newSoak(t, w)

@@ -18,7 +18,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/builtin"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
@@ -117,7 +117,7 @@ func writeLarge(t *testing.T, dir string) {
 // Each due time ends in one record, succeeded, and what the engines counted is what the records say: no
 // attempt was begun twice, and none that nobody knows of.
 func TestReloadsWhileTheCentralNodeIsKilled(t *testing.T) {
-	race.Alone(t, "a minute: a node that stays away counts as lost after 45 s")
+	testtier.Slow(t, "a minute: a node that stays away counts as lost after 45 s")
 	t.Setenv(stubEnv, "real")
 	for name, back := range map[string]bool{"it comes back": true, "it stays away": false} {
 		t.Run(name, func(t *testing.T) {

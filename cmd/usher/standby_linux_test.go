@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // TestLicenseOfProcesses runs three agents as processes on a license for two, kills one that is
 // active with -9, and shrinks the license to one. It tells the times; how long it may take is held
 // in fake time, by clustertest.TestStandbyTakesOver, for this machine may be busy.
 func TestLicenseOfProcesses(t *testing.T) {
-	race.Alone(t, "some ten seconds")
+	testtier.Slow(t, "some ten seconds")
 	k := startKillTest(t, "real")
 	ready := readReady(t, bufio.NewReader(k.out))
 	first, second := ready.Nodes[0], ready.Nodes[1]

@@ -20,7 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/released"
@@ -35,7 +35,7 @@ const (
 // one of them back and forth, while users go on. At each step both versions write and read, by their own command
 // lines, and all servers must have the same state.
 func TestRollingUpgrade(t *testing.T) {
-	race.Alone(t, "half a minute, and a build of the release")
+	testtier.E2E(t, "half a minute, and a build of the release")
 	t.Setenv(stubEnv, "real")
 	ctx := t.Context()
 	if end, ok := t.Deadline(); ok { // before go test ends us, and nobody the agents

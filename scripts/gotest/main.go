@@ -3,7 +3,7 @@
 //	gotest [-short] [-run REGEXP] [-race [-but PATTERN] | -shake N] [PACKAGE...]
 //
 // With -race they run twice: as users get the program, and then under the race detector, where some
-// skip themselves (agent/race). A test that no run has done is printed as SKIPPED, with its reason;
+// skip themselves (agent/testtier). A test that no run has done is printed as SKIPPED, with its reason;
 // but one that is for people alone says so, and is not: t.Skip("by hand: ...").
 //
 // With -shake each test runs N times, with a runtime that keeps changing the order of goroutines. What fails

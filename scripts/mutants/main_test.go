@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 func TestParseHead(t *testing.T) {
@@ -53,7 +53,7 @@ func tinyPatch(test, to string) string {
 
 // TestTry tries bugs of each sort in a tree of its own.
 func TestTry(t *testing.T) {
-	race.Alone(t, "compiles a program some times")
+	testtier.E2E(t, "compiles a program some times")
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip(err)
 	}

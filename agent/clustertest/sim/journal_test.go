@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 var (
@@ -31,7 +31,7 @@ func seeds(t *testing.T, quick int, f func(t *testing.T, seed uint64)) {
 	from, n := *fromSeed, *numSeeds
 	if n == 0 {
 		n = quick
-		if race.Enabled {
+		if testtier.Race {
 			n = (quick + 39) / 40
 		}
 	}

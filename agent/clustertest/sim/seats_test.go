@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -61,7 +61,7 @@ func newSeatRun(t *testing.T, seed uint64) *seatRun {
 	switch {
 	case *operations > 0:
 		s.left.Store(*operations)
-	case race.Enabled || testing.Short():
+	case testtier.Race || testing.Short():
 		s.left.Store(seatOperations / 40)
 	default:
 		s.left.Store(seatOperations)

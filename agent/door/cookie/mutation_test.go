@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -14,7 +14,7 @@ import (
 // hands it to the sealer. None may open, nor the good one under another name.
 func TestNoChangedCookieIsGood(t *testing.T) {
 	tries := 1_000_000
-	if race.Enabled {
+	if testtier.Race {
 		tries /= 10
 	}
 	s := testSealer(0, Key{ID: 7, Key: [32]byte{1}}, Key{ID: 6, Key: [32]byte{2}})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // browserHead is what a browser sends for a page, of about 500 bytes.
@@ -133,7 +133,7 @@ func TestNothingIsAllocated(t *testing.T) {
 			out = AppendLastChunk(AppendChunk(AppendLength(out, 5), chunks))
 		}},
 	} {
-		if race.Enabled && strings.HasPrefix(c.name, "reader") {
+		if testtier.Race && strings.HasPrefix(c.name, "reader") {
 			continue
 		}
 		if n := testing.AllocsPerRun(200, c.work); n != 0 || err != nil {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/race"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
@@ -28,7 +28,7 @@ var quick = Pace{
 // bearable is the pace of runs. Under the race detector quick is more than a processor can do, and some kinds starve.
 func bearable() Pace {
 	p := quick
-	if race.Enabled {
+	if testtier.Race {
 		for _, d := range []*time.Duration{&p.Setting, &p.Session, &p.Message, &p.Folder, &p.Patience} {
 			*d *= 5
 		}
@@ -216,7 +216,7 @@ func TestLostNode(t *testing.T) {
 
 // Clusters that are wrong are found out.
 func TestSeededBugs(t *testing.T) {
-	race.Alone(t, "at a pace that it can bear, writers seldom meet")
+	testtier.Slow(t, "at a pace that it can bear, writers seldom meet")
 	for _, tc := range []struct {
 		name    string
 		seed    func(*fakeCluster)

@@ -123,15 +123,25 @@ const (
 	KindLogOut               Kind = 99
 )
 
-// FeatureLevel is the newest level that this binary knows: 2 has rules, and drains with
-// what follows them; 3 has tokens for a part of the cluster, CAs and data keys that are replaced,
-// sealed settings, and audit rows with addresses and changes; 4 has licenses and seats; 5 has runs
-// that are cancelled, tasks with triggers and other actions than to reload, their secrets, and rules for
-// running them; 6 has settings by level, a clock that can be set, results by key, warnings that are
-// acknowledged, any names for tasks, and seats that are merged when the spelling of names changes; 7 has libraries of
-// files; 8 has applications; 9 signs users in, has grants, drains single engines, moves sessions, runs tasks where somebody
-// wants them, has a catalogue of documents and warnings that are silent, and gives seats to members of groups.
-const FeatureLevel = 9
+// FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
+// servers support it. The levels added the following:
+//
+//   - 2: rules, and drains with a state that follows them.
+//   - 3: scoped tokens, rotation of CAs and data keys, sealed settings, and audit rows with addresses and changes.
+//   - 4: licenses and seats.
+//   - 5: canceled runs, triggers, actions other than reloading, task secrets, and rules for running tasks.
+//   - 6: settings by level, a clock that can be set, results by key, acknowledged warnings, arbitrary task names, and
+//     merging of seats when the spelling of names changes.
+//   - 7: libraries.
+//   - 8: applications.
+//   - 9: sign-in, grants, draining of single engines, moving of sessions, placement of tasks, the catalogue of
+//     documents, silenced warnings, and seats for members of groups.
+//   - 10: every change since the last release.
+//
+// Levels up to 9 are released and must never change. Level 10 is not released, and all new work shares it. Any change
+// to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
+// is at level 10. Otherwise old and new servers diverge during a rolling upgrade.
+const FeatureLevel = 10
 
 const (
 	levelRules   = 2

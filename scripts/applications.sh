@@ -17,7 +17,8 @@ Shiny, whose page's door and agent are restarted meanwhile. Ben tries to open wh
 somebody else. Then she signs out at one host, and everything that she has open must end at all of them.
 
 Programs are those on PATH: chromium, jupyter-lab and shiny (for Python). If one of the last two is missing, and
-micromamba is there, both come from conda-forge, once, into the cache. What cannot be had is left out, aloud.
+micromamba is there, both are installed from conda-forge into the cache, in the versions that
+scripts/applications/conda.txt pins. A program that is not available is reported as skipped.
 About a minute. USHER_BINARY names a binary to try instead of one built from this tree.
 Exit codes: 0 all is as it should be, 1 it is not, 2 usage.
 TEXT
@@ -32,12 +33,13 @@ esac
 
 # find_applications adds Jupyter and Shiny to the end of PATH: with them come a Python and much else.
 find_applications() {
-  local own=$cache/jupyterlab-4.6-shiny-1.4 new
+  local pins=scripts/applications/conda.txt own new
+  own=$cache/applications-$(cksum <"$pins" | cut -d ' ' -f 1)
   if type -P jupyter-lab shiny >/dev/null || ! type -P micromamba >/dev/null; then return; fi
   if [ ! -e "$own" ]; then
     mkdir -p "$cache"
     new=$(mktemp -d "$own.XXXXXX") # where it stays: its programs know their directory by name
-    if ! timeout --foreground 300 micromamba create -q -y -p "$new" -c conda-forge jupyterlab=4.6 shiny=1.4 >&2; then
+    if ! timeout --foreground 900 micromamba create -q -y -p "$new" -c conda-forge --file "$pins" >&2; then
       rm -rf "$new"
       return
     fi

@@ -8,7 +8,7 @@ help() {
 mutants.sh: seeded bugs, each with the test that has to notice it
 
 Usage:
-  mutants.sh [--only 'door-*,NAME'] [--within DURATION] [--verbose]   try them, five minutes on two cores
+  mutants.sh [--only 'door-*,NAME'] [--within DURATION] [--verbose]   try them
   mutants.sh --check                                                  do they still fit the code? a second
   mutants.sh --list
 
@@ -17,6 +17,7 @@ A bug is scripts/mutants/AREA-WHAT.patch: a patch that git can apply, and on top
   Bug: what is broken, in one line
   Promise: which promise that breaks
   Test: PACKAGE TEST
+  Tiers: slow or e2e; leave this line out if the default tier catches the bug
 
 The test has to pass without the patch and to fail with it. Anything else is a failure:
   SURVIVED                        it passes with the bug, too: the test is what is missing

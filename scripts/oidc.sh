@@ -13,6 +13,7 @@ Usage:
   oidc.sh             needs node, npm and curl
 
 Runs oidc-provider 8, which Debian's Node.js can run, and a demonstration of three agents on loopback.
+scripts/oidc/package-lock.json pins its version and those of its dependencies.
 Ada signs in with two browsers, Ben is refused, and when she signs out of the provider in one browser,
 its back channel ends that one at every door.
 A minute on two idle cores. USHER_BINARY names a binary to try instead of one built from this tree.
@@ -50,7 +51,8 @@ start_cluster() {
 }
 
 start_provider() {
-  npm install --prefix "$work" --loglevel=error --ignore-scripts --no-audit --no-fund oidc-provider@8.8.1
+  cp scripts/oidc/package.json scripts/oidc/package-lock.json "$work"
+  npm ci --prefix "$work" --loglevel=error --ignore-scripts --no-audit --no-fund
   cat >"$work/provider.mjs" <<'JS'
 import http from 'node:http';
 import Provider from 'oidc-provider';

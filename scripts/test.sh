@@ -1,130 +1,270 @@
 #!/usr/bin/env bash
-# Builds, checks and tests everything. Needs Go and git; a check that needs more, and does not find it,
-# prints a line that begins with SKIPPED.
-#
-#   ./scripts/test.sh            everything that a change has to pass
-#   ./scripts/test.sh quick      for in between: no race detector, no clusters of real processes, no other
-#                                targets, and none of the tests that take long
-#   ./scripts/test.sh --strict   the first, and what is skipped counts as a failure: CI
-#   ./scripts/test.sh long       before a release: also all seeded bugs, not only those of the last day, and whole
-#                                clusters under the race detector
+# Runs the checks and tests that go test ./... leaves out. See --help and docs/testing.md.
+# shellcheck disable=SC2317 # the steps are called by name
 set -euo pipefail
 cd "$(dirname "$0")/.."
-exec </dev/null                         # as in CI: nothing here may ask
-export GOFLAGS="${GOFLAGS:-} -trimpath" # as the other scripts build: everything is compiled once
-export CGO_ENABLED=0
 
-step() { printf '\n== %s (%d s so far)\n' "$*" "$SECONDS"; }
-skip() { printf 'SKIPPED: %s\n' "$*"; }
+linter=v2.15.0
 
-# checks are those that take a minute or two.
-checks() {
-  step "format"
-  unformatted=$(git ls-files -z '*.go' | xargs -0 -r gofmt -l)
+# Each line is a step, the smallest group that includes it, and what it does. The function step_NAME runs it.
+steps='
+format        ci   gofmt, go.mod, the list of licenses, and whether the seeded bugs still apply
+lint          ci   golangci-lint and shellcheck
+vet           ci   go vet for Linux, for Windows, for macOS and with the tag lab
+race          ci   the default tests of the concurrent core under the race detector
+upgrade       ci   a rolling upgrade from the last release, and data that the releases stored
+smoke         ci   a demo of three processes, one of which is killed and restarted
+tests         all  all Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
+race-rest     all  the default tests of the other packages under the race detector
+simulations   all  Raft, whole clusters, seats and the scheduler in fake time, with more seeds
+mutants       all  seeded bugs, each of which a test must catch
+deployment    all  the systemd unit and its sandbox, the Vagrantfile, install.sh and provision.sh
+lab           all  real agents under faults, address changes, bursts and rolling restarts
+proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
+applications  all  Jupyter and Shiny behind the doors
+clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
+providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
+packages      all  builds for all platforms, the .deb and .rpm packages, and the reproducible build
+install       -    installs the Debian packages that the other steps use; needs root
+'
+
+help() {
+  cat <<'TEXT'
+test.sh: run the checks and tests that go test ./... leaves out
+
+Usage:
+  test.sh [--strict] ci         the steps that CI runs after go test ./...
+  test.sh [--strict] all        every step except install
+  test.sh [--strict] STEP...    the named steps
+
+A step that lacks root or a tool is reported as skipped. With --strict, that is a failure.
+A failed step does not stop the run. The last lines list each step's result.
+
+Steps:
+TEXT
+  awk 'NF { print "  " $0 }' <<<"$steps"
+  printf '\nExit codes: 0 no step failed, 1 a step failed, 2 usage.\n'
+}
+
+usage_error() {
+  printf 'test.sh: %s\nnext: see ./scripts/test.sh --help\n' "$1" >&2
+  exit 2
+}
+
+# skip REASON reports work that was left out. The scripts that the steps call print the same word.
+skip() { printf 'SKIPPED: %s\n' "$1"; }
+
+# has NEED reports whether a requirement is met. NEED is linux, root, namespaces, checkout or a program's name.
+has() {
+  case $1 in
+    linux) [ "$(uname -s)" = Linux ] ;;
+    root) [ "$(id -u)" -eq 0 ] ;;
+    namespaces) unshare --net --mount --pid --fork true 2>/dev/null ;;
+    checkout) [ -e .git ] && has git ;;
+    *) command -v "$1" >/dev/null ;;
+  esac
+}
+
+# with 'NEED...' COMMAND... runs the command if all requirements are met, and reports it as skipped otherwise.
+with() {
+  local need
+  for need in $1; do
+    if ! has "$need"; then
+      case $need in
+        linux) need=Linux ;;
+        namespaces) need='permission to create namespaces' ;;
+        checkout) need='a Git checkout' ;;
+      esac
+      skip "$2 needs $need"
+      return
+    fi
+  done
+  "${@:2}"
+}
+
+gotest() { go run ./scripts/gotest "$@"; }
+
+step_format() {
+  local unformatted
+  unformatted=$("$(go env GOROOT)/bin/gofmt" -l agent cmd fsm scripts transport)
   if [ -n "$unformatted" ]; then
     printf 'gofmt would change:\n%s\n' "$unformatted"
     return 1
   fi
-
-  step "modules"
   go mod tidy -diff
-  go mod verify >/dev/null
+  go mod verify
   ./scripts/licenses.sh --check
-
-  step "lint"
-  if command -v golangci-lint >/dev/null; then
-    golangci-lint run ./...
-  else
-    skip "golangci-lint is not installed (https://golangci-lint.run); go vet takes its place"
-    go vet ./...
-  fi
-
-  step "scripts and documents"
-  ./scripts/check.sh
+  with git ./scripts/mutants.sh --check
 }
 
-# recent_bugs are the seeded bugs that were added or refitted in the day before the last commit, with commas between them.
-recent_bugs() {
-  git log --since="@$(($(git log -1 --format=%ct) - 86400))" --format= --name-only -- 'scripts/mutants/*.patch' | sort -u |
-    while read -r patch; do [ ! -e "$patch" ] || basename "$patch" .patch; done | paste -sd, -
+step_lint() {
+  local script tools=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/golangci-lint-$linter
+  if [ -x "$tools/golangci-lint" ] || GOBIN=$tools go install "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$linter"; then
+    "$tools/golangci-lint" run ./...
+  else
+    skip "golangci-lint $linter could not be installed"
+  fi
+  for script in scripts/*.sh scripts/*/*.sh .ci/run; do bash -n "$script"; done
+  with shellcheck shellcheck -x scripts/*.sh scripts/package/*.sh .ci/run
 }
 
-# everything [long]
-everything() {
-  checks
+step_vet() {
+  GOOS=linux go vet ./...
+  GOOS=linux go vet -tags lab ./cmd/usher
+  GOOS=windows GOARCH=amd64 go vet ./...
+  GOOS=darwin GOARCH=arm64 go vet ./...
+}
 
-  step "clusters of real processes"
-  if [ "$(uname -s)" = Linux ]; then
-    ./scripts/netns.sh              # made by install.sh and provision.sh
-    ./scripts/sandbox.sh            # as the unit confines them
-    ./scripts/lab.sh addresses      # all addresses change
-    ./scripts/lab.sh smoke --seed 1 # broken in every way
-    ./scripts/proxies.sh            # behind nginx, HAProxy, Caddy and Traefik
-    ./scripts/applications.sh       # in front of Jupyter and Shiny
-  else
-    skip "netns.sh, sandbox.sh, lab.sh, proxies.sh and applications.sh need Linux"
-  fi
-  if command -v npm >/dev/null; then
-    ./scripts/oidc.sh # beside a provider that others have written
-  else
-    skip "oidc.sh needs node and npm"
-  fi
+core=(./agent/consensus/... ./agent/door/... ./agent/library/... ./agent/membership/... ./agent/rpc/... ./agent/scheduler/... ./transport/...)
 
-  step "the other targets"
-  for target in $(go run ./scripts/release targets); do
+race_detector() { gotest -race "$@"; }
+
+step_race() { with "$(go env CC)" race_detector "${core[@]}"; }
+
+step_race_rest() {
+  # shellcheck disable=SC2046 # import paths contain no spaces
+  with "$(go env CC)" race_detector $(go list ./... | grep -vxF -f <(go list "${core[@]}"))
+}
+
+step_upgrade() { USHER_TESTS=e2e with 'linux checkout' gotest -run 'TestRollingUpgrade/f674ecf|TestTwoVersionsAgree' ./cmd/usher ./fsm; }
+
+step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted' ./cmd/usher; }
+
+step_tests() { USHER_TESTS=slow,e2e gotest ./...; }
+
+step_simulations() {
+  ./scripts/sim.sh raft --seeds 100
+  ./scripts/sim.sh cluster --seeds 6
+  ./scripts/sim.sh seats --operations 200000
+  ./scripts/soak.sh scheduler --occurrences 20000 --seed 2
+}
+
+step_mutants() { with checkout ./scripts/mutants.sh; }
+
+# verify_unit checks the unit's syntax, and that systemd rates its exposure at 2.0 or less.
+verify_unit() {
+  # The unit names a binary and a user that may not exist here, so a copy names some that do.
+  sed 's#/usr/bin/usher#/bin/true#; s#^User=usher#User=root#; s#^Group=usher#Group=root#' scripts/usher.service >"$work/usher.service"
+  systemd-analyze verify --man=no "$work/usher.service"
+  if [[ $(systemd-analyze --help) != *--offline* ]]; then
+    skip "this systemd-analyze cannot rate a unit that is not installed"
+    return
+  fi
+  systemd-analyze security --no-pager --offline=true --threshold=20 scripts/usher.service | tail -n 1
+}
+
+step_deployment() {
+  with ruby ruby -c Vagrantfile
+  with systemd-analyze verify_unit
+  ./scripts/netns.sh
+  with 'linux root namespaces strace systemd-analyze setpriv ip' ./scripts/sandbox.sh
+}
+
+step_lab() {
+  ./scripts/lab.sh addresses
+  ./scripts/lab.sh burst
+  ./scripts/lab.sh rolling
+  ./scripts/lab.sh smoke --seed 1
+}
+
+step_proxies() { ./scripts/proxies.sh; }
+
+step_applications() { ./scripts/applications.sh; }
+
+step_clients() {
+  with linux ./scripts/clients.sh
+  with 'linux firefox-esr unshare ip' ./scripts/firefox.sh
+}
+
+step_providers() {
+  with 'node npm curl' ./scripts/oidc.sh
+  with 'linux root namespaces apt-get ip curl' ./scripts/samba.sh
+}
+
+step_packages() {
+  local targets target
+  targets=$(go run ./scripts/release targets)
+  for target in $targets; do
     printf '%s\n' "$target"
     GOOS=${target%/*} GOARCH=${target#*/} go build -o /dev/null ./cmd/usher
   done
-  GOOS=windows go vet ./... # its tests, too
-
-  step "packages"
-  if [ "$(id -u)" -eq 0 ] && [ "$(uname -s)" = Linux ]; then
-    ./scripts/packages.sh
-  else
-    skip "packages.sh needs root on Linux"
-  fi
-
-  step "the same release twice"
-  ./scripts/reproducible.sh --quick
-
-  step "known bugs that the tests have to notice"
-  if [ "$1" = long ]; then
-    ./scripts/mutants.sh
-  else
-    ./scripts/mutants.sh --check
-    recent=$(recent_bugs)
-    [ -z "$recent" ] || ./scripts/mutants.sh --only "$recent"
-  fi
-
-  step "tests and simulations"
-  if command -v "$(go env CC)" >/dev/null; then
-    go run ./scripts/gotest -race -but "$([ "$1" = long ] || echo ./agent/clustertest/...)"
-  else
-    skip "the race detector needs a C compiler"
-    go run ./scripts/gotest
-  fi
+  with 'linux root namespaces checkout dpkg ip' ./scripts/packages.sh
+  with 'linux checkout' ./scripts/reproducible.sh --quick
 }
 
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
-case "$*" in
-  quick)
-    echo "This takes about five minutes on two cores, and five more where nothing is compiled yet."
-    checks
-    step "tests"
-    go run ./scripts/gotest -short
-    ;;
-  '' | --strict | long)
-    echo "This takes 30 to 60 minutes on two cores; long takes twice that. In between: ./scripts/test.sh quick"
-    everything "$*" 2>&1 | tee "$log"
-    if [ "$*" = --strict ] && grep -q '^ *SKIPPED' "$log"; then
-      printf '\nFAILED: with --strict all has to be done, and this was not:\n'
-      grep '^ *SKIPPED' "$log"
-      exit 1
-    fi
-    ;;
-  *)
-    echo "test.sh: say quick, long, --strict or nothing: see the head of scripts/test.sh" >&2
-    exit 2
-    ;;
-esac
+# Debian's archive keeps only the current version of a package, so the Debian release determines these versions.
+step_install() {
+  local packages=(
+    gcc libc6-dev shellcheck                            # race, lint
+    chromium slapd krb5-kdc krb5-admin-server krb5-user # tests
+    ruby systemd strace                                 # deployment
+    nftables iproute2 e2fsprogs util-linux mount        # lab
+    nginx haproxy caddy                                 # proxies
+    curl nghttp2-client python3-grpcio libnss3-tools    # clients
+    firefox-esr r-cran-shiny jupyter-notebook python3-ipykernel
+    debootstrap rpm # packages
+  )
+  has npm || packages+=(nodejs npm) # providers
+  with 'root apt-get' install_debian "${packages[@]}"
+}
+
+install_debian() {
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null
+}
+
+# expand WORD prints the steps that a word of the command line selects.
+expand() { awk -v word="$1" '$1 == word || $2 == word || (word == "all" && $2 == "ci") { print $1 }' <<<"$steps"; }
+
+# run STEP runs one step and appends its result to the summary.
+run() {
+  local began=$SECONDS code result=ok
+  printf '\n== %s\n' "$1"
+  # In a condition or before ||, bash would ignore set -e throughout the step.
+  set +e
+  (
+    set -e
+    "step_${1//-/_}"
+  ) 2>&1 | tee "$work/log"
+  code=${PIPESTATUS[0]}
+  set -e
+  grep -E '^ *SKIPPED' "$work/log" | sed -E 's/^ *SKIPPED:? */    skipped: /' >"$work/skips" || true
+  if [ "$code" -ne 0 ] || { [ "$strict" = yes ] && [ -s "$work/skips" ]; }; then
+    result=FAILED failed=yes
+  elif [ -s "$work/skips" ]; then
+    result=skipped
+  fi
+  printf '%-8s %-13s %5d s\n' "$result" "$1" $((SECONDS - began)) | cat - "$work/skips" >>"$work/summary"
+}
+
+main() {
+  local word chosen='' step
+  strict=no failed=no
+  for word in "$@"; do
+    case $word in
+      -h | --help) help && return ;;
+      --strict) strict=yes ;;
+      -* | '') usage_error "unknown option $word" ;;
+      *)
+        [ -n "$(expand "$word")" ] || usage_error "there is no step $word"
+        chosen+=" $(expand "$word")"
+        ;;
+    esac
+  done
+  [ -n "$chosen" ] || usage_error "name ci, all or a step; the default tests run with go test ./..."
+
+  exec </dev/null # nothing here may prompt
+  # The scripts that the steps call build with the same options, so every package is compiled once.
+  GOFLAGS="$(go env GOFLAGS) -trimpath"
+  export GOFLAGS CGO_ENABLED=0 PATH=$PATH:/usr/sbin:/sbin
+  unset USHER_TESTS
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  trap 'exit 130' INT
+  for step in $chosen; do run "$step"; done
+  printf '\n== results after %d s\n' "$SECONDS"
+  cat "$work/summary"
+  [ "$failed" = no ]
+}
+
+main "$@"

@@ -1,12 +1,14 @@
-// Command gotest runs the tests of all Go packages and counts them.
+// Command gotest runs go test and reports the tests that were skipped or failed.
 //
-//	gotest [-short] [-run REGEXP] [-race [-but PATTERN] | -shake N] [PACKAGE...]
+//	gotest [-run REGEXP] [-race | -shake N] [PACKAGE...]
 //
-// With -race they run twice: as users get the program, and then under the race detector, where some
-// skip themselves (agent/testtier). A test that no run has done is printed as SKIPPED, with its reason;
-// but one that is for people alone says so, and is not: t.Skip("by hand: ...").
+// A skipped test is printed as SKIPPED with its reason, unless it belongs to a tier that was not selected (see
+// agent/testtier) or is only run manually, which it states with t.Skip("by hand: ...").
 //
-// With -shake each test runs N times, with a runtime that keeps changing the order of goroutines. What fails
+// With -race the tests run under the race detector, and a package is repeated if the detector itself crashes. Skipped
+// tests are not reported then, because the run without the detector accounts for them.
+//
+// With -shake each test runs N times, with a runtime that keeps changing the order of goroutines. A test that fails
 // by chance once in hundreds of runs then fails once in a few.
 package main
 
@@ -19,7 +21,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -38,16 +39,17 @@ func main() {
 	}
 }
 
-var errFailed = errors.New("tests failed")
+var (
+	errFailed  = errors.New("tests failed")
+	errNoTests = errors.New("no test ran: check the pattern, the packages and USHER_TESTS")
+)
 
 // detectorTries is how often a package is run while the race detector itself breaks.
 const detectorTries = 3
 
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("gotest", flag.ContinueOnError)
-	short := flags.Bool("short", false, "leave out what takes long")
-	race := flags.Bool("race", false, "once more, under the race detector")
-	but := flags.String("but", "", "packages that are left out under the race detector")
+	race := flags.Bool("race", false, "run under the race detector")
 	only := flags.String("run", "", "only the tests that match")
 	shakes := flags.Int("shake", 0, "so many times, with goroutines in ever other orders")
 	if err := flags.Parse(args); err != nil {
@@ -61,9 +63,6 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		packages = []string{"./..."}
 	}
 	var how []string
-	if *short {
-		how = append(how, "-short")
-	}
 	if *only != "" {
 		how = append(how, "-run", *only)
 	}
@@ -81,46 +80,35 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		how = append(how, "-overlay", overlay, "-cpu=1", "-count", strconv.Itoa(*shakes))
 	}
 	t := newTally(out)
-	if err := t.test(ctx, "CGO_ENABLED=0", how, packages); err != nil {
-		return err
+	var err error
+	if *race {
+		err = t.testUnderRace(ctx, how, packages)
+	} else {
+		err = t.test(ctx, "CGO_ENABLED=0", how, packages)
 	}
-	if *race && len(t.failed) == 0 {
-		fmt.Fprintln(out, "under the race detector:")
-		// On one processor: timers of a synctest bubble that have expired when they are set run where they were set, all with one
-		// context of the detector, which breaks when two processors use it (golang/go#78156). It finds races by their order, not by chance.
-		how = append(how, "-race", "-cpu=1")
-		var err error
-		if packages, err = listBut(ctx, packages, *but); err != nil {
-			return err
-		}
-		for try := 1; len(packages) > 0; try++ {
-			t.forgives = try < detectorTries
-			if err := t.test(ctx, "CGO_ENABLED=1", how, packages); err != nil {
-				return err
-			}
-			if packages = t.broken; len(packages) > 0 {
-				fmt.Fprintln(out, "AGAIN, the race detector broke:", strings.Join(packages, " "))
-			}
-		}
+	if err != nil {
+		return err
 	}
 	return t.report()
 }
 
-// listBut are the packages without those of a pattern; "" leaves all.
-func listBut(ctx context.Context, packages []string, but string) ([]string, error) {
-	if but == "" {
-		return packages, nil
+// testUnderRace runs the packages under the race detector, and repeats those in which the detector crashed.
+func (t *tally) testUnderRace(ctx context.Context, how, packages []string) error {
+	// The tests run on one processor because of golang/go#78156: expired timers of a synctest bubble share one context of
+	// the detector, which crashes if two processors use it. The detector finds races by the order of events, so it does
+	// not need them to happen at the same time.
+	how = append(how, "-race", "-cpu=1")
+	for try := 1; len(packages) > 0; try++ {
+		t.forgives = try < detectorTries
+		if err := t.test(ctx, "CGO_ENABLED=1", how, packages); err != nil {
+			return err
+		}
+		if packages = t.broken; len(packages) > 0 {
+			fmt.Fprintln(t.out, "The race detector crashed. Repeating", strings.Join(packages, " "))
+		}
 	}
-	all, err := exec.CommandContext(ctx, "go", append([]string{"list"}, packages...)...).Output()
-	if err != nil {
-		return nil, fmt.Errorf("list packages: %w", err)
-	}
-	out, err := exec.CommandContext(ctx, "go", "list", but).Output()
-	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", but, err)
-	}
-	left := strings.Fields(string(out))
-	return slices.DeleteFunc(strings.Fields(string(all)), func(p string) bool { return slices.Contains(left, p) }), nil
+	clear(t.skipped)
+	return nil
 }
 
 // test runs packages once. That tests failed is no error: the tally has it.

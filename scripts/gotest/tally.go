@@ -142,11 +142,17 @@ func detectorBroke(output string) bool {
 	return crash.MatchString(output) && !failure.MatchString(output)
 }
 
-// report prints what was not done, and as its last line the sum.
+// intendedSkip matches the reasons for skipping a test that do not mean that the machine lacks something.
+var intendedSkip = regexp.MustCompile(`: (by hand: |runs with USHER_TESTS=)`)
+
+// report prints the skipped and the failed tests, and the totals as its last line. It is an error if no test ran and
+// none was reported as skipped: a pattern that matches nothing after a rename must not pass.
 func (t *tally) report() error {
+	skips := 0
 	for _, key := range slices.Sorted(maps.Keys(t.skipped)) {
 		_, failed := t.failed[key]
-		if why := t.skipped[key]; !t.passed[key] && !failed && !strings.Contains(why, "by hand: ") {
+		if why := t.skipped[key]; !t.passed[key] && !failed && !intendedSkip.MatchString(why) {
+			skips++
 			fmt.Fprintf(t.out, "SKIPPED: %s: %s\n", key, why)
 		}
 	}
@@ -157,6 +163,9 @@ func (t *tally) report() error {
 	fmt.Fprintf(t.out, "%d passed, %d failed\n", len(t.passed), len(t.failed))
 	if len(t.failed) > 0 {
 		return errFailed
+	}
+	if len(t.passed)+skips == 0 {
+		return errNoTests
 	}
 	return nil
 }

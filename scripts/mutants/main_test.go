@@ -16,6 +16,7 @@ func TestParseHead(t *testing.T) {
 	for text, want := range map[string]mutant{
 		"Bug: b: c\nPromise: p\nTest: agent/door TestToken\n" + diff + "Test: not ours\n": {bug: "b: c", promise: "p", pkg: "agent/door", test: "TestToken"},
 		"Bug: b\nPromise: p\nTest: fsm TestX/one_case\n" + diff:                           {bug: "b", promise: "p", pkg: "fsm", test: "TestX/one_case"},
+		"Bug: b\nPromise: p\nTest: fsm TestX\nTiers: slow\n" + diff:                       {bug: "b", promise: "p", pkg: "fsm", test: "TestX", tiers: "slow"},
 		"Promise: p\nTest: fsm TestX\n" + diff:                                            {},
 		"Bug: b\nPromise: p\nTest: TestX\n" + diff:                                        {},
 		"Bug: b\nPromise: p\nTest: fsm ExampleX\n" + diff:                                 {},
@@ -32,12 +33,22 @@ const (
 	tinyCode = "package tiny\n\nfunc Add(a, b int) int {\n\treturn a + b\n}\n"
 	tinyTest = `package tiny
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
 func TestAdd(t *testing.T) {
 	if Add(2, 3) != 5 {
 		t.Error("2 + 3")
 	}
+}
+
+func TestSlow(t *testing.T) {
+	if os.Getenv("USHER_TESTS") != "slow" {
+		t.Skip()
+	}
+	TestAdd(t)
 }
 
 func TestWeak(t *testing.T) { Add(2, 3) }
@@ -53,7 +64,7 @@ func tinyPatch(test, to string) string {
 
 // TestTry tries bugs of each sort in a tree of its own.
 func TestTry(t *testing.T) {
-	testtier.E2E(t, "compiles a program some times")
+	testtier.E2E(t, "it needs Git, and compiles a program several times")
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip(err)
 	}
@@ -64,6 +75,8 @@ func TestTry(t *testing.T) {
 		"hangs.patch":    tinyPatch("TestAdd", "select {}"),
 		"nobuild.patch":  tinyPatch("TestAdd", "return nothing"),
 		"sick.patch":     tinyPatch("TestSick", "return a - b"),
+		"skipped.patch":  tinyPatch("TestSlow", "return a - b"),
+		"slow.patch":     tinyPatch("TestSlow\nTiers: slow", "return a - b"),
 		"stale.patch":    strings.Replace(tinyPatch("TestAdd", "return a - b"), "-\treturn a + b", "-\treturn b + a", 1),
 		"survives.patch": tinyPatch("TestWeak", "return a - b"),
 		"untested.patch": tinyPatch("TestGone", "return a - b"),
@@ -85,14 +98,20 @@ func TestTry(t *testing.T) {
 		t.Errorf("check says %v and\n%s", err, &out)
 	}
 	work := t.TempDir()
-	trial := &trial{tree: filepath.Join(work, "tree"), bin: filepath.Join(work, "bin"), timeout: 2 * time.Second, sound: map[string]verdict{}}
+	trial := &trial{tree: filepath.Join(work, "tree"), bin: filepath.Join(work, "bin"), sound: map[string]verdict{}}
 	if err := copyTree(t.Context(), dir, trial.tree); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]verdict{
 		"caught": caught, "hangs": hung, "nobuild": noBuild, "sick": unhealthy, "stale": noApply, "survives": survived, "untested": noTest,
+		"skipped": noTest, "slow": caught,
 	}
 	for _, m := range all {
+		// Only the test that hangs may reach its timeout. Its run without the bug is remembered from "caught".
+		trial.timeout = time.Minute
+		if m.name == "hangs" {
+			trial.timeout = 100 * time.Millisecond
+		}
 		if v, err := trial.try(t.Context(), m); v != want[m.name] || err != nil {
 			t.Errorf("%s: %s, %v, want %s\n%s", m.name, v, err, want[m.name], trial.words)
 		}

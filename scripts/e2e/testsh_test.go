@@ -1,0 +1,59 @@
+//go:build unix
+
+// Package e2e tests the project's shell scripts by running them.
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/testtier"
+)
+
+// TestSteps runs a copy of test.sh in a tree whose scripts are stubs.
+func TestSteps(t *testing.T) {
+	testtier.E2E(t, "it needs bash")
+	script, err := os.ReadFile(filepath.Join("..", "test.sh"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(t.TempDir(), "scripts")
+	if err := os.Mkdir(dir, 0o750); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"test.sh":         string(script),
+		"proxies.sh":      "#!/bin/sh\n",
+		"applications.sh": "#!/bin/sh\necho 'SKIPPED: no browser'\n",
+		"lab.sh":          "#!/bin/sh\n[ \"$1\" != addresses ]\n", // only the step's first command fails
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		name string
+		args []string
+		code int
+		want string
+	}{
+		{"a step passes", []string{"--strict", "proxies"}, 0, `\nok +proxies `},
+		{"a script skips", []string{"applications"}, 0, `\nskipped +applications .*\n +skipped: no browser\n`},
+		{"a requirement is missing", []string{"mutants"}, 0, `\nskipped +mutants .*\n +skipped: .* needs a Git checkout\n`},
+		{"a skip fails if strict", []string{"applications", "--strict"}, 1, `\nFAILED +applications .*\n +skipped: no browser\n`},
+		{"a failure does not stop the run", []string{"lab", "proxies"}, 1, `\nFAILED +lab .*\nok +proxies `},
+		{"an unknown step runs nothing", []string{"proxies", "proxy"}, 2, `^test.sh: there is no step proxy\n`},
+		{"no step", nil, 2, `go test \./\.\.\.`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "test.sh"), c.args...)
+			out, _ := cmd.CombinedOutput()
+			if code := cmd.ProcessState.ExitCode(); code != c.code || !regexp.MustCompile(c.want).Match(out) {
+				t.Errorf("got exit code %d, want %d and a match of %q in:\n%s", code, c.code, c.want, out)
+			}
+		})
+	}
+}

@@ -31,7 +31,7 @@ func (p *program) demoCommand() *cli.Command {
 		Action: p.demoRun,
 		Subcommands: []*cli.Command{{
 			Name: "env", Usage: "print the environment variables to use usher with the demonstration",
-			Description: "If several run, the newest one counts, or the one at --port-base:\n  eval \"$(usher demo env)\"",
+			Description: "Sets USHER_ADDRESS and USHER_TOKEN, and puts the demonstration's usher on the PATH unless this program is already there. If several demonstrations run, it uses the one at --port-base, or the one that printed the command, or else the newest:\n  eval \"$(usher demo env)\"",
 			Flags:       []cli.Flag{intFlag("port-base", "the demonstration at these ports")},
 			Action:      p.demoEnvRun,
 		}, p.supervisorCommand()},
@@ -65,6 +65,11 @@ func (p *program) demoRun(c *cli.Context) (err error) {
 	defer func() { err = errors.Join(err, d.close()) }()
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
+	if p.isGoRun() { // go run passes no signal on, so killing it would leave the cluster running
+		var stop context.CancelFunc
+		ctx, stop = untilOrphaned(ctx, os.Getppid)
+		defer stop()
+	}
 	if err := d.start(ctx); err != nil {
 		if ctx.Err() != nil {
 			return context.Canceled
@@ -120,12 +125,19 @@ func (p *program) demoEnvRun(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	s, running := newestDemo(os.TempDir(), c.Int("port-base"))
+	dirs, usher := demoDirs(os.TempDir()), "usher"
+	if own := p.ownDemo(); own != "" && c.Int("port-base") == 0 {
+		dirs = []string{own}
+	}
+	if p.isGoRun() {
+		usher = "go run ./cmd/usher"
+	}
+	s, running := newestDemo(dirs, c.Int("port-base"))
 	switch {
 	case running == 0 && c.Int("port-base") != 0:
-		return failed("start it with usher demo --port-base", "no demonstration runs at ports from %d on", c.Int("port-base"))
+		return failed(fmt.Sprintf("start it with %s demo --port-base %d", usher, c.Int("port-base")), "no demonstration runs at ports from %d on", c.Int("port-base"))
 	case running == 0:
-		return failed("start one with usher demo", "no demonstration runs on this machine, or not for this user")
+		return failed("start one with "+usher+" demo", "no demonstration runs on this machine, or not for this user")
 	case !s.ready():
 		return failed("try again when it is ready", "the demonstration at ports from %d on (process %d) is still starting", s.PortBase, s.PID)
 	}
@@ -142,13 +154,20 @@ func (p *program) demoEnvRun(c *cli.Context) error {
 			}
 			o.line("export %s=%s", name, shellQuote(env[name]))
 		}
+		switch bin := filepath.Dir(s.Ready.Program); {
+		case s.Ready.Program == "" || p.isOnPath(): // a demonstration of an earlier version keeps no program
+		case p.facts.Windows:
+			o.line("$env:PATH = %s + $env:PATH", powerShellQuote(bin+";"))
+		default:
+			o.line(`export PATH=%s:"$PATH"`, shellQuote(bin))
+		}
 	})
 }
 
-// newestDemo is the newest demonstration that is ready, of all or of those at base; if none is
+// newestDemo is the newest demonstration that is ready, of all in dirs or of those at base; if none is
 // ready, the newest that is starting. running is how many there are.
-func newestDemo(temp string, base int) (best demoState, running int) {
-	for _, dir := range demoDirs(temp) {
+func newestDemo(dirs []string, base int) (best demoState, running int) {
+	for _, dir := range dirs {
 		s, err := readDemo(dir)
 		if err != nil || base != 0 && s.PortBase != base {
 			continue
@@ -188,6 +207,7 @@ type demoReady struct {
 	Token   string      `json:"token"`
 	SignIn  string      `json:"sign_in,omitempty"` // with --sign-in: the address for users
 	Console string      `json:"console,omitempty"` // signs a browser in once
+	Program string      `json:"program,omitempty"` // an usher executable that exists while the demonstration runs
 	Nodes   []readyNode `json:"nodes"`
 }
 
@@ -237,7 +257,7 @@ func (d *demo) describe(ctx context.Context, c *api.Client) (*demoReady, error) 
 	if err != nil {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}
-	ready := &demoReady{Cluster: d.cluster, Token: d.token, Console: d.link}
+	ready := &demoReady{Cluster: d.cluster, Token: d.token, Console: d.link, Program: d.program}
 	if d.signIn {
 		ready.SignIn = d.usersURL()
 	}
@@ -297,27 +317,31 @@ func (d *demo) print(o *printer, s demoState) {
 	if s.Ready.Console != "" {
 		o.line("\nSee the cluster in a browser. This link signs you in, once, within an hour:\n\n  %s", s.Ready.Console)
 	}
-	o.line("\nUsers find the documents at /usher/ of any door. Kill a node, watch the others take over, restart it:\n")
-	for _, n := range s.Ready.Nodes {
-		kill := fmt.Sprintf("kill -9 %d", n.PID)
-		if d.p.facts.Windows {
-			kill = fmt.Sprintf("taskkill /f /pid %d", n.PID)
-		}
-		o.line("  %s\n  %s\n", kill, n.Start)
-	}
-	env := "eval \"$(usher demo env)\""
+	o.line("\nUsers find the documents at /usher/ of any door, such as %s/usher/\n", s.Ready.Nodes[0].Door)
+	d.printCommands(o, s.Ready.Nodes)
+	o.line("Ctrl-C ends all nodes and removes %s.", d.dir)
+}
+
+// printCommands prints what to try next. Every command works as printed, in that order, in any directory.
+func (d *demo) printCommands(o *printer, nodes []readyNode) {
+	env, kill, save := `eval "$(%s)"`, "kill -9", `printf 'city,people\nOslo,717710\n' >`
 	if d.p.facts.Windows {
-		env = "usher demo env | Invoke-Expression"
+		env, kill, save = "%s | Invoke-Expression", "taskkill /f /pid", "'city,people', 'Oslo,717710' | Set-Content"
 	}
-	o.line("Next, in another terminal:\n\n  %s\n  usher status\n  usher console\n  usher session list\n  usher task history %s\n  usher node drain %s\n  usher setting set placement.strategy round-robin\n",
-		env, shellQuote(d.taskName()), s.Ready.Nodes[len(s.Ready.Nodes)-1].Name)
+	o.line("Next, in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
+	o.line("  "+env, d.command("demo", "env"))
+	o.line("  usher status\n  usher console\n  usher session list\n  usher task history %s", d.p.quote(d.taskName()))
+	o.line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n", nodes[len(nodes)-1].Name)
 	if d.documents == "" {
-		o.line("Save a CSV file in a node's folder of documents, and open it at every door. Kill the node: it is still there.\n\n  cp NAME.csv %s\n",
-			filepath.Join(d.dir, s.Ready.Nodes[0].Name, datadir.Libraries, demoLibrary))
-		for _, n := range s.Ready.Nodes {
-			o.line("  %s/doc/NAME", n.Door)
+		o.line("Save a CSV file in a node's folder of documents, and open it at every door. Kill the node: it is still there.\n")
+		o.line("  %s %s\n", save, d.p.quote(filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, "cities.csv")))
+		for _, n := range nodes {
+			o.line("  %s/doc/cities", n.Door)
 		}
 		o.line("")
 	}
-	o.line("Ctrl-C ends all nodes and removes %s.", d.dir)
+	o.line("Kill a node, watch the others take over, and restart it. A restarted node stays in the foreground of its terminal:\n")
+	for _, n := range nodes {
+		o.line("  %s %d\n  %s\n", kill, n.PID, n.Start)
+	}
 }

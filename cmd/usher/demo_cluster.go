@@ -37,6 +37,7 @@ import (
 type demo struct {
 	p         *program
 	dir       string
+	program   string // the executable that the printed commands name; see keepProgram
 	base      int
 	documents string // directory with the user's; "": those of the library
 	signIn    bool   // users sign in
@@ -98,6 +99,9 @@ func (d *demo) open(n int) error {
 	if d.task, err = d.chooseTask(); err != nil {
 		return err
 	}
+	if err := d.keepProgram(); err != nil {
+		return err
+	}
 	for i, n := range d.nodes {
 		if err := d.configure(n, i > 0); err != nil {
 			return err
@@ -145,13 +149,7 @@ func (d *demo) args(n *demoNode) []string {
 }
 
 // startCommand is the command with which the user restarts a node.
-func (d *demo) startCommand(n *demoNode) string {
-	words := []string{shellQuote(d.p.executable)}
-	for _, a := range d.args(n) {
-		words = append(words, shellQuote(a))
-	}
-	return strings.Join(words, " ")
-}
+func (d *demo) startCommand(n *demoNode) string { return d.command(d.args(n)...) }
 
 // launch starts the node's process.
 func (d *demo) launch(n *demoNode) error {

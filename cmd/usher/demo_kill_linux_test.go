@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // These tests run the whole program, not stubs, and kill it at certain moments. Only Linux
@@ -27,21 +29,22 @@ type killTest struct {
 	errs   bytes.Buffer
 }
 
-const killDeadline = 40 * time.Second // for what takes two seconds on an idle machine
-
-func startKillTest(t *testing.T, stub string, args ...string) *killTest {
+// newKillTest makes the directory. When the test ends, it kills the processes that are left.
+func newKillTest(t *testing.T) *killTest {
 	t.Helper()
-	temp, err := os.MkdirTemp("", "k") // short: a socket's name has 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
-	k := &killTest{temp: temp}
+	k := &killTest{temp: shortTempDir(t)}
 	t.Cleanup(func() {
 		for _, pid := range k.processes(t) {
 			_ = kill(pid)
 		}
-		_ = os.RemoveAll(temp)
 	})
+	return k
+}
+
+func startKillTest(t *testing.T, stub string, args ...string) *killTest {
+	t.Helper()
+	k := newKillTest(t)
+	var err error
 	k.parent = k.command(t, stub, append([]string{"demo", "--output", "json"}, args...)...)
 	k.parent.Stderr = &k.errs
 	if k.out, err = k.parent.StdoutPipe(); err != nil {
@@ -113,13 +116,13 @@ func (k *killTest) exists(t *testing.T, name string) bool {
 // await polls until the condition holds.
 func await(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	deadline, look := time.After(killDeadline), time.NewTicker(time.Millisecond)
+	deadline, look := time.After(hangDeadline), time.NewTicker(time.Millisecond)
 	defer look.Stop()
 	for !holds() {
 		select {
 		case <-look.C:
 		case <-deadline:
-			t.Fatalf("not within %s: %s", killDeadline, what)
+			t.Fatalf("not within %s: %s", hangDeadline, what)
 		}
 	}
 }
@@ -143,6 +146,7 @@ func (k *killTest) nothingLeft(t *testing.T) {
 
 // After kill -9 at any moment, no process and no file is left.
 func TestDemoKilledEarly(t *testing.T) {
+	testtier.E2E(t, "runs ten clusters of agents as processes")
 	moments := map[string]func(*testing.T, *killTest) bool{
 		"its directory is there": func(t *testing.T, k *killTest) bool { return k.exists(t, "") },
 		"its supervisor runs":    func(t *testing.T, k *killTest) bool { return k.find(t, "keep") != 0 },
@@ -174,6 +178,7 @@ func TestDemoKilledEarly(t *testing.T) {
 
 // An agent whose contact never answers retries forever; only the orphanGuard ends it.
 func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
+	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real")
 	await(t, "an agent joins", func() bool { return k.exists(t, "node-2/node.key") })
 	for _, pid := range []int{k.find(t, "agent", "node-1"), k.parent.Process.Pid} {
@@ -190,12 +195,7 @@ func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 
 // A supervisor cleans up even if the demonstration ended before it could read the reply.
 func TestSupervisorWithBrokenOutput(t *testing.T) {
-	temp, err := os.MkdirTemp("", "k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(temp)
-	k := &killTest{temp: temp}
+	k := newKillTest(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -215,6 +215,7 @@ func TestSupervisorWithBrokenOutput(t *testing.T) {
 // If the supervisor is killed, the demonstration reports that and ends. If both are killed, the
 // agents clean up.
 func TestDemoSupervisorKilled(t *testing.T) {
+	testtier.E2E(t, "runs the demonstration and its agents as processes")
 	for name, both := range map[string]bool{"alone": false, "with the demonstration": true} {
 		t.Run(name, func(t *testing.T) {
 			k := startKillTest(t, "agent")
@@ -256,6 +257,7 @@ func stopped(pid int) bool {
 
 // Demonstrations that start at the same moment do not disturb each other.
 func TestDemosStartedTogether(t *testing.T) {
+	testtier.E2E(t, "runs five demonstrations as processes")
 	k := startKillTest(t, "agent")
 	type one struct {
 		cmd  *exec.Cmd

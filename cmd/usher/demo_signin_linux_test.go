@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // page is what a browser shows.
@@ -72,6 +74,7 @@ func (b *demoBrowser) choose(p page, user string) page {
 
 // TestDemoSignIn does what docs/sign-in.md has people try.
 func TestDemoSignIn(t *testing.T) {
+	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real", "--sign-in")
 	ready := readReady(t, bufio.NewReader(k.out))
 	b, sales := newDemoBrowser(t), ready.SignIn+"/doc/sales"

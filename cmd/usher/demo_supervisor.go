@@ -31,7 +31,7 @@ type supervisor struct {
 }
 
 const (
-	supervisorStartTimeout = 10 * time.Second
+	supervisorStartTimeout = demoStartBound
 	supervisorStopGrace    = 2 * time.Second // beyond the agents' time
 )
 
@@ -55,8 +55,12 @@ func (p *program) runSupervisor(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	signal.Ignore(syscall.SIGPIPE) // the demonstration may have ended already
-	dir, err := os.MkdirTemp("", demoPrefix)
+	signal.Ignore(syscall.SIGPIPE)          // the demonstration may have ended already
+	temp, err := filepath.Abs(os.TempDir()) // the printed commands must work in any directory
+	if err != nil {
+		return p.reportSupervisorError(fmt.Errorf("find the temporary directory: %w", err))
+	}
+	dir, err := os.MkdirTemp(temp, demoPrefix)
 	if err != nil {
 		return p.reportSupervisorError(fmt.Errorf("make demonstration directory: %w", err))
 	}
@@ -134,7 +138,7 @@ func (k *supervisor) close() {
 const (
 	demoPrefix   = "usher-demo-"
 	guardSocket  = "alive.sock"
-	guardTimeout = 2 * time.Second
+	guardTimeout = time.Minute // only against a hang: a local socket connects or refuses at once
 )
 
 // orphanGuard is the supervisor's end of the connections to the agents: when it closes, they stop.
@@ -274,6 +278,7 @@ func removeDemo(dir string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	err = errors.Join(err, removeLinkedBin(dir))
 	for _, e := range entries {
 		if e.Name() != stateName {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))

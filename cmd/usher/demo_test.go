@@ -61,7 +61,7 @@ func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demoReady) {
 
 func newDemoTest(t *testing.T, nodes int) *demoTest {
 	t.Helper()
-	d := &demoTest{fixture: newFixture(t), temp: t.TempDir(), ended: make(chan int, 1)}
+	d := &demoTest{fixture: newFixture(t), temp: shortTempDir(t), ended: make(chan int, 1)}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -73,6 +73,20 @@ func newDemoTest(t *testing.T, nodes int) *demoTest {
 	d.executable, d.program.machine = self, stubMachine{}
 	return d
 }
+
+// shortTempDir is like t.TempDir without the test's name, because the path of a socket has room for about 100 bytes.
+func shortTempDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "k")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
+}
+
+// hangDeadline ends a wait for something that takes two seconds on an idle machine.
+const hangDeadline = 2 * time.Minute
 
 // untilReady discards the progress output: the pipe has no buffer.
 func (d *demoTest) untilReady() {
@@ -107,7 +121,7 @@ func openRequest(t *testing.T, api string) func() {
 	}
 	return func() {
 		t.Helper()
-		_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
+		_ = conn.SetReadDeadline(time.Now().Add(hangDeadline))
 		_, err := io.Copy(io.Discard, conn)
 		var timeout net.Error
 		if errors.As(err, &timeout) && timeout.Timeout() {
@@ -165,8 +179,11 @@ func TestDemoReadyAndStopped(t *testing.T) {
 func TestDemoEnv(t *testing.T) {
 	d, ready := startDemo(t, 1)
 	other := newFixture(t)
+	other.executable = d.executable
+	t.Setenv("PATH", "")
 	code, out, err := other.do("demo", "env")
-	want := "export USHER_ADDRESS=" + ready.Nodes[0].API + "\nexport USHER_TOKEN=usht_stub\n"
+	want := "export USHER_ADDRESS=" + ready.Nodes[0].API + "\nexport USHER_TOKEN=usht_stub\n" +
+		"export PATH=" + shellQuote(filepath.Dir(ready.Program)) + ":\"$PATH\"\n"
 	if code != 0 || out != want {
 		t.Errorf("exit %d: %q, want %q\n%s", code, out, want, err)
 	}
@@ -207,8 +224,11 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	if !strings.Contains(told, fmt.Sprintf("node-2 (process %d) ended", victim.PID)) || !strings.Contains(told, victim.Start) {
 		t.Errorf("told %q", told)
 	}
-	words := strings.Fields(victim.Start) // nothing in it needs quoting here
-	again := exec.Command(words[0], words[1:]...)
+	args := []string{"agent", "--config", filepath.Join(victim.DataDir, "usher.yaml"), "--demo", filepath.Dir(victim.DataDir)}
+	if want := (&demo{p: d.program, program: ready.Program}).command(args...); victim.Start != want {
+		t.Errorf("the restart command is %q, want %q", victim.Start, want)
+	}
+	again := exec.Command(ready.Program, args...)
 	out, err := again.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -226,7 +246,7 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	if err := again.Wait(); err != nil {
 		t.Errorf("started again: %v", err)
 	}
-	if code, _, err := newFixture(t).do(words[1:]...); code != exitPermanent || !strings.Contains(err, "is over") {
+	if code, _, err := newFixture(t).do(args...); code != exitPermanent || !strings.Contains(err, "is over") {
 		t.Errorf("started after the end: exit %d: %s", code, err)
 	}
 }
@@ -271,10 +291,13 @@ func TestDemoPorts(t *testing.T) {
 	if err != nil || next == base {
 		t.Fatalf("two have the block at %d: %v", next, err)
 	}
+	_ = other.Close()
 	if _, _, err := claimPorts(3, base); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", base+portClaim)) {
 		t.Errorf("a block that is taken: %v", err)
 	}
-	_ = other.Close()
+	// Any other demonstration on this machine may take the block that was just released. None uses the upper part of
+	// the block that this test still holds.
+	next = base + 5*portsPerNode
 	ln, err := net.Listen("tcp", loopbackAddr(next+portsPerNode+portCluster))
 	if err != nil {
 		t.Fatal(err)
@@ -291,7 +314,7 @@ func TestDemoPorts(t *testing.T) {
 }
 
 func TestRemoveDeadDemos(t *testing.T) {
-	temp := t.TempDir()
+	temp := shortTempDir(t)
 	make := func(name, file string) string {
 		dir := filepath.Join(temp, name)
 		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, file), []byte("{}"), 0o600)); err != nil {
@@ -316,7 +339,7 @@ func TestRemoveDeadDemos(t *testing.T) {
 
 // The newest demonstration that is ready is used; one that is starting only if there is no other.
 func TestNewestDemo(t *testing.T) {
-	temp := t.TempDir()
+	temp := shortTempDir(t)
 	put := func(name string, base int, age time.Duration, ready, lives bool) {
 		t.Helper()
 		d := &demo{p: newFixture(t).program, dir: filepath.Join(temp, demoPrefix+name), base: base, began: ago(age)}
@@ -343,14 +366,14 @@ func TestNewestDemo(t *testing.T) {
 	put("starts", 3, time.Second, false, true)
 	put("dead", 4, time.Millisecond, true, false)
 	for base, want := range map[int]string{0: "new", 1: "old", 2: "new"} {
-		if s, found := newestDemo(temp, base); found == 0 || !s.ready() || s.Ready.Token != want {
+		if s, found := newestDemo(demoDirs(temp), base); found == 0 || !s.ready() || s.Ready.Token != want {
 			t.Errorf("at %d: %+v, want %s", base, s, want)
 		}
 	}
-	if s, found := newestDemo(temp, 3); found == 0 || s.ready() {
+	if s, found := newestDemo(demoDirs(temp), 3); found == 0 || s.ready() {
 		t.Errorf("one that starts: %+v, %v", s, found)
 	}
-	if s, found := newestDemo(temp, 4); found != 0 {
+	if s, found := newestDemo(demoDirs(temp), 4); found != 0 {
 		t.Errorf("one that is dead: %+v", s)
 	}
 	t.Setenv("TMPDIR", temp)
@@ -362,20 +385,31 @@ func TestNewestDemo(t *testing.T) {
 }
 
 func TestDemoPrints(t *testing.T) {
-	d := &demo{p: newFixture(t).program, dir: "/tmp/usher-demo-1", task: "sales", began: ago(4200 * time.Millisecond)}
-	ready := &demoReady{Cluster: "demo", Token: "t", Console: "http://127.0.0.1:18081/console/link/abc"}
-	for i, name := range []string{"node-1", "node-2"} {
-		ready.Nodes = append(ready.Nodes, readyNode{
-			ID: stubID(i), Name: name, PID: 100 + i, Door: loopbackURL(18080 + 10*i), API: loopbackURL(18081 + 10*i), Engine: "http://127.0.0.1:4000",
-			Start: "usher agent --config /tmp/usher-demo-1/" + name + "/usher.yaml --demo /tmp/usher-demo-1",
-		})
+	for _, c := range []struct {
+		golden, dir, program string
+		signIn, windows      bool
+	}{
+		{golden: "demo.txt", dir: "/tmp/usher-demo-1", program: "/home/ada/.cache/usher-demo-1/usher"},
+		{golden: "demo-sign-in.txt", dir: "/tmp/Ada's files/usher-demo-1", program: "/tmp/Ada's files/usher-demo-1/bin/usher", signIn: true},
+		{golden: "demo-windows.txt", dir: "C:/Ada's files/usher-demo-1", program: "C:/Ada's files/usher-demo-1/bin/usher.exe", windows: true},
+	} {
+		d := &demo{p: newFixture(t).program, dir: c.dir, program: c.program, base: demoBase, task: "sales", began: ago(4200 * time.Millisecond)}
+		d.p.facts.Windows = c.windows
+		d.addNodes(2)
+		ready := &demoReady{Cluster: "demo", Token: "t", Console: "http://127.0.0.1:18081/console/link/abc"}
+		for i, n := range d.nodes {
+			ready.Nodes = append(ready.Nodes, readyNode{
+				ID: stubID(i), Name: n.name, PID: 100 + i, Door: loopbackURL(n.door), API: loopbackURL(n.api), Engine: "http://127.0.0.1:4000",
+				Start: d.startCommand(n),
+			})
+		}
+		if c.signIn {
+			ready.SignIn = d.usersURL()
+		}
+		o := &printer{}
+		d.print(o, demoState{Ready: ready})
+		golden(t, c.golden, o.b.String())
 	}
-	o := &printer{}
-	d.print(o, demoState{Ready: ready})
-	golden(t, "demo.txt", o.b.String())
-	ready.SignIn, o = loopbackURL(18089), &printer{}
-	d.print(o, demoState{Ready: ready})
-	golden(t, "demo-sign-in.txt", o.b.String())
 }
 
 // The provider of the demonstration believes everybody.

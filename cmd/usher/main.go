@@ -54,6 +54,7 @@ type program struct {
 	examiner       localExaminer
 	defaultConfig  string      // the configuration file that doctor reads if none is named
 	configDir      string      // of this user; "" for none
+	cacheDir       string      // of this user; "" for none
 	umask          os.FileMode // the user's, for files that the user asked for
 }
 
@@ -77,6 +78,7 @@ func systemProgram(signals <-chan os.Signal) *program {
 	}
 	b := readBuild()
 	configDir, _ := os.UserConfigDir()
+	cacheDir, _ := os.UserCacheDir()
 	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 for what is no terminal
 	return &program{
 		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr,
@@ -87,7 +89,7 @@ func systemProgram(signals <-chan os.Signal) *program {
 		},
 		env: os.LookupEnv, facts: systemFacts(os.LookupEnv), now: wallClock(os.LookupEnv), signals: signals,
 		machine: systemMachine{version: b.Version}, executable: executable, build: b, poll: defaultPoll,
-		examiner: systemExaminer{}, defaultConfig: defaultConfigFile, configDir: configDir,
+		examiner: systemExaminer{}, defaultConfig: defaultConfigFile, configDir: configDir, cacheDir: cacheDir,
 	}
 }
 

@@ -34,3 +34,6 @@ func ownedByUs(info os.FileInfo) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid()
 }
+
+// writableByOthers reports whether users other than the owner may create files in a directory.
+func writableByOthers(dir os.FileInfo) bool { return dir.Mode().Perm()&0o022 != 0 }

@@ -39,3 +39,6 @@ func diskFull(err error) bool {
 
 // ownedByUs holds for everything in the user's own temporary directory.
 func ownedByUs(os.FileInfo) bool { return true }
+
+// writableByOthers is false for the user's own temporary directory.
+func writableByOthers(os.FileInfo) bool { return false }

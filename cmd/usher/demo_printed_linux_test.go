@@ -1,0 +1,169 @@
+package main
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/testtier"
+)
+
+// goRunDemo is a demonstration that was started as go run starts one: from an executable in a work directory, by a
+// parent that passes no signal on.
+type goRunDemo struct {
+	*killTest
+	executable string
+	home       string
+	printed    []string // the indented lines of its output: commands and addresses
+}
+
+// startGoRunDemo returns when the demonstration is ready. Its temporary directory is shared and is named by a relative
+// path, and its home directory needs quoting.
+func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
+	t.Helper()
+	d := &goRunDemo{killTest: newKillTest(t), home: filepath.Join(t.TempDir(), "Ada's $home")}
+	d.executable = filepath.Join(t.TempDir(), "go-build1", "b001", "exe", "usher")
+	self, err := os.Executable()
+	if err := errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), copyProgram(self, d.executable), os.Chmod(d.temp, 0o777)); err != nil {
+		t.Fatal(err)
+	}
+	d.parent = exec.Command("sh", "-c", `trap : INT; "$0" demo; exit`, d.executable)
+	d.parent.Env = d.env(stub, "TMPDIR=.")
+	d.parent.Dir, d.parent.Stderr = d.temp, &d.errs
+	ownGroup(d.parent)
+	out, err := d.parent.StdoutPipe()
+	if err := errors.Join(err, d.parent.Start()); err != nil {
+		t.Fatal(err)
+	}
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		if line, ok := strings.CutPrefix(lines.Text(), "  "); ok {
+			d.printed = append(d.printed, line)
+		}
+		if strings.HasPrefix(lines.Text(), "Ctrl-C") {
+			return d
+		}
+	}
+	t.Fatalf("the demonstration ended with %v: %s", d.parent.Wait(), d.errs.String())
+	return nil
+}
+
+// env is the environment of a terminal. killTest finds its processes by the end of the variable OF_TMPDIR.
+func (d *goRunDemo) env(stub string, more ...string) []string {
+	return append([]string{stubEnv + "=" + stub, "STUB_NODES=3", "HOME=" + d.home, "OF_TMPDIR=" + d.temp}, more...)
+}
+
+// lines returns the printed lines that contain the text, of which there must be some.
+func (d *goRunDemo) lines(t *testing.T, text string) []string {
+	t.Helper()
+	found := slices.DeleteFunc(slices.Clone(d.printed), func(line string) bool { return !strings.Contains(line, text) })
+	if len(found) == 0 {
+		t.Fatalf("no line with %q was printed: %q", text, d.printed)
+	}
+	return found
+}
+
+func (d *goRunDemo) nothingLeft(t *testing.T) {
+	t.Helper()
+	d.killTest.nothingLeft(t)
+	if left, err := os.ReadDir(filepath.Join(d.home, ".cache")); err != nil || len(left) > 0 {
+		t.Errorf("left in the cache directory: %v (%v)", left, err)
+	}
+}
+
+// Every printed command works in a second terminal that has another directory and TMPDIR and no usher on its PATH,
+// even after the executable that go run built is gone.
+func TestDemoCommandsWorkAsPrinted(t *testing.T) {
+	testtier.E2E(t, "runs agents as processes")
+	d := startGoRunDemo(t, "patient")
+	if err := os.Remove(d.executable); err != nil {
+		t.Fatal(err)
+	}
+	path := t.TempDir()
+	terminal := func(lines ...string) *exec.Cmd {
+		cmd := exec.Command("sh", "-ec", strings.Join(append(d.lines(t, "demo env"), lines...), "\n"))
+		cmd.Dir, cmd.Env = path, d.env("patient", "PATH="+path, "TMPDIR="+path)
+		return cmd
+	}
+	run := func(lines ...string) string {
+		t.Helper()
+		out, err := terminal(lines...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%q: %v\n%s", lines, err, out)
+		}
+		return string(out)
+	}
+	for _, line := range d.printed {
+		if !strings.HasPrefix(line, "http://") && !strings.HasPrefix(line, "kill ") && !strings.Contains(line, " agent ") {
+			run(line)
+		}
+	}
+	for _, address := range d.lines(t, "/doc/cities") {
+		await(t, address+" shows the saved file", func() bool {
+			return strings.Contains(newDemoBrowser(t).ask(http.MethodGet, address).text, "Oslo")
+		})
+	}
+
+	putFile(t, filepath.Join(path, "usher"), "#!/bin/sh\necho an older usher; exit 1\n", 0o700)
+	if out := run("usher version"); strings.Contains(out, "older") {
+		t.Errorf("usher version printed %q", out)
+	}
+
+	killLine := d.lines(t, "kill ")[1]
+	run(killLine)
+	await(t, "the killed node has ended", func() bool {
+		_, err := os.Stat("/proc/" + strings.TrimPrefix(killLine, "kill -9 "))
+		return err != nil
+	})
+	again := terminal(d.lines(t, " agent ")[1])
+	log, err := again.StderrPipe()
+	if err := errors.Join(err, again.Start()); err != nil {
+		t.Fatal(err)
+	}
+	var logged strings.Builder
+	for lines := bufio.NewScanner(log); !strings.Contains(logged.String(), "agent started"); logged.WriteString(lines.Text() + "\n") {
+		if !lines.Scan() {
+			t.Fatalf("the restarted node ended with %v:\n%s", again.Wait(), logged.String())
+		}
+	}
+	restarted := make(chan error, 1)
+	go func() {
+		_, _ = io.Copy(io.Discard, log)
+		restarted <- again.Wait()
+	}()
+	await(t, "the restarted node serves the document", func() bool {
+		return strings.Contains(newDemoBrowser(t).ask(http.MethodGet, d.lines(t, "/doc/cities")[1]).text, "Oslo")
+	})
+
+	if err := syscall.Kill(-d.parent.Process.Pid, syscall.SIGINT); err != nil { // Ctrl-C
+		t.Fatal(err)
+	}
+	if err := errors.Join(d.parent.Wait(), <-restarted); err != nil {
+		t.Errorf("after Ctrl-C: %v\n%s", err, d.errs.String())
+	}
+	d.nothingLeft(t)
+}
+
+func TestDemoEndsWithGoRun(t *testing.T) {
+	testtier.E2E(t, "runs the demonstration and its agents as processes")
+	for name, end := range map[string]func(parent int) error{
+		"go run is killed":    func(parent int) error { return syscall.Kill(parent, syscall.SIGKILL) },
+		"the terminal closes": func(parent int) error { return syscall.Kill(-parent, syscall.SIGHUP) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := startGoRunDemo(t, "agent")
+			if err := end(d.parent.Process.Pid); err != nil {
+				t.Fatal(err)
+			}
+			d.nothingLeft(t)
+			_ = d.parent.Wait() // it was killed
+		})
+	}
+}

@@ -30,7 +30,7 @@ func TestAlive(t *testing.T) {
 	}
 	other.Close()
 	// Wait for the end to arrive by reading it; it can be read again.
-	if err := c.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Read(make([]byte, 1)); err != io.EOF {

@@ -12,7 +12,11 @@ import (
 // alive is false when the other end has closed the connection while nobody looked, as a
 // browser notices before it sends a request. It does not wait.
 func alive(c net.Conn) bool {
-	raw, err := c.(syscall.Conn).SyscallConn()
+	socket, isSocket := c.(syscall.Conn)
+	if !isSocket {
+		return true // The next exchange will tell.
+	}
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return false
 	}

@@ -49,7 +49,7 @@ func (t *tally) watch(l *Load, n Node) {
 				if l.cfg.DialEngine != nil {
 					return l.cfg.DialEngine(ctx, n.Name, address)
 				}
-				return new(net.Dialer).DialContext(ctx, network, address)
+				return l.cfg.Dial(ctx, network, address)
 			},
 		}}
 		defer client.CloseIdleConnections()

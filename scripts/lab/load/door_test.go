@@ -31,11 +31,10 @@ func (n *fakeNode) user(w http.ResponseWriter, r *http.Request) {
 	if dead {
 		panic(http.ErrAbortHandler)
 	}
-	to, err := url.Parse(owner.engine.URL)
-	if err != nil {
-		panic(err)
-	}
-	p := httputil.NewSingleHostReverseProxy(to)
+	p := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: owner.engine})
+	transport := &http.Transport{DialContext: n.c.host.DialContext}
+	defer transport.CloseIdleConnections()
+	p.Transport = transport
 	p.ModifyResponse = func(resp *http.Response) error {
 		resp.Header.Set("X-Usher-Node", owner.name)
 		resp.Header.Add("Set-Cookie", (&http.Cookie{Name: "usher", Value: id}).String())

@@ -3,13 +3,14 @@
 package load
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/transport/memnet"
 )
 
 // fakeCluster is a cluster that is right, in memory: all its nodes show one state, and each
@@ -35,6 +37,7 @@ type fakeCluster struct {
 	uploads  map[string]string // by content
 	nodes    []*fakeNode
 	next     int
+	host     *memnet.Host // has all servers and clients
 
 	forget   bool // seeded: an acknowledged write is not kept
 	swapAll  bool // seeded: If-Match is not looked at
@@ -51,15 +54,36 @@ type fakeNode struct {
 	c                 *fakeCluster
 	name              string
 	n                 int
-	api, door, engine *httptest.Server
+	api, door, engine string // host:port
+	reloader          http.Handler
 	users             *listener // of the door
 	folder            string
 	dead              bool
 }
 
+// serve serves h on a free port of host until the test ends.
+func serve(t *testing.T, host *memnet.Host, h http.Handler) *listener {
+	t.Helper()
+	ln, err := host.Listen(context.Background(), "tcp", host.IP()+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, s := &listener{Listener: ln}, &http.Server{Handler: h}
+	go func() { _ = s.Serve(l) }()
+	t.Cleanup(func() {
+		_ = s.Close()
+		l.cut()
+	})
+	return l
+}
+
+func newHost() *memnet.Host { return memnet.New().Host("lab", "10.0.0.1") }
+
+// newCluster starts a cluster on a network in memory. Call it inside a synctest bubble.
 func newCluster(t *testing.T, nodes int) *fakeCluster {
 	t.Helper()
 	c := &fakeCluster{settings: map[string]api.Setting{}, tasks: map[string]api.TaskSpec{}, sessions: map[string]int{}, files: map[string]fakeFile{}, uploads: map[string]string{}}
+	c.host = newHost()
 	dir := documents(t)
 	for i := range nodes {
 		n := &fakeNode{c: c, name: fmt.Sprintf("n%d", i+1), n: i, folder: t.TempDir()}
@@ -67,18 +91,9 @@ func newCluster(t *testing.T, nodes int) *fakeCluster {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.engine = httptest.NewServer(e)
-		n.api, n.door = httptest.NewServer(n.routes()), httptest.NewUnstartedServer(http.HandlerFunc(n.user))
-		n.users = &listener{Listener: n.door.Listener}
-		n.door.Listener = n.users
-		n.door.Start()
-		t.Cleanup(func() {
-			n.api.Close()
-			_ = e.Close() // before the door, which waits for its WebSockets
-			n.users.cut()
-			n.door.Close()
-			n.engine.Close()
-		})
+		n.reloader, n.users = e, serve(t, c.host, http.HandlerFunc(n.user))
+		n.api, n.door, n.engine = serve(t, c.host, n.routes()).Addr().String(), n.users.Addr().String(), serve(t, c.host, e).Addr().String()
+		t.Cleanup(func() { _ = e.Close() })
 		c.nodes = append(c.nodes, n)
 	}
 	return c
@@ -87,10 +102,13 @@ func newCluster(t *testing.T, nodes int) *fakeCluster {
 func (c *fakeCluster) config() []Node {
 	var out []Node
 	for _, n := range c.nodes {
-		out = append(out, Node{Name: n.name, API: n.api.URL, Door: strings.TrimPrefix(n.door.URL, "http://"), Token: "secret", Folder: n.folder})
+		out = append(out, Node{Name: n.name, API: "http://" + n.api, Door: n.door, Token: "secret", Folder: n.folder})
 	}
 	return out
 }
+
+// apiLatency makes the operations of different clients overlap in fake time.
+const apiLatency = 2 * time.Millisecond
 
 func (n *fakeNode) routes() http.Handler {
 	mux := http.NewServeMux()
@@ -108,10 +126,11 @@ func (n *fakeNode) routes() http.Handler {
 		n.answer(w, 200, api.List[api.Node]{Items: []api.Node{{Name: n.name}}})
 	})
 	mux.HandleFunc("GET /v1/nodes/{name}", func(w http.ResponseWriter, _ *http.Request) {
-		n.answer(w, 200, api.Node{Name: n.name, Engines: []api.Engine{{URL: n.engine.URL}}})
+		n.answer(w, 200, api.Node{Name: n.name, Engines: []api.Engine{{URL: "http://" + n.engine}}})
 	})
 	n.libraryRoutes(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(apiLatency)
 		n.c.mu.Lock()
 		defer n.c.mu.Unlock()
 		switch {
@@ -212,10 +231,10 @@ func (c *fakeCluster) addRun(task string, manual bool) api.Occurrence {
 
 func (n *fakeNode) reload(o api.Occurrence) {
 	b, _ := json.Marshal(engine.ReloadRequest{Document: document, Task: o.Task, Occurrence: o.Due, Attempt: o.Attempt, Fence: o.Fence, TimeoutSeconds: 60})
-	resp, err := http.Post(n.engine.URL+"/.well-known/usher/reload", "application/json", strings.NewReader(string(b)))
-	if err == nil {
-		resp.Body.Close()
-	}
+	q := httptest.NewRequest(http.MethodPost, "http://"+n.engine+"/.well-known/usher/reload", bytes.NewReader(b))
+	q.RemoteAddr = "127.0.0.1:1"
+	q.Header.Set("Content-Type", "application/json")
+	n.reloader.ServeHTTP(httptest.NewRecorder(), q)
 }
 
 func (n *fakeNode) runTask(w http.ResponseWriter, r *http.Request) {

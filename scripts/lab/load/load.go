@@ -65,8 +65,10 @@ type Config struct {
 	Document    string // that sessions open and tasks reload
 	Slow        string // that the first task reloads, and takes its time; "": Document
 	// DialEngine connects to an engine's address (loopback) on the machine of a node, for its
-	// counters; nil dials directly.
+	// counters; nil uses Dial.
 	DialEngine func(ctx context.Context, node, address string) (net.Conn, error)
+	// Dial makes all other connections. If it is nil, the system's network is used.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
 	Pace Pace
 }
@@ -149,8 +151,11 @@ func newLoad(c Config) (*Load, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.Dial == nil {
+		c.Dial = new(net.Dialer).DialContext
+	}
 	l := &Load{cfg: c, pace: c.Pace.filled(), keys: keys, counts: newTally(), acked: map[history.Kind]*atomic.Int64{}, quit: make(chan struct{})}
-	l.buffers, l.sockets = newBuffers(), &http.Transport{DisableKeepAlives: true}
+	l.buffers, l.sockets = newBuffers(), &http.Transport{DisableKeepAlives: true, DialContext: c.Dial}
 	for _, k := range history.Kinds() {
 		l.acked[k] = new(atomic.Int64)
 	}

@@ -5,9 +5,7 @@ package load
 import (
 	"context"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,24 +14,12 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
 var quick = Pace{
 	Setting: 5 * time.Millisecond, Session: 50 * time.Millisecond, Message: 50 * time.Millisecond, Run: 40 * time.Millisecond,
 	Every: time.Second, Count: 20 * time.Millisecond, Publish: 10 * time.Millisecond, Folder: 5 * time.Millisecond, Settle: 50 * time.Millisecond, Patience: 5 * time.Second,
-}
-
-// bearable is the pace of runs. Under the race detector quick is more than a processor can do, and some kinds starve.
-func bearable() Pace {
-	p := quick
-	if testtier.Race {
-		for _, d := range []*time.Duration{&p.Setting, &p.Session, &p.Message, &p.Folder, &p.Patience} {
-			*d *= 5
-		}
-	}
-	return p
 }
 
 // result is a run over a fake cluster.
@@ -52,8 +38,8 @@ func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Re
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Nodes, cfg.Rec, cfg.Document, cfg.Pace = c.config(), rec, document, bearable()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	cfg.Nodes, cfg.Rec, cfg.Document, cfg.Pace, cfg.Dial = c.config(), rec, document, quick, c.host.DialContext
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	l, err := Start(ctx, cfg)
 	if err != nil {
@@ -111,8 +97,7 @@ var everything = Config{Seed: 1, Writers: 3, Comparers: 2, Readers: 3, Tasks: 2,
 
 // The load is acknowledged, recorded and right on a cluster that is.
 func TestLoad(t *testing.T) {
-	before := runtime.NumGoroutine()
-	t.Run("run", func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // The bubble also fails if a goroutine is left behind.
 		r := run(t, newCluster(t, 3), everything, nil)
 		if !r.report.Passed() {
 			t.Errorf("%+v", r.report.Failed())
@@ -161,19 +146,13 @@ func TestLoad(t *testing.T) {
 			t.Errorf("%d sessions made requests, not %d", len(clients), everything.Sessions)
 		}
 	})
-	for range 200 { // what the servers leave ends soon
-		if runtime.NumGoroutine() <= before+2 {
-			return
-		}
-		runtime.Gosched()
-		time.Sleep(5 * time.Millisecond) //nolint:forbidigo // for net/http's own goroutines
-	}
-	t.Errorf("%d goroutines, %d before", runtime.NumGoroutine(), before)
 }
 
 // A node that is lost: clients go on elsewhere, what fails there is recorded and excused,
 // and its sessions move.
-func TestLostNode(t *testing.T) {
+func TestLostNode(t *testing.T) { synctest.Test(t, testLostNode) }
+
+func testLostNode(t *testing.T) {
 	c := newCluster(t, 3)
 	r := run(t, c, everything, func(l *Load, rec *history.Recorder) []history.Loss {
 		n := c.nodes[1]
@@ -216,7 +195,6 @@ func TestLostNode(t *testing.T) {
 
 // Clusters that are wrong are found out.
 func TestSeededBugs(t *testing.T) {
-	testtier.Slow(t, "at a pace that it can bear, writers seldom meet")
 	for _, tc := range []struct {
 		name    string
 		seed    func(*fakeCluster)
@@ -233,17 +211,21 @@ func TestSeededBugs(t *testing.T) {
 		{"half a file", func(c *fakeCluster) { c.tear = true }, history.VerdictWhole},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c := newCluster(t, 3)
-			tc.seed(c)
-			r := run(t, c, everything, nil)
-			if !slices.ContainsFunc(r.report.Failed(), func(v history.Verdict) bool { return v.Name == tc.verdict && v.Violations > 0 }) {
-				t.Errorf("%s did not find it: %+v", tc.verdict, r.report.Verdicts)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				tc.seed(c)
+				r := run(t, c, everything, nil)
+				if !slices.ContainsFunc(r.report.Failed(), func(v history.Verdict) bool { return v.Name == tc.verdict && v.Violations > 0 }) {
+					t.Errorf("%s did not find it: %+v", tc.verdict, r.report.Verdicts)
+				}
+			})
 		})
 	}
 }
 
-func TestStartFails(t *testing.T) {
+func TestStartFails(t *testing.T) { synctest.Test(t, testStartFails) }
+
+func testStartFails(t *testing.T) {
 	c := newCluster(t, 1)
 	rec, err := history.Open(filepath.Join(t.TempDir(), "h"), time.Now())
 	if err != nil {
@@ -253,16 +235,15 @@ func TestStartFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var asked atomic.Int32
-	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	refuses := serve(t, c.host, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if asked.Add(1) == 2 { // the first answer has arrived
 			cancel()
 		}
 		c.nodes[0].refuse(w, http.StatusServiceUnavailable, api.CodeNoQuorum)
 	}))
-	defer refuses.Close()
 	nodes := c.config()
-	nodes[0].API = refuses.URL
-	if _, err := Start(ctx, Config{Nodes: nodes, Rec: rec, Writers: 1}); err == nil || !strings.Contains(err.Error(), "it is so") {
+	nodes[0].API = "http://" + refuses.Addr().String()
+	if _, err := Start(ctx, Config{Nodes: nodes, Rec: rec, Writers: 1, Dial: c.host.DialContext}); err == nil || !strings.Contains(err.Error(), "it is so") {
 		t.Errorf("a cluster without quorum: %v", err)
 	}
 	for _, cfg := range []Config{{}, {Nodes: c.config(), Rec: rec, Sessions: 1}, {Nodes: c.config(), Rec: rec, Writers: 57}} {

@@ -77,7 +77,7 @@ func (l *Load) prepare(ctx context.Context) error {
 // doorsSay waits until every door names the node whose engine answered: settings are felt
 // at a door a moment after the state is there.
 func (l *Load) doorsSay(ctx context.Context) error {
-	client := &http.Client{Timeout: l.pace.Patience, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Timeout: l.pace.Patience, Transport: &http.Transport{DisableKeepAlives: true, DialContext: l.cfg.Dial}}
 	for _, n := range l.cfg.Nodes {
 		for {
 			resp, err := client.Get("http://" + n.Door + "/doc/" + url.PathEscape(l.cfg.Document) + "/")
@@ -135,7 +135,7 @@ func (l *Load) anywhere(ctx context.Context, what string, f func(context.Context
 
 // client is the typed client of a node, for what is not load.
 func (l *Load) client(n Node) (*api.Client, error) {
-	return api.NewClient(api.ClientConfig{Address: address(n.API), Token: n.Token})
+	return api.NewClient(api.ClientConfig{Address: address(n.API), Token: n.Token, Dial: l.cfg.Dial})
 }
 
 func (l *Load) startSettings() {

@@ -23,6 +23,8 @@ type wire struct {
 	patience               time.Duration // for one exchange
 	buffers                *sync.Pool    // of *bufio.Reader, held during an exchange alone
 	conn                   net.Conn      // nil: not connected
+
+	dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 func newBuffers() *sync.Pool {
@@ -30,8 +32,8 @@ func newBuffers() *sync.Pool {
 }
 
 // newWire understands host:port, http://host:port and unix:/path.
-func newWire(address string, patience time.Duration, buffers *sync.Pool) (*wire, error) {
-	w := &wire{network: "tcp", patience: patience, buffers: buffers}
+func (l *Load) newWire(address string) (*wire, error) {
+	w := &wire{network: "tcp", patience: l.pace.Patience, buffers: l.buffers, dial: l.cfg.Dial}
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
 		w.network, w.address, w.host = "unix", path, "localhost"
 		return w, nil
@@ -71,7 +73,7 @@ func (w *wire) do(ctx context.Context, method string, request []byte) (answer, e
 		w.close()
 	}
 	if w.conn == nil {
-		conn, err := new(net.Dialer).DialContext(ctx, w.network, w.address)
+		conn, err := w.dial(ctx, w.network, w.address)
 		if err != nil {
 			return answer{}, fmt.Errorf("%w: %w", errNotSent, err)
 		}

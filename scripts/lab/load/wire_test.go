@@ -7,10 +7,10 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/coder/websocket"
@@ -24,15 +24,15 @@ import (
 // script is a node whose answers the test writes.
 func script(t *testing.T, h http.HandlerFunc) (*Load, string) {
 	t.Helper()
-	srv := httptest.NewServer(h)
-	t.Cleanup(srv.Close)
+	host := newHost()
+	addr := serve(t, host, h).Addr().String()
 	path := filepath.Join(t.TempDir(), "h")
 	rec, err := history.Open(path, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = rec.Close() })
-	l, err := newLoad(Config{Nodes: []Node{{Name: "n1", API: srv.URL, Door: strings.TrimPrefix(srv.URL, "http://")}}, Rec: rec, Pace: quick})
+	l, err := newLoad(Config{Nodes: []Node{{Name: "n1", API: "http://" + addr, Door: addr}}, Rec: rec, Pace: quick, Dial: host.DialContext})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,9 @@ func recorded(t *testing.T, l *Load, path string) []history.Op {
 
 // An answer to a write that shows another's row says two things: that the write is done, and
 // what is there.
-func TestOvertaken(t *testing.T) {
+func TestOvertaken(t *testing.T) { synctest.Test(t, testOvertaken) }
+
+func testOvertaken(t *testing.T) {
 	var sent []string
 	l, path := script(t, func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
@@ -86,7 +88,9 @@ func TestOvertaken(t *testing.T) {
 }
 
 // An answer that is not about the key is nobody's acknowledgement.
-func TestStrangeAnswer(t *testing.T) {
+func TestStrangeAnswer(t *testing.T) { synctest.Test(t, testStrangeAnswer) }
+
+func testStrangeAnswer(t *testing.T) {
 	for _, body := range []string{"", "{}", `{"key":"l","value":"v","modified":9}`, "<html>"} {
 		l, path := script(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Usher-Index", "11")
@@ -105,7 +109,9 @@ func TestStrangeAnswer(t *testing.T) {
 
 // A try that hangs ends with the client's patience, of unknown outcome; one that cannot be
 // sent is none.
-func TestPatience(t *testing.T) {
+func TestPatience(t *testing.T) { synctest.Test(t, testPatience) }
+
+func testPatience(t *testing.T) {
 	stop := make(chan struct{})
 	l, _ := script(t, func(_ http.ResponseWriter, r *http.Request) {
 		select {
@@ -114,13 +120,13 @@ func TestPatience(t *testing.T) {
 		}
 	})
 	defer close(stop)
-	w, err := newWire(l.cfg.Nodes[0].API, 30*time.Millisecond, l.buffers)
+	w, err := l.newWire(l.cfg.Nodes[0].API)
 	if err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
 	_, err = w.do(t.Context(), http.MethodGet, w.request(http.MethodGet, "/", ""))
-	if err == nil || errors.Is(err, errNotSent) || w.conn != nil || time.Since(began) > 5*time.Second {
+	if err == nil || errors.Is(err, errNotSent) || w.conn != nil || time.Since(began) != quick.Patience {
 		t.Errorf("%v after %s", err, time.Since(began))
 	}
 	over, cancel := context.WithCancel(t.Context())
@@ -128,13 +134,15 @@ func TestPatience(t *testing.T) {
 	if _, err = w.do(over, http.MethodGet, nil); !errors.Is(err, errNotSent) {
 		t.Errorf("%v", err)
 	}
-	if _, err := newWire("nonsense", time.Second, l.buffers); err == nil {
+	if _, err := l.newWire("nonsense"); err == nil {
 		t.Error("an address without port was accepted")
 	}
 }
 
 // A socket whose session began anew behind its back says so.
-func TestForgottenSession(t *testing.T) {
+func TestForgottenSession(t *testing.T) { synctest.Test(t, testForgottenSession) }
+
+func testForgottenSession(t *testing.T) {
 	l, path := script(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Usher-Node", "n2")
 		c, err := websocket.Accept(w, r, nil)

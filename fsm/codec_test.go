@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files that are not released yet")
 
 func ptr[T any](v T) *T { return &v }
 
@@ -171,18 +171,20 @@ func TestCommandEncodingIsForEver(t *testing.T) {
 			t.Errorf("kind %d (%s) has none in samples", k, k)
 		}
 	}
-	path := filepath.Join("testdata", "commands.golden")
-	if *update {
-		if err := os.WriteFile(path, []byte(got.String()), 0o644); err != nil {
-			t.Fatal(err)
+	path, lines := filepath.Join("testdata", "commands.golden"), slices.Collect(strings.Lines(got.String()))
+	frozen := goldenLines(t, path)
+	for _, line := range frozen {
+		if !slices.Contains(lines, line) {
+			t.Errorf("%s: this released encoding has changed, or its sample was edited; for a new field, add another sample:\n%s", path, line)
 		}
 	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
+	path = filepath.Join(levelDir(FeatureLevel), "commands.golden")
+	added := strings.Join(slices.DeleteFunc(lines, func(line string) bool { return slices.Contains(frozen, line) }), "")
+	if *update && !t.Failed() {
+		writeGolden(t, path, []byte(added))
 	}
-	if diff := cmp.Diff(string(want), got.String()); diff != "" {
-		t.Errorf("encodings changed (-golden +now); if there are only new lines, run with -update: %s", diff)
+	if diff := cmp.Diff(strings.Join(goldenLines(t, path), ""), added); diff != "" {
+		t.Errorf("%s (-want +got):\n%s%s", path, diff, advice(path))
 	}
 }
 
@@ -214,11 +216,6 @@ func TestSnapshotEncodingIsForEver(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join("testdata", "snapshot.golden")
-	if *update {
-		if err := os.WriteFile(path, b.Bytes(), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

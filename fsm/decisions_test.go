@@ -3,11 +3,12 @@ package fsm
 import (
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/scripts/released"
 )
 
 // decisions is what apply goes by at a feature level, in words: a line for each thing.
@@ -92,25 +93,27 @@ func decisions(level uint32) string {
 	return s.String()
 }
 
-// TestDecisionsStay: what released servers go by stands as it was. More may stand beside it.
+// TestDecisionsStay checks the rules of each feature level against its golden file. No line of a released level may
+// change or disappear. A released level must not gain a setting, role or command either, because released servers
+// would reject it. Tables, limits and examples are not listed by level, so new ones appear in all levels.
 func TestDecisionsStay(t *testing.T) {
 	for level := uint32(5); level <= FeatureLevel; level++ {
-		got := decisions(level)
-		path := filepath.Join("testdata", fmt.Sprint("level-", level), "decisions.golden")
-		if *update {
-			keepFile(t, path, []byte(got))
+		path := filepath.Join(levelDir(level), "decisions.golden")
+		text, frozen := decisions(level), level <= released.Latest().Level
+		if *update && !frozen {
+			writeGolden(t, path, []byte(text))
 		}
-		want, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
+		got, want := slices.Collect(strings.Lines(text)), goldenLines(t, path)
+		for _, line := range want {
+			if !slices.Contains(got, line) {
+				t.Errorf("%s: this line has changed or is gone:\n%s%s", path, line, advice(path))
+			}
 		}
-		now := map[string]bool{}
-		for line := range strings.Lines(got) {
-			now[line] = true
-		}
-		for line := range strings.Lines(string(want)) {
-			if !now[line] {
-				t.Errorf("servers of feature level %d go by this, and this one does not; it has to below a new level:\n%s", level, line)
+		for _, line := range got {
+			subject, _, _ := strings.Cut(line, " ")
+			sharedByLevels := slices.Contains([]string{"table", "limit", "trigger", "window"}, subject)
+			if !slices.Contains(want, line) && (!frozen || !sharedByLevels) {
+				t.Errorf("%s: this line is new:\n%s%s", path, line, advice(path))
 			}
 		}
 	}

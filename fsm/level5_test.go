@@ -35,9 +35,6 @@ func TestLevel5(t *testing.T) {
 	r.files["full.snapshot.gz"] = full(t)
 	r.restore("full.snapshot.gz")
 	r.limits()
-	if *update {
-		r.keep()
-	}
 	r.compare()
 }
 

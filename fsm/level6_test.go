@@ -14,9 +14,9 @@ func TestLevel6(t *testing.T) {
 	r.next = 1 << 32 // beyond the commands of level 5
 	r.restore("../level-5/end.snapshot.gz")
 	r.now = r.f.View().At()
-	r.laterSettings()
+	r.laterSettings(6)
 	r.toLevel(6)
-	r.laterSettings()
+	r.laterSettings(6)
 	r.clock()
 	r.warnings()
 	r.names()
@@ -24,9 +24,6 @@ func TestLevel6(t *testing.T) {
 	r.passes()
 	r.spellings()
 	r.snapshot("end.snapshot.gz")
-	if *update {
-		r.keep()
-	}
 	r.compare()
 }
 
@@ -100,9 +97,10 @@ func (r *trail) toLevel(level uint32) {
 	r.actor = by
 }
 
-// laterSettings sets what level 6 added or changed: before it is reached, as servers of level 5 judge it.
-func (r *trail) laterSettings() {
-	for _, s := range laterSpecs[6] {
+// laterSettings tries each setting that a level added or changed. Until the cluster reaches that level, the results
+// must be those of the level before.
+func (r *trail) laterSettings(level uint32) {
+	for _, s := range laterSpecs[level] {
 		r.no(&SetSetting{Key: s.Key, Value: "\x01"})
 		if s.Type != TypeSecret {
 			r.try(&SetSetting{Key: s.Key, Value: s.Default})

@@ -23,9 +23,6 @@ func TestLevel7(t *testing.T) {
 	r.cleaning()
 	r.restored()
 	r.snapshot("end.snapshot.gz")
-	if *update {
-		r.keep()
-	}
 	r.compare()
 }
 

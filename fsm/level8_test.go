@@ -18,9 +18,6 @@ func TestLevel8(t *testing.T) {
 	r.no(&SetSetting{Key: "engine.identity", Value: "sso"}, &SetSetting{Key: "engine.identity_certificate", Value: "0"})
 	r.applications()
 	r.snapshot("end.snapshot.gz")
-	if *update {
-		r.keep()
-	}
 	r.compare()
 }
 

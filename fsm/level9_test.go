@@ -26,9 +26,6 @@ func TestLevel9(t *testing.T) {
 	r.catalogue()
 	r.seatGroups()
 	r.snapshot("end.snapshot.gz")
-	if *update {
-		r.keep()
-	}
 	r.compare()
 }
 

@@ -17,21 +17,18 @@ import (
 	"time"
 )
 
-// What the last release of a feature level decided is kept in testdata/level-N, and every later
-// version must decide the same, to the last letter: servers of both versions stand in one cluster
-// while it is upgraded, and refusals are part of the chain. log.golden is a log with what became
-// of it:
+// testdata/level-N records what servers decide at feature level N. Every later version must decide exactly the same,
+// because old and new servers share a cluster during an upgrade, and even the text of a rejection is part of the hash
+// chain. log.golden is a log with its results:
 //
-//	> entry                       as Raft hands it over, in hexadecimal digits
-//	< revision kind code message  of each command in it
-//	= chain state                 hashes after it: of all commands and results, and of these with all rows
-//	restore FILE                  go on with the state in that file
-//	snapshot FILE                 the state is now exactly what that file holds
+//	> entry                       as Raft delivers it, in hexadecimal
+//	< revision kind code message  the result of each command in the entry
+//	= chain state                 the hash of all commands and results so far, and the hash that includes all rows
+//	restore FILE                  continue with the state in that file
+//	snapshot FILE                 the state now equals the contents of that file
 //
-// Files that are there are never written anew: -update makes those that are missing, before the
-// first release of a level. A kind that is added needs its lines in the folder of its level, made by a
-// test such as TestLevel5, which restores the end of the level before. The state remembers the IDs of
-// that level's commands: next has to be beyond them.
+// The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
+// new kinds of commands and changed decisions to TestLevel10.
 
 // trail is a state that writes down what becomes of it, as in log.golden.
 type trail struct {
@@ -158,33 +155,32 @@ func (r *trail) replay(log string) {
 	}
 }
 
-// compare compares what was written down with what the release said.
+// compare checks the recorded results and snapshots against the golden files.
 func (r *trail) compare() {
 	r.t.Helper()
-	golden := r.golden()
+	golden, path := r.golden(), filepath.Join(r.dir, "log.golden")
 	want, got := bufio.NewScanner(strings.NewReader(golden)), bufio.NewScanner(strings.NewReader(r.said.String()))
 	want.Buffer(nil, 1<<20)
 	got.Buffer(nil, 1<<20)
 	last := "" // result
 	for n := 1; want.Scan(); n++ {
 		if !got.Scan() || got.Text() != want.Text() { // what follows differs as well, by the chain
+			problem := "the result differs"
 			if strings.HasPrefix(want.Text(), ">") {
-				r.t.Fatalf("%s/log.golden:%d: this test sends other commands than it did; leave out what the level did not have, such as a new setting, and have apply refuse it below a new feature level; behind %q\nit sent  %s\nnow      %s",
-					r.dir, n, last, want.Text(), got.Text())
+				problem = "the test sends a different command"
 			}
-			r.t.Fatalf("%s/log.golden:%d: released servers decide or write something else, and the states would part for ever: change it from a new feature level on; behind %q\nthey have %s\nthis has  %s",
-				r.dir, n, last, want.Text(), got.Text())
+			r.t.Fatalf("%s:%d: %s after %q\nwant %s\ngot  %s\n%s", path, n, problem, last, want.Text(), got.Text(), advice(path))
 		}
 		if strings.HasPrefix(want.Text(), "<") {
 			last = want.Text()
 		}
 	}
 	if got.Scan() {
-		r.t.Fatalf("%s/log.golden ends before: %s", r.dir, got.Text())
+		r.t.Fatalf("%s ends before this line: %s\n%s", path, got.Text(), advice(path))
 	}
 	for file, b := range r.files {
 		if !bytes.Equal(unzipped(r.t, filepath.Join(r.dir, file)), b) {
-			r.t.Errorf("%s/%s: released servers write this state otherwise", r.dir, file)
+			r.t.Errorf("%s: the snapshot differs\n%s", filepath.Join(r.dir, file), advice(path))
 		}
 	}
 }
@@ -200,12 +196,12 @@ func (r *trail) golden() string {
 	return string(b)
 }
 
-// keep writes the files that are missing.
+// keep writes the log and its snapshots.
 func (r *trail) keep() {
 	if r.t.Failed() {
 		return
 	}
-	keepFile(r.t, filepath.Join(r.dir, "log.golden"), []byte(r.said.String()))
+	writeGolden(r.t, filepath.Join(r.dir, "log.golden"), []byte(r.said.String()))
 	for file, b := range r.files {
 		var packed bytes.Buffer
 		w, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
@@ -215,26 +211,7 @@ func (r *trail) keep() {
 		if err = errors.Join(err, w.Close()); err != nil {
 			r.t.Fatal(err)
 		}
-		keepFile(r.t, filepath.Join(r.dir, file), packed.Bytes())
-	}
-}
-
-// keepFile writes a file unless it is there: what was released stays.
-func keepFile(t *testing.T, path string, b []byte) {
-	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		t.Fatal(err)
-	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-	if errors.Is(err, fs.ErrExist) {
-		return
-	}
-	if err == nil {
-		_, err = f.Write(b)
-		err = errors.Join(err, f.Close())
-	}
-	if err != nil {
-		t.Fatal(err)
+		writeGolden(r.t, filepath.Join(r.dir, file), packed.Bytes())
 	}
 }
 

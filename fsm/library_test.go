@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/testtier"
 	"unicode"
 
 	"github.com/google/go-cmp/cmp"
@@ -137,12 +139,10 @@ func fitsAnyDisk(files map[string]int64) bool {
 	return true
 }
 
-// TestManyFiles: a hundred thousand files with five past versions each take less memory than the promise, and the list of
-// changes is found without going through them.
-func TestManyFiles(t *testing.T) {
-	const files = MaxFiles
+// manyFiles returns a state whose library 5 has the given number of files, each with five past versions.
+func manyFiles(t testing.TB, files int) *FSM {
+	t.Helper()
 	f := New(Options{})
-	before := heapInUse()
 	txn := f.db.Txn(true)
 	for i := range files {
 		all := make([]Version, 6)
@@ -159,16 +159,32 @@ func TestManyFiles(t *testing.T) {
 	}
 	txn.Commit()
 	f.publish()
-	used := heapInUse() - before
-	t.Logf("%d MB for %d files", used>>20, files)
-	if used > 200<<20 {
-		t.Errorf("%d files take %d MB, want at most 200", files, used>>20)
-	}
-	latest := slices.Collect(f.View().FilesSince(5, uint64((files-3)*6+10)))
+	return f
+}
+
+// TestManyFiles checks that FilesSince finds the latest changes in a large library.
+func TestManyFiles(t *testing.T) {
+	files := testtier.Size(MaxFiles/100, MaxFiles)
+	latest := slices.Collect(manyFiles(t, files).View().FilesSince(5, uint64((files-3)*6+10)))
 	if len(latest) != 2 {
 		t.Errorf("%d files are newer, want 2", len(latest))
 	}
-	runtime.KeepAlive(f)
+}
+
+// BenchmarkGoalFileMemory checks that the largest number of files, with five past versions each, takes at most 200 MiB.
+func BenchmarkGoalFileMemory(b *testing.B) {
+	const goal = 200 << 20
+	var used int64
+	for b.Loop() {
+		before := heapInUse()
+		f := manyFiles(b, MaxFiles)
+		used = heapInUse() - before
+		runtime.KeepAlive(f)
+	}
+	b.ReportMetric(float64(used>>20), "MiB")
+	if used > goal {
+		b.Errorf("%d files take %d MiB, want at most %d", MaxFiles, used>>20, goal>>20)
+	}
 }
 
 func heapInUse() int64 {

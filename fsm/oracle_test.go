@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	histories = flag.Int("seats.histories", 10_000, "how many histories of seats TestSeatsAgreeWithTheOracle compares; a tenth under the race detector")
+	histories = flag.Int("seats.histories", testtier.Size(500, 10_000), "how many histories of seats TestSeatsAgreeWithTheOracle compares; a tenth under the race detector")
 	fromSeed  = flag.Uint64("seats.from", 1, "seed of the first")
 )
 

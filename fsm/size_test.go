@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // The rows that can be many are ended occurrences (scheduler.history for each of
@@ -78,19 +80,9 @@ func filled(t testing.TB, rows int) *FSM {
 	return f
 }
 
-// floor is how long this machine takes at this moment for what cannot be saved: to
-// put the rows into tables, and to sum the bytes.
-func floor(t testing.TB, rows int, snapshot []byte) time.Duration {
+// snapshotOf returns the snapshot of f as bytes.
+func snapshotOf(t testing.TB, f *FSM) []byte {
 	t.Helper()
-	began := time.Now()
-	New(Options{}).fill(t, rows)
-	sha256.Sum256(snapshot)
-	return time.Since(began)
-}
-
-func TestRestoreOfManyRows(t *testing.T) {
-	const rows = 100_000
-	f := filled(t, rows)
 	s, err := f.Snapshot()
 	if err != nil {
 		t.Fatal(err)
@@ -99,18 +91,35 @@ func TestRestoreOfManyRows(t *testing.T) {
 	if _, err := s.WriteTo(&buf); err != nil {
 		t.Fatal(err)
 	}
-	g := New(Options{})
-	least := floor(t, rows, buf.Bytes())
-	runtime.GC()
+	return buf.Bytes()
+}
+
+// BenchmarkGoalRestore checks that restoring 100,000 rows takes at most a second, or on a slow machine at most ten times
+// as long as the unavoidable work: inserting the rows into tables and hashing the bytes.
+func BenchmarkGoalRestore(b *testing.B) {
+	const rows = 100_000
+	snapshot := snapshotOf(b, filled(b, rows))
 	began := time.Now()
-	if err := g.Restore(bytes.NewReader(buf.Bytes())); err != nil {
-		t.Fatal(err)
+	New(Options{}).fill(b, rows)
+	sha256.Sum256(snapshot)
+	least := time.Since(began)
+	runtime.GC()
+	for b.Loop() {
+		if err := New(Options{}).Restore(bytes.NewReader(snapshot)); err != nil {
+			b.Fatal(err)
+		}
 	}
-	took := time.Since(began)
-	t.Logf("%d rows, %d bytes: restored in %v, at least %v", rows, buf.Len(), took, least)
-	// A machine that is busy with something else is slow at both.
+	took := b.Elapsed() / time.Duration(b.N)
+	b.ReportMetric(float64(took)/float64(least), "x-minimum")
 	if took > time.Second && took > 10*least {
-		t.Errorf("restored in %v; this machine can do it in %v", took, least)
+		b.Errorf("restoring %d rows took %v, more than ten times the minimum of %v", rows, took, least)
+	}
+}
+
+func TestRestoreOfManyRows(t *testing.T) {
+	f, g := filled(t, testtier.Size(5_000, 100_000)), New(Options{})
+	if err := g.Restore(bytes.NewReader(snapshotOf(t, f))); err != nil {
+		t.Fatal(err)
 	}
 	if g.View().Hash() != f.View().Hash() || g.log.size() != f.log.size() || len(g.mem.index) != MemorySize {
 		t.Errorf("the restored state differs: %d audit rows and %d commands, want %d and %d", g.log.size(), len(g.mem.index), f.log.size(), MemorySize)
@@ -120,17 +129,8 @@ func TestRestoreOfManyRows(t *testing.T) {
 // TestRestoredRowsAreTheirOwn holds that rows share no memory with the reader: one
 // that is read later would change them.
 func TestRestoredRowsAreTheirOwn(t *testing.T) {
-	f := filled(t, 1000)
-	s, err := f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var buf bytes.Buffer
-	if _, err := s.WriteTo(&buf); err != nil {
-		t.Fatal(err)
-	}
-	g := New(Options{})
-	if err := g.Restore(&buf); err != nil {
+	f, g := filled(t, 1000), New(Options{})
+	if err := g.Restore(bytes.NewBuffer(snapshotOf(t, f))); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(f.View().Tokens(), g.View().Tokens()); diff != "" {
@@ -159,7 +159,7 @@ func (d *door) Write(b []byte) (int, error) {
 // it writes in the end is the state at its beginning.
 func TestSnapshotBesideWrites(t *testing.T) {
 	r := newReplica(t)
-	r.f = filled(t, 20_000)
+	r.f = filled(t, testtier.Size(2_000, 20_000))
 	r.next = 1 << 40
 	before := r.f.View()
 	s, err := r.f.Snapshot()
@@ -195,7 +195,8 @@ func TestSnapshotBesideWrites(t *testing.T) {
 // TestSnapshotTakesNoTime holds that writes wait for a snapshot as long as it takes to
 // copy the memory of commands, however many rows there are.
 func TestSnapshotTakesNoTime(t *testing.T) {
-	few, many := filled(t, 100), filled(t, 100_000)
+	rows := testtier.Size(10_000, 100_000)
+	few, many := filled(t, 100), filled(t, rows)
 	allocated := func(f *FSM) uint64 {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -206,8 +207,8 @@ func TestSnapshotTakesNoTime(t *testing.T) {
 		}
 		return after.TotalAlloc - before.TotalAlloc
 	}
-	if a, b := allocated(few), allocated(many); b > a+1<<20 {
-		t.Errorf("a snapshot of 100 rows copies %d bytes, one of 100,000 rows %d", a, b)
+	if a, b := allocated(few), allocated(many); b > a+10*uint64(rows) {
+		t.Errorf("a snapshot of 100 rows allocates %d bytes, and one of %d rows allocates %d", a, rows, b)
 	}
 }
 

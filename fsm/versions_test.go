@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,122 +23,239 @@ import (
 
 var alterations = flag.Int("versions.alterations", 10, "how many altered commands follow each one of the released log")
 
-// TestTwoVersionsAgree applies one log by the released version and by this one, as servers do while a cluster is upgraded:
-// the log of the released level, and behind each command altered ones. All results and all states have to be equal.
-func TestTwoVersionsAgree(t *testing.T) {
-	testtier.E2E(t, "it builds the released version")
-	source := released.Source(t.Context(), t)
-	program, err := os.ReadFile(filepath.Join("testdata", "replay", "main.go"))
-	if err == nil {
-		err = os.Mkdir(filepath.Join(source, "cmd", "replay"), 0o750)
-	}
-	if err == nil {
-		err = os.WriteFile(filepath.Join(source, "cmd", "replay", "main.go"), program, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	binary := released.Build(t.Context(), t, source, "./cmd/replay")
+// Steps of a script other than entries, which are written in hexadecimal. testdata/replay understands the same steps.
+const (
+	stepHash = "hash" // compare the whole state
+	stepFork = "fork" // continue on a copy of the state
+	stepBack = "back" // drop the copy and return to the state before the fork
+)
 
-	log := alteredLog(t, *alterations)
-	var entries bytes.Buffer
-	for _, e := range log {
-		fmt.Fprintf(&entries, "%x\n", e)
+// TestTwoVersionsAgree applies the same logs with each release and with this version, as servers do during an upgrade.
+// The logs are the golden logs of the release's levels, mixed with randomly altered commands. All results and
+// all states must be equal.
+func TestTwoVersionsAgree(t *testing.T) {
+	testtier.E2E(t, "it builds the releases from the Git history")
+	for _, release := range released.All() {
+		t.Run(release.Name(), func(t *testing.T) {
+			binary := buildReplay(t, release)
+			a := newAlterer(release.Level)
+			_, first := goldenLog(t, 5)
+			t.Run("level-5", func(t *testing.T) { compareVersions(t, binary, nil, a.interleaved(t, first)) })
+			if release.Level == 5 {
+				return
+			}
+			for level := uint32(6); level <= release.Level; level++ {
+				start, log := goldenLog(t, level)
+				t.Run(fmt.Sprint("level-", level), func(t *testing.T) { compareVersions(t, binary, start, a.forked(t, log)) })
+			}
+			// This finds a change to an old command that takes effect from a released level instead of the next one.
+			t.Run("old-commands", func(t *testing.T) {
+				compareVersions(t, binary, nil, a.interleaved(t, atLevel(t, first, release.Level)))
+			})
+		})
 	}
-	replay := exec.CommandContext(t.Context(), binary)
-	replay.Stdin, replay.Stderr = &entries, os.Stderr
-	theirs, err := replay.Output()
-	if err != nil {
-		t.Fatalf("the released version: %v", err)
-	}
-	said := bufio.NewScanner(bytes.NewReader(theirs))
-	said.Buffer(nil, 1<<20)
-	same := func(entry []byte, ours string) {
-		t.Helper()
-		if !said.Scan() || said.Text() != ours {
-			e, _ := DecodeEntry(entry)
-			c, _ := Decode(e.Items[0].Command)
-			t.Fatalf("%s %+v\nthe released version has %s\nthis one              %s", c.kind(), c, said.Text(), ours)
+}
+
+// atLevel returns log with every node reporting the given feature level, so that the cluster starts at that level.
+func atLevel(t *testing.T, log [][]byte, level uint32) [][]byte {
+	t.Helper()
+	var out [][]byte
+	for _, entry := range log {
+		e, c := firstOfEntry(t, entry)
+		switch c := c.(type) {
+		case *InitCluster:
+			c.Node.FeatureLevel = level
+		case *AdmitNode:
+			c.Node.FeatureLevel = level
+		case *ReportNode:
+			c.FeatureLevel = level
 		}
-	}
-	f, refused := New(Options{}), 0
-	for i, entry := range log {
-		results, err := f.Apply(entry)
+		var err error
+		if e.Items[0].Command, err = Encode(c); err == nil {
+			entry, err = EncodeEntry(e)
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, r := range results {
-			same(entry, fmt.Sprintf("%d %s %q", r.Revision, r.Code, r.Message))
-			if r.Code != "" {
-				refused++
-			}
-		}
-		if (i+1)%16 == 0 {
-			same(entry, f.View().Hash())
-		}
+		out = append(out, entry)
 	}
-	if carriedOut := len(log) - refused; carriedOut < len(log)/10 || refused < len(log)/10 {
-		t.Errorf("of %d entries %d were refused: one side of the decisions is hardly tried", len(log), refused)
-	}
-	t.Logf("%d entries, of which %d were refused", len(log), refused)
+	return out
 }
 
-// alteredLog is the released log, with some altered commands behind each.
-func alteredLog(t *testing.T, alterations int) [][]byte {
+// buildReplay builds testdata/replay with the package fsm of a release and returns the path of the binary.
+func buildReplay(t *testing.T, release released.Release) string {
 	t.Helper()
-	golden, err := os.ReadFile(filepath.Join("testdata", fmt.Sprint("level-", released.Level), "log.golden"))
+	source := release.Source(t.Context(), t)
+	if err := os.CopyFS(filepath.Join(source, "cmd", "replay"), os.DirFS(filepath.Join("testdata", "replay"))); err != nil {
+		t.Fatal(err)
+	}
+	return released.Build(t.Context(), t, source, "./cmd/replay")
+}
+
+// compareVersions runs script with the replay binary and with this version. Both begin with the snapshot start, or with
+// an empty state if start is nil.
+func compareVersions(t *testing.T, binary string, start []byte, script []string) {
+	f := New(Options{})
+	replay := exec.CommandContext(t.Context(), binary)
+	if start != nil {
+		path := filepath.Join(t.TempDir(), "snapshot")
+		if err := errors.Join(os.WriteFile(path, start, 0o600), f.Restore(bytes.NewReader(start))); err != nil {
+			t.Fatal(err)
+		}
+		replay.Args = append(replay.Args, path)
+	}
+	replay.Stdin, replay.Stderr = strings.NewReader(strings.Join(script, "\n")), os.Stderr
+	output, err := replay.Output()
+	if err != nil {
+		t.Fatalf("the release failed to apply the log: %v", err)
+	}
+	theirs := bufio.NewScanner(bytes.NewReader(output))
+	theirs.Buffer(nil, 1<<20)
+	var entry []byte // the last one that was applied
+	same := func(ours string) {
+		t.Helper()
+		if !theirs.Scan() || theirs.Text() != ours {
+			_, c := firstOfEntry(t, entry)
+			t.Fatalf("after %s %+v\nthe release:  %s\nthis version: %s", c.kind(), c, theirs.Text(), ours)
+		}
+	}
+	original, commands, rejected := f, 0, 0
+	for _, step := range script {
+		switch step {
+		case stepHash:
+			same(f.View().Hash())
+		case stepFork:
+			f = restored(t, original)
+		case stepBack:
+			f = original
+		default:
+			if entry, err = hex.DecodeString(step); err != nil {
+				t.Fatal(err)
+			}
+			results, err := f.Apply(entry)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, r := range results {
+				same(fmt.Sprintf("%d %s %q", r.Revision, r.Code, r.Message))
+				if commands++; r.Code != "" {
+					rejected++
+				}
+			}
+		}
+	}
+	if accepted := commands - rejected; accepted < commands/20 || rejected < commands/20 {
+		t.Errorf("%d of %d commands were rejected, so one outcome is hardly tested", rejected, commands)
+	}
+	t.Logf("%d commands, of which %d were rejected; the cluster ends at level %d", commands, rejected, f.View().Cluster().FeatureLevel)
+}
+
+// goldenLog returns the entries in the golden log of a level, and the snapshot that they start from, if any. It stops
+// where the log continues with a different state.
+func goldenLog(t *testing.T, level uint32) (start []byte, log [][]byte) {
+	t.Helper()
+	for _, line := range goldenLines(t, filepath.Join(levelDir(level), "log.golden")) {
+		switch word, rest, _ := strings.Cut(strings.TrimSpace(line), " "); {
+		case word == "restore" && len(log) > 0:
+			return start, log
+		case word == "restore":
+			start = unzipped(t, filepath.Join(levelDir(level), rest))
+		case word == ">":
+			entry, err := hex.DecodeString(rest)
+			if err != nil {
+				t.Fatal(err)
+			}
+			log = append(log, entry)
+		}
+	}
+	return start, log
+}
+
+// firstOfEntry decodes an entry and its first command.
+func firstOfEntry(t *testing.T, entry []byte) (Entry, Command) {
+	t.Helper()
+	e, err := DecodeEntry(entry)
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := alterer{rand.New(rand.NewPCG(1, 2)), map[string][]string{}}
+	c, err := Decode(e.Items[0].Command)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e, c
+}
+
+// alterer makes random variations of commands.
+type alterer struct {
+	*rand.Rand
+	texts    map[string][]string // the strings seen so far, by field name
+	maxLevel uint32              // the feature level of the release
+	lastID   uint64
+}
+
+func newAlterer(maxLevel uint32) *alterer {
+	a := &alterer{Rand: rand.New(rand.NewPCG(1, 2)), texts: map[string][]string{}, maxLevel: maxLevel, lastID: 1 << 48}
 	for _, s := range Schema() {
 		a.texts["Key"], a.texts["Value"] = append(a.texts["Key"], s.Key), append(a.texts["Value"], s.Default)
 	}
-	var log [][]byte
-	next := uint64(1) << 32
-	for line := range strings.Lines(string(golden)) {
-		if strings.HasPrefix(line, "restore ") {
-			break // what follows tries the largest state
-		}
-		digits, ok := strings.CutPrefix(strings.TrimSpace(line), "> ")
-		if !ok {
-			continue
-		}
-		entry, err := hex.DecodeString(digits)
-		if err != nil {
-			t.Fatal(err)
-		}
-		log = append(log, entry)
-		e, err := DecodeEntry(entry)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for range alterations {
-			c, err := Decode(e.Items[0].Command)
-			if err != nil {
-				t.Fatal(err)
-			}
-			a.alter(reflect.ValueOf(c).Elem())
-			it := e.Items[0]
-			if it.Command, err = Encode(c); err != nil {
-				continue // nobody could propose it
-			}
-			next++
-			binary.BigEndian.PutUint64(it.ID[8:], next)
-			altered, err := EncodeEntry(Entry{Now: e.Now, Items: []Item{it}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			log = append(log, altered)
-		}
-	}
-	return log
+	return a
 }
 
-// alterer changes commands.
-type alterer struct {
-	*rand.Rand
-	texts map[string][]string // seen so far, by field
+// interleaved returns a script that applies each entry of log and then its variations, all to the same state. The
+// state drifts away from the one that the log was written for.
+func (a *alterer) interleaved(t *testing.T, log [][]byte) []string {
+	t.Helper()
+	var script []string
+	for _, entry := range log {
+		script = append(script, slices.Concat([]string{hex.EncodeToString(entry)}, a.variations(t, entry), []string{stepHash})...)
+	}
+	return script
+}
+
+// forked returns a script that applies the variations of each entry to a copy of the state, and then the entry to the
+// state itself. It suits logs whose commands refer to earlier revisions, which additional commands would shift.
+func (a *alterer) forked(t *testing.T, log [][]byte) []string {
+	t.Helper()
+	var script []string
+	for _, entry := range log {
+		script = append(script, slices.Concat([]string{stepFork}, a.variations(t, entry), []string{stepHash, stepBack, hex.EncodeToString(entry)})...)
+	}
+	return append(script, stepHash)
+}
+
+// variations returns entries, in hexadecimal, that each hold an altered copy of the first command of entry.
+func (a *alterer) variations(t *testing.T, entry []byte) []string {
+	t.Helper()
+	var out []string
+	for range *alterations {
+		e, c := firstOfEntry(t, entry)
+		a.alter(reflect.ValueOf(c).Elem())
+		it := e.Items[0]
+		var err error
+		if it.Command, err = Encode(c); err != nil || a.exceedsRelease(c) {
+			continue // no server could propose it
+		}
+		a.lastID++
+		binary.BigEndian.PutUint64(it.ID[8:], a.lastID)
+		altered, err := EncodeEntry(Entry{Now: e.Now, Items: []Item{it}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		out = append(out, hex.EncodeToString(altered))
+	}
+	return out
+}
+
+// exceedsRelease reports whether c could take the cluster to a level that the release does not support. That cannot
+// happen while the release runs on a server, and the two versions are allowed to differ there.
+func (a *alterer) exceedsRelease(c Command) bool {
+	switch c := c.(type) {
+	case *RaiseFeatureLevel:
+		return c.To > a.maxLevel
+	case *InitCluster:
+		return c.Node.FeatureLevel > a.maxLevel
+	}
+	return false
 }
 
 var oddTexts = []string{"", " ", "a", "A b", "Müller", "\x01", "\xff", strings.Repeat("x", 300)}

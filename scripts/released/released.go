@@ -1,5 +1,5 @@
-// Package released has the source of the released version, for tests that run it beside this one: whoever
-// has it must be able to upgrade, one server after the other.
+// Package released lists the released versions of usher and builds them from the Git history, for tests that run a
+// release together with the current version.
 package released
 
 import (
@@ -12,52 +12,83 @@ import (
 	"testing"
 )
 
-// Commit is the released version, and Level its feature level.
-const (
-	Commit = "c6c2a2d9214333040bf7cbc38a86182e25d791d0"
-	Level  = 5
-)
+// Release is a released version.
+type Release struct {
+	Commit string // full hash
+	Level  uint32 // the newest feature level that it supports
+}
 
-// Source unpacks the released version into a directory of the test's. Only a shallow clone may lack its commit:
-// the test is skipped then, which scripts/test.sh --strict counts as a failure.
-func Source(ctx context.Context, t testing.TB) string {
-	t.Helper()
-	if err := run(ctx, "", "git", "cat-file", "-e", Commit+"^{commit}"); err != nil {
-		if run(ctx, "", "sh", "-c", `test "$(git rev-parse --is-shallow-repository)" = true`) == nil {
-			t.Skip("this clone is shallow and lacks the released version: git fetch --unshallow")
-		}
-		t.Fatalf("the released version, commit %.7s, is not here: %v", Commit, err)
+// All returns the releases, newest first. Users must be able to upgrade from each of them, one node at a time.
+func All() []Release {
+	return []Release{
+		{Commit: "f674ecfa8b8b6da4023e004825a0be491ec549f4", Level: 9},
+		{Commit: "c6c2a2d9214333040bf7cbc38a86182e25d791d0", Level: 5},
 	}
-	root, err := exec.CommandContext(ctx, "git", "rev-parse", "--show-toplevel").Output()
+}
+
+// Latest returns the newest release. Its feature level and all lower levels are frozen.
+func Latest() Release { return All()[0] }
+
+// Name returns the first seven digits of the commit. Subtests use it as their name.
+func (r Release) Name() string { return r.Commit[:7] }
+
+// Source unpacks the release into a temporary directory of the test and returns that directory. It skips the test if
+// there is no Git history to take the release from, as in a source archive or a shallow clone. In a complete clone, a
+// missing commit fails the test.
+func (r Release) Source(ctx context.Context, t testing.TB) string {
+	t.Helper()
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skipf("release %s is built from the Git history, but git is not installed", r.Name())
+	}
+	module, err := run(ctx, "", "go", "env", "GOMOD")
 	if err != nil {
-		t.Fatalf("find the repository: %v", err)
+		t.Fatal(err)
+	}
+	// Asking git for the root would find the wrong repository if a source archive was unpacked inside another one.
+	root := filepath.Dir(module)
+	if _, err := os.Stat(filepath.Join(root, ".git")); err != nil {
+		t.Skipf("release %s is built from the Git history, but this source tree is not a Git clone", r.Name())
+	}
+	shallow, err := run(ctx, root, "git", "rev-parse", "--is-shallow-repository")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := run(ctx, root, "git", "cat-file", "-e", r.Commit+"^{commit}"); err != nil {
+		if shallow == "true" {
+			t.Skipf("this shallow clone does not contain release %s: run git fetch --unshallow", r.Name())
+		}
+		t.Fatalf("the Git history does not contain release %s: %v", r.Name(), err)
 	}
 	dir := t.TempDir()
 	archive := filepath.Join(t.TempDir(), "source.tar")
-	if err := run(ctx, strings.TrimSpace(string(root)), "git", "archive", "--output", archive, Commit); err != nil {
+	if _, err := run(ctx, root, "git", "archive", "--output", archive, r.Commit); err != nil {
 		t.Fatal(err)
 	}
-	if err := run(ctx, dir, "tar", "-xf", archive); err != nil {
+	if _, err := run(ctx, dir, "tar", "-xf", archive); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-// Build builds a program of that source.
+// Build compiles the main package program in the directory source and returns the path of the binary. It passes
+// -trimpath, so that the build cache is reused although source is a different directory in each run.
 func Build(ctx context.Context, t testing.TB, source, program string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "released")
-	if err := run(ctx, source, "go", "build", "-trimpath", "-o", binary, program); err != nil {
+	if _, err := run(ctx, source, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program); err != nil {
 		t.Fatal(err)
 	}
 	return binary
 }
 
-func run(ctx context.Context, in, name string, args ...string) error {
+// run runs a program in dir and returns its standard output without surrounding white space.
+func run(ctx context.Context, dir, name string, args ...string) (string, error) {
+	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
-	if said, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w: %s", name, args[0], err, said)
+	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s %s: %w: %s", name, args[0], err, stderr.String())
 	}
-	return nil
+	return strings.TrimSpace(string(out)), nil
 }

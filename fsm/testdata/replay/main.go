@@ -1,9 +1,11 @@
-// Command replay applies the entries that it reads, in hexadecimal digits, one a line, and prints what
-// became of each command. TestTwoVersionsAgree builds it with the released package fsm.
+// Command replay runs the script on its standard input, one step per line, and prints the result of each command. Its
+// optional argument is a snapshot to start from. TestTwoVersionsAgree builds it with a released package fsm, and defines
+// the steps.
 package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/hex"
 	"fmt"
 	"os"
@@ -15,24 +17,37 @@ func main() {
 	in, out := bufio.NewScanner(os.Stdin), bufio.NewWriter(os.Stdout)
 	defer out.Flush()
 	in.Buffer(nil, 4*fsm.MaxEntryBytes)
-	f := fsm.New(fsm.Options{})
-	for n := 1; in.Scan(); n++ {
-		entry, err := hex.DecodeString(in.Text())
-		if err != nil {
-			panic(err)
-		}
-		results, err := f.Apply(entry)
-		if err != nil {
-			panic(err)
-		}
-		for _, r := range results {
-			fmt.Fprintf(out, "%d %s %q\n", r.Revision, r.Code, r.Message)
-		}
-		if n%16 == 0 { // it reads the whole state
+	original := fsm.New(fsm.Options{})
+	if len(os.Args) > 1 {
+		check(original.Restore(bytes.NewReader(must(os.ReadFile(os.Args[1])))))
+	}
+	for f := original; in.Scan(); {
+		switch in.Text() {
+		case "hash":
 			fmt.Fprintln(out, f.View().Hash())
+		case "fork":
+			var snapshot bytes.Buffer
+			must(must(original.Snapshot()).WriteTo(&snapshot))
+			f = fsm.New(fsm.Options{})
+			check(f.Restore(&snapshot))
+		case "back":
+			f = original
+		default:
+			for _, r := range must(f.Apply(must(hex.DecodeString(in.Text())))) {
+				fmt.Fprintf(out, "%d %s %q\n", r.Revision, r.Code, r.Message)
+			}
 		}
 	}
-	if err := in.Err(); err != nil {
+	check(in.Err())
+}
+
+func check(err error) {
+	if err != nil {
 		panic(err)
 	}
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
 }

@@ -1,0 +1,172 @@
+package fsm
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ushercluster/usher/scripts/released"
+)
+
+// frozenSums returns the SHA-256 sums of the files in testdata that record released behavior. A release adds the files
+// of its level. Never change a sum: released servers and the data that they stored do not change with it.
+func frozenSums() map[string]string {
+	return map[string]string{
+		"commands.golden":               "b500ec42a302fe9a56e1a93840f791b63cebb12dd9b58034812b1bf51c1fe747",
+		"level-5/decisions.golden":      "58de955ff2fc2ac2338f2d4c02464a34f9ed2f2d0df8507bad14ae55dc9d28c3",
+		"level-5/end.snapshot.gz":       "0e9483edefd31320f2d25e41472fc677609ed08cb60694d63f3eab0854a95644",
+		"level-5/full.snapshot.gz":      "167944c7e03ceb6a98b9e596a4040f88ba564bfd6131b9b53859e79fa129ff56",
+		"level-5/log.golden":            "3de5425102c28a40b7bbe9281a660351add457a302c20fd6374341e8be7c64aa",
+		"level-6/decisions.golden":      "2bf3e9bd9520e50db8797528638c91efc389c21798f776d7f38cfc7c58762ab5",
+		"level-6/end.snapshot.gz":       "1507099745dc398464e0efef87919f055ba0fda25bcc24f73d325cf010819dd7",
+		"level-6/log.golden":            "7029981170a88e5b117c655d8f17cd910f58fb988734e4756d43021a352ee286",
+		"level-7/decisions.golden":      "bf7e3178bd853184807e852733ff45dd990b5477c198c1f9966f19aa98b68d49",
+		"level-7/end.snapshot.gz":       "3b22630161fdf73570b3d8a409f93d6275f0e49b40841109800bd2c3fbfb0fa4",
+		"level-7/log.golden":            "fe78b936a3f7615c90faffe15a13483d0399abee9016a368b546656c7defac42",
+		"level-7/recovered.snapshot.gz": "affb137043a1d27f7daeda3260b8953a67ac2e7ec16cd7b1d42f95f0dae555dc",
+		"level-8/decisions.golden":      "e3a6321087dafea272f86a86120107afc9fb59b9bd555a9b46200d7c40b5d780",
+		"level-8/end.snapshot.gz":       "9d60d8344a4e709c2c5d1ed1b651fb821104cf968f85af35713ffb5b064d69c4",
+		"level-8/log.golden":            "bb169f4c8f292d5f8f25dcecf3dce3d8ef0fcf12b071195dd68c64740d3a2e70",
+		"level-9/decisions.golden":      "bd55e4836c799c5f6d122c60470b4691d9cbf600805c735556e467268792d6ea",
+		"level-9/end.snapshot.gz":       "9ecb962fbd4ef6209354ebcd7ea7de1b571713d75ce9fa555c4ae0a6e1243475",
+		"level-9/log.golden":            "efaf997d9d85dd6e32dc8d432ecba5cf74c5d15b6f0df009de07986eef52d9c5",
+		"snapshot-level-2.golden":       "048307a5062b7393026730ec7865ac5d1df925fc8678db8674a6604dbdc1770f",
+		"snapshot.golden":               "50ab2990df39506e9018fb280ff703c426570aa0dfde80ddedb1fff087e46651",
+		"level-9/rejections.golden":     "ee35e3967f70ddb2012267a8d32418d56d3a3181b7637ff23184d80a0cdb30f4",
+	}
+}
+
+func isFrozen(path string) bool {
+	return frozenSums()[strings.TrimPrefix(filepath.ToSlash(path), "testdata/")] != ""
+}
+
+func levelDir(level uint32) string { return filepath.Join("testdata", fmt.Sprint("level-", level)) }
+
+// advice says what to do if the code disagrees with the golden file at path.
+func advice(path string) string {
+	if isFrozen(path) {
+		return fmt.Sprintf("This behavior is released, and old and new servers would diverge during an upgrade. "+
+			"Keep it below feature level %d, and apply the change only from that level on.", released.Latest().Level+1)
+	}
+	return "This level is not released. If the change is intended, run: go test ./fsm -update"
+}
+
+// writeGolden writes a golden file. It fails the test if the file is frozen.
+func writeGolden(t *testing.T, path string, b []byte) {
+	t.Helper()
+	if isFrozen(path) {
+		t.Fatalf("%s is released and must not be rewritten", path)
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, b, 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// goldenLines returns the lines of a golden file, each with its newline.
+func goldenLines(t *testing.T, path string) []string {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.Collect(strings.Lines(string(b)))
+}
+
+// TestReleasedFilesAreFrozen fails if a golden file of a release was edited or removed, or if it has no pinned sum.
+func TestReleasedFilesAreFrozen(t *testing.T) {
+	for name, want := range frozenSums() {
+		path := filepath.Join("testdata", name)
+		b, err := os.ReadFile(path)
+		if err != nil {
+			t.Errorf("a released golden file is missing; restore it: %v", err)
+		} else if fmt.Sprintf("%x", sha256.Sum256(b)) != want {
+			t.Errorf("%s is frozen, but it was edited; restore it.\n%s", path, advice(path))
+		}
+	}
+	for level := uint32(5); level <= released.Latest().Level; level++ {
+		paths, err := filepath.Glob(filepath.Join(levelDir(level), "*.g*")) // *.golden and *.gz
+		if err != nil || len(paths) == 0 {
+			t.Errorf("released level %d has no golden files: %v", level, err)
+		}
+		for _, path := range paths {
+			if !isFrozen(path) {
+				t.Errorf("%s belongs to a released level, but frozenSums does not list it", path)
+			}
+		}
+	}
+}
+
+// TestOneLevelIsUnreleased checks that all unreleased work shares one feature level.
+func TestOneLevelIsUnreleased(t *testing.T) {
+	if want := released.Latest().Level + 1; FeatureLevel != want {
+		t.Errorf("FeatureLevel is %d, want %d: all changes since the last release share the level after it", FeatureLevel, want)
+	}
+}
+
+// TestReleasedRejectionsStay checks that the source still contains the code and text of every released rejection. The
+// golden logs cannot provoke all of them. A new wording needs a second call of refuse, for the unreleased level only.
+func TestReleasedRejectionsStay(t *testing.T) {
+	got := rejections(t)
+	if *update {
+		writeGolden(t, filepath.Join(levelDir(FeatureLevel), "rejections.golden"), []byte(strings.Join(got, "")))
+	}
+	paths, err := filepath.Glob(filepath.Join("testdata", "level-*", "rejections.golden"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range paths {
+		want := goldenLines(t, path)
+		for _, line := range want {
+			if !slices.Contains(got, line) {
+				t.Errorf("%s: this rejection has changed or is gone:\n%s%s", path, line, advice(path))
+			}
+		}
+		for _, line := range got {
+			if !isFrozen(path) && !slices.Contains(want, line) {
+				t.Errorf("%s: this rejection is new:\n%sMake sure that a cluster below feature level %d never returns it. %s",
+					path, line, FeatureLevel, advice(path))
+			}
+		}
+	}
+}
+
+// rejections returns one line for each distinct code and format that the package passes to refuse, in sorted order.
+func rejections(t *testing.T) []string {
+	t.Helper()
+	names, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var lines []string
+	for _, name := range names {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for node := range ast.Preorder(file) {
+			call, ok := node.(*ast.CallExpr)
+			if !ok || types.ExprString(call.Fun) != "refuse" {
+				continue
+			}
+			if format, ok := call.Args[1].(*ast.BasicLit); ok {
+				lines = append(lines, types.ExprString(call.Args[0])+" "+format.Value+"\n")
+			}
+		}
+	}
+	slices.Sort(lines)
+	return slices.Compact(lines)
+}

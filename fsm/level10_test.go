@@ -1,0 +1,25 @@
+package fsm
+
+import (
+	"path/filepath"
+	"testing"
+)
+
+// TestLevel10 continues from the end of the log of level 9. Level 10 is not released, so -update rewrites its files.
+//
+// For each change of a decision, send the command before toLevel, where the result must be that of level 9, and again
+// after it.
+func TestLevel10(t *testing.T) {
+	r := newTrail(t, filepath.Join("testdata", "level-10"))
+	r.next = 1 << 36 // beyond the command IDs of level 9
+	r.restore("../level-9/end.snapshot.gz")
+	r.now = r.f.View().At()
+	r.laterSettings(10)
+	r.toLevel(10)
+	r.laterSettings(10)
+	r.snapshot("end.snapshot.gz")
+	if *update {
+		r.keep()
+	}
+	r.compare()
+}

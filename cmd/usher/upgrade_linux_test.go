@@ -28,65 +28,84 @@ import (
 
 const (
 	upgradeUsers = 12
-	patience     = 2 * time.Minute // where this machine is busy
+	patience     = 2 * time.Minute // guards against a hang
+
+	// standardInput is what every command reads: a secret, a password or the contents of a file.
+	standardInput = "seven quiet herons crossed\n"
+
+	// levelWithSignIn is the feature level of the first release that has libraries, applications and sign-in.
+	levelWithSignIn = 9
 )
 
-// TestRollingUpgrade makes a cluster of released agents and replaces them by this version, one after the other and
-// one of them back and forth, while users go on. At each step both versions write and read, by their own command
-// lines, and all servers must have the same state.
+// TestRollingUpgrade creates a cluster with each release and replaces its agents with this version one at a time, while
+// users keep working. One agent is also downgraded again. After each step, the command lines of both versions write and
+// read, and all servers must have the same state.
 func TestRollingUpgrade(t *testing.T) {
-	testtier.E2E(t, "half a minute, and a build of the release")
-	t.Setenv(stubEnv, "real")
-	ctx := t.Context()
-	if end, ok := t.Deadline(); ok { // before go test ends us, and nobody the agents
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, end.Add(-30*time.Second))
-		defer cancel()
-	}
-	u := openUpgrade(ctx, t)
-	u.fill(ctx)
-	u.readsWhatWasWritten(ctx)
-	users := u.users(ctx)
-	u.check(ctx, u.Agents[0], released.Level)
-	for _, step := range []struct {
-		agent  int
-		binary string
-		level  uint32
-	}{{0, u.new, released.Level}, {1, u.new, released.Level}, {0, u.old, released.Level}, {2, u.new, released.Level}, {0, u.new, fsm.FeatureLevel}} {
-		a := u.Agents[step.agent]
-		before := users.places()
-		began := time.Now()
-		if err := a.Stop(ctx); err != nil {
-			t.Fatal(err)
-		}
-		a.Become(step.binary)
-		if err := a.Start(); err != nil {
-			t.Fatal(err)
-		}
-		u.back(ctx)
-		u.check(ctx, a, step.level)
-		for user, node := range users.places() {
-			if was := before[user]; node != was && was != a.Name {
-				t.Errorf("%s was replaced, and %s moved from %s to %s", a.Name, user, was, node)
+	forEachRelease(t, func(ctx context.Context, u *upgrade) {
+		users, level := u.users(ctx), u.release.Level
+		u.check(ctx, u.Agents[0], level)
+		for _, step := range []struct {
+			agent  int
+			binary string
+			level  uint32
+		}{{0, u.new, level}, {1, u.new, level}, {0, u.old, level}, {2, u.new, level}, {0, u.new, fsm.FeatureLevel}} {
+			a := u.Agents[step.agent]
+			before := users.places(ctx)
+			u.restart(ctx, step.binary, a)
+			u.check(ctx, a, step.level)
+			for user, node := range users.places(ctx) {
+				if was := before[user]; node != was && was != a.Name {
+					u.t.Errorf("%s was replaced, and %s moved from %s to %s", a.Name, user, was, node)
+				}
 			}
+			u.t.Logf("%s now runs %s", a.Name, filepath.Base(step.binary))
 		}
-		t.Logf("%s is %s after %s", a.Name, filepath.Base(step.binary), time.Since(began).Round(time.Millisecond))
-	}
-	users.leave()
+		users.leave()
+	})
 }
 
-// upgrade is a cluster of two versions.
+// TestReleasedDataOpens stops all agents of a released cluster and starts this version on their data directories, so
+// that no running release can supply what this version fails to read. It also reads the release's snapshots.
+func TestReleasedDataOpens(t *testing.T) {
+	forEachRelease(t, func(ctx context.Context, u *upgrade) {
+		u.readsSnapshots(ctx)
+		u.restart(ctx, u.new, u.Agents...)
+		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
+	})
+}
+
+// forEachRelease runs test in one subtest per release, with a cluster of three released agents that holds some data.
+func forEachRelease(t *testing.T, test func(context.Context, *upgrade)) {
+	testtier.E2E(t, "it builds the releases from the Git history and runs agents as processes")
+	t.Setenv(stubEnv, "real")
+	for _, release := range released.All() {
+		t.Run(release.Name(), func(t *testing.T) {
+			ctx := t.Context()
+			if end, ok := t.Deadline(); ok { // leave time to stop the agents before go test ends this process
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithDeadline(ctx, end.Add(-30*time.Second))
+				defer cancel()
+			}
+			u := openUpgrade(ctx, t, release)
+			u.fill(ctx)
+			test(ctx, u)
+		})
+	}
+}
+
+// upgrade is a cluster whose agents run a release or this version.
 type upgrade struct {
 	*cluster.Cluster
 	t        *testing.T
+	release  released.Release
 	dir      string
-	old, new string // programs
+	old, new string // paths of the binaries
 	writes   int
 }
 
-func openUpgrade(ctx context.Context, t *testing.T) *upgrade {
+func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *upgrade {
 	t.Helper()
-	u := &upgrade{t: t, old: released.Build(ctx, t, released.Source(ctx, t), "./cmd/usher")}
+	u := &upgrade{t: t, release: release, old: released.Build(ctx, t, release.Source(ctx, t), "./cmd/usher")}
 	var err error
 	if u.new, err = os.Executable(); err != nil {
 		t.Fatal(err)
@@ -98,11 +117,16 @@ func openUpgrade(ctx context.Context, t *testing.T) *upgrade {
 	if err := os.WriteFile(filepath.Join(u.dir, "sales.csv"), []byte("product,amount\na,1\nb,2\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	u.Cluster, err = cluster.Open(ctx, cluster.Config{
-		Binary: u.old, Dir: u.dir, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3), Flags: []string{"--documents", u.dir, "--election-timeout", "2s"}, // this machine may be busy
+	u.Cluster, err = cluster.New(ctx, cluster.Config{
+		Binary: u.old, Dir: u.dir, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3),
+		// The test moves the leadership itself. A pause of the machine must not start an election.
+		Flags: []string{"--documents", u.dir, "--election-timeout", "15s"},
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+	for _, a := range u.Agents {
+		a.Env = []string{"USHER_LIBRARY_DIR=" + a.Libraries()} // a release without libraries would reject the flag
 	}
 	t.Cleanup(func() {
 		if err := u.Close(); err != nil {
@@ -114,7 +138,28 @@ func openUpgrade(ctx context.Context, t *testing.T) *upgrade {
 			}
 		}
 	})
+	if err := u.Join(ctx); err != nil {
+		t.Fatal(err)
+	}
+	u.back(ctx)
 	return u
+}
+
+// restart stops the agents, starts them with another binary, and waits until the cluster is healthy.
+func (u *upgrade) restart(ctx context.Context, binary string, agents ...*cluster.Agent) {
+	u.t.Helper()
+	for _, a := range agents {
+		if err := a.Stop(ctx); err != nil {
+			u.t.Fatal(err)
+		}
+	}
+	for _, a := range agents {
+		a.Become(binary)
+		if err := a.Start(); err != nil {
+			u.t.Fatal(err)
+		}
+	}
+	u.back(ctx)
 }
 
 func (u *upgrade) until(ctx context.Context, what string, is func(context.Context) error) {
@@ -140,7 +185,7 @@ func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, ar
 	u.until(ctx, "there is a quorum for usher "+strings.Join(args, " "), func(ctx context.Context) error {
 		cmd := exec.CommandContext(ctx, binary, append(slices.Clip(args), "--timeout", "1m")...)
 		cmd.Env = append(os.Environ(), "USHER_ADDRESS=http://"+a.API, "USHER_TOKEN="+u.Token)
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader("value\n"), &out, &said
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(standardInput), &out, &said
 		out.Reset()
 		said.Reset()
 		err := cmd.Run()
@@ -152,27 +197,58 @@ func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, ar
 	return out.String()
 }
 
-// fill has something of each kind written by the release.
+// record is something that the release stores, with a command that must still show it after the upgrade.
+type record struct {
+	level       uint32 // the lowest feature level of a release that has it
+	write, read string // command lines; "·" stands for a space within an argument
+	want        string // part of the output of read
+}
+
+func records() []record {
+	return []record{
+		{5, "setting set door.show_node true", "setting get door.show_node", "true"},
+		{5, "secret set hook --file -", "secret list", "hook"},
+		{5, "rule add sales --resource sales --condition true", "rule show sales", "sales"},
+		{5, "token create reader --role viewer", "token list", "reader"},
+		{5, "task add load --document sales --trigger external", "task show load", "external"},
+		{5, "task add next --document sales --trigger after·load", "task show next", "after load"},
+		{5, "node set n2 --weight 90 --tags gpu", "node show n2", "gpu"},
+		{9, "setting set site.title Reports", "setting get site.title", "Reports"},
+		{9, "library add files --copies 3", "library list", "files"},
+		{9, "file put - files/first.txt", "file get files/first.txt -", standardInput},
+		{9, "application add wiki --host wiki.example --engines wiki*", "application show wiki", "wiki.example"},
+		{9, "grant add finance --application wiki --document Finance* --to group:finance --yes", "grant list", "group:finance"},
+		{9, "provider add own --kind local", "provider show own --output json", "local"},
+		{9, "user add ada --password-file - --group finance", "user list", "ada"},
+		{9, "user-token create ada --application wiki --note nightly·export", "user-token list", "nightly export"},
+		{9, "catalogue set sales --title Sales·today", "catalogue list --output json", "Sales today"},
+		{9, "license assign --group finance", "license groups", "finance"},
+	}
+}
+
+// arguments splits a command line of a record.
+func arguments(line string) []string {
+	args := strings.Fields(line)
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], "·", " ")
+	}
+	return args
+}
+
+// fill has the release store a license and every record that it supports.
 func (u *upgrade) fill(ctx context.Context) {
-	if err := u.KnowUsers(ctx, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\n"); err != nil {
+	// These timeouts must not fire when the machine pauses, or sessions would move without a restart.
+	for _, key := range []string{"node.fail_after", "engine.health_timeout"} {
+		u.usher(ctx, u.old, u.Agents[0], "setting", "set", key, "1m")
+	}
+	u.back(ctx)
+	if err := u.KnowUsers(ctx, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;100\n"); err != nil {
 		u.t.Fatal(err)
 	}
-	for _, line := range []string{
-		"setting set door.show_node true",
-		"setting set node.fail_after 1m", // what is slow here is not gone
-		"setting set engine.health_timeout 1m",
-		"secret set hook --file -",
-		"rule add sales --resource sales --condition true",
-		"token create reader --role viewer",
-		"task add load --document sales --trigger external",
-		"task add next --document sales --trigger after·load",
-		"node set n2 --weight 90 --tags gpu",
-	} {
-		args := strings.Fields(line)
-		for i := range args {
-			args[i] = strings.ReplaceAll(args[i], "·", " ")
+	for _, r := range records() {
+		if r.level <= u.release.Level {
+			u.usher(ctx, u.old, u.Agents[1], arguments(r.write)...)
 		}
-		u.usher(ctx, u.old, u.Agents[1], args...)
 	}
 }
 
@@ -212,7 +288,7 @@ func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32)
 	u.agree(ctx)
 }
 
-// change has rules, tasks and the license changed, by either version.
+// change writes rules, tasks, the license, grants and files. The versions take turns.
 func (u *upgrade) change(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	license := filepath.Join(u.dir, "license")
@@ -224,15 +300,43 @@ func (u *upgrade) change(ctx context.Context, a *cluster.Agent) {
 	u.usher(ctx, binary, a, "task", "add", step, "--document", "sales", "--cron", "0 2 * * *")
 	u.usher(ctx, binary, a, "task", "pause", step)
 	u.usher(ctx, binary, a, "license", "apply", license, "--yes")
+	if u.release.Level < levelWithSignIn {
+		return
+	}
+	u.usher(ctx, binary, a, "grant", "add", step, "--application", "wiki", "--document", step, "--to", "signed-in", "--yes")
+	u.usher(ctx, binary, a, "file", "put", license, "files/"+step)
+	want, err := os.ReadFile(license)
+	if err != nil {
+		u.t.Fatal(err)
+	}
+	for _, a := range u.Agents {
+		u.hasFile(ctx, a, step, string(want))
+		u.hasFile(ctx, a, "first.txt", standardInput)
+	}
 }
 
-// remembers looks for what the release wrote.
+// hasFile waits until a file with the given contents is in the agent's own folder of the library.
+func (u *upgrade) hasFile(ctx context.Context, a *cluster.Agent, name, want string) {
+	u.t.Helper()
+	u.until(ctx, a.Name+" has the file "+name, func(context.Context) error {
+		got, err := os.ReadFile(filepath.Join(a.Libraries(), "files", name))
+		if err == nil && string(got) != want {
+			err = fmt.Errorf("it contains %q, want %q", got, want)
+		}
+		return err
+	})
+}
+
+// remembers checks that the cluster still has everything that fill stored. The versions take turns in reading.
 func (u *upgrade) remembers(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
-	for _, ask := range [][]string{{"secret list", "hook"}, {"rule show sales", "sales"}, {"token list", "reader"}, {"task show next", "after load"}, {"node show n2", "gpu"}, {"license show", "3"}} {
-		binary := []string{u.old, u.new}[u.writes%2]
-		if said := u.usher(ctx, binary, a, strings.Fields(ask[0])...); !strings.Contains(said, ask[1]) {
-			u.t.Errorf("%s, asking %s: usher %s lacks %s:\n%s", filepath.Base(binary), a.Name, ask[0], ask[1], said)
+	binary := []string{u.new, u.old}[(u.writes+1)%2]
+	for _, r := range append(records(), record{read: "license show", want: "3"}) {
+		if r.level > u.release.Level {
+			continue
+		}
+		if out := u.usher(ctx, binary, a, arguments(r.read)...); !strings.Contains(out, r.want) {
+			u.t.Errorf("%s, asking %s: the output of usher %s lacks %q:\n%s", filepath.Base(binary), a.Name, r.read, r.want, out)
 		}
 	}
 }
@@ -296,9 +400,9 @@ func (u *upgrade) cache(a *cluster.Agent) fsm.View {
 	return v
 }
 
-// readsWhatWasWritten stops a released agent, has the release make a snapshot of a copy of its state and a file for
-// elsewhere, and reads both with this version.
-func (u *upgrade) readsWhatWasWritten(ctx context.Context) {
+// readsSnapshots has the release save a backup and write a Raft snapshot from a copy of a data directory. This version
+// must read both, and must write the snapshot again byte for byte.
+func (u *upgrade) readsSnapshots(ctx context.Context) {
 	u.t.Helper()
 	saved, key := filepath.Join(u.dir, "saved"), filepath.Join(u.dir, "key")
 	if err := os.WriteFile(key, []byte(u.RecoveryKey), 0o600); err != nil {
@@ -346,34 +450,34 @@ func (u *upgrade) readsWhatWasWritten(ctx context.Context) {
 	u.back(ctx)
 }
 
-// crowd is users who never pause.
+// crowd is a group of users who keep sending requests.
 type crowd struct {
-	t     *testing.T
-	all   sync.WaitGroup
-	leave func()
-	mu    sync.Mutex
-	at    map[string]string // nodes, by user
+	t        *testing.T
+	visitors []*visitor
+	all      sync.WaitGroup
+	leave    func()
 }
 
-// users come in, one after the other, and stay.
+// users opens a session for each user and keeps it busy until leave is called.
 func (u *upgrade) users(ctx context.Context) *crowd {
 	u.t.Helper()
 	ctx, cancel := context.WithCancel(ctx)
-	c := &crowd{t: u.t, at: map[string]string{}}
+	c := &crowd{t: u.t}
 	c.leave = func() { cancel(); c.all.Wait() }
 	u.t.Cleanup(c.leave)
 	for i := range upgradeUsers {
-		v := &visitor{crowd: c, name: fmt.Sprintf("user-%d", i)}
+		v := &visitor{name: fmt.Sprintf("user-%d", i)}
+		c.visitors = append(c.visitors, v)
 		for _, a := range u.Agents {
 			v.doors = append(v.doors, a.Door)
 		}
 		v.doors = append(v.doors[i%3:], v.doors[:i%3]...)
-		if err := v.visit(ctx); err != nil {
+		if _, err := v.visit(ctx); err != nil {
 			u.t.Fatal(err)
 		}
 		c.all.Go(func() {
 			for cluster.Sleep(ctx, 300*time.Millisecond) == nil {
-				if err := v.visit(ctx); err != nil && ctx.Err() == nil {
+				if _, err := v.visit(ctx); err != nil && ctx.Err() == nil {
 					u.t.Error(err)
 					return
 				}
@@ -383,27 +487,40 @@ func (u *upgrade) users(ctx context.Context) *crowd {
 	return c
 }
 
-func (c *crowd) places() map[string]string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return maps.Clone(c.at)
+// places returns the node that serves each user. It sends a new request for each, because the last one in the
+// background may be older than the last restart.
+func (c *crowd) places(ctx context.Context) map[string]string {
+	c.t.Helper()
+	nodes := map[string]string{}
+	for _, v := range c.visitors {
+		node, err := v.visit(ctx)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		nodes[v.name] = node
+	}
+	return nodes
 }
 
-// visitor is a browser.
+// visitor is one user's browser.
 type visitor struct {
-	*crowd
-	name   string
-	doors  []string
+	name  string
+	doors []string
+
+	mu     sync.Mutex // held during a request
 	cookie *http.Cookie
 }
 
-// visit asks at the doors in turn: one that is gone is no fault, an answer but 200 is.
-func (v *visitor) visit(ctx context.Context) error {
+// visit requests a document and returns the node that served it. If a door is unreachable, it tries the next one. Any
+// status other than 200 is an error.
+func (v *visitor) visit(ctx context.Context) (string, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	var last error
 	for _, door := range v.doors {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+door+"/doc/sales", http.NoBody)
 		if err != nil {
-			return err
+			return "", err
 		}
 		req.Header.Set("X-Forwarded-User", v.name)
 		if v.cookie != nil {
@@ -420,17 +537,14 @@ func (v *visitor) visit(ctx context.Context) error {
 			continue
 		}
 		if resp.StatusCode != http.StatusOK {
-			return fmt.Errorf("%s at %s: %s: %.300s", v.name, door, resp.Status, page)
+			return "", fmt.Errorf("%s at %s: %s: %.300s", v.name, door, resp.Status, page)
 		}
 		for _, set := range resp.Cookies() {
 			if set.Name == "usher" {
 				v.cookie = set
 			}
 		}
-		v.mu.Lock()
-		v.at[v.name] = resp.Header.Get("X-Usher-Node")
-		v.mu.Unlock()
-		return nil
+		return resp.Header.Get("X-Usher-Node"), nil
 	}
-	return fmt.Errorf("%s: no door answers: %w", v.name, last)
+	return "", fmt.Errorf("%s: no door answers: %w", v.name, last)
 }

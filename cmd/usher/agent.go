@@ -61,9 +61,10 @@ func (p *program) agentRun(c *cli.Context) error {
 		if err := p.joinIfNew(ctx, cfg, log); err != nil {
 			return nil, err
 		}
-		return p.machine.Open(cfg, agent.Options{
+		o := agent.Options{
 			Now: p.now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: zerolog.SyncWriter(p.stdout), NoDetection: noDetection(p.env), ReloadDelay: reloadDelay(p.env),
-		})
+		}
+		return watch.open(ctx, func() (runningAgent, error) { return p.machine.Open(cfg, o) })
 	})
 	if err != nil {
 		return err

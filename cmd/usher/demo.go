@@ -51,6 +51,7 @@ const (
 	demoStopBound  = 8 * time.Second // then remaining agents are killed
 	demoStartBound = 60 * time.Second
 	demoVoters     = 20 * time.Second // for the servers to become voters
+	demoLockWait   = 3 * time.Second  // for a killed agent to release its data directory
 	demoPoll       = 100 * time.Millisecond
 )
 
@@ -331,12 +332,12 @@ func (d *demo) printCommands(o *printer, nodes []readyNode) {
 	o.line("Next, in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
 	o.line("  "+env, d.command("demo", "env"))
 	o.line("  usher status\n  usher console\n  usher session list\n  usher task history %s", d.p.quote(d.taskName()))
-	o.line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n", nodes[len(nodes)-1].Name)
+	o.line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
 	if d.documents == "" {
 		o.line("Save a CSV file in a node's folder of documents, and open it at every door. Kill the node: it is still there.\n")
-		o.line("  %s %s\n", save, d.p.quote(filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, "cities.csv")))
+		o.line("  %s %s\n", save, d.p.quote(filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, demoSaved+".csv")))
 		for _, n := range nodes {
-			o.line("  %s/doc/cities", n.Door)
+			o.line("  %s/doc/%s", n.Door, demoSaved)
 		}
 		o.line("")
 	}

@@ -27,6 +27,7 @@ func (d *demo) grantDocuments(ctx context.Context, c *api.Client) error {
 	for name, g := range map[string]api.GrantSpec{
 		demoFinance: {Document: demoFinance, To: []string{"group:finance"}},
 		d.task:      {Document: d.task, To: []string{"group:finance", "group:sales"}},
+		demoSaved:   {Document: demoSaved, To: []string{"signed-in"}},
 		"inventory": {Document: "inventory", To: []string{"signed-in"}},
 	} {
 		if _, err := c.PutGrant(ctx, name, g); err != nil {

@@ -16,7 +16,8 @@ import (
 // demoLibrary has the documents of the demonstration.
 const (
 	demoLibrary = "documents"
-	demoQuota   = 1 << 30 // the disk is the user's
+	demoSaved   = "cities" // the document that a printed command saves
+	demoQuota   = 1 << 30  // the disk is the user's
 )
 
 // fillLibrary makes the library and puts generated documents into it.

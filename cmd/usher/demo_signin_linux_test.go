@@ -8,10 +8,12 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/datadir"
 	"github.com/ushercluster/usher/agent/testtier"
 )
 
@@ -91,11 +93,10 @@ func TestDemoSignIn(t *testing.T) {
 			t.Errorf("at %s: %s %s", n.Door, p.address, p.text)
 		}
 	}
-	for _, n := range ready.Nodes {
-		if p := b.ask(http.MethodGet, n.Door+"/doc/sales"); p.row("user") != "ada" {
-			t.Errorf("at %s: %s %s", n.Door, p.address, p.text)
-		}
-	}
+	putFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, demoLibrary, demoSaved+".csv"), "city\nOslo\n", 0o600)
+	await(t, "Ada opens the document that the printed command saves", func() bool {
+		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/"+demoSaved).text, "Oslo")
+	})
 	for _, n := range ready.Nodes {
 		if n.Name == first.row("door") {
 			if err := kill(n.PID); err != nil {

@@ -248,6 +248,25 @@ func (f *guardClient) context(parent context.Context) (context.Context, context.
 	}
 }
 
+// open calls open. For a node of a demonstration it repeats the call for a moment while the data directory is locked:
+// if the user pastes the kill and restart commands together, the killed process may not have ended yet.
+func (f *guardClient) open(ctx context.Context, open func() (runningAgent, error)) (runningAgent, error) {
+	giveUp := time.After(demoLockWait)
+	for {
+		a, err := open()
+		if !isLocked(err) || f.dir == "" {
+			return a, err
+		}
+		select {
+		case <-time.After(demoPoll):
+		case <-giveUp:
+			return nil, err
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
 // errDemoOver is the cause if an agent ends before it has started.
 var errDemoOver = failed("start a new one with usher demo", "the demonstration ended while this agent was starting")
 

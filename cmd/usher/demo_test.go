@@ -19,11 +19,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/setup"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -248,6 +250,34 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	}
 	if code, _, err := newFixture(t).do(args...); code != exitPermanent || !strings.Contains(err, "is over") {
 		t.Errorf("started after the end: exit %d: %s", code, err)
+	}
+}
+
+func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
+	locked := fmt.Errorf("open: %w", &identity.LockedError{})
+	for name, c := range map[string]struct {
+		dir     string
+		err     error
+		lasts   time.Duration
+		succeed bool
+	}{
+		"the killed agent is still ending": {"demo", locked, time.Second, true},
+		"the agent was not killed":         {"demo", locked, time.Minute, false},
+		"another error":                    {"demo", os.ErrPermission, time.Second, false},
+		"no demonstration":                 {"", locked, time.Second, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			until := time.Now().Add(c.lasts)
+			_, err := (&guardClient{dir: c.dir}).open(t.Context(), func() (runningAgent, error) {
+				if time.Now().Before(until) {
+					return nil, c.err
+				}
+				return newFakeRun(), nil
+			})
+			if c.succeed && err != nil || !c.succeed && !errors.Is(err, c.err) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
 	}
 }
 

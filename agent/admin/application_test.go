@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -13,7 +14,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestApplications(t *testing.T) {
+func TestApplications(t *testing.T) { synctest.Test(t, testApplications) }
+
+func testApplications(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.ValidateApplication = func(a *fsm.Application) error {
 			if len(a.Request) > 1 {

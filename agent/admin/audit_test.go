@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -48,7 +49,9 @@ func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	return f
 }
 
-func TestAuditFilters(t *testing.T) {
+func TestAuditFilters(t *testing.T) { synctest.Test(t, testAuditFilters) }
+
+func testAuditFilters(t *testing.T) {
 	r := newTestCluster(t)
 	r.renames("ada", 3)
 	r.renames("bob", 2)
@@ -96,7 +99,9 @@ func TestAuditRowsTellWhatChanged(t *testing.T) {
 }
 
 // TestExportBeginsWithTheArchive also resumes an export where it ended.
-func TestExportBeginsWithTheArchive(t *testing.T) {
+func TestExportBeginsWithTheArchive(t *testing.T) { synctest.Test(t, testExportBeginsWithTheArchive) }
+
+func testExportBeginsWithTheArchive(t *testing.T) {
 	var asked [][2]uint64
 	broken := false
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
@@ -151,7 +156,9 @@ func TestExportBeginsWithTheArchive(t *testing.T) {
 }
 
 // TestVerifyFindsADifference has one server with a different row.
-func TestVerifyFindsADifference(t *testing.T) {
+func TestVerifyFindsADifference(t *testing.T) { synctest.Test(t, testVerifyFindsADifference) }
+
+func testVerifyFindsADifference(t *testing.T) {
 	r := newTestCluster(t)
 	r.renames("ada", 5)
 	c := r.client(n1, r.tok.operator)

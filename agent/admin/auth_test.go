@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -73,7 +74,9 @@ func TestCheckToken(t *testing.T) {
 	}
 }
 
-func TestAuthorizationHeader(t *testing.T) {
+func TestAuthorizationHeader(t *testing.T) { synctest.Test(t, testAuthorizationHeader) }
+
+func testAuthorizationHeader(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		name, header string
@@ -86,7 +89,7 @@ func TestAuthorizationHeader(t *testing.T) {
 		{"two tokens", "Bearer " + r.tok.viewer + " " + r.tok.viewer, 401},
 	}
 	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
+		runStep(t, c.name, func(t *testing.T) {
 			got := r.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/whoami", header: map[string]string{"Authorization": c.header}})
 			if got.status != c.status {
 				t.Errorf("status %d, want %d: %s", got.status, c.status, got.body)
@@ -95,7 +98,9 @@ func TestAuthorizationHeader(t *testing.T) {
 	}
 }
 
-func TestTooManyWrongTokens(t *testing.T) {
+func TestTooManyWrongTokens(t *testing.T) { synctest.Test(t, testTooManyWrongTokens) }
+
+func testTooManyWrongTokens(t *testing.T) {
 	r := newTestCluster(t)
 	ask := func(token string) reply {
 		return r.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/status", token: token})
@@ -121,7 +126,7 @@ func TestTooManyWrongTokens(t *testing.T) {
 func TestLimiterIsBounded(t *testing.T) {
 	now := epoch()
 	l := newFailureLimiter(func() time.Time { return now })
-	for i := range 3 * maxFailingAddresses {
+	for i := range testtier.Size(maxFailingAddresses+100, 3*maxFailingAddresses) {
 		a := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 		l.count(netip.AddrPortFrom(a, 1).String())
 		now = now.Add(time.Millisecond)
@@ -140,7 +145,9 @@ func TestLimiterIsBounded(t *testing.T) {
 	}
 }
 
-func TestRevokedWhileWaiting(t *testing.T) {
+func TestRevokedWhileWaiting(t *testing.T) { synctest.Test(t, testRevokedWhileWaiting) }
+
+func testRevokedWhileWaiting(t *testing.T) {
 	r := newTestCluster(t)
 	v := r.tr.fsm.View()
 	who, _ := checkToken(v, r.tok.viewer, r.tr.Now())
@@ -153,7 +160,9 @@ func TestRevokedWhileWaiting(t *testing.T) {
 	}
 }
 
-func TestMetricsAccess(t *testing.T) {
+func TestMetricsAccess(t *testing.T) { synctest.Test(t, testMetricsAccess) }
+
+func testMetricsAccess(t *testing.T) {
 	for _, open := range []bool{false, true} {
 		r := newTestCluster(t, func(_ peer.ID, c *Config) { c.OpenMetrics = open })
 		get := func(from origin, q request) int {
@@ -220,11 +229,13 @@ func TestCachedTokensAreRechecked(t *testing.T) {
 	}
 }
 
-var mutations = flag.Int("mutations", 1_000_000, "how many changed tokens TestNoChangedTokenIsGood tries; a tenth under the race detector")
+var mutations = flag.Int("mutations", testtier.Size(10_000, 1_000_000), "how many modified tokens TestModifiedTokensAreRefused tries")
 
 // TestModifiedTokensAreRefused tries tokens that were mistyped, cut, folded or guessed. Surrounding
 // white space is removed by design.
-func TestModifiedTokensAreRefused(t *testing.T) {
+func TestModifiedTokensAreRefused(t *testing.T) { synctest.Test(t, testModifiedTokensAreRefused) }
+
+func testModifiedTokensAreRefused(t *testing.T) {
 	r := newTestCluster(t)
 	good := []string{r.tok.viewer, r.tok.admin, r.token(fsm.RoleRunner, []string{"sales*"}, nil)}
 	v, now := r.tr.fsm.View(), r.tr.Now()
@@ -237,11 +248,7 @@ func TestModifiedTokensAreRefused(t *testing.T) {
 		isGood[tok] = true
 	}
 	random := rand.New(rand.NewPCG(1, 2))
-	tried, enough := 0, *mutations
-	if testtier.Race {
-		enough /= 10
-	}
-	for tried < enough {
+	for tried := 0; tried < *mutations; {
 		text := mutated(random, good)
 		if isGood[strings.TrimSpace(text)] {
 			continue
@@ -307,7 +314,9 @@ func TestParseAddress(t *testing.T) {
 	}
 }
 
-func TestUses(t *testing.T) {
+func TestUses(t *testing.T) { synctest.Test(t, testUses) }
+
+func testUses(t *testing.T) {
 	const behind = 5 * time.Minute
 	r := newTestCluster(t)
 	s, ctx := r.node[n2].s, context.Background()
@@ -360,7 +369,9 @@ func TestRecordingATokenUseAllocatesNothing(t *testing.T) {
 }
 
 // TestForgedTokensAreRefused has valid checksums and wrong secrets.
-func TestForgedTokensAreRefused(t *testing.T) {
+func TestForgedTokensAreRefused(t *testing.T) { synctest.Test(t, testForgedTokensAreRefused) }
+
+func testForgedTokensAreRefused(t *testing.T) {
 	r := newTestCluster(t)
 	var p *api.Problem
 	if _, err := r.client(n1, forgeToken(t, r.tok.admin)).Whoami(context.Background()); !errors.As(err, &p) || p.Code != api.CodeUnauthenticated {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"syscall"
@@ -18,7 +17,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestUnreachable(t *testing.T) {
+func TestUnreachable(t *testing.T) { synctest.Test(t, testUnreachable) }
+
+func testUnreachable(t *testing.T) {
 	ctx := context.Background()
 	r := newTestCluster(t)
 	dead, err := api.NewClient(api.ClientConfig{Address: "http://" + r.node[n1].host.IP() + ":9", Dial: r.hub.DialContext})
@@ -37,15 +38,21 @@ func TestUnreachable(t *testing.T) {
 		"another's API": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(404); io.WriteString(w, `{"error":"x"}`) },
 	} {
 		asked := 0
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ln, err := r.hub.Listen(ctx, "tcp", ":80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			asked++
 			h(w, r)
-		}))
-		c, err := api.NewClient(api.ClientConfig{Address: srv.URL, Token: "secret", Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			if !strings.HasPrefix(addr, "127.0.0.1:") {
+		})}
+		go func() { _ = srv.Serve(ln) }()
+		own := r.hub.IP() + ":80"
+		c, err := api.NewClient(api.ClientConfig{Address: "http://" + own, Token: "secret", Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr != own {
 				t.Errorf("%s: dialled %s", name, addr)
 			}
-			return new(net.Dialer).DialContext(ctx, network, addr)
+			return r.hub.DialContext(ctx, network, addr)
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -109,7 +116,9 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-func TestTypedProblems(t *testing.T) {
+func TestTypedProblems(t *testing.T) { synctest.Test(t, testTypedProblems) }
+
+func testTypedProblems(t *testing.T) {
 	r := newTestCluster(t)
 	_, err := r.client(n1, r.tok.viewer).SetSetting(context.Background(), "log.level", "warn")
 	var p *api.Problem
@@ -127,7 +136,9 @@ func TestTypedProblems(t *testing.T) {
 	}
 }
 
-func TestDocumentKeysSurviveURLs(t *testing.T) {
+func TestDocumentKeysSurviveURLs(t *testing.T) { synctest.Test(t, testDocumentKeysSurviveURLs) }
+
+func testDocumentKeysSurviveURLs(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	for _, key := range []string{"a/b", "a b", "..", ".", "50%", "?x=1", "Umsätze", "a%2Fb", "#1"} {

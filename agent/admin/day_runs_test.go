@@ -3,12 +3,15 @@ package admin
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestDayRuns(t *testing.T) {
+func TestDayRuns(t *testing.T) { synctest.Test(t, testDayRuns) }
+
+func testDayRuns(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.failedRun(t, "old")
 	r.tr.advance(25 * time.Hour)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -12,7 +13,9 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-func TestDoctorAnswers(t *testing.T) {
+func TestDoctorAnswers(t *testing.T) { synctest.Test(t, testDoctorAnswers) }
+
+func testDoctorAnswers(t *testing.T) {
 	r := newTestCluster(t)
 	got, err := r.client(n1, r.tok.operator).Doctor(t.Context())
 	if err != nil {
@@ -24,7 +27,9 @@ func TestDoctorAnswers(t *testing.T) {
 	}
 }
 
-func TestDebugPages(t *testing.T) {
+func TestDebugPages(t *testing.T) { synctest.Test(t, testDebugPages) }
+
+func testDebugPages(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.local(n1)
 	for page, want := range map[string]string{
@@ -48,6 +53,7 @@ func TestDebugPages(t *testing.T) {
 	}
 }
 
+// TestCPUProfile runs in real time, because the profiler blocks in the runtime and would stop a fake clock.
 func TestCPUProfile(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.local(n1)
@@ -67,7 +73,9 @@ func TestCPUProfile(t *testing.T) {
 }
 
 // Over TCP the pages are for callers on the machine itself.
-func TestDebugIsForThisMachine(t *testing.T) {
+func TestDebugIsForThisMachine(t *testing.T) { synctest.Test(t, testDebugIsForThisMachine) }
+
+func testDebugIsForThisMachine(t *testing.T) {
 	r := newTestCluster(t)
 	var p *api.Problem
 	if _, err := r.client(n1, r.tok.admin).Debug(t.Context(), api.DebugConfig); !errors.As(err, &p) || p.Code != api.CodeDenied {

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -12,7 +13,9 @@ import (
 	"github.com/ushercluster/usher/agent/rpc"
 )
 
-func TestBadBodies(t *testing.T) {
+func TestBadBodies(t *testing.T) { synctest.Test(t, testBadBodies) }
+
+func testBadBodies(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		name, body, contentType string
@@ -46,7 +49,7 @@ func TestBadBodies(t *testing.T) {
 		{"with a charset", `{"document": "sales", "every": "1h"}`, "application/json; charset=utf-8", 200, ""},
 	}
 	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
+		runStep(t, c.name, func(t *testing.T) {
 			q := request{method: "PUT", path: "/v1/tasks/t", body: c.body}
 			if c.contentType != "" {
 				q.header = map[string]string{"Content-Type": c.contentType}

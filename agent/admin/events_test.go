@@ -117,7 +117,9 @@ func TestEventsEndWithTheToken(t *testing.T) {
 	})
 }
 
-func TestEventsNeedARole(t *testing.T) {
+func TestEventsNeedARole(t *testing.T) { synctest.Test(t, testEventsNeedARole) }
+
+func testEventsNeedARole(t *testing.T) {
 	r := newTestCluster(t)
 	for _, tok := range []string{"", r.tok.unknown} {
 		if got := r.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/events", token: tok}); got.status != http.StatusUnauthorized {

@@ -6,12 +6,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestRoute(t *testing.T) {
+func TestRoute(t *testing.T) { synctest.Test(t, testRoute) }
+
+func testRoute(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.viewer)
@@ -40,7 +43,7 @@ func TestRoute(t *testing.T) {
 		{"stays", r.node[n2].b.sessions[0].ID, view(in(n1), out(n2, "rule", "a")), "in chosen", "stays on builtin on node beta"},
 		{"lost", r.node[n2].b.sessions[0].ID, view(in(n1), out(n2, "engine-dead", "")), "in chosen", "it moves at its next request to one of 1 engines"},
 	} {
-		t.Run(k.name, func(t *testing.T) {
+		runStep(t, k.name, func(t *testing.T) {
 			r.node[n1].b.route = k.view
 			got, err := c.ExplainRoute(ctx, api.RouteQuery{Document: "sales", User: "ada", Client: "192.0.2.1", Path: "/x"}, k.session)
 			if err != nil {
@@ -75,7 +78,9 @@ func TestRoute(t *testing.T) {
 }
 
 // TestRouteFromElsewhere: who may not come from an address hears it, by the application's own networks where it has some.
-func TestRouteFromElsewhere(t *testing.T) {
+func TestRouteFromElsewhere(t *testing.T) { synctest.Test(t, testRouteFromElsewhere) }
+
+func testRouteFromElsewhere(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.admin)

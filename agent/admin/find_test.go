@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -72,7 +73,9 @@ func TestFindInPages(t *testing.T) {
 	}
 }
 
-func TestFindSessions(t *testing.T) {
+func TestFindSessions(t *testing.T) { synctest.Test(t, testFindSessions) }
+
+func testFindSessions(t *testing.T) {
 	r := newTestCluster(t)
 	for i := range 23 {
 		node := []peer.ID{n1, n2}[i%2]
@@ -111,7 +114,9 @@ func TestFindSessions(t *testing.T) {
 	}
 }
 
-func TestFindTasks(t *testing.T) {
+func TestFindTasks(t *testing.T) { synctest.Test(t, testFindTasks) }
+
+func testFindTasks(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.failedRun(t, "broken")
 	r.tr.run(t, "sales", "")
@@ -153,7 +158,9 @@ func TestFindTasks(t *testing.T) {
 }
 
 // Every list that can be searched takes each of its columns, and says how many rows it has.
-func TestEveryColumnSorts(t *testing.T) {
+func TestEveryColumnSorts(t *testing.T) { synctest.Test(t, testEveryColumnSorts) }
+
+func testEveryColumnSorts(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	for _, rt := range routes() {
@@ -166,7 +173,9 @@ func TestEveryColumnSorts(t *testing.T) {
 	}
 }
 
-func TestPreviewTask(t *testing.T) {
+func TestPreviewTask(t *testing.T) { synctest.Test(t, testPreviewTask) }
+
+func testPreviewTask(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.TaskPlaces = func(fsm.View, *fsm.Task) []fsm.Place {
 			return []fsm.Place{{Node: n2, Engine: "a"}, {Node: n2, Engine: "b"}, {Node: n1, Engine: "a"}}
@@ -183,7 +192,9 @@ func TestPreviewTask(t *testing.T) {
 	}
 }
 
-func TestFiguresAnswer(t *testing.T) {
+func TestFiguresAnswer(t *testing.T) { synctest.Test(t, testFiguresAnswer) }
+
+func testFiguresAnswer(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		if c.Figures == nil {
 			return
@@ -212,7 +223,9 @@ func TestFiguresAnswer(t *testing.T) {
 }
 
 // A log is read only by those whose reading the audit shows, and without secrets.
-func TestLogOfAnotherNode(t *testing.T) {
+func TestLogOfAnotherNode(t *testing.T) { synctest.Test(t, testLogOfAnotherNode) }
+
+func testLogOfAnotherNode(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.operator)
 	rows := func() (n int) {
@@ -245,7 +258,9 @@ func TestLogOfAnotherNode(t *testing.T) {
 }
 
 // TestLastLinesOfALog: those that are wanted, also where the last lines of all are not.
-func TestLastLinesOfALog(t *testing.T) {
+func TestLastLinesOfALog(t *testing.T) { synctest.Test(t, testLastLinesOfALog) }
+
+func testLastLinesOfALog(t *testing.T) {
 	var lines [][]byte
 	for i, level := range []string{"warn", "warn", "info", "warn", "info", "info"} {
 		lines = append(lines, fmt.Appendf(nil, `{"level":%q,"message":"%d"}`, level, i))
@@ -263,7 +278,9 @@ func TestLastLinesOfALog(t *testing.T) {
 	}
 }
 
-func TestDoctorOfAnotherNode(t *testing.T) {
+func TestDoctorOfAnotherNode(t *testing.T) { synctest.Test(t, testDoctorOfAnotherNode) }
+
+func testDoctorOfAnotherNode(t *testing.T) {
 	r := newTestCluster(t)
 	for _, name := range []string{"alpha", "beta"} {
 		if got, err := r.client(n1, r.tok.operator).DoctorOf(t.Context(), name); err != nil || got.Node.Name != name || len(got.Checks) != 1 {
@@ -272,7 +289,9 @@ func TestDoctorOfAnotherNode(t *testing.T) {
 	}
 }
 
-func TestSavedSnapshots(t *testing.T) {
+func TestSavedSnapshots(t *testing.T) { synctest.Test(t, testSavedSnapshots) }
+
+func testSavedSnapshots(t *testing.T) {
 	r := newTestCluster(t, func(id peer.ID, c *Config) {
 		if id == n1 || id == n2 {
 			c.SavedSnapshots = func() ([]api.SavedSnapshot, error) {
@@ -286,7 +305,9 @@ func TestSavedSnapshots(t *testing.T) {
 	}
 }
 
-func TestEngineOfANode(t *testing.T) {
+func TestEngineOfANode(t *testing.T) { synctest.Test(t, testEngineOfANode) }
+
+func testEngineOfANode(t *testing.T) {
 	r := newTestCluster(t)
 	c, id := r.client(n1, r.tok.operator), peer.MakeEngineID(n2, "builtin")
 	e, err := c.DrainEngine(t.Context(), id, api.StateChange{Reason: "upgrade"})
@@ -317,7 +338,9 @@ func TestEngineOfANode(t *testing.T) {
 	}
 }
 
-func TestSeatDaysAndWhoWasTurnedAway(t *testing.T) {
+func TestSeatDaysAndWhoWasTurnedAway(t *testing.T) { synctest.Test(t, testSeatDaysAndWhoWasTurnedAway) }
+
+func testSeatDaysAndWhoWasTurnedAway(t *testing.T) {
 	r := newTestCluster(t, func(id peer.ID, c *Config) {
 		if id != n3 {
 			c.TurnedAway = func() []api.TurnedAway { return []api.TurnedAway{{User: string(id), Last: epoch(), Count: 2}} }

@@ -6,13 +6,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // TestFindGrants: by whom they name, and by the name of a document that they are for.
-func TestFindGrants(t *testing.T) {
+func TestFindGrants(t *testing.T) { synctest.Test(t, testFindGrants) }
+
+func testFindGrants(t *testing.T) {
 	r := newTestCluster(t)
 	for name, g := range map[string]fsm.Grant{
 		"all": {Document: "*", To: []string{"signed-in"}}, "money": {Document: "Finance*", To: []string{"group:finance"}},
@@ -40,7 +43,9 @@ func TestFindGrants(t *testing.T) {
 }
 
 // TestNobodyGranted: whoever closes an application that has no grant hears it at once, and everybody as long as it is so.
-func TestNobodyGranted(t *testing.T) {
+func TestNobodyGranted(t *testing.T) { synctest.Test(t, testNobodyGranted) }
+
+func testNobodyGranted(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.admin)
@@ -94,7 +99,9 @@ func TestNobodyGranted(t *testing.T) {
 }
 
 // TestGrantOfNoApplication: that its name is free is the condition, and that holds.
-func TestGrantOfNoApplication(t *testing.T) {
+func TestGrantOfNoApplication(t *testing.T) { synctest.Test(t, testGrantOfNoApplication) }
+
+func testGrantOfNoApplication(t *testing.T) {
 	r := newTestCluster(t)
 	spec := api.GrantSpec{Application: "nosuch", Document: "*", To: []string{"anyone"}}
 	_, err := r.client(n1, r.tok.admin).PutGrant(t.Context(), "all", spec, api.IfAbsent())

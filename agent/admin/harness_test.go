@@ -19,6 +19,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -55,6 +56,24 @@ func golden(t *testing.T, name string, got []byte) {
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
 		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", name, diff)
 	}
+}
+
+// runInBubble runs f as a subtest in fake time.
+func runInBubble(t *testing.T, name string, f func(*testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
+}
+
+// runStep replaces t.Run inside a bubble, which does not allow subtests. If f is the first to fail, it logs the step's name.
+func runStep(t *testing.T, name string, f func(*testing.T)) {
+	t.Helper()
+	failedBefore := t.Failed()
+	defer func() {
+		if t.Failed() && !failedBefore {
+			t.Logf("the first step that failed is %q", name)
+		}
+	}()
+	f(t)
 }
 
 // fakeDebug provides fixed diagnostic data.
@@ -112,7 +131,8 @@ func (r *testCluster) peerOf(c net.Conn) (peer.ID, peer.Class, bool) {
 	return "", "", false
 }
 
-// newTestCluster starts the three nodes. change may alter their configurations.
+// newTestCluster starts the three nodes. change may alter their configurations. Call it inside a synctest bubble: the
+// servers have timeouts of less than a second, which would expire in real time on a busy machine.
 func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster {
 	t.Helper()
 	r := &testCluster{t: t, net: memnet.New(), tr: newSharedState(), node: map[peer.ID]*clusterNode{}, registry: map[peer.ID]*prometheus.Registry{}}

@@ -101,7 +101,9 @@ func TestNoLeadersCommandIsForwarded(t *testing.T) {
 	}
 }
 
-func TestApplyOverTheWire(t *testing.T) {
+func TestApplyOverTheWire(t *testing.T) { synctest.Test(t, testApplyOverTheWire) }
+
+func testApplyOverTheWire(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	f := r.node[n2].f
@@ -139,7 +141,9 @@ func TestApplyOverTheWire(t *testing.T) {
 	}
 }
 
-func TestMalformedItems(t *testing.T) {
+func TestMalformedItems(t *testing.T) { synctest.Test(t, testMalformedItems) }
+
+func testMalformedItems(t *testing.T) {
 	r := newTestCluster(t)
 	cmd, err := fsm.Encode(&fsm.RequestRun{Task: "sales"})
 	if err != nil {
@@ -170,6 +174,10 @@ func TestMalformedItems(t *testing.T) {
 // TestNewLeaderReadsBeforeRefusing checks that a leader whose state is behind does not refuse a
 // valid token.
 func TestNewLeaderReadsBeforeRefusing(t *testing.T) {
+	synctest.Test(t, testNewLeaderReadsBeforeRefusing)
+}
+
+func testNewLeaderReadsBeforeRefusing(t *testing.T) {
 	r := newTestCluster(t)
 	b := &laggingBackend{fakeBackend: r.node[n1].b, old: fsm.New(fsm.Options{}).View()}
 	r.node[n1].s.cfg.Backend = b
@@ -194,7 +202,9 @@ func (l *laggingBackend) ReadHere(ctx context.Context) (fsm.View, error) {
 	return l.fakeBackend.ReadHere(ctx)
 }
 
-func TestOtherInternalCalls(t *testing.T) {
+func TestOtherInternalCalls(t *testing.T) { synctest.Test(t, testOtherInternalCalls) }
+
+func testOtherInternalCalls(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	f := r.node[n2].f
@@ -477,7 +487,9 @@ func TestClosedClientFails(t *testing.T) {
 	})
 }
 
-func TestReach(t *testing.T) {
+func TestReach(t *testing.T) { synctest.Test(t, testReach) }
+
+func testReach(t *testing.T) {
 	r := newTestCluster(t)
 	for from, want := range map[peer.ID]string{n1: "", n2: "connection refused"} {
 		to := n1

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -159,6 +160,10 @@ func (r *testCluster) read(c *api.Client, path string, revision uint64) string {
 }
 
 func TestFilesAreSentChangedAndRestored(t *testing.T) {
+	synctest.Test(t, testFilesAreSentChangedAndRestored)
+}
+
+func testFilesAreSentChangedAndRestored(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.token(fsm.RoleAuthor, nil, nil))
@@ -194,7 +199,9 @@ func TestFilesAreSentChangedAndRestored(t *testing.T) {
 	}
 }
 
-func TestChangesThatAreRefused(t *testing.T) {
+func TestChangesThatAreRefused(t *testing.T) { synctest.Test(t, testChangesThatAreRefused) }
+
+func testChangesThatAreRefused(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	some := strings.Repeat("ab", 32)
@@ -215,7 +222,7 @@ func TestChangesThatAreRefused(t *testing.T) {
 	}
 	c := r.client(n1, r.tok.admin)
 	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
+		runStep(t, tt.name, func(t *testing.T) {
 			_, err := c.ChangeFiles(context.Background(), "sales", []api.FileChange{tt.change}, nil)
 			var p *api.Problem
 			if !errors.As(err, &p) || !strings.Contains(p.Detail, tt.want) {
@@ -225,7 +232,9 @@ func TestChangesThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestAnAuthorOfSomeFiles(t *testing.T) {
+func TestAnAuthorOfSomeFiles(t *testing.T) { synctest.Test(t, testAnAuthorOfSomeFiles) }
+
+func testAnAuthorOfSomeFiles(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.token(fsm.RoleAuthor, []string{"sales/old/*"}, nil))
@@ -265,7 +274,7 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 		{library.ErrFewDisks, api.CodeUnreachable, "too few disks", "usher library status sales"},
 	}
 	for _, tt := range tests {
-		t.Run(string(tt.code), func(t *testing.T) {
+		runInBubble(t, string(tt.code), func(t *testing.T) {
 			r := newTestCluster(t)
 			r.seedLibrary()
 			r.files(n1).err = tt.err
@@ -284,6 +293,10 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 
 // TestLibraryOfANodeThatHasStarted: its state is that of the last snapshot for a moment.
 func TestLibraryOfANodeThatHasStarted(t *testing.T) {
+	synctest.Test(t, testLibraryOfANodeThatHasStarted)
+}
+
+func testLibraryOfANodeThatHasStarted(t *testing.T) {
 	r := newTestCluster(t)
 	old := r.tr.fsm.View()
 	r.seedLibrary()
@@ -294,6 +307,10 @@ func TestLibraryOfANodeThatHasStarted(t *testing.T) {
 }
 
 func TestLibraryOfANodeWithoutAFolder(t *testing.T) {
+	synctest.Test(t, testLibraryOfANodeWithoutAFolder)
+}
+
+func testLibraryOfANodeWithoutAFolder(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	l, err := r.client(n1, r.tok.viewer).Library(context.Background(), "sales")
@@ -306,7 +323,9 @@ func TestLibraryOfANodeWithoutAFolder(t *testing.T) {
 }
 
 // TestMissingFiles: pages end where they should, and a file's versions stay together.
-func TestMissingFiles(t *testing.T) {
+func TestMissingFiles(t *testing.T) { synctest.Test(t, testMissingFiles) }
+
+func testMissingFiles(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c, files := context.Background(), r.client(n1, r.tok.admin), r.files(n1)
@@ -360,7 +379,9 @@ func TestMissingFiles(t *testing.T) {
 	}
 }
 
-func TestConfirmAndClean(t *testing.T) {
+func TestConfirmAndClean(t *testing.T) { synctest.Test(t, testConfirmAndClean) }
+
+func testConfirmAndClean(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.tok.admin)
@@ -388,7 +409,9 @@ func TestConfirmAndClean(t *testing.T) {
 }
 
 // What is read by HTTP never runs in a browser as a page of the console.
-func TestFilesAreNoPages(t *testing.T) {
+func TestFilesAreNoPages(t *testing.T) { synctest.Test(t, testFilesAreNoPages) }
+
+func testFilesAreNoPages(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	got := r.admin(request{method: http.MethodGet, path: "/v1/libraries/sales/content/2030/jan.csv", header: map[string]string{"Range": "bytes=4-"}})
@@ -400,7 +423,9 @@ func TestFilesAreNoPages(t *testing.T) {
 }
 
 // TestBrowse goes through folders as people do, and searches below one.
-func TestBrowse(t *testing.T) {
+func TestBrowse(t *testing.T) { synctest.Test(t, testBrowse) }
+
+func testBrowse(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	c := r.client(n1, r.tok.admin)

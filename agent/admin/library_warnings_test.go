@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestLibraryWarnings(t *testing.T) {
+func TestLibraryWarnings(t *testing.T) { synctest.Test(t, testLibraryWarnings) }
+
+func testLibraryWarnings(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary() // with one file of 8 bytes
 	c := r.client(n2, r.tok.viewer)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -36,7 +37,9 @@ func problemCode(err error) api.Code {
 }
 
 // TestLicenseLifecycle applies a license through a follower, twice, replaces it and removes it.
-func TestLicenseLifecycle(t *testing.T) {
+func TestLicenseLifecycle(t *testing.T) { synctest.Test(t, testLicenseLifecycle) }
+
+func testLicenseLifecycle(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
@@ -84,7 +87,9 @@ func TestLicenseLifecycle(t *testing.T) {
 }
 
 // TestControlNumber checks that only the role license sees it.
-func TestControlNumber(t *testing.T) {
+func TestControlNumber(t *testing.T) { synctest.Test(t, testControlNumber) }
+
+func testControlNumber(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n1, r.tok.admin)
@@ -122,7 +127,9 @@ func longLicense() string {
 	return b.String()
 }
 
-func TestLicenseRefused(t *testing.T) {
+func TestLicenseRefused(t *testing.T) { synctest.Test(t, testLicenseRefused) }
+
+func testLicenseRefused(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n1, r.tok.admin)
@@ -151,7 +158,7 @@ func TestLicenseRefused(t *testing.T) {
 		{"changed", strings.Replace(string(signed), "2", "3", 1), public, "the signature does not match", "correct the file"},
 		{"signed by whom it should", string(signed), "usher-license-signer-x," + public, "", ""},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runStep(t, tt.name, func(t *testing.T) {
 			set("license.trusted_keys", tt.keys)
 			before := len(r.tr.fsm.View().Licenses())
 			_, checked := c.CheckLicense(ctx, api.LicenseSpec{Text: tt.text})
@@ -177,7 +184,9 @@ func TestLicenseRefused(t *testing.T) {
 }
 
 // TestLicenseEndsAtTheEpoch checks that this end is not taken for never, the zero stamp.
-func TestLicenseEndsAtTheEpoch(t *testing.T) {
+func TestLicenseEndsAtTheEpoch(t *testing.T) { synctest.Test(t, testLicenseEndsAtTheEpoch) }
+
+func testLicenseEndsAtTheEpoch(t *testing.T) {
 	r := newTestCluster(t)
 	out := r.mustApply("NAMED_CALS;2;;1970-01-01T00:00:00Z")
 	if out.License.Standing != "expired" {
@@ -186,7 +195,9 @@ func TestLicenseEndsAtTheEpoch(t *testing.T) {
 }
 
 // TestLicenseOnAnEdge checks that nodes without keys refer to a server.
-func TestLicenseOnAnEdge(t *testing.T) {
+func TestLicenseOnAnEdge(t *testing.T) { synctest.Test(t, testLicenseOnAnEdge) }
+
+func testLicenseOnAnEdge(t *testing.T) {
 	r := newTestCluster(t)
 	_, err := r.client(n3, r.tok.admin).ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;2"})
 	var p *api.Problem
@@ -197,7 +208,9 @@ func TestLicenseOnAnEdge(t *testing.T) {
 
 // TestDuplicateLicense checks the warning about another cluster with the same license, and that the
 // younger cluster yields if a setting says so.
-func TestDuplicateLicense(t *testing.T) {
+func TestDuplicateLicense(t *testing.T) { synctest.Test(t, testDuplicateLicense) }
+
+func testDuplicateLicense(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3")
 	r.tr.must(t, &fsm.ReportTwin{Node: string(n1), License: 1, Cluster: "other", Name: "lab", Born: 5})
@@ -212,7 +225,9 @@ func TestDuplicateLicense(t *testing.T) {
 }
 
 // TestLicenseHints checks the explanations for surprising license files.
-func TestLicenseHints(t *testing.T) {
+func TestLicenseHints(t *testing.T) { synctest.Test(t, testLicenseHints) }
+
+func testLicenseHints(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	hints := func() string {
@@ -243,7 +258,9 @@ func TestLicenseHints(t *testing.T) {
 }
 
 // TestSenseLicense applies a license of Qlik Sense, which counts no nodes: all of them stay active.
-func TestSenseLicense(t *testing.T) {
+func TestSenseLicense(t *testing.T) { synctest.Test(t, testSenseLicense) }
+
+func testSenseLicense(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	got := r.mustApply("1600000000000123\nPRODUCTLEVEL;50;;2027-01-30\nTIMELIMIT;;;2027-01-30\nPROFESSIONAL;3;;\nANALYZER;40;;\nOVERAGE;NO;;\nAB12-CD34-EF56-GH78-JK90\n")

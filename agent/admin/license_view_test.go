@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -38,7 +39,7 @@ func TestLicenseLosses(t *testing.T) {
 		{"the first that counts seats", "NUMBER_OF_CLUSTER_NODES;3", "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;1",
 			[]string{"sessions need seats from then on: 4 are open, and the license has 1"}},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			r := newTestCluster(t)
 			r.tr.must(t, &fsm.UpdateNode{ID: n2, Priority: new(7)})
 			r.mustApply(tt.before)
@@ -86,7 +87,7 @@ func TestLicenseWarnings(t *testing.T) {
 		{"early", "NUMBER_OF_CLUSTER_NODES;3;2027-01-01", nil, "the license begins on 2027-01-01 00:00Z"},
 		{"too many nodes", "NUMBER_OF_CLUSTER_NODES;2", nil, "the license allows 2 active nodes, and there are 3: those beyond it go on standby"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			r := newTestCluster(t)
 			for key, value := range tt.settings {
 				r.tr.must(t, &fsm.SetSetting{Key: key, Value: value})
@@ -115,6 +116,10 @@ func TestLicenseWarnings(t *testing.T) {
 }
 
 func TestExpiredLicenseHasNoSeatWarnings(t *testing.T) {
+	synctest.Test(t, testExpiredLicenseHasNoSeatWarnings)
+}
+
+func testExpiredLicenseHasNoSeatWarnings(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nTIMELIMIT;2026-03-02")
 	r.tr.must(t, &fsm.AssignSeat{Kind: fsm.SeatNamed, User: "ada"})
@@ -124,7 +129,9 @@ func TestExpiredLicenseHasNoSeatWarnings(t *testing.T) {
 	}
 }
 
-func TestLostNodesGoOnStandbyFirst(t *testing.T) {
+func TestLostNodesGoOnStandbyFirst(t *testing.T) { synctest.Test(t, testLostNodesGoOnStandbyFirst) }
+
+func testLostNodesGoOnStandbyFirst(t *testing.T) {
 	r := newTestCluster(t)
 	s := clusterState{view: r.tr.fsm.View(), peers: peersByID{n1: {Status: peer.StatusFailed}, n3: {Status: peer.StatusSuspect}}}
 	if got, want := s.nodesOverLimitText(1), "the license allows 1 active node, and there are 3: alpha, then gamma go on standby"; got != want {

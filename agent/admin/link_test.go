@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -27,14 +28,16 @@ func (r *testCluster) link(from origin, token string) string {
 	return "/v1/sign-in/links/" + code
 }
 
-func TestSignInLinks(t *testing.T) {
+func TestSignInLinks(t *testing.T) { synctest.Test(t, testSignInLinks) }
+
+func testSignInLinks(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	for name, c := range map[string]struct {
 		from  origin
 		token string
 		kind  string
 	}{"by the socket": {originSocket, "", `"kind":"local"`}, "with a token": {originTCP, r.tok.operator, `"kind":"token"`}} {
-		t.Run(name, func(t *testing.T) {
+		runStep(t, name, func(t *testing.T) {
 			link, b := r.link(c.from, c.token), &browser{r: r}
 			for range 2 { // looking at it does not use it up
 				if got := b.do(n1, "GET", link, ""); got.status != 200 || !strings.Contains(string(got.body), c.kind) || b.cookie != nil {
@@ -59,7 +62,9 @@ func TestSignInLinks(t *testing.T) {
 	}
 }
 
-func TestSignInLinksEnd(t *testing.T) {
+func TestSignInLinksEnd(t *testing.T) { synctest.Test(t, testSignInLinksEnd) }
+
+func testSignInLinksEnd(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	late, b := r.link(originSocket, ""), &browser{r: r}
 	r.tr.advance(linkLifetime)

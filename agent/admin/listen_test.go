@@ -59,7 +59,9 @@ func TestSlowClients(t *testing.T) {
 	})
 }
 
-func TestLargeHeaders(t *testing.T) {
+func TestLargeHeaders(t *testing.T) { synctest.Test(t, testLargeHeaders) }
+
+func testLargeHeaders(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", maxHeader+8192) + "\r\n\r\n")
 	defer c.Close()
@@ -238,7 +240,9 @@ func TestStopLetsRequestsEnd(t *testing.T) {
 	}
 }
 
-func TestPanicIsLogged(t *testing.T) {
+func TestPanicIsLogged(t *testing.T) { synctest.Test(t, testPanicIsLogged) }
+
+func testPanicIsLogged(t *testing.T) {
 	var log strings.Builder
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.Log = zerolog.New(&log)
@@ -256,7 +260,9 @@ func TestPanicIsLogged(t *testing.T) {
 	}
 }
 
-func TestSocketRefusesOthers(t *testing.T) {
+func TestSocketRefusesOthers(t *testing.T) { synctest.Test(t, testSocketRefusesOthers) }
+
+func testSocketRefusesOthers(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.SocketUser = func(net.Conn) (string, fsm.Role, error) { return "mallory", "", fmt.Errorf("uid 1001 is nobody") }
 	})
@@ -269,7 +275,9 @@ func TestSocketRefusesOthers(t *testing.T) {
 	}
 }
 
-func TestWithoutState(t *testing.T) {
+func TestWithoutState(t *testing.T) { synctest.Test(t, testWithoutState) }
+
+func testWithoutState(t *testing.T) {
 	r := newTestCluster(t)
 	empty := &fakeBackend{sharedState: &sharedState{fsm: fsm.New(fsm.Options{}), now: epoch()}, self: n1}
 	empty.contact = -1
@@ -289,7 +297,9 @@ func TestWithoutState(t *testing.T) {
 	}
 }
 
-func TestAnswersGolden(t *testing.T) {
+func TestAnswersGolden(t *testing.T) { synctest.Test(t, testAnswersGolden) }
+
+func testAnswersGolden(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
 	for _, path := range []string{"/v1/status", "/v1/nodes", "/v1/engines/alpha/builtin", "/v1/sessions", "/v1/documents/sales", "/v1/settings/log.level", "/v1/tasks/sales", "/v1/cluster", "/v1/central", "/v1/nodes/none"} {

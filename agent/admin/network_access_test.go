@@ -112,7 +112,9 @@ func TestNetworkAllowedAllocatesNothing(t *testing.T) {
 }
 
 // TestSecurityHeaders requests answers of all kinds, each over its own connection.
-func TestSecurityHeaders(t *testing.T) {
+func TestSecurityHeaders(t *testing.T) { synctest.Test(t, testSecurityHeaders) }
+
+func testSecurityHeaders(t *testing.T) {
 	r := newTestCluster(t, withConsole)
 	index := r.tr.fsm.View().Revision()
 	bearer := "Authorization: Bearer " + r.tok.admin + "\r\n"
@@ -135,7 +137,7 @@ func TestSecurityHeaders(t *testing.T) {
 		{"no page", "GET /console/nope", "", 404},
 	}
 	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
+		runStep(t, c.name, func(t *testing.T) {
 			got := r.ask(t, c.line, c.head)
 			if got.StatusCode != c.status {
 				t.Errorf("status %d, want %d", got.StatusCode, c.status)
@@ -187,7 +189,9 @@ func withConsole(_ peer.ID, c *Config) {
 	}
 }
 
-func TestHosts(t *testing.T) {
+func TestHosts(t *testing.T) { synctest.Test(t, testHosts) }
+
+func testHosts(t *testing.T) {
 	r := newTestCluster(t)
 	ip := r.node[n1].host.IP()
 	cases := map[string]int{
@@ -205,7 +209,9 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-func TestCrossOrigin(t *testing.T) {
+func TestCrossOrigin(t *testing.T) { synctest.Test(t, testCrossOrigin) }
+
+func testCrossOrigin(t *testing.T) {
 	r := newTestCluster(t)
 	set := func(h map[string]string) reply {
 		return r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value":"debug"}`, header: h})

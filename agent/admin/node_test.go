@@ -65,7 +65,9 @@ func TestEnginesOfLostNodes(t *testing.T) {
 	}
 }
 
-func TestNodesAndCentral(t *testing.T) {
+func TestNodesAndCentral(t *testing.T) { synctest.Test(t, testNodesAndCentral) }
+
+func testNodesAndCentral(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n2, r.tok.admin)
@@ -116,7 +118,9 @@ func TestNodeRemovesItself(t *testing.T) {
 	})
 }
 
-func TestEngineAsksItsAgent(t *testing.T) {
+func TestEngineAsksItsAgent(t *testing.T) { synctest.Test(t, testEngineAsksItsAgent) }
+
+func testEngineAsksItsAgent(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.viewer)

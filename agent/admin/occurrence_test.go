@@ -57,7 +57,9 @@ func TestOutputOfAnotherNode(t *testing.T) {
 }
 
 // A single task or run is shown with what it waits for.
-func TestWaitReasons(t *testing.T) {
+func TestWaitReasons(t *testing.T) { synctest.Test(t, testWaitReasons) }
+
+func testWaitReasons(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.WaitReason = func(_ fsm.View, t *fsm.Task, o *fsm.Occurrence) string {
 			if o == nil {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -34,7 +35,9 @@ func (r *testCluster) olderNode(sessions ...api.Session) {
 	r.node[n2].host = host
 }
 
-func TestOlderNode(t *testing.T) {
+func TestOlderNode(t *testing.T) { synctest.Test(t, testOlderNode) }
+
+func testOlderNode(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
 	r.olderNode(testSession("s2", n2, "sales"))
@@ -79,6 +82,10 @@ func TestOlderNode(t *testing.T) {
 
 // TestLimitedTokensAndNewQuestions: previews are for what the token may create, and an engine shows no documents of others.
 func TestLimitedTokensAndNewQuestions(t *testing.T) {
+	synctest.Test(t, testLimitedTokensAndNewQuestions)
+}
+
+func testLimitedTokensAndNewQuestions(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.TaskPlaces = func(fsm.View, *fsm.Task) []fsm.Place { return []fsm.Place{{Node: n2, Engine: "a"}} }
 	})

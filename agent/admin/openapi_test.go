@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -113,7 +114,9 @@ func typeOf(v any) string {
 
 // TestAnswersAreAsDescribed calls every route successfully and validates the answers against the
 // server's own OpenAPI document.
-func TestAnswersAreAsDescribed(t *testing.T) {
+func TestAnswersAreAsDescribed(t *testing.T) { synctest.Test(t, testAnswersAreAsDescribed) }
+
+func testAnswersAreAsDescribed(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	ctx := context.Background()
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales"), testSession("s2", n1)}

@@ -4,13 +4,16 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // TestProviders: the secret of a provider goes in and never comes out, and stays when the rest changes.
-func TestProviders(t *testing.T) {
+func TestProviders(t *testing.T) { synctest.Test(t, testProviders) }
+
+func testProviders(t *testing.T) {
 	r := newTestCluster(t)
 	c, ctx := r.client(n1, r.tok.admin), t.Context()
 	spec := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"everybody"}}, Secret: "canary"}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/qliksense"
@@ -15,7 +16,9 @@ import (
 
 // TestQlikSenseIsTakenOver: the cluster stores all that an import asks for, and shows it in a form for which the same import asks for
 // nothing.
-func TestQlikSenseIsTakenOver(t *testing.T) {
+func TestQlikSenseIsTakenOver(t *testing.T) { synctest.Test(t, testQlikSenseIsTakenOver) }
+
+func testQlikSenseIsTakenOver(t *testing.T) {
 	r := newTestCluster(t)
 	ctx, c := t.Context(), r.client(n1, r.token(fsm.RoleAdmin, nil, nil))
 	var export qliksense.Export

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -63,7 +64,9 @@ func TestStaleFallback(t *testing.T) {
 	}
 }
 
-func TestFreshIsNotLabelled(t *testing.T) {
+func TestFreshIsNotLabelled(t *testing.T) { synctest.Test(t, testFreshIsNotLabelled) }
+
+func testFreshIsNotLabelled(t *testing.T) {
 	r := newTestCluster(t)
 	got := r.admin(request{method: "GET", path: "/v1/nodes"})
 	if got.header.Get(api.HeaderStale) != "" || got.header.Get(api.HeaderAge) != "" || strings.Contains(string(got.body), `"stale"`) {
@@ -74,7 +77,9 @@ func TestFreshIsNotLabelled(t *testing.T) {
 	}
 }
 
-func TestNoQuorumIsReported(t *testing.T) {
+func TestNoQuorumIsReported(t *testing.T) { synctest.Test(t, testNoQuorumIsReported) }
+
+func testNoQuorumIsReported(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.setQuorum(false)
 	for _, q := range []request{
@@ -105,7 +110,9 @@ func TestNoQuorumIsReported(t *testing.T) {
 	}
 }
 
-func TestReadThroughAFollower(t *testing.T) {
+func TestReadThroughAFollower(t *testing.T) { synctest.Test(t, testReadThroughAFollower) }
+
+func testReadThroughAFollower(t *testing.T) {
 	r := newTestCluster(t)
 	got, err := r.client(n2, r.tok.viewer).Settings(context.Background(), api.Page(1000, ""))
 	if err != nil {
@@ -187,7 +194,9 @@ func TestBlockingQueryEndsWithTheServer(t *testing.T) {
 	})
 }
 
-func TestParameters(t *testing.T) {
+func TestParameters(t *testing.T) { synctest.Test(t, testParameters) }
+
+func testParameters(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		path, detail, next string
@@ -218,7 +227,9 @@ func TestParameters(t *testing.T) {
 	}
 }
 
-func TestPagesAreWholeAndStable(t *testing.T) {
+func TestPagesAreWholeAndStable(t *testing.T) { synctest.Test(t, testPagesAreWholeAndStable) }
+
+func testPagesAreWholeAndStable(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.admin)
 	ctx := context.Background()
@@ -257,7 +268,9 @@ func TestPagesAreWholeAndStable(t *testing.T) {
 	}
 }
 
-func TestAuditPagesNewestFirst(t *testing.T) {
+func TestAuditPagesNewestFirst(t *testing.T) { synctest.Test(t, testAuditPagesNewestFirst) }
+
+func testAuditPagesNewestFirst(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.admin)
 	ctx := context.Background()
@@ -403,7 +416,8 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		for round := range maxConns + 2 {
+		// More rounds than maxConns also show that each client gives its connection slot back.
+		for round := range testtier.Size(10, maxConns+2) {
 			l := r.pipelinedConn()
 			if round%2 == 0 {
 				l.send("/v1/settings?wait=60s&index=" + r.revision())
@@ -567,7 +581,9 @@ func TestPanicWhileWaiting(t *testing.T) {
 
 // TestStaleReadsAskNobody checks that ?stale is answered from this node's own state, without the
 // leader and without a majority.
-func TestStaleReadsAskNobody(t *testing.T) {
+func TestStaleReadsAskNobody(t *testing.T) { synctest.Test(t, testStaleReadsAskNobody) }
+
+func testStaleReadsAskNobody(t *testing.T) {
 	r := newTestCluster(t)
 	for _, rt := range routes() {
 		if rt.method != "GET" || rt.out == nil || rt.open || rt.pattern == "/v1/whoami" {

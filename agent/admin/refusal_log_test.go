@@ -92,7 +92,9 @@ func (l *logBuffer) lines(t *testing.T) (out []map[string]any) {
 }
 
 // TestRefusedRequestsAreLogged checks that the refusing node logs them without the secret.
-func TestRefusedRequestsAreLogged(t *testing.T) {
+func TestRefusedRequestsAreLogged(t *testing.T) { synctest.Test(t, testRefusedRequestsAreLogged) }
+
+func testRefusedRequestsAreLogged(t *testing.T) {
 	var log logBuffer
 	r := newTestCluster(t, func(_ peer.ID, c *Config) { c.Log = zerolog.New(&log) })
 	who, _ := checkToken(r.tr.fsm.View(), r.tok.viewer, r.tr.Now())

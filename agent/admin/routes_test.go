@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -156,8 +157,10 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	for i, id := range newTestCluster(t).identities() {
-		t.Run(id.name, func(t *testing.T) {
+	var callers []testCaller
+	synctest.Test(t, func(t *testing.T) { callers = newTestCluster(t).identities() })
+	for i, id := range callers {
+		runInBubble(t, id.name, func(t *testing.T) {
 			r := newTestCluster(t)
 			id := r.identities()[i]
 			for _, rt := range all {
@@ -170,6 +173,9 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 				q.token, q.host, q.header = id.token, id.host, id.header
 				if tok, err := identity.ParseAPIToken(id.token); err == nil && rt.kind == fsm.KindSignOut {
 					q.path = "/v1/tokens/" + tok.ID() + "/sign-out"
+				}
+				if rt.pattern == "/v1/debug/cpu" {
+					q.path += "?seconds=0" // The handler refuses that. A real profile would stop the fake clock.
 				}
 				ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second) // ends a stream that should have been refused
 				got := r.do(ctx, n1, id.via, q)
@@ -209,7 +215,9 @@ func TestRoutesAreWellFormed(t *testing.T) {
 	}
 }
 
-func TestUnlistedIsNotFound(t *testing.T) {
+func TestUnlistedIsNotFound(t *testing.T) { synctest.Test(t, testUnlistedIsNotFound) }
+
+func testUnlistedIsNotFound(t *testing.T) {
 	r := newTestCluster(t)
 	for _, path := range []string{"/", "/v1", "/v1/", "/v1/nope", "/v1/nodes/alpha/explode", "/metrics/x", "/debug/pprof/", "/v1/internal/apply"} {
 		got := r.admin(request{method: http.MethodGet, path: path})
@@ -226,7 +234,9 @@ func TestUnlistedIsNotFound(t *testing.T) {
 	}
 }
 
-func TestRoleMessages(t *testing.T) {
+func TestRoleMessages(t *testing.T) { synctest.Test(t, testRoleMessages) }
+
+func testRoleMessages(t *testing.T) {
 	r := newTestCluster(t)
 	got := r.do(context.Background(), n1, originTCP, request{method: http.MethodPost, path: "/v1/tasks/sales/run", token: r.tok.viewer})
 	p := got.problem(t)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -16,7 +17,9 @@ type markedError struct{}
 func (markedError) Error() string  { return "condition: line 1, column 6: unknown name" }
 func (markedError) Marked() string { return "node.moon\n     ^" }
 
-func TestRules(t *testing.T) {
+func TestRules(t *testing.T) { synctest.Test(t, testRules) }
+
+func testRules(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.admin)
@@ -67,7 +70,9 @@ func TestRules(t *testing.T) {
 	}
 }
 
-func TestRuleTest(t *testing.T) {
+func TestRuleTest(t *testing.T) { synctest.Test(t, testRuleTest) }
+
+func testRuleTest(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.viewer)
@@ -107,7 +112,9 @@ func TestRuleTest(t *testing.T) {
 	}
 }
 
-func TestRuleTestOfTasks(t *testing.T) {
+func TestRuleTestOfTasks(t *testing.T) { synctest.Test(t, testRuleTestOfTasks) }
+
+func testRuleTestOfTasks(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	if _, err := r.client(n1, r.tok.admin).PutRule(ctx, "batch", api.RuleSpec{Action: api.RuleRuns, Resource: "nightly*", Condition: "true"}); err != nil {

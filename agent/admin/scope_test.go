@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -145,7 +146,9 @@ func TestPermits(t *testing.T) {
 }
 
 // TestLeaderChecksTheScope has a follower that checks nothing.
-func TestLeaderChecksTheScope(t *testing.T) {
+func TestLeaderChecksTheScope(t *testing.T) { synctest.Test(t, testLeaderChecksTheScope) }
+
+func testLeaderChecksTheScope(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
 	limited := r.token(fsm.RoleOperator, []string{"sales"}, nil)
@@ -167,7 +170,9 @@ func TestLeaderChecksTheScope(t *testing.T) {
 }
 
 // TestLimitedTokensSeeTheirScope tries every read that accepts them.
-func TestLimitedTokensSeeTheirScope(t *testing.T) {
+func TestLimitedTokensSeeTheirScope(t *testing.T) { synctest.Test(t, testLimitedTokensSeeTheirScope) }
+
+func testLimitedTokensSeeTheirScope(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.UpdateNode{ID: n2, Tags: &[]string{"dmz"}})
 	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Tag: "dmz", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
@@ -234,7 +239,9 @@ func TestLimitedTokensSeeTheirScope(t *testing.T) {
 
 // TestScopeWhereCaseDoesNotCount: a token sees the sessions on its documents by whatever name, and no others. It may have
 // reloaded only what its patterns fit as they are written: an engine gets the name as typed, and may tell case apart.
-func TestScopeWhereCaseDoesNotCount(t *testing.T) {
+func TestScopeWhereCaseDoesNotCount(t *testing.T) { synctest.Test(t, testScopeWhereCaseDoesNotCount) }
+
+func testScopeWhereCaseDoesNotCount(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.SetSetting{Key: "document.ignore_case", Value: "true"})
 	for name, document := range map[string]string{"upper": "Finance 1", "lower": "finance 2"} {
@@ -259,7 +266,9 @@ func TestScopeWhereCaseDoesNotCount(t *testing.T) {
 
 // TestLimitedTokensLearnNoNames asks for a task out of scope, one that was removed while it ran,
 // and one that never existed: except for the name, the answers are the same, and nothing happens.
-func TestLimitedTokensLearnNoNames(t *testing.T) {
+func TestLimitedTokensLearnNoNames(t *testing.T) { synctest.Test(t, testLimitedTokensLearnNoNames) }
+
+func testLimitedTokensLearnNoNames(t *testing.T) {
 	r := newTestCluster(t)
 	for _, name := range []string{"pay", "old"} {
 		r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: name, Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -14,7 +15,9 @@ import (
 )
 
 // TestSeats lists, assigns, releases and frees seats, and checks the refusal if none is free.
-func TestSeats(t *testing.T) {
+func TestSeats(t *testing.T) { synctest.Test(t, testSeats) }
+
+func testSeats(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1\nDOCUMENT_CALS;3\nSESSION_CALS;2\nUSAGE_CALS;1")
@@ -111,7 +114,9 @@ func TestSeats(t *testing.T) {
 }
 
 // TestSeatsOfUsersInUpperCase: if doors ignore the case of names, operators may too.
-func TestSeatsOfUsersInUpperCase(t *testing.T) {
+func TestSeatsOfUsersInUpperCase(t *testing.T) { synctest.Test(t, testSeatsOfUsersInUpperCase) }
+
+func testSeatsOfUsersInUpperCase(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")
@@ -136,7 +141,9 @@ func TestSeatsOfUsersInUpperCase(t *testing.T) {
 }
 
 // TestASeatForEachSpelling assigns seats as operators type names: the user whom doors know gets one seat.
-func TestASeatForEachSpelling(t *testing.T) {
+func TestASeatForEachSpelling(t *testing.T) { synctest.Test(t, testASeatForEachSpelling) }
+
+func testASeatForEachSpelling(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")
 	c := r.client(n1, r.token(fsm.RoleLicense, nil, nil))
@@ -154,7 +161,9 @@ func TestASeatForEachSpelling(t *testing.T) {
 }
 
 // TestSeatsByGroup: who looks sees how many seats a group has brought, and learns why it may bring none.
-func TestSeatsByGroup(t *testing.T) {
+func TestSeatsByGroup(t *testing.T) { synctest.Test(t, testSeatsByGroup) }
+
+func testSeatsByGroup(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport/memnet"
 )
 
 // newManyNodes answers for a hundred nodes more. hangs says which of them never do. With ages, the sessions of the busiest are
@@ -60,7 +61,7 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 		}
 		all = append(all, b.sessions...)
 	}
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		node := servers[r.Host]
 		if first, ok := firstAnswer.LoadAndDelete(r.Host); ok {
 			node = first.(*Server)
@@ -70,10 +71,16 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 			return
 		}
 		node.peers.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), peerKey{}, peerIdentity{n1, peer.ClassServer})))
-	}))
-	t.Cleanup(s.Close)
+	})}
+	host := memnet.New().Host("many", "10.0.1.1")
+	ln, err := host.Listen(t.Context(), "tcp", ":14747")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = s.Serve(ln) }()
+	t.Cleanup(func() { _ = s.Close() })
 	client = rpc.NewClient(func(ctx context.Context, _ peer.ID) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", s.Listener.Addr().String())
+		return host.DialContext(ctx, "tcp", host.IP()+":14747")
 	}, tr.fsm.View)
 	t.Cleanup(client.Close)
 	slices.SortFunc(all, func(a, b api.Session) int {
@@ -94,7 +101,7 @@ func TestSessionsOfManyNodes(t *testing.T) {
 		hanging int
 		ages    bool
 	}{"all answer": {}, "most hang": {hanging: 85}, "one changes between two questions": {ages: true}} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			r := newTestCluster(t)
 			client, newest := newManyNodes(t, r.tr, func(i int) bool { return i < tt.hanging }, tt.ages)
 			r.node[n1].s.cfg.Peers = client
@@ -121,7 +128,9 @@ func TestSessionsOfManyNodes(t *testing.T) {
 }
 
 // TestRowsBeforeABound: a node leaves out the others, and counts them all the same.
-func TestRowsBeforeABound(t *testing.T) {
+func TestRowsBeforeABound(t *testing.T) { synctest.Test(t, testRowsBeforeABound) }
+
+func testRowsBeforeABound(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n2].b.sessions = []api.Session{testSession("a", n2), testSession("b", n2), testSession("c", n2)}
 	l, err := r.node[n1].s.cfg.Peers.Sessions(t.Context(), n2, rpc.SessionFilter{Before: cursorOf(sessionKey(testSession("b", n2)))}, 2, "")

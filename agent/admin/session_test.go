@@ -13,7 +13,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestSessionsOfAllNodes(t *testing.T) {
+func TestSessionsOfAllNodes(t *testing.T) { synctest.Test(t, testSessionsOfAllNodes) }
+
+func testSessionsOfAllNodes(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	var want []string
@@ -114,7 +116,9 @@ func TestSilentNodesAreNamed(t *testing.T) {
 }
 
 // TestFailedNodesAreNotAsked: but one that is cut off takes all others for failed, and asks them all the same.
-func TestFailedNodesAreNotAsked(t *testing.T) {
+func TestFailedNodesAreNotAsked(t *testing.T) { synctest.Test(t, testFailedNodesAreNotAsked) }
+
+func testFailedNodesAreNotAsked(t *testing.T) {
 	r := newTestCluster(t)
 	for _, quorum := range []bool{true, false} {
 		s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: quorum}, peers: peersByID{n2: {Status: peer.StatusFailed}}}
@@ -125,7 +129,9 @@ func TestFailedNodesAreNotAsked(t *testing.T) {
 }
 
 // TestMoveSession: whoever may end a session may move it, where it is; and the audit says who moved whom.
-func TestMoveSession(t *testing.T) {
+func TestMoveSession(t *testing.T) { synctest.Test(t, testMoveSession) }
+
+func testMoveSession(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	far := testSession("0123456789abcdef0123456789abcdef", n2)

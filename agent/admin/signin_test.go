@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/rpc"
@@ -71,7 +72,9 @@ func (b *browser) want(status int, id peer.ID, method, path, body string, change
 	}
 }
 
-func TestSignIn(t *testing.T) {
+func TestSignIn(t *testing.T) { synctest.Test(t, testSignIn) }
+
+func testSignIn(t *testing.T) {
 	r := newTestCluster(t)
 	b := r.signIn(r.tok.admin)
 	if k := b.cookie; k.Name != passCookieName || !k.HttpOnly || k.SameSite != http.SameSiteLaxMode || k.Path != "/" || k.Secure || k.MaxAge != 0 || strings.Contains(k.Value, r.tok.admin) {
@@ -110,7 +113,9 @@ func TestSignIn(t *testing.T) {
 	b.want(401, n1, "GET", "/v1/status", "")
 }
 
-func TestPassHasTheTokensRights(t *testing.T) {
+func TestPassHasTheTokensRights(t *testing.T) { synctest.Test(t, testPassHasTheTokensRights) }
+
+func testPassHasTheTokensRights(t *testing.T) {
 	r := newTestCluster(t)
 	for _, token := range []string{r.tok.viewer, r.tok.operator, r.tok.admin} {
 		b := r.signIn(token)
@@ -131,7 +136,7 @@ func TestPassesExpire(t *testing.T) {
 		"idle":                 func(r *testCluster, _ string) { r.tr.advance(passIdleTimeout) },
 		"of a clock far ahead": func(r *testCluster, _ string) { r.tr.advance(-2 * passClockSkew) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			r := newTestCluster(t)
 			b := r.signIn(r.tok.admin)
 			who, why := r.node[n1].s.checkCredential(r.tr.fsm.View(), b.cookie.Value, r.tr.Now())
@@ -153,7 +158,9 @@ func TestPassesExpire(t *testing.T) {
 
 // TestPassesAreRenewed uses a browser for as long as possible, while one of its pages waits for
 // changes.
-func TestPassesAreRenewed(t *testing.T) {
+func TestPassesAreRenewed(t *testing.T) { synctest.Test(t, testPassesAreRenewed) }
+
+func testPassesAreRenewed(t *testing.T) {
 	r := newTestCluster(t)
 	b := r.signIn(r.tok.admin)
 	used := time.Duration(0)
@@ -171,6 +178,10 @@ func TestPassesAreRenewed(t *testing.T) {
 }
 
 func TestInvalidPassesCountAsFailures(t *testing.T) {
+	synctest.Test(t, testInvalidPassesCountAsFailures)
+}
+
+func testInvalidPassesCountAsFailures(t *testing.T) {
 	r := newTestCluster(t)
 	b := &browser{r: r, cookie: &http.Cookie{Name: passCookieName, Value: passPrefix + "AAAA"}}
 	for range maxAuthFailures / 2 {

@@ -4,13 +4,16 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestSilenceWarning(t *testing.T) {
+func TestSilenceWarning(t *testing.T) { synctest.Test(t, testSilenceWarning) }
+
+func testSilenceWarning(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.operator)
 	r.tr.must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
@@ -59,7 +62,9 @@ func TestSilenceWarning(t *testing.T) {
 }
 
 // TestSilentUntilItIsOver: the leader shows a warning again a minute after its cause has ended, and not while it stands.
-func TestSilentUntilItIsOver(t *testing.T) {
+func TestSilentUntilItIsOver(t *testing.T) { synctest.Test(t, testSilentUntilItIsOver) }
+
+func testSilentUntilItIsOver(t *testing.T) {
 	r := newTestCluster(t)
 	s := r.node[n1].s
 	r.tr.must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
@@ -84,7 +89,9 @@ func TestSilentUntilItIsOver(t *testing.T) {
 	}
 }
 
-func TestAlarmTest(t *testing.T) {
+func TestAlarmTest(t *testing.T) { synctest.Test(t, testAlarmTest) }
+
+func testAlarmTest(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.operator)
 	got, err := c.TestAlarm(t.Context(), api.TestAlarm{})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -38,7 +39,9 @@ func TestNoStandbyText(t *testing.T) {
 }
 
 // A node that starts without a quorum does not know the tasks, and does not report that there are none.
-func TestTasksUnknownWithoutState(t *testing.T) {
+func TestTasksUnknownWithoutState(t *testing.T) { synctest.Test(t, testTasksUnknownWithoutState) }
+
+func testTasksUnknownWithoutState(t *testing.T) {
 	r := newTestCluster(t)
 	live := r.tr.fsm.View()
 	var b bytes.Buffer
@@ -58,7 +61,9 @@ func TestTasksUnknownWithoutState(t *testing.T) {
 }
 
 // With three nodes, there is no advice to add a third while it catches up.
-func TestTwoVotersAndAThirdServer(t *testing.T) {
+func TestTwoVotersAndAThirdServer(t *testing.T) { synctest.Test(t, testTwoVotersAndAThirdServer) }
+
+func testTwoVotersAndAThirdServer(t *testing.T) {
 	r := newTestCluster(t)
 	s := clusterState{view: r.tr.fsm.View(), self: n1, peers: peersByID{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusAlive}}}
 	s.raft = RaftStatus{Quorum: true, Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{n3}}
@@ -71,7 +76,9 @@ func TestTwoVotersAndAThirdServer(t *testing.T) {
 	}
 }
 
-func TestStatusNamesWhoHoldsUpTheCA(t *testing.T) {
+func TestStatusNamesWhoHoldsUpTheCA(t *testing.T) { synctest.Test(t, testStatusNamesWhoHoldsUpTheCA) }
+
+func testStatusNamesWhoHoldsUpTheCA(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.must(t, &fsm.ReplaceCA{})
 	r.tr.must(t, &fsm.PutAuthority{Phase: fsm.CATrust, Roots: [][]byte{[]byte("old"), []byte("new")}})
@@ -81,7 +88,9 @@ func TestStatusNamesWhoHoldsUpTheCA(t *testing.T) {
 	}
 }
 
-func TestTasksThatNoNodeCanRun(t *testing.T) {
+func TestTasksThatNoNodeCanRun(t *testing.T) { synctest.Test(t, testTasksThatNoNodeCanRun) }
+
+func testTasksThatNoNodeCanRun(t *testing.T) {
 	nodes := []api.Node{
 		{Name: "alpha", Tags: []string{"big"}, Engines: []api.Engine{{Name: "bi"}}},
 		{Name: "beta", Engines: []api.Engine{{Name: "shiny"}}, Programs: []string{"copy"}},

@@ -3,6 +3,7 @@ package admin
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -30,7 +31,9 @@ func (s *sharedState) chainOfTasks(t *testing.T, all ...string) {
 }
 
 // A task that failed holds up what only its success starts, until it is run again or that has run by itself.
-func TestWhatFailuresHoldUp(t *testing.T) {
+func TestWhatFailuresHoldUp(t *testing.T) { synctest.Test(t, testWhatFailuresHoldUp) }
+
+func testWhatFailuresHoldUp(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.chainOfTasks(t, "load", "orders: after load", "report: after orders", "both: all-of load sales within 2h", "tell: after load failed", "clean: after load any", "daily: after load; every 1h", "off: after load off; external", "paused: after load")
 	r.tr.must(t, &fsm.PauseTask{Name: "paused", Paused: true})
@@ -90,7 +93,9 @@ func TestWhatFailuresHoldUp(t *testing.T) {
 }
 
 // Chains of any length are shown in part.
-func TestLongChain(t *testing.T) {
+func TestLongChain(t *testing.T) { synctest.Test(t, testLongChain) }
+
+func testLongChain(t *testing.T) {
 	r := newTestCluster(t)
 	all := []string{"t-00"}
 	for i := range 2*api.MaxLinks + 9 {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/fsm"
@@ -60,7 +61,9 @@ func TestNextTimeOfARowIsRenewed(t *testing.T) {
 	}
 }
 
-func TestDocumentsFollowTheirTasks(t *testing.T) {
+func TestDocumentsFollowTheirTasks(t *testing.T) { synctest.Test(t, testDocumentsFollowTheirTasks) }
+
+func testDocumentsFollowTheirTasks(t *testing.T) {
 	r := newTestCluster(t)
 	var rows taskRows
 	put := func(name, document string, timeout time.Duration) fsm.Command {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -13,7 +14,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestTokenLifecycle(t *testing.T) {
+func TestTokenLifecycle(t *testing.T) { synctest.Test(t, testTokenLifecycle) }
+
+func testTokenLifecycle(t *testing.T) {
 	r := newTestCluster(t)
 	ctx, c := context.Background(), r.client(n2, r.tok.admin)
 	made, err := c.CreateToken(ctx, api.TokenSpec{Name: "ci", Role: "runner", Documents: []string{"sales*"}})
@@ -51,7 +54,9 @@ func TestTokenLifecycle(t *testing.T) {
 	}
 }
 
-func TestSignOut(t *testing.T) {
+func TestSignOut(t *testing.T) { synctest.Test(t, testSignOut) }
+
+func testSignOut(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	viewer, _ := checkToken(r.tr.fsm.View(), r.tok.viewer, r.tr.Now())
@@ -90,7 +95,9 @@ func TestOlderClustersGetOlderCommands(t *testing.T) {
 	}
 }
 
-func TestWarnsThatTheTokenExpires(t *testing.T) {
+func TestWarnsThatTheTokenExpires(t *testing.T) { synctest.Test(t, testWarnsThatTheTokenExpires) }
+
+func testWarnsThatTheTokenExpires(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	for ttl, want := range map[time.Duration]bool{api.ExpirySoon - time.Hour: true, api.ExpirySoon + time.Hour: false} {
@@ -106,7 +113,9 @@ func TestWarnsThatTheTokenExpires(t *testing.T) {
 }
 
 // Absurd times are refused, not clamped.
-func TestAbsurdTimes(t *testing.T) {
+func TestAbsurdTimes(t *testing.T) { synctest.Test(t, testAbsurdTimes) }
+
+func testAbsurdTimes(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n2, r.tok.admin)

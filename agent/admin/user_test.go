@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -11,7 +12,9 @@ import (
 
 // TestUsers: a password goes in and never comes out, neither does its hash, and it stays when the groups change. A new one signs the
 // user out.
-func TestUsers(t *testing.T) {
+func TestUsers(t *testing.T) { synctest.Test(t, testUsers) }
+
+func testUsers(t *testing.T) {
 	r := newTestCluster(t)
 	c, ctx := r.client(n2, r.tok.admin), t.Context()
 	if _, err := c.PutUser(ctx, "night", api.UserChange{Groups: []string{"b"}}); err == nil {

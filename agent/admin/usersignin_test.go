@@ -126,7 +126,9 @@ func (k *company) signIn(id peer.ID) *jar {
 	return j
 }
 
-func TestUserSignsIn(t *testing.T) {
+func TestUserSignsIn(t *testing.T) { synctest.Test(t, testUserSignsIn) }
+
+func testUserSignsIn(t *testing.T) {
 	k := newCompany(t)
 	var offer api.SignInOffer
 	mustRead(t, k.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/sign-in"}).body, &offer)
@@ -157,7 +159,9 @@ func TestUserSignsIn(t *testing.T) {
 }
 
 // TestAnswersOfOthers: a browser is signed in as who uses it, and nobody else.
-func TestAnswersOfOthers(t *testing.T) {
+func TestAnswersOfOthers(t *testing.T) { synctest.Test(t, testAnswersOfOthers) }
+
+func testAnswersOfOthers(t *testing.T) {
 	k := newCompany(t)
 	eve, ada := &jar{k, map[string]string{}}, &jar{k, map[string]string{}}
 	planted := k.answer(eve.get(n1, signInPath).header.Get("Location"))
@@ -213,7 +217,7 @@ func TestUsersLoseTheirRights(t *testing.T) {
 		"idle":                       later(passIdleTimeout),
 		"recheck":                    set("sign_in.recheck", "1m"),
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			k := newCompany(t)
 			ada := k.signIn(n1)
 			text := ada.cookies[passCookieName]
@@ -278,7 +282,9 @@ func TestUserWaits(t *testing.T) {
 }
 
 // TestWhoMaySignOutUsers: everybody themselves, and admins all.
-func TestWhoMaySignOutUsers(t *testing.T) {
+func TestWhoMaySignOutUsers(t *testing.T) { synctest.Test(t, testWhoMaySignOutUsers) }
+
+func testWhoMaySignOutUsers(t *testing.T) {
 	k := newCompany(t)
 	k.groups = []string{"finance"}
 	ada := k.signIn(n1)
@@ -298,7 +304,9 @@ func TestWhoMaySignOutUsers(t *testing.T) {
 	}
 }
 
-func TestTerminal(t *testing.T) {
+func TestTerminal(t *testing.T) { synctest.Test(t, testTerminal) }
+
+func testTerminal(t *testing.T) {
 	k := newCompany(t)
 	ada := k.signIn(n1)
 	secret := "kept by the terminal"
@@ -345,7 +353,9 @@ func TestTerminal(t *testing.T) {
 }
 
 // TestSignOutWithoutRole: who signs out while they have no role is signed out all the same, and stays so when they have one again.
-func TestSignOutWithoutRole(t *testing.T) {
+func TestSignOutWithoutRole(t *testing.T) { synctest.Test(t, testSignOutWithoutRole) }
+
+func testSignOutWithoutRole(t *testing.T) {
 	k := newCompany(t)
 	ada := k.signIn(n1)
 	copied := &jar{k, map[string]string{passCookieName: ada.cookies[passCookieName]}}
@@ -357,7 +367,9 @@ func TestSignOutWithoutRole(t *testing.T) {
 }
 
 // TestTerminalEndsWithSignInLife: no sign-in outlives sign_in.life, also at a terminal.
-func TestTerminalEndsWithSignInLife(t *testing.T) {
+func TestTerminalEndsWithSignInLife(t *testing.T) { synctest.Test(t, testTerminalEndsWithSignInLife) }
+
+func testTerminalEndsWithSignInLife(t *testing.T) {
 	k := newCompany(t)
 	k.tr.must(t, &fsm.SetSetting{Key: "sign_in.life", Value: "2h"})
 	hash := sha256.Sum256([]byte("secret"))
@@ -380,7 +392,9 @@ func TestTerminalEndsWithSignInLife(t *testing.T) {
 }
 
 // TestSignOutAfterSpellingChanged: when the case of names no longer counts, a sign-out reaches those who came in before.
-func TestSignOutAfterSpellingChanged(t *testing.T) {
+func TestSignOutAfterSpellingChanged(t *testing.T) { synctest.Test(t, testSignOutAfterSpellingChanged) }
+
+func testSignOutAfterSpellingChanged(t *testing.T) {
 	k := newCompany(t)
 	k.user = "Ada@corp.example"
 	ada := k.signIn(n1)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -25,7 +24,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-var manyWaiters = flag.Int("waiters", 2_000, "how many TestManyWaiters makes")
+var manyWaiters = flag.Int("waiters", 2_000, "how many clients wait in BenchmarkGoalManyWaiters")
 
 // Limits for each waiting client, so that ten thousand stay below 400 MB, and for the writes that
 // wake them.
@@ -37,16 +36,16 @@ const (
 // clientCrowd is a server on a real socket, and its clients: bare file descriptors, which take no
 // memory of this process.
 type clientCrowd struct {
-	*testing.T
+	testing.TB
 	tr       *sharedState
 	registry *prometheus.Registry
 	addr     unix.SockaddrUnix
 	fds      []int
 }
 
-func newClientCrowd(t *testing.T) *clientCrowd {
+func newClientCrowd(t testing.TB) *clientCrowd {
 	t.Helper()
-	k := &clientCrowd{T: t, tr: newSharedState()}
+	k := &clientCrowd{TB: t, tr: newSharedState()}
 	k.tr.seed(t)
 	path := filepath.Join(t.TempDir(), "s")
 	ln, err := net.Listen("unix", path)
@@ -124,7 +123,7 @@ func (k *clientCrowd) read(fd int) string {
 func (k *clientCrowd) parked(n int) {
 	k.Helper()
 	for end := time.Now().Add(time.Minute); ; runtime.Gosched() {
-		got := parked(k.T, k.registry)
+		got := parked(k.TB, k.registry)
 		if got == n {
 			return
 		}
@@ -144,7 +143,7 @@ func memory() int64 {
 	return int64(m.Sys - m.HeapReleased)
 }
 
-func resident(t *testing.T) int64 {
+func resident(t testing.TB) int64 {
 	b, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		t.Fatal(err)
@@ -156,14 +155,9 @@ func resident(t *testing.T) int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-// TestManyWaiters has many clients wait on blocking queries and event streams. It measures the
-// memory of each, checks that a change only wakes those that it affects, and measures the latency
-// of writes while all wake.
-func TestManyWaiters(t *testing.T) {
-	n := *manyWaiters
-	if testtier.Race {
-		n = min(n, 200) // each is ten times as slow
-	}
+// needDescriptors skips the test if the process cannot open both ends of n connections.
+func needDescriptors(t testing.TB, n int) {
+	t.Helper()
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		t.Fatal(err)
@@ -174,61 +168,112 @@ func TestManyWaiters(t *testing.T) {
 			t.Skipf("%d file descriptors are needed, more than are allowed: %v", need, err)
 		}
 	}
-	for _, streams := range []bool{false, true} {
-		t.Run(map[bool]string{false: "queries", true: "streams"}[streams], func(t *testing.T) {
-			k := newClientCrowd(t)
-			k.read(k.send(1, "/v1/settings?stale")[0]) // what comes with the first request
-			goroutines, before, rss := runtime.NumGoroutine(), memory(), resident(t)
-			target := "/v1/settings/log.level?stale&wait=60s&index=" + strconv.FormatUint(k.tr.fsm.View().Revision(), 10)
-			if streams {
-				target = "/v1/events"
-			}
-			fds := k.send(n, target)
-			if streams {
-				for _, fd := range fds {
-					k.read(fd) // the beginning
-				}
-			}
-			k.parked(n)
-			each, eachRSS := (memory()-before)/int64(n), (resident(t)-rss)/int64(n)
+}
+
+// TestManyWaiters has many clients wait on blocking queries and event streams. It checks that each
+// takes at most two goroutines, and that a change only wakes the clients that it affects.
+func TestManyWaiters(t *testing.T) {
+	n := testtier.Size(100, 2_000)
+	needDescriptors(t, n)
+	for _, kind := range []string{"queries", "streams"} {
+		t.Run(kind, func(t *testing.T) {
+			k, streams := newClientCrowd(t), kind == "streams"
+			k.warmUp()
+			goroutines := runtime.NumGoroutine()
+			fds := k.park(n, streams)
 			if more := runtime.NumGoroutine() - goroutines; more > 2*n+10 {
 				t.Errorf("%d goroutines for %d waiters", more, n)
-			}
-			fmt.Printf("%d %s: %d bytes each, resident %d; for 10,000: %.0f MB\n", n, t.Name(), each, eachRSS, float64(each)/100)
-			if each > waiterGoal && !testtier.Race { // which takes memory of its own
-				t.Errorf("%d bytes for each of %d waiters, goal %d", each, n, waiterGoal)
 			}
 			k.wakeAll(fds, streams)
 		})
 	}
 }
 
+// BenchmarkGoalManyWaiters measures the memory of each waiting client, and the latency of writes while
+// all of them wake. It measures once, whatever b.N is.
+func BenchmarkGoalManyWaiters(b *testing.B) {
+	n := *manyWaiters
+	needDescriptors(b, n)
+	for _, kind := range []string{"queries", "streams"} {
+		b.Run(kind, func(b *testing.B) {
+			k, streams := newClientCrowd(b), kind == "streams"
+			k.warmUp()
+			before, rss := memory(), resident(b)
+			fds := k.park(n, streams)
+			each, eachRSS := (memory()-before)/int64(n), (resident(b)-rss)/int64(n)
+			all, writes := k.wakeAll(fds, streams)
+			slices.Sort(writes)
+			p99 := writes[len(writes)*99/100]
+			if len(writes) >= 10 { // With up to 100 writes the percentile is the longest one, so ignore one outlier.
+				p99 = min(p99, writes[len(writes)-2])
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(float64(each), "B/waiter")
+			b.ReportMetric(float64(eachRSS), "resident-B/waiter")
+			b.ReportMetric(all.Seconds()*1000, "wake-all-ms")
+			b.ReportMetric(writes[len(writes)/2].Seconds()*1000, "write-median-ms")
+			b.ReportMetric(p99.Seconds()*1000, "write-p99-ms")
+			b.ReportMetric(writes[len(writes)-1].Seconds()*1000, "write-max-ms")
+			if each > waiterGoal {
+				b.Errorf("each of %d waiters takes %d bytes; the goal is %d", n, each, waiterGoal)
+			}
+			if p99 > writeGoal {
+				b.Errorf("writes take %v while all waiters wake; the goal is %v", p99, writeGoal)
+			}
+		})
+	}
+}
+
+// warmUp makes one request, so that what the server sets up on first use is not attributed to the waiters.
+func (k *clientCrowd) warmUp() {
+	k.Helper()
+	k.read(k.send(1, "/v1/settings?stale")[0])
+}
+
+// park makes n clients wait for a change of log.level, on event streams or blocking queries.
+func (k *clientCrowd) park(n int, streams bool) (fds []int) {
+	k.Helper()
+	target := "/v1/settings/log.level?stale&wait=60s&index=" + strconv.FormatUint(k.tr.fsm.View().Revision(), 10)
+	if streams {
+		target = "/v1/events"
+	}
+	fds = k.send(n, target)
+	if streams {
+		for _, fd := range fds {
+			k.read(fd) // the beginning
+		}
+	}
+	k.parked(n)
+	return fds
+}
+
 // wakeAll changes what all clients wait for, and keeps writing until all have been answered.
-func (k *clientCrowd) wakeAll(fds []int, streams bool) {
+// It returns how long that took, and the duration of each write, of which there is at least one.
+func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, writes []time.Duration) {
 	k.Helper()
 	now := k.tr.fsm.View().Revision()
 	witness := k.send(1, "/v1/cluster?stale&wait=60s&index="+strconv.FormatUint(now, 10))[0]
 	k.parked(len(fds) + 1)
-	others := k.tr.must(k.T, &fsm.RenameCluster{Name: "before"}).Revision
+	others := k.tr.must(k.TB, &fsm.RenameCluster{Name: "before"}).Revision
 	if got := k.read(witness); index(got) != others {
 		k.Errorf("who waits for the cluster's name is told %s", got)
 	}
 	began := time.Now()
-	change := k.tr.must(k.T, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
+	change := k.tr.must(k.TB, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
 	answered := make(chan struct{})
 	waits := make(chan []time.Duration)
 	go func() {
 		var took []time.Duration
 		for i := 0; ; i++ {
+			began := time.Now()
+			k.tr.must(k.TB, &fsm.RenameCluster{Name: strconv.Itoa(i)})
+			took = append(took, time.Since(began))
 			select {
 			case <-answered:
 				waits <- took
 				return
 			case <-time.After(time.Millisecond):
 			}
-			began := time.Now()
-			k.tr.must(k.T, &fsm.RenameCluster{Name: strconv.Itoa(i)})
-			took = append(took, time.Since(began))
 		}
 	}()
 	for i, fd := range fds {
@@ -246,22 +291,9 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) {
 			break
 		}
 	}
-	all := time.Since(began)
+	all = time.Since(began)
 	close(answered)
-	took := <-waits
-	slices.Sort(took)
-	if len(took) == 0 {
-		return
-	}
-	p99, most := took[len(took)*99/100], took[len(took)-1]
-	fmt.Printf("%d %s: all answered after %v; %d writes meanwhile: median %v, 99th percentile %v, longest %v\n",
-		len(fds), k.Name(), all.Round(time.Millisecond), len(took), took[len(took)/2], p99, most)
-	if len(took) >= 10 { // of up to 100 the percentile is the longest, and a busy machine may stop for any one
-		p99 = min(p99, took[len(took)-2])
-	}
-	if p99 > writeGoal && !testtier.Race {
-		k.Errorf("writes take %v while all are woken, goal %v", p99, writeGoal)
-	}
+	return all, <-waits
 }
 
 // index is an answer's revision.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -29,7 +30,9 @@ func (s *sharedState) failedRun(t *testing.T, task string) {
 }
 
 // A failed run is a warning until the next one succeeds, or somebody has seen it; and again when the next one fails.
-func TestFailedRunsAreWarnings(t *testing.T) {
+func TestFailedRunsAreWarnings(t *testing.T) { synctest.Test(t, testFailedRunsAreWarnings) }
+
+func testFailedRunsAreWarnings(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.operator)
 	warned := func() (w api.Warning, inStatus bool) {
@@ -83,7 +86,9 @@ func TestFailedRunsAreWarnings(t *testing.T) {
 }
 
 // A document is as fresh as its last reload that succeeded.
-func TestDocumentIsReloaded(t *testing.T) {
+func TestDocumentIsReloaded(t *testing.T) { synctest.Test(t, testDocumentIsReloaded) }
+
+func testDocumentIsReloaded(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.failedRun(t, "load")
 	check := func(want time.Time) {
@@ -115,7 +120,9 @@ func TestNodesByCPU(t *testing.T) {
 }
 
 // TestNewUsersRefused: one warning when nobody gets in anywhere, else one for each door.
-func TestNewUsersRefused(t *testing.T) {
+func TestNewUsersRefused(t *testing.T) { synctest.Test(t, testNewUsersRefused) }
+
+func testNewUsersRefused(t *testing.T) {
 	r := newTestCluster(t)
 	view := r.tr.fsm.View()
 	for _, c := range []struct {

@@ -16,7 +16,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestCompareAndSet(t *testing.T) {
+func TestCompareAndSet(t *testing.T) { synctest.Test(t, testCompareAndSet) }
+
+func testCompareAndSet(t *testing.T) {
 	r := newTestCluster(t)
 	set := func(value string, h map[string]string) reply {
 		return r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "` + value + `"}`, header: h})
@@ -43,7 +45,7 @@ func TestCompareAndSet(t *testing.T) {
 		{"the highest number stands for absent", map[string]string{"If-Match": `"18446744073709551615"`}, 400, api.CodeInvalid},
 	}
 	for i, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
+		runStep(t, c.name, func(t *testing.T) {
 			before := r.tr.fsm.View().Text("log.level")
 			got := set([]string{"warn", "error"}[i%2], c.header)
 			if got.status != c.status {
@@ -76,7 +78,9 @@ func TestCompareAndSet(t *testing.T) {
 }
 
 // Who has a document is not sent it again. One that tells more than its row may have changed all the same.
-func TestNotModified(t *testing.T) {
+func TestNotModified(t *testing.T) { synctest.Test(t, testNotModified) }
+
+func testNotModified(t *testing.T) {
 	r := newTestCluster(t)
 	etag := r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`}).header.Get("ETag")
 	for header, want := range map[string]int{etag: 304, "W/" + etag: 304, `"1", ` + etag: 304, "*": 304, `"1"`: 200, "": 200} {
@@ -92,7 +96,9 @@ func TestNotModified(t *testing.T) {
 	}
 }
 
-func TestEtagsOfRowsAreTheirHeaders(t *testing.T) {
+func TestEtagsOfRowsAreTheirHeaders(t *testing.T) { synctest.Test(t, testEtagsOfRowsAreTheirHeaders) }
+
+func testEtagsOfRowsAreTheirHeaders(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.admin)
 	n, err := c.Node(context.Background(), "beta")
@@ -111,7 +117,9 @@ func TestEtagsOfRowsAreTheirHeaders(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKey(t *testing.T) {
+func TestIdempotencyKey(t *testing.T) { synctest.Test(t, testIdempotencyKey) }
+
+func testIdempotencyKey(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.operator)
@@ -167,6 +175,10 @@ func (tr *sharedState) fillMemory(t *testing.T) {
 }
 
 func TestRepeatedTokenShowsNoWrongSecret(t *testing.T) {
+	synctest.Test(t, testRepeatedTokenShowsNoWrongSecret)
+}
+
+func testRepeatedTokenShowsNoWrongSecret(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.admin)
 	ctx := context.Background()
@@ -191,7 +203,9 @@ func TestRepeatedTokenShowsNoWrongSecret(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestRefusals(t *testing.T) { synctest.Test(t, testRefusals) }
+
+func testRefusals(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		name, method, path, body string
@@ -228,7 +242,7 @@ func TestRefusals(t *testing.T) {
 		{"cluster name", "POST", "/v1/cluster/rename", `{"name": "A B"}`, 422, api.CodeInvalid, "cluster name"},
 	}
 	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
+		runStep(t, c.name, func(t *testing.T) {
 			got := r.admin(request{method: c.method, path: c.path, body: c.body})
 			if got.status != c.status {
 				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
@@ -247,7 +261,9 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func TestUnknownOutcome(t *testing.T) {
+func TestUnknownOutcome(t *testing.T) { synctest.Test(t, testUnknownOutcome) }
+
+func testUnknownOutcome(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.onApply = func(fsm.Proposal) error { return consensus.ErrUnknown }
 	got := r.admin(request{method: "POST", path: "/v1/tasks/sales/run"})
@@ -261,7 +277,9 @@ func TestUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestActors(t *testing.T) {
+func TestActors(t *testing.T) { synctest.Test(t, testActors) }
+
+func testActors(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	var seen []fsm.Actor
@@ -329,7 +347,9 @@ func TestWriteWaitsForItsNode(t *testing.T) {
 
 // TestBusyIsReported checks that every node reports an overloaded leader, and that nothing was
 // done.
-func TestBusyIsReported(t *testing.T) {
+func TestBusyIsReported(t *testing.T) { synctest.Test(t, testBusyIsReported) }
+
+func testBusyIsReported(t *testing.T) {
 	r := newTestCluster(t)
 	full := &consensus.NotSentError{Err: consensus.ErrBusy}
 	r.node[n1].b.onApply = func(fsm.Proposal) error { return full }
@@ -347,7 +367,9 @@ func TestBusyIsReported(t *testing.T) {
 }
 
 // TestMaybeDone checks that an answer says whether the write may have been applied.
-func TestMaybeDone(t *testing.T) {
+func TestMaybeDone(t *testing.T) { synctest.Test(t, testMaybeDone) }
+
+func testMaybeDone(t *testing.T) {
 	r := newTestCluster(t)
 	alone := &consensus.QuorumError{Reachable: 1, Voters: 3}
 	for _, tc := range []struct {

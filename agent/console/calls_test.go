@@ -118,15 +118,19 @@ func FuzzTextsStayTexts(f *testing.F) {
 	for _, text := range []string{`<img src=x onerror=alert(1)>`, `"><script>alert(1)</script>`, `' onmouseover='alert(1)`, `</svg></title></style>`, `javascript:alert(1)`, `{{.}}`, "\x00<b>", `&lt;b&gt;`, `-->`, `../..`} {
 		f.Add(text)
 	}
+	browser, plain := newVisitor(), map[int]string{}
 	f.Fuzz(func(t *testing.T, text string) {
 		if text == "" {
 			return
 		}
-		for _, v := range views {
+		for i, v := range views {
 			if v.method != "GET" || v.status != 200 {
 				continue
 			}
-			want, got := elements(t, v.api(), v.address, "plain"), elements(t, v.api(), v.address, text)
+			if plain[i] == "" {
+				plain[i] = browser.elements(t, v.api(), v.address, "plain")
+			}
+			want, got := plain[i], browser.elements(t, v.api(), v.address, text)
 			if want != got {
 				t.Errorf("%s: %q becomes markup:\n%s\ninstead of\n%s", v.name, text, got, want)
 			}
@@ -135,7 +139,7 @@ func FuzzTextsStayTexts(f *testing.F) {
 }
 
 // elements are the elements of a page with their attributes' names, when all texts in the API's answers are that one.
-func elements(t *testing.T, f fakeAPI, address, text string) string {
+func (b *visitor) elements(t *testing.T, f fakeAPI, address, text string) string {
 	for key, answer := range f {
 		if key != "GET /v1/whoami" { // by which the page is another one
 			v := reflect.New(reflect.TypeOf(answer)).Elem()
@@ -145,7 +149,7 @@ func elements(t *testing.T, f fakeAPI, address, text string) string {
 		}
 	}
 	var out strings.Builder
-	for z := html.NewTokenizer(visitPage(t, f, "GET", address, "").Body); z.Next() != html.ErrorToken; {
+	for z := html.NewTokenizer(b.visit(t, f, "GET", address, "").Body); z.Next() != html.ErrorToken; {
 		if k := z.Token(); k.Type == html.StartTagToken || k.Type == html.SelfClosingTagToken {
 			out.WriteString(k.Data)
 			for _, a := range k.Attr {

@@ -62,11 +62,31 @@ func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 // visitPage is what a browser in Berlin gets.
 func visitPage(t testing.TB, f http.Handler, method, address, form string) *httptest.ResponseRecorder {
 	t.Helper()
+	return newVisitor().visit(t, f, method, address, form)
+}
+
+// visitor is one console for many visits, one at a time. It parses the templates once, which takes far longer than a visit.
+type visitor struct {
+	api   http.Handler
+	pages http.Handler
+}
+
+func newVisitor() *visitor {
+	v := &visitor{}
+	api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { v.api.ServeHTTP(w, r) })
+	v.pages = New(Config{API: api, Now: func() time.Time { return now }, Rand: zeros{}})
+	return v
+}
+
+// visit requests a page while f serves as the API.
+func (b *visitor) visit(t testing.TB, f http.Handler, method, address, form string) *httptest.ResponseRecorder {
+	t.Helper()
+	b.api = f
 	r := httptest.NewRequestWithContext(t.Context(), method, address, strings.NewReader(form))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.AddCookie(&http.Cookie{Name: locale.ZoneCookie, Value: "Europe/Berlin"})
 	w := httptest.NewRecorder()
-	New(Config{API: f, Now: func() time.Time { return now }, Rand: zeros{}}).ServeHTTP(w, r)
+	b.pages.ServeHTTP(w, r)
 	return w
 }
 

@@ -192,9 +192,10 @@ var views = []struct {
 var version = regexp.MustCompile(`(console\.(?:css|js))\?[0-9a-f]{8}`)
 
 func TestPages(t *testing.T) {
+	browser := newVisitor()
 	for _, v := range views {
 		t.Run(v.name, func(t *testing.T) {
-			got := visitPage(t, asDescribed(t, v.api()), v.method, v.address, v.form)
+			got := browser.visit(t, asDescribed(t, v.api()), v.method, v.address, v.form)
 			if got.Code != v.status {
 				t.Fatalf("status %d, want %d: %s %s", got.Code, v.status, got.Header().Get("Location"), got.Body)
 			}

@@ -12,7 +12,7 @@ import (
 
 // TestEveryPageIsAccessible has Chromium look at all that TestPages compares, wide and narrow, light and dark, and at a dialog.
 func TestEveryPageIsAccessible(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	c := &changing{api: testCluster()}
 	url := c.start(t)
 	b := browser.Start(t)

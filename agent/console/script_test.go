@@ -70,7 +70,7 @@ func (c *changing) start(t *testing.T) string {
 
 // TestScript drives a real browser: what its script does with pages that change, and with people.
 func TestScript(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	c := &changing{api: testCluster()}
 	url := c.start(t)
 	b := browser.Start(t)
@@ -192,12 +192,12 @@ func TestScript(t *testing.T) {
 			p.Visit(url + "nodes")
 			c.answer(testCluster(), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 			p.Until("document.querySelector('.live').textContent === 'No answer' && document.querySelector('main.old')")
-			began := time.Now()
+			// The server responds at once only if the page lacks a part. Otherwise the page would look offline for liveWait.
+			if got := p.Eval("document.querySelector('[data-part=state]').dataset.version"); got != `""` {
+				t.Errorf("the page still claims version %s of its state", got)
+			}
 			c.become(testCluster())
 			p.Until("document.querySelector('.live').textContent === 'Live from bi1' && !document.querySelector('main.old')")
-			if took := time.Since(began); took > liveWait/2 {
-				t.Errorf("the page has noticed after %s", took)
-			}
 		}},
 		{"a proxy with a page of its own", func(t *testing.T) {
 			before := c.asked()

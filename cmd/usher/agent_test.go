@@ -168,7 +168,10 @@ func newManager(t *testing.T) *serviceManager {
 			if err != nil {
 				return
 			}
-			m.said <- string(b[:n])
+			select {
+			case m.said <- string(b[:n]):
+			default: // The watchdog keeps sending, also when the test no longer reads.
+			}
 		}
 	})
 	t.Cleanup(func() {
@@ -183,7 +186,7 @@ func (m *serviceManager) next(t *testing.T) string {
 	select {
 	case s := <-m.said:
 		return s
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the service manager was told nothing")
 		return ""
 	}

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"flag"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/datadir"
 )
@@ -49,22 +52,16 @@ func TestTheOwnSocketIsFound(t *testing.T) {
 }
 
 func TestWithoutASocketItIsTheDefaultPort(t *testing.T) {
-	f := newFixture(t)
-	code, _, err := f.do("status")
-	// The error names the address, whatever listens on that port of this machine.
-	if code == exitDone || !strings.Contains(err, "http://127.0.0.1:14748") {
-		t.Errorf("exit %d: %s", code, err)
+	skipBesideInstalledAgent(t)
+	// The test does not connect, because a real agent may listen on that port.
+	got := newFixture(t).ownAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
+	if want := "http://127.0.0.1:14748"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 func TestUnreachable(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := ln.Addr().String()
-	_ = ln.Close()
-	f := newFixture(t)
+	f, addr := newFixture(t), refusingAddress(t)
 	code, out, stderr := f.do("status", "--address", "http://"+addr)
 	if code != exitUnreachable || out != "" || !strings.Contains(stderr, addr) || !strings.Contains(stderr, "\nnext: ") {
 		t.Errorf("exit %d, %q, %q", code, out, stderr)

@@ -14,7 +14,7 @@ import (
 // TestConsole is an administrator's day with the demonstration, in a minute: sign in by its link, look at all pages, drain a
 // node, run a task and follow it, lose the majority and get it back.
 func TestConsole(t *testing.T) {
-	testtier.E2E(t, "starts a browser and three agents")
+	testtier.E2E(t, "needs Chromium, and runs three agents as processes")
 	b := browser.Start(t)
 	k := startKillTest(t, "patient")
 	ready := readReady(t, bufio.NewReader(k.out))

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -97,7 +98,9 @@ func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	return f, client
 }
 
-func TestDebugBundle(t *testing.T) {
+func TestDebugBundle(t *testing.T) { synctest.Test(t, testDebugBundle) }
+
+func testDebugBundle(t *testing.T) {
 	f, _ := agentFixture(t)
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
 	code, out, err := f.do("debug", "--output-file", path, "--seconds", "1")
@@ -131,7 +134,9 @@ func TestDebugBundle(t *testing.T) {
 }
 
 // A part that fails is listed as missing; the others are there.
-func TestDebugWithoutAPart(t *testing.T) {
+func TestDebugWithoutAPart(t *testing.T) { synctest.Test(t, testDebugWithoutAPart) }
+
+func testDebugWithoutAPart(t *testing.T) {
 	f, client := agentFixture(t)
 	delete(client.pages, "/metrics")
 	client.pages["/v1/debug/cpu"] = "no profile"
@@ -154,7 +159,9 @@ func TestDebugWithoutAPart(t *testing.T) {
 	}
 }
 
-func TestDebugReplacesNothing(t *testing.T) {
+func TestDebugReplacesNothing(t *testing.T) { synctest.Test(t, testDebugReplacesNothing) }
+
+func testDebugReplacesNothing(t *testing.T) {
 	f, api := agentFixture(t)
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
 	if err := os.WriteFile(path, []byte("dear"), 0o644); err != nil {
@@ -173,7 +180,9 @@ func TestDebugReplacesNothing(t *testing.T) {
 }
 
 // A missing directory is reported before profiling starts.
-func TestDebugWantsADirectory(t *testing.T) {
+func TestDebugWantsADirectory(t *testing.T) { synctest.Test(t, testDebugWantsADirectory) }
+
+func testDebugWantsADirectory(t *testing.T) {
 	f, api := agentFixture(t)
 	code, _, err := f.do("debug", "--output-file", filepath.Join(t.TempDir(), "no", "b.tar.gz"))
 	if code != exitFailed || !strings.Contains(err, "next: make the directory") || api.requests() != "" {
@@ -182,7 +191,9 @@ func TestDebugWantsADirectory(t *testing.T) {
 }
 
 // Without permission there is no bundle, not even a part of one.
-func TestDebugIsRefused(t *testing.T) {
+func TestDebugIsRefused(t *testing.T) { synctest.Test(t, testDebugIsRefused) }
+
+func testDebugIsRefused(t *testing.T) {
 	f, client := agentFixture(t)
 	delete(client.pages, "/v1/debug/config")
 	client.on("GET /v1/debug/config", refused(403, api.CodeDenied, "this needs the role admin", ""))
@@ -197,7 +208,9 @@ func TestDebugIsRefused(t *testing.T) {
 }
 
 // A signal ends the command, and no file is left.
-func TestDebugInterrupted(t *testing.T) {
+func TestDebugInterrupted(t *testing.T) { synctest.Test(t, testDebugInterrupted) }
+
+func testDebugInterrupted(t *testing.T) {
 	f, api := agentFixture(t)
 	block := make(chan struct{})
 	api.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -281,31 +294,33 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		}
 	}
 	t.Run("by an agent", func(t *testing.T) {
-		f, client := agentFixture(t)
-		for path := range client.pages {
-			client.pages[path] += all
-		}
-		client.pages["/v1/debug/cpu"] = profileOf("main.main " + all)
-		d := examined(api.VerdictFailed)
-		d.Checks[0].Seen, d.Checks[0].Next = all, all
-		client.on("POST /v1/doctor", d)
-		s := statusOK()
-		s.Warnings = []string{all}
-		client.on("GET /v1/status", s)
-		n := node1()
-		n.StateReason, n.Engines[1].Error = all, all
-		client.on("GET /v1/nodes", api.List[api.Node]{Items: []api.Node{n}})
-		client.on("GET /v1/settings", refused(500, api.CodeInternal, all, all)) // an error's text is a part, too
-		k := task1()
-		k.Reason = all
-		client.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{k}})
-		client.on("GET /v1/audit", api.List[api.Audit]{Items: []api.Audit{{Detail: all, Target: all}}})
-		f.examiner = &fakeExaminer{journal: all + "\n"}
-		test(t, f)
+		synctest.Test(t, func(t *testing.T) {
+			f, client := agentFixture(t)
+			for path := range client.pages {
+				client.pages[path] += all
+			}
+			client.pages["/v1/debug/cpu"] = profileOf("main.main " + all)
+			d := examined(api.VerdictFailed)
+			d.Checks[0].Seen, d.Checks[0].Next = all, all
+			client.on("POST /v1/doctor", d)
+			s := statusOK()
+			s.Warnings = []string{all}
+			client.on("GET /v1/status", s)
+			n := node1()
+			n.StateReason, n.Engines[1].Error = all, all
+			client.on("GET /v1/nodes", api.List[api.Node]{Items: []api.Node{n}})
+			client.on("GET /v1/settings", refused(500, api.CodeInternal, all, all)) // an error's text is a part, too
+			k := task1()
+			k.Reason = all
+			client.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{k}})
+			client.on("GET /v1/audit", api.List[api.Audit]{Items: []api.Audit{{Detail: all, Target: all}}})
+			f.examiner = &fakeExaminer{journal: all + "\n"}
+			test(t, f)
+		})
 	})
 	t.Run("without an agent", func(t *testing.T) {
 		f := newFixture(t)
-		f.vars["USHER_API"] = "127.0.0.1:1"
+		f.vars["USHER_API"] = refusingAddress(t)
 		f.examiner = &fakeExaminer{journal: all + "\n", facts: doctor.Facts{
 			Now: time.Now(), Offline: "no agent answers", Identity: &doctor.Identity{Err: errors.New(all)},
 		}}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -48,7 +50,8 @@ func examined(verdicts ...api.Verdict) api.Doctor {
 	return d
 }
 
-// withAgent gives a fixture a local agent.
+// withAgent gives a fixture a local agent. Call it inside a synctest bubble: the clock stands still there while the
+// server waits on its real socket, so the short answerTimeout cannot expire on a busy machine.
 func withAgent(t *testing.T, f *fixture, answer any) *fakeAPI {
 	t.Helper()
 	client := newFakeAPI(t)
@@ -76,21 +79,23 @@ func TestDoctorGolden(t *testing.T) {
 		{name: "bad-configuration", answer: examined(api.VerdictOK), code: exitFailed, change: func(f *fixture) { f.vars["USHER_LOG_LEVEL"] = "loud" }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			f := newFixture(t)
-			f.examiner = &fakeExaminer{unit: tt.unit}
-			api := withAgent(t, f, tt.answer)
-			if tt.change != nil {
-				tt.change(f)
-			}
-			var b strings.Builder
-			for _, args := range [][]string{{"doctor"}, {"doctor", "--output", "json"}} {
-				code, out, err := f.do(args...)
-				if code != tt.code {
-					t.Errorf("exit %d, want %d", code, tt.code)
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				f.examiner = &fakeExaminer{unit: tt.unit}
+				api := withAgent(t, f, tt.answer)
+				if tt.change != nil {
+					tt.change(f)
 				}
-				b.WriteString(strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API") + "\n")
-			}
-			golden(t, filepath.Join("doctor", tt.name+".txt"), b.String())
+				var b strings.Builder
+				for _, args := range [][]string{{"doctor"}, {"doctor", "--output", "json"}} {
+					code, out, err := f.do(args...)
+					if code != tt.code {
+						t.Errorf("exit %d, want %d", code, tt.code)
+					}
+					b.WriteString(strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API") + "\n")
+				}
+				golden(t, filepath.Join("doctor", tt.name+".txt"), b.String())
+			})
 		})
 	}
 }
@@ -107,13 +112,14 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 		},
 	}
 	f.examiner = e
-	file := filepath.Join(t.TempDir(), "usher.yaml")
-	if err := os.WriteFile(file, []byte("data_dir: /var/lib/usher\napi:\n  listen: 127.0.0.1:1\nengines: [none]\n"), 0o600); err != nil {
+	file, addr := filepath.Join(t.TempDir(), "usher.yaml"), refusingAddress(t)
+	if err := os.WriteFile(file, []byte("data_dir: /var/lib/usher\napi:\n  listen: "+addr+"\nengines: [none]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f.defaultConfig = file
 	code, out, err := f.do("doctor")
-	golden(t, filepath.Join("doctor", "alone.txt"), strings.ReplaceAll(transcript([]string{"doctor"}, code, out, err, ""), file, "/etc/usher/usher.yaml"))
+	stable := strings.NewReplacer(file, "/etc/usher/usher.yaml", addr, "127.0.0.1:1")
+	golden(t, filepath.Join("doctor", "alone.txt"), stable.Replace(transcript([]string{"doctor"}, code, out, err, "")))
 	if e.looked.DataDir != "/var/lib/usher" || code != exitFailed {
 		t.Errorf("looked at %s, exit %d", e.looked.DataDir, code)
 	}
@@ -134,7 +140,9 @@ func failedOf(all []api.Line) (out []api.Line) {
 }
 
 // Another machine can only be checked by its agent.
-func TestDoctorOfAnotherMachine(t *testing.T) {
+func TestDoctorOfAnotherMachine(t *testing.T) { synctest.Test(t, testDoctorOfAnotherMachine) }
+
+func testDoctorOfAnotherMachine(t *testing.T) {
 	f := newFixture(t)
 	f.examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded", Active: "failed"}}
 	api := withAgent(t, f, examined(api.VerdictOK))
@@ -142,8 +150,7 @@ func TestDoctorOfAnotherMachine(t *testing.T) {
 	if code != 0 || strings.Contains(out, "configuration") || strings.Contains(out, "service") {
 		t.Errorf("exit %d: %s%s", code, out, err)
 	}
-	api.Close()
-	if code, _, err := f.do("doctor", "--address", api.URL); code != exitUnreachable {
+	if code, _, err := f.do("doctor", "--address", "http://"+refusingAddress(t)); code != exitUnreachable {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }
@@ -158,12 +165,28 @@ func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	f := newFixture(t)
 	f.examiner = &fakeExaminer{facts: doctor.Facts{Now: testNow(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
 	f.vars["USHER_API"] = ln.Addr().String()
-	began := time.Now()
 	code, out, _ := f.do("doctor")
 	if code != exitFailed || !strings.Contains(out, "process 77 holds the data directory, and nobody answers at http://"+ln.Addr().String()) {
 		t.Errorf("exit %d: %s", code, out)
 	}
-	if took := time.Since(began); took > doctorTimeout {
-		t.Errorf("it took %v", took)
-	}
+}
+
+// An agent that never responds must leave the doctor time for its own checks.
+func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, err := api.NewClient(api.ClientConfig{Address: "unix:/sock", Dial: func(context.Context, string, string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			go func() { _, _ = io.Copy(io.Discard, theirs) }()
+			return ours, nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		began := time.Now()
+		answers, err := newFixture(t).agentAnswers(t.Context(), client)
+		if took := time.Since(began); answers || err != nil || took > doctorTimeout/2 {
+			t.Errorf("after %v: %t, %v", took, answers, err)
+		}
+	})
 }

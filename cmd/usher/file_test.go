@@ -109,8 +109,14 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		answer(w, api.PublishLine{Published: &api.Published{Files: len(in.Changes), Nodes: []api.Ref{ref(id1, "bi-1")}, Copies: 1}})
 	})
 	l.Server = httptest.NewServer(mux)
-	t.Cleanup(l.Close)
+	t.Cleanup(func() { l.Close() })
 	return l
+}
+
+// restart waits for the requests in progress, drops those that have not been read yet, and serves again at a new address.
+func (l *fakeLibrary) restart() {
+	l.Close()
+	l.Server = httptest.NewServer(l.Config.Handler)
 }
 
 func (l *fakeLibrary) keep(text string) string {

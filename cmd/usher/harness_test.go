@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -22,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/datadir"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/setup"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -57,6 +59,16 @@ type fixture struct {
 	machine  *fakeMachine
 }
 
+// skipBesideInstalledAgent skips the test if usher is installed on this machine. A command without an address prefers the
+// installed agent's socket to the test's server, whatever the fixture says, and would act on the real node.
+func skipBesideInstalledAgent(t *testing.T) {
+	t.Helper()
+	socket := filepath.Join(config.SystemRuntimeDir, datadir.Socket)
+	if _, err := os.Stat(socket); err == nil || errors.Is(err, os.ErrPermission) {
+		t.Skipf("an installed agent may listen at %s, and the test's commands would reach it", socket)
+	}
+}
+
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	f := &fixture{vars: map[string]string{}, signal: make(chan os.Signal, 4), machine: &fakeMachine{}}
@@ -88,6 +100,25 @@ func transcript(args []string, code int, out, err, requests string) string {
 		}
 	}
 	return b.String()
+}
+
+// refusingAddress returns a loopback address that refuses connections until the test ends. Its port belongs to the
+// client's end of an open connection, so no other process can start listening there, as it could on a closed port.
+func refusingAddress(t *testing.T) string {
+	t.Helper()
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = ln.Close() })
+	// Binding the port explicitly also keeps other outgoing connections from using it.
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}}
+	conn, err := dialer.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn.LocalAddr().String()
 }
 
 // fakeAPI answers admin API requests from a table.

@@ -109,9 +109,10 @@ func TestUsageGolden(t *testing.T) {
 		"setting set log.level -1", "setting set log.level --timout 3s", "setting set -x", "session list --cursor x", "version --output json", "version", "--version",
 	}
 	var b strings.Builder
+	unreachable := refusingAddress(t)
 	for _, line := range lines {
 		f := newFixture(t)
-		f.vars["USHER_ADDRESS"] = "http://127.0.0.1:1"
+		f.vars["USHER_ADDRESS"] = "http://" + unreachable
 		args := strings.Fields(strings.ReplaceAll(line, "'* * * * *'", "*****"))
 		code, out, err := f.do(args...)
 		b.WriteString(transcript(args, code, out, err, "") + "\n")

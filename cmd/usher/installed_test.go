@@ -80,6 +80,7 @@ func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 
 // The commands that ask an agent find the one of the installation, wherever it listens.
 func TestClientFindsTheInstalledAgent(t *testing.T) {
+	skipBesideInstalledAgent(t)
 	f := newFixture(t)
 	client := newFakeAPI(t)
 	client.fill()

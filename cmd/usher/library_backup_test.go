@@ -94,6 +94,7 @@ func TestBackupLeavesNothingHalfDone(t *testing.T) {
 	l.change("b.csv", "bb")
 	l.sends = func(text string) string { return strings.Replace(text, "bb", "b", 1) }
 	code, _, err := l.run(f, "library", "backup", "documents", dir)
+	l.restart() // The request for a.csv may have been abandoned, and must not be counted for the next backup.
 	got := savedFiles(t, dir)
 	maps.DeleteFunc(got, func(name, _ string) bool { return strings.HasPrefix(name, "incoming/") })
 	if diff := cmp.Diff(before, got); code != exitFailed || diff != "" || !strings.Contains(err, "b.csv") {

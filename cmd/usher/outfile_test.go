@@ -9,10 +9,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 )
 
 // Special files such as /dev/null are not replaced. The test uses a socket.
 func TestOnlyOrdinaryFilesAreReplaced(t *testing.T) {
+	synctest.Test(t, testOnlyOrdinaryFilesAreReplaced)
+}
+
+func testOnlyOrdinaryFilesAreReplaced(t *testing.T) {
 	f, api := agentFixture(t)
 	b, _ := saved(t)
 	api.on("GET /v1/snapshot", b)

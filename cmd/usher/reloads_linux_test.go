@@ -117,7 +117,7 @@ func writeLarge(t *testing.T, dir string) {
 // Each due time ends in one record, succeeded, and what the engines counted is what the records say: no
 // attempt was begun twice, and none that nobody knows of.
 func TestReloadsWhileTheCentralNodeIsKilled(t *testing.T) {
-	testtier.Slow(t, "a minute: a node that stays away counts as lost after 45 s")
+	testtier.E2E(t, "runs three agents as processes, and waits 45 seconds for a lease to expire")
 	t.Setenv(stubEnv, "real")
 	for name, back := range map[string]bool{"it comes back": true, "it stays away": false} {
 		t.Run(name, func(t *testing.T) {

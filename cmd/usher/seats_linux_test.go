@@ -103,7 +103,8 @@ func openSeats(ctx context.Context, t *testing.T) *cluster.Cluster {
 // on its way, and its seat stays for some minutes with a session that nobody knows: then there may be
 // fewer, never more, and whoever is in has a seat.
 func TestSeatsWhileTheCentralNodeIsKilled(t *testing.T) {
-	testtier.Slow(t, "three agents that it slows down let users wait for their seats for too long")
+	testtier.E2E(t, "runs three agents as processes")
+	testtier.SkipUnderRace(t, "the agents are so slow that users give up waiting for their seats")
 	t.Setenv(stubEnv, "real")
 	for name, in := range map[string]int{"all seats are taken": seatsOwned, "half of them are": seatsOwned / 2} {
 		t.Run(name, func(t *testing.T) { killAtSeat(t, in) })

@@ -17,7 +17,7 @@ import (
 // active with -9, and shrinks the license to one. It tells the times; how long it may take is held
 // in fake time, by clustertest.TestStandbyTakesOver, for this machine may be busy.
 func TestLicenseOfProcesses(t *testing.T) {
-	testtier.Slow(t, "some ten seconds")
+	testtier.E2E(t, "runs three agents as processes")
 	k := startKillTest(t, "real")
 	ready := readReady(t, bufio.NewReader(k.out))
 	first, second := ready.Nodes[0], ready.Nodes[1]

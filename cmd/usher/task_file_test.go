@@ -10,11 +10,13 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/taskspec"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // TestAsManyTasksAsThereMayBe imports an export of a full cluster, and foresees that one more does not fit.
 func TestAsManyTasksAsThereMayBe(t *testing.T) {
+	testtier.SkipUnderRace(t, "it parses 10,000 tasks twice, on one goroutine")
 	all := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	for i := range fsm.MaxTasks {
 		spec := api.TaskSpec{Document: fmt.Sprintf("document-%d", i), Every: api.Duration(time.Hour), Labels: []string{strings.Repeat("x", 60)}}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // firefox is a framingBrowser, driven by WebDriver BiDi.
@@ -163,6 +165,7 @@ func (f *firefox) hasWindow(title string) bool {
 
 // TestFirefoxInAFrame is TestBrowserInAFrame in Firefox.
 func TestFirefoxInAFrame(t *testing.T) {
+	testtier.E2E(t, "needs Firefox, and is run by scripts/firefox.sh")
 	program := os.Getenv("USHER_FIREFOX")
 	if program == "" {
 		t.Skip("by hand: scripts/firefox.sh runs it")

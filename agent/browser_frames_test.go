@@ -282,7 +282,7 @@ func (c chromiumTab) hasWindow(title string) bool {
 // TestBrowserInAFrame: a dashboard in another site's frame signs in, keeps its session and uploads, in a browser that keeps no cookies
 // of third parties. No other site shows it, and none speaks for its user.
 func TestBrowserInAFrame(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	f, trust := newFramedBoard(t)
 	c := browser.Start(t, trust, "--test-third-party-cookie-phaseout")
 	f.try(chromiumTab{c, c.Open("about:blank")})

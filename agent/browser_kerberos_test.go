@@ -115,7 +115,7 @@ kdc = FILE:DIR/log
 // TestBrowserHasATicket: in a domain, Chromium and curl are signed in without a question. Outside of it the form takes a password, and
 // no window of the browser's own asks for one.
 func TestBrowserHasATicket(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium, curl and the MIT Kerberos server")
 	const host = "bi.example"
 	keytab := startDomain(t, "HTTP/"+host, "HTTP/127.0.0.1") // Chromium takes the address for the host's name, because it does not look for it
 	people := ldaptest.New(t,

@@ -10,7 +10,7 @@ import (
 
 // TestPortalInBrowser: somebody finds a document, marks it, opens it, and ends the session, at a desk and on a phone, and without script.
 func TestPortalInBrowser(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	c, b := browser.Start(t), newBrowsed(t)
 	for document, spec := range map[string]api.CatalogueSpec{
 		"sales": {Title: "Sales today", Text: "What was sold since midnight", Category: "Business"}, "people": {Category: "Business"}, "evil": {Title: evil, Text: evil, Category: evil},

@@ -136,7 +136,7 @@ func newSitesCertificate(t *testing.T, hosts ...string) (cert, key, trust string
 
 // TestBrowserSignsIn: a person signs in, works with three applications, and signs out.
 func TestBrowserSignsIn(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	sites := signInSites()
 	cert, key, trust := newSitesCertificate(t, sites[0].host, sites[1].host, sites[2].host)
 	c := browser.Start(t, trust)
@@ -242,7 +242,7 @@ func (b *browsed) untilClosed(t *testing.T, s *site) {
 
 // TestBrowserSignsInBySAML: the provider's page posts its answer from another site, so that the browser sends no cookies along.
 func TestBrowserSignsInBySAML(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	s := signInSites()[0]
 	cert, key, trust := newSitesCertificate(t, s.host)
 	c := browser.Start(t, trust)

@@ -165,7 +165,7 @@ func (b *browsed) visit(t *testing.T, user string) bool {
 
 // TestBrowsers drives a real one against a real agent, in some ten seconds.
 func TestBrowsers(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	c := browser.Start(t)
 	b := newBrowsed(t)
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -17,7 +17,7 @@ import (
 // TestAdministratorsBrowser has a real browser sign in at a console whose door is another site for it: localhost and 127.0.0.1 are two. So
 // it shows that cookies go where they have to, and then gives a terminal its user's rights.
 func TestAdministratorsBrowser(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	b := newBrowsed(t)
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
 	if err != nil {

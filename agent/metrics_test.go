@@ -78,7 +78,7 @@ func withAgent(t *testing.T, f func(*Agent)) {
 		Node:    config.Node{Name: "n1"},
 		Cluster: config.Cluster{Bind: "10.0.0.1:14747", ElectionTimeout: 500 * time.Millisecond},
 		Door:    config.Door{Listen: "10.0.0.1:8080"},
-		API:     config.API{Socket: "/run/usher/usher.sock"},
+		API:     config.API{Socket: filepath.Join(dir, "run", "usher.sock")},
 		Engines: []string{"builtin"},
 		Engine:  config.Engine{Documents: filepath.Join(dir, "documents")},
 		Stop:    config.Stop{Timeout: time.Second},

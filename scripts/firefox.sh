@@ -34,4 +34,4 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 go test -c -o "$work/agent.test" ./agent
 "$USHER_FIREFOX" --version
-unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh "$work/agent.test" -test.v -test.run '^TestFirefoxInAFrame$' || exit 1
+USHER_TESTS=e2e unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh "$work/agent.test" -test.v -test.run '^TestFirefoxInAFrame$' || exit 1

@@ -104,7 +104,7 @@ PYTHON
     sleep 0.2
   done
   kinit ada@CORP.EXAMPLE <<<'Passw0rd!y' >/dev/null
-  USHER_TEST_CONTROLLER=$tls/cert.pem USHER_TEST_KEYTAB=/samba/keytab ./ldap.test -test.run TestSamba -test.v
+  USHER_TESTS=e2e USHER_TEST_CONTROLLER=$tls/cert.pem USHER_TEST_KEYTAB=/samba/keytab ./ldap.test -test.run TestSamba -test.v
 }
 
 case ${1:-} in

@@ -1,8 +1,10 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
+	"net"
 	"testing"
 )
 
@@ -38,7 +40,9 @@ func TestTextIsSentAsItIs(t *testing.T) {
 			t.Errorf("%q as %s: %v, %v", text, b, got, err)
 		}
 	}
-	c, err := NewClient(ClientConfig{Address: "http://127.0.0.1:1"})
+	c, err := NewClient(ClientConfig{Address: "http://usher.example", Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("the request was sent")
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}

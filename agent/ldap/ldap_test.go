@@ -74,7 +74,7 @@ func activeDirectory(t *testing.T) *server {
 	finance.Attrs["objectcategory"], analysts.Attrs["objectcategory"] = []string{"group"}, []string{"group"}
 	return newServer(t,
 		&ldaptest.Entry{Attrs: map[string][]string{"defaultNamingContext": {"dc=corp,dc=example"}, "namingContexts": {"dc=corp,dc=example", "cn=configuration,dc=corp,dc=example"}, "supportedCapabilities": {"1.2.840.113556.1.4.800"}}},
-		user("ada", "512", nil), user("off", "514", nil), user("gone", "512", map[string][]string{"accountexpires": {"132223104000000000"}}),
+		user("ada", "512", nil), user("off", "514", nil), user("gone", "512", map[string][]string{"accountexpires": {"122756256000000000"}}),
 		refused(user("locked", "512", nil), "775"), refused(user("expired", "512", nil), "532"), refused(user("new", "512", nil), "773"), refused(user("closed", "512", nil), "533"),
 		refused(user("left", "512", nil), "701"), refused(user("wrong", "512", nil), "52e"), finance, analysts,
 	)
@@ -131,28 +131,30 @@ func TestSignIn(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := c.of(t)
-			if c.change != nil {
-				c.change(s)
-			}
-			d := s.directory(nil)
-			for _, typed := range c.typed {
-				tried := ""
-				u, err := d.SignIn(t.Context(), typed, "ada pass", func(subject string) error { tried = subject; return nil })
+			synctest.Test(t, func(t *testing.T) {
+				s := c.of(t)
+				if c.change != nil {
+					c.change(s)
+				}
+				d := s.directory(nil)
+				for _, typed := range c.typed {
+					tried := ""
+					u, err := d.SignIn(t.Context(), typed, "ada pass", func(subject string) error { tried = subject; return nil })
+					if err != nil {
+						t.Fatal(err)
+					}
+					if diff := cmp.Diff(c.want, u); diff != "" || tried != u.Subject {
+						t.Errorf("%s, tried as %q: %s", typed, tried, diff)
+					}
+				}
+				u, err := d.Again(t.Context(), c.want.Subject)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if diff := cmp.Diff(c.want, u); diff != "" || tried != u.Subject {
-					t.Errorf("%s, tried as %q: %s", typed, tried, diff)
+				if diff := cmp.Diff(c.want, u); diff != "" {
+					t.Errorf("without a Password: %s", diff)
 				}
-			}
-			u, err := d.Again(t.Context(), c.want.Subject)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if diff := cmp.Diff(c.want, u); diff != "" {
-				t.Errorf("without a Password: %s", diff)
-			}
+			})
 		})
 	}
 }
@@ -186,22 +188,26 @@ func TestRefused(t *testing.T) {
 		{"Windows: wrong password", activeDirectory, "wrong", "secret", nil, account.Wrong, "wrong", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := c.of(t)
-			_, err := s.directory(c.change).SignIn(t.Context(), c.typed, c.pass, anyTry)
-			if kindOf(t, err) != c.kind || !strings.Contains(err.Error(), c.want) || c.pass != "" && strings.Contains(err.Error(), c.pass) {
-				t.Errorf("%v", err)
-			}
-			s.Lock(func() {
-				if slices.Contains(s.Binds, "") {
-					t.Error("the directory was asked without a password")
+			synctest.Test(t, func(t *testing.T) {
+				s := c.of(t)
+				_, err := s.directory(c.change).SignIn(t.Context(), c.typed, c.pass, anyTry)
+				if kindOf(t, err) != c.kind || !strings.Contains(err.Error(), c.want) || c.pass != "" && strings.Contains(err.Error(), c.pass) {
+					t.Errorf("%v", err)
 				}
+				s.Lock(func() {
+					if slices.Contains(s.Binds, "") {
+						t.Error("the directory was asked without a password")
+					}
+				})
 			})
 		})
 	}
 }
 
 // TestAllow: groups are compared as directories do.
-func TestAllow(t *testing.T) {
+func TestAllow(t *testing.T) { synctest.Test(t, testAllow) }
+
+func testAllow(t *testing.T) {
 	for allow, want := range map[string]bool{
 		"group:FINANCE": true, "group:all": true, "group:CN=finance, ou=groups,dc=corp,dc=example": true, "group:cn=finance,ou=other,dc=corp,dc=example": false, "group:fin": false,
 	} {
@@ -213,7 +219,9 @@ func TestAllow(t *testing.T) {
 }
 
 // TestAgain: who may no longer come in is found out without a password.
-func TestAgain(t *testing.T) {
+func TestAgain(t *testing.T) { synctest.Test(t, testAgain) }
+
+func testAgain(t *testing.T) {
 	s := openDirectory(t)
 	d := s.directory(func(c *ldap.Config) { c.Filter = "(&(uid={name})(cn=ada))" })
 	for _, c := range []struct {
@@ -235,7 +243,9 @@ func TestAgain(t *testing.T) {
 
 // TestServers: the next server is asked where one is away, and first from then on; only the service account's wrong password
 // is not tried anywhere else.
-func TestServers(t *testing.T) {
+func TestServers(t *testing.T) { synctest.Test(t, testServers) }
+
+func testServers(t *testing.T) {
 	s := openDirectory(t)
 	s.Down["dc1.corp.example:636"] = true
 	d := s.directory(func(c *ldap.Config) { c.URLs = append(c.URLs, "ldap://dc2.corp.example") })
@@ -264,7 +274,9 @@ usher calls the user ada, who may come in by everybody
 }
 
 // TestServiceAccountIsNotLocked: its wrong password is tried once, however many users want to sign in.
-func TestServiceAccountIsNotLocked(t *testing.T) {
+func TestServiceAccountIsNotLocked(t *testing.T) { synctest.Test(t, testServiceAccountIsNotLocked) }
+
+func testServiceAccountIsNotLocked(t *testing.T) {
 	s := openDirectory(t)
 	now := time.Now()
 	d := s.directory(func(c *ldap.Config) {
@@ -288,7 +300,9 @@ func TestServiceAccountIsNotLocked(t *testing.T) {
 }
 
 // TestNeverInTheClear: a password goes by TLS, or to this machine.
-func TestNeverInTheClear(t *testing.T) {
+func TestNeverInTheClear(t *testing.T) { synctest.Test(t, testNeverInTheClear) }
+
+func testNeverInTheClear(t *testing.T) {
 	for _, c := range []struct {
 		url    string
 		change func(*server)
@@ -350,7 +364,9 @@ func TestOddServers(t *testing.T) {
 }
 
 // TestTryFirst: who counts guesses can keep a password from being tried, and does not learn who has an account.
-func TestTryFirst(t *testing.T) {
+func TestTryFirst(t *testing.T) { synctest.Test(t, testTryFirst) }
+
+func testTryFirst(t *testing.T) {
 	s := openDirectory(t)
 	enough := errors.New("enough")
 	for _, name := range []string{"ada", "zoe"} {

@@ -15,11 +15,13 @@ import (
 	"github.com/ushercluster/usher/agent/account"
 	"github.com/ushercluster/usher/agent/kerberos"
 	"github.com/ushercluster/usher/agent/ldap"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // TestSamba: what the tests above say of Active Directory is so at a domain controller of Samba's. scripts/samba.sh makes one with
 // these users, which locks accounts after ten wrong passwords.
 func TestSamba(t *testing.T) {
+	testtier.E2E(t, "needs the domain controller that scripts/samba.sh starts")
 	file := os.Getenv("USHER_TEST_CONTROLLER")
 	if file == "" {
 		t.Skip("by hand: scripts/samba.sh runs it beside a domain controller")

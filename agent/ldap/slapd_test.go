@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/account"
 	"github.com/ushercluster/usher/agent/ldap"
 	"github.com/ushercluster/usher/agent/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 const slapdConf = `
@@ -47,9 +48,10 @@ ppolicy_use_lockout
 
 // startSlapd runs OpenLDAP's server on a socket in the test's directory. Debian's, as installed or unpacked into a folder:
 //
-//	dpkg-deb -x slapd_*.deb DIR; PATH=$PATH:DIR/usr/sbin LD_LIBRARY_PATH=DIR/usr/lib/x86_64-linux-gnu go test -run Slapd -v ./agent/ldap
+//	dpkg-deb -x slapd_*.deb DIR; PATH=$PATH:DIR/usr/sbin LD_LIBRARY_PATH=DIR/usr/lib/x86_64-linux-gnu USHER_TESTS=e2e go test -run Slapd -v ./agent/ldap
 func startSlapd(t *testing.T) (*server, func(context.Context, string, string) (net.Conn, error)) {
 	t.Helper()
+	testtier.E2E(t, "needs the OpenLDAP server")
 	program, err := exec.LookPath("slapd")
 	if err != nil {
 		program = "/usr/sbin/slapd" // which is on few people's PATH

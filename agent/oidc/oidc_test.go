@@ -21,35 +21,42 @@ import (
 
 const redirect = "https://bi.example/usher/sign-in/callback"
 
-// open serves a provider, and knows it.
-func open(t *testing.T, change func(*oidc.Config)) (*oidctest.Provider, *oidc.Provider) {
+// client is usher's side of a provider, with a browser that reaches the same provider.
+type client struct {
+	*oidc.Provider
+	browser *http.Client
+}
+
+// open makes a provider and its client. Requests are plain function calls, which no timeout interrupts.
+func open(t *testing.T, change func(*oidc.Config)) (*oidctest.Provider, client) {
 	t.Helper()
-	server := httptest.NewUnstartedServer(nil)
-	p := oidctest.New("http://"+server.Listener.Addr().String(), "usher", "secret", redirect)
-	server.Config.Handler = p
-	server.Start()
-	t.Cleanup(server.Close)
+	p := oidctest.New("https://login.corp.example", "usher", "secret", redirect)
+	direct := roundTrip(func(r *http.Request) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		p.ServeHTTP(w, r)
+		return w.Result(), nil
+	})
+	browser := &http.Client{Transport: direct, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	cfg := oidc.Config{
 		Issuer: p.Issuer, ClientID: "usher", Secret: "secret", Scopes: []string{"profile"}, NameClaim: "preferred_username", GroupsClaim: "groups",
-		Allow: []string{oidc.Everybody}, Client: &http.Client{}, Now: time.Now,
+		Allow: []string{oidc.Everybody}, Client: &http.Client{Transport: direct}, Now: time.Now,
 	}
 	if change != nil {
 		change(&cfg)
 	}
-	return p, oidc.New(cfg)
+	return p, client{oidc.New(cfg), browser}
 }
 
 var begun = oidc.Login{State: "state", Nonce: "nonce", Verifier: strings.Repeat("v", 43)}
 
 // signIn goes to the provider and back as a browser does.
-func signIn(t *testing.T, p *oidc.Provider, back oidc.Login) (*oidc.User, error) {
+func signIn(t *testing.T, p client, back oidc.Login) (*oidc.User, error) {
 	t.Helper()
 	to, err := p.Address(t.Context(), redirect, begun)
 	if err != nil {
 		return nil, err
 	}
-	browser := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	resp, err := browser.Get(to)
+	resp, err := p.browser.Get(to)
 	if err != nil {
 		t.Fatal(err)
 	}

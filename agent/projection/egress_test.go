@@ -16,9 +16,12 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// dials is the system's network, and where it was asked to go.
+// dials records where it was asked to connect. It only connects to the test's own server, so that a broken
+// guard cannot make the test reach a real metadata service.
 type dials struct {
 	transport.System
+	server string // host:port
+
 	mu sync.Mutex
 	to []string
 }
@@ -27,6 +30,9 @@ func (d *dials) DialContext(ctx context.Context, network, addr string) (net.Conn
 	d.mu.Lock()
 	d.to = append(d.to, addr)
 	d.mu.Unlock()
+	if addr != d.server {
+		return nil, errors.New("not the server of this test")
+	}
 	return d.System.DialContext(ctx, network, addr)
 }
 
@@ -45,7 +51,7 @@ func TestRedirectToMetadata(t *testing.T) {
 	s := httptest.NewServer(http.RedirectHandler("http://169.254.169.254/latest/meta-data/", http.StatusFound))
 	defer s.Close()
 	for _, follow := range []bool{false, true} {
-		d := &dials{}
+		d := &dials{server: s.Listener.Addr().String()}
 		client := guardedClient(egress.New(d))
 		if follow {
 			client.CheckRedirect = nil

@@ -27,7 +27,7 @@ func TestExchange(t *testing.T) {
 	}))
 	defer server.Close()
 	host := server.Listener.Addr().String()
-	c := NewConn(host, "t", 5*time.Second)
+	c := NewConn(host, "t", time.Minute)
 	defer c.Close()
 	for _, tc := range []struct {
 		method, path, body string

@@ -13,7 +13,7 @@ import (
 
 // TestUntil: a condition that any page meets is met by the one that stays, once it is whole.
 func TestUntil(t *testing.T) {
-	testtier.E2E(t, "starts a browser")
+	testtier.E2E(t, "needs Chromium")
 	asked, release := make(chan struct{}, 1), make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

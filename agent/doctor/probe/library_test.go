@@ -21,8 +21,8 @@ func TestLibraries(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for dir := top; dir != filepath.Clean(os.TempDir()); dir = filepath.Dir(dir) {
-		if err := os.Chmod(dir, 0o755); err != nil { // the test's own directories may be closed
+	for name := file; name != filepath.Clean(os.TempDir()); name = filepath.Dir(name) {
+		if err := os.Chmod(name, 0o755); err != nil { // Open them to others, whatever the umask is.
 			t.Fatal(err)
 		}
 	}

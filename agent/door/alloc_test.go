@@ -3,7 +3,9 @@ package door
 import (
 	"bytes"
 	"context"
+	"math"
 	"net"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
+	"github.com/ushercluster/usher/transport/memnet"
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
@@ -86,10 +89,46 @@ func listenForUsers(tb testing.TB) net.Listener {
 	return l
 }
 
-// pair is two doors on real sockets; the engine is beside the second.
+// testNetwork is the network on which a pair of doors listens and dials.
+type testNetwork struct {
+	listen, listenForUsers func(testing.TB) net.Listener
+	dial                   func(ctx context.Context, network, address string) (net.Conn, error)
+	now                    func() time.Time // the wall clock of the doors
+}
+
+// loopback returns the machine's loopback network.
+//
+// In a test, the doors get a wall clock that stands still ten minutes in the future. They derive their socket deadlines
+// and idle timeouts from it, so none of those can expire while the machine is busy. A benchmark keeps the real clock,
+// because reading it is part of the cost of a request.
+func loopback(tb testing.TB) testNetwork {
+	nw := testNetwork{listen: listen, listenForUsers: listenForUsers, dial: new(net.Dialer).DialContext, now: time.Now}
+	if _, isTest := tb.(*testing.T); isTest {
+		ahead := time.Now().Add(10 * time.Minute)
+		nw.now = func() time.Time { return ahead }
+	}
+	return nw
+}
+
+// inMemory returns a network for use in a synctest bubble.
+func inMemory() testNetwork {
+	host := memnet.New().Host("doors", "10.0.0.1")
+	listen := func(tb testing.TB) net.Listener {
+		l, err := host.Listen(tb.Context(), "tcp", "10.0.0.1:0")
+		if err != nil {
+			tb.Fatal(err)
+		}
+		tb.Cleanup(func() { _ = l.Close() })
+		return l
+	}
+	return testNetwork{listen: listen, listenForUsers: listen, dial: host.DialContext, now: time.Now}
+}
+
+// pair is two doors, with the engine beside the second. Unless it is made by newPairOn, it uses real sockets.
 type pair struct {
 	doors [2]*Door
 	users [2]net.Listener
+	net   testNetwork
 }
 
 func newPair(tb testing.TB) *pair { return newPairWith(tb, func(*Config) {}) }
@@ -101,24 +140,29 @@ func newPairWith(tb testing.TB, change func(*Config)) *pair {
 
 // newPairBeside has that engine beside the second door.
 func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
+	return newPairOn(tb, loopback(tb), engine, change)
+}
+
+// newPairOn is newPairBeside on the given network.
+func newPairOn(tb testing.TB, nw testNetwork, engine Engine, change func(*Config)) *pair {
 	ids := [2]peer.ID{peer.ID(strings.Repeat("a", 16)), peer.ID(strings.Repeat("b", 16))}
-	p := &pair{users: [2]net.Listener{listenForUsers(tb), listenForUsers(tb)}}
-	peers, trunks := [2]net.Listener{listen(tb), listen(tb)}, [2]net.Listener{listen(tb), listen(tb)}
+	p := &pair{users: [2]net.Listener{nw.listenForUsers(tb), nw.listenForUsers(tb)}, net: nw}
+	peers, trunks := [2]net.Listener{nw.listen(tb), nw.listen(tb)}, [2]net.Listener{nw.listen(tb), nw.listen(tb)}
 	dial := func(l net.Listener) peerDialer {
 		return func(ctx context.Context, _ peer.ID) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", l.Addr().String())
+			return nw.dial(ctx, "tcp", l.Addr().String())
 		}
 	}
 	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}, Engines: []placement.Candidate{{
 		Engine: peer.MakeEngineID(ids[1], "app"), Status: peer.StatusAlive, State: peer.StateActive, Health: peer.Healthy,
 	}}}
 	for _, id := range ids {
-		dir.Nodes[id] = NodeInfo{Name: string(id[:1]), Status: peer.StatusAlive, State: peer.StateActive, Reported: time.Now()}
+		dir.Nodes[id] = NodeInfo{Name: string(id[:1]), Status: peer.StatusAlive, State: peer.StateActive, Reported: nw.now()}
 	}
 	settings := DefaultSettings()
 	for i := range p.doors {
 		cfg := Config{
-			Self: ids[i], Users: p.users[i], Registerer: prometheus.NewRegistry(),
+			Self: ids[i], Users: p.users[i], Registerer: prometheus.NewRegistry(), Now: nw.now,
 			Peers: Peers{
 				Remote:   func(net.Conn) peer.ID { return ids[1-i] },
 				Listener: peers[i], Dial: dial(peers[1-i]), Trunks: trunks[i], DialTrunk: dial(trunks[1-i]),
@@ -142,6 +186,20 @@ func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
 	}
 	return p
 }
+
+// dial opens a user's connection to a door. Its deadline only guards against a hang.
+func (p *pair) dial(tb testing.TB, at int) net.Conn {
+	tb.Helper()
+	c, err := p.net.dial(tb.Context(), "tcp", p.users[at].Addr().String())
+	if err != nil {
+		tb.Fatal(err)
+	}
+	_ = c.SetDeadline(time.Now().Add(hangLimit))
+	return c
+}
+
+// hangLimit is how long a test in real time waits for something that must happen.
+const hangLimit = 2 * time.Minute
 
 var keyRing = []Key{{ID: 7, Key: [32]byte{1, 2, 3}}}
 
@@ -201,8 +259,21 @@ func (v *visitor) visit() []byte {
 	}
 }
 
+// allocations returns the average number of allocations of one request, rounded down.
+//
+// Go counts the allocations of the whole process, including those of the doors' periodic jobs, which grow with elapsed
+// time. Those jobs can only add to the count, whereas a request that allocates does so in every batch. The result is
+// therefore that of the batch with the fewest allocations.
+func (v *visitor) allocations() float64 {
+	least := math.Inf(1)
+	for range testtier.Size(15, 100) {
+		least = min(least, testing.AllocsPerRun(20, func() { v.visit() }))
+	}
+	return least
+}
+
 func TestFastPathAllocatesNothing(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	for i, names := range []document.Names{{}, {IgnoreCase: true}, {}, {}, {}, {}, {}, {}} {
 		settings := DefaultSettings()
 		settings.Session.Names = names
@@ -232,15 +303,17 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 		}
 		settings.Compress = i == 6 // for a client that takes none
-		p := newPairWith(t, func(c *Config) { c.Settings = func() *Settings { return settings } })
-		for at, where := range []string{"remote", "local"} {
-			v := p.visitor(t, at)
-			v.request = bytes.Replace(v.request, []byte("/sales/"), []byte("/Sales%C3%84/"), 1)
-			v.visit()
-			if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
-				t.Errorf("%s, case %d: %v allocations for a request", where, i, n)
+		t.Run(strconv.Itoa(i), func(t *testing.T) { // The doors of one case stop before the next case is measured.
+			p := newPairWith(t, func(c *Config) { c.Settings = func() *Settings { return settings } })
+			for at, where := range []string{"remote", "local"} {
+				v := p.visitor(t, at)
+				v.request = bytes.Replace(v.request, []byte("/sales/"), []byte("/Sales%C3%84/"), 1)
+				v.visit()
+				if n := v.allocations(); n > 0 {
+					t.Errorf("%s: %v allocations for a request", where, n)
+				}
 			}
-		}
+		})
 	}
 }
 

@@ -209,7 +209,7 @@ func TestPublicKeys(t *testing.T) {
 }
 
 func TestKnownUsersAllocateNothing(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.User, settings.Assertion = UserHeader("X-Token", false), assertTold("X-WEBAUTH-USER")
 	p := newPairWith(t, func(c *Config) { c.Settings, c.Identify = func() *Settings { return settings }, identifyByWord })
@@ -217,7 +217,7 @@ func TestKnownUsersAllocateNothing(t *testing.T) {
 		v := p.visitor(t, at)
 		v.request = bytes.Replace(v.request, []byte("Accept:"), []byte("X-Token: ada\r\nX-Webauth-User: root\r\nAccept:"), 1)
 		v.visit()
-		if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -95,7 +96,8 @@ func TestReportAmidABurst(t *testing.T) {
 // Under steady load through one door its own engine gets a third of the sessions:
 // it is seen as the others are.
 func TestOwnEngineIsNoExceptionUnderLoad(t *testing.T) {
-	for _, every := range []time.Duration{10 * time.Millisecond, 50 * time.Millisecond, 300 * time.Millisecond} {
+	intervals := []time.Duration{50 * time.Millisecond, 10 * time.Millisecond, 300 * time.Millisecond}
+	for _, every := range testtier.Size(intervals[:1], intervals) {
 		t.Run(fmt.Sprint(every), func(t *testing.T) {
 			bubble(t, 3, func(s *site) {
 				for _, nd := range s.nodes {

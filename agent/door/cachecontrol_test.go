@@ -50,7 +50,7 @@ func TestCachesGetNoSession(t *testing.T) {
 
 // TestPrivateAnswersAllocateNothing: most engines say how long browsers may keep an answer.
 func TestPrivateAnswersAllocateNothing(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.Grants = grants("all * anyone")
 	for says, want := range map[string]string{
@@ -60,7 +60,7 @@ func TestPrivateAnswersAllocateNothing(t *testing.T) {
 		p := newPairBeside(t, newBareEngineWith(t, says), func(c *Config) { c.Settings = func() *Settings { return settings } })
 		for at, where := range []string{"remote", "local"} {
 			v := p.visitor(t, at)
-			if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+			if n := v.allocations(); n > 0 {
 				t.Errorf("%s, %q: %v allocations for a request", where, says, n)
 			}
 			if got := v.visit(); !bytes.Contains(got, []byte(want)) || bytes.Contains(got, []byte("Accel")) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
@@ -21,11 +22,12 @@ import (
 // recorder is the corpus's engine beside a door.
 type recorder struct {
 	corpus.Engine
-	l net.Listener
+	l   net.Listener
+	net testNetwork
 }
 
-func newRecorder(tb testing.TB) *recorder {
-	r := &recorder{l: listen(tb)}
+func newRecorder(tb testing.TB, nw testNetwork) *recorder {
+	r := &recorder{l: nw.listen(tb), net: nw}
 	go func() {
 		for {
 			c, err := r.l.Accept()
@@ -44,38 +46,35 @@ func newRecorder(tb testing.TB) *recorder {
 func (r *recorder) Name() string { return "app" }
 func (r *recorder) Host() string { return r.l.Addr().String() }
 func (r *recorder) Dial(ctx context.Context) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", r.Host())
+	return r.net.dial(ctx, "tcp", r.Host())
 }
 func (r *recorder) Health() (peer.Health, time.Time) { return peer.Healthy, time.Time{} }
 func (r *recorder) Busy() bool                       { return false }
 func (r *recorder) MaxSessions() int                 { return 0 }
 func (r *recorder) HostHeader() string               { return "" }
 
-// lately is how many cases before may still end their connections to the engine.
-const lately = 16
+// collector returns what the engine has recorded of the requests since the last call.
+type collector func(*recorder) []corpus.Seen
 
-// withoutLate is seen without what cases before have left.
-func withoutLate(seen []corpus.Seen, before []corpus.Case) []corpus.Seen {
-	return slices.DeleteFunc(seen, func(s corpus.Seen) bool {
-		return slices.ContainsFunc(before, func(c corpus.Case) bool { return c.MayBegin(s) })
-	})
+// collectInBubble waits until all goroutines are blocked, so the engine has recorded everything that was sent to it.
+func collectInBubble(r *recorder) []corpus.Seen {
+	synctest.Wait()
+	return r.Take()
 }
 
-// settled is what the engine has recorded once nothing of the case is under way.
-func (r *recorder) settled(right func([]corpus.Seen) bool) []corpus.Seen {
-	seen := r.Take()
-	for end := time.Now().Add(5 * time.Second); !right(seen) && time.Now().Before(end) && r.Busy(); {
-		time.Sleep(time.Millisecond)
-		seen = append(seen, r.Take()...)
+// collectOnSockets returns a collector for real time. The engine records a complete request before it responds, but an
+// incomplete one only when its connection ends, which can be any number of cases later. The collector therefore drops
+// the incomplete requests that some case permits. TestCorpus checks that each belongs to the right case.
+func collectOnSockets(all []corpus.Case) collector {
+	return func(r *recorder) []corpus.Seen {
+		return slices.DeleteFunc(r.Take(), func(s corpus.Seen) bool {
+			return slices.ContainsFunc(all, func(c corpus.Case) bool { return c.MayBegin(s) })
+		})
 	}
-	return append(seen, r.Take()...)
 }
 
-// TestCorpus sends all cases to a door, on the slow path and, with a session's cookie, on the
-// short one, at the owner and by way of it: of each case the engine sees what the corpus says,
-// and nothing else.
-func TestCorpus(t *testing.T) {
-	testtier.Slow(t, "thousands of requests")
+func loadCorpus(t *testing.T) []corpus.Case {
+	t.Helper()
 	all, err := corpus.Load()
 	if err != nil {
 		t.Fatal(err)
@@ -83,35 +82,52 @@ func TestCorpus(t *testing.T) {
 	if len(all) < 1000 {
 		t.Errorf("%d cases", len(all))
 	}
-	engine := newRecorder(t)
-	p := newPairBeside(t, engine, func(*Config) {})
+	return all
+}
+
+// TestCorpus sends all cases to a door, on the slow path and, with a session's cookie, on the fast path, both at the
+// owner and through another door. For each case, the engine must see what the corpus says and nothing else.
+func TestCorpus(t *testing.T) {
+	all := loadCorpus(t)
+	synctest.Test(t, func(t *testing.T) { sendCorpus(t, all, inMemory(), collectInBubble) })
+}
+
+// TestCorpusOverHTTP2 sends the cases that HTTP/2 can express. The decisions must be the same as in TestCorpus.
+func TestCorpusOverHTTP2(t *testing.T) {
+	all := loadCorpus(t)
+	synctest.Test(t, func(t *testing.T) { sendCorpusOverHTTP2(t, all, inMemory(), collectInBubble) })
+}
+
+// TestCorpusOnSockets repeats both tests on real sockets, which the door reads and writes with system calls of its own.
+func TestCorpusOnSockets(t *testing.T) {
+	testtier.Slow(t, "it opens thousands of TCP connections")
+	all := loadCorpus(t)
+	t.Run("HTTP1", func(t *testing.T) { sendCorpus(t, all, loopback(t), collectOnSockets(all)) })
+	t.Run("HTTP2", func(t *testing.T) { sendCorpusOverHTTP2(t, all, loopback(t), collectOnSockets(all)) })
+}
+
+func sendCorpus(t *testing.T, all []corpus.Case, nw testNetwork, collect collector) {
+	engine := newRecorder(t, nw)
+	p := newPairOn(t, nw, engine, func(*Config) {})
 	for at, way := range []string{"by way of the owner", "at the owner"} {
-		address := p.users[at].Addr().String()
-		cookie := cookieOf(t, address)
-		engine.settled(func([]corpus.Seen) bool { return false })
+		cookie := cookieOf(t, p.dial(t, at))
+		collect(engine)
 		for i := range all {
 			c := &all[i]
 			for _, run := range []corpus.Run{corpus.New, corpus.Bound} {
 				if !c.In(run) {
 					continue
 				}
-				conn, err := net.Dial("tcp", address)
-				if err != nil {
-					t.Fatal(err)
-				}
-				_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
-				with, before := "", all[max(0, i-lately):i]
+				conn, with := p.dial(t, at), ""
 				if run == corpus.Bound {
-					with, before = cookie, all[max(0, i-lately):i+1] // the run without a session was before
+					with = cookie
 					if _, err := corpus.Ask(conn, "/before", cookie); err != nil {
 						t.Fatalf("the request before %s: %v", c.Name, err)
 					}
 					engine.Take()
 				}
 				answers := c.Try(conn, with)
-				seen := engine.settled(func(seen []corpus.Seen) bool { return len(c.Judge(answers, seen)) == 0 })
-				seen = withoutLate(seen, before)
-				for _, wrong := range c.Judge(answers, seen) {
+				for _, wrong := range c.Judge(answers, collect(engine)) {
 					t.Errorf("%s.txt:%d: %s, %s, %s: %s (%s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
 				}
 			}
@@ -119,22 +135,16 @@ func TestCorpus(t *testing.T) {
 	}
 }
 
-// TestCorpusOverHTTP2 asks by HTTP/2 what it can say of the corpus. The decisions are the same, on the slow path and the fast one.
-func TestCorpusOverHTTP2(t *testing.T) {
-	testtier.Slow(t, "thousands of requests")
-	all, err := corpus.Load()
-	if err != nil {
-		t.Fatal(err)
-	}
-	engine := newRecorder(t)
+func sendCorpusOverHTTP2(t *testing.T, all []corpus.Case, nw testNetwork, collect collector) {
+	engine := newRecorder(t, nw)
 	cert, pool := certificate(t)
-	p := newPairBeside(t, engine, func(c *Config) {
+	p := newPairOn(t, nw, engine, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 	})
 	config := &tls.Config{RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12}
-	for at, way := range []string{"by way of the owner", "at the owner"} {
-		address := p.users[at].Addr().String()
-		_, head, err := dialStreams(t, address, config).ask(get("/"))
+	ways := []string{"by way of the owner", "at the owner"}
+	for at, way := range testtier.Size(ways[:1], ways) { // Most cases cost a TLS handshake.
+		_, head, err := dialStreams(t, p, at, config).ask(get("/"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -144,7 +154,7 @@ func TestCorpusOverHTTP2(t *testing.T) {
 				cookie, _, _ = strings.Cut(f.Value, ";")
 			}
 		}
-		engine.settled(func([]corpus.Seen) bool { return false })
+		collect(engine)
 		said, before := 0, testutil.ToFloat64(p.doors[at].metrics.fastPath)
 		for _, run := range []corpus.Run{corpus.New, corpus.Bound} {
 			with := ""
@@ -159,11 +169,10 @@ func TestCorpusOverHTTP2(t *testing.T) {
 					continue
 				}
 				if said++; conn == nil {
-					conn = dialStreams(t, address, config)
+					conn = dialStreams(t, p, at, config)
 				}
 				answers := conn.try(c, s)
-				seen := engine.settled(func(seen []corpus.Seen) bool { return len(c.Judge(answers, seen)) == 0 })
-				for _, wrong := range c.Judge(answers, seen) {
+				for _, wrong := range c.Judge(answers, collect(engine)) {
 					t.Errorf("%s.txt:%d: %s, %s, %s: %s (%s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
 				}
 				if c.End != corpus.Stays {
@@ -198,27 +207,16 @@ func (c *streamConn) try(of *corpus.Case, s corpus.Stream) corpus.Answers {
 	return a
 }
 
-// cookieOf opens a session and gives its cookie pair.
-func cookieOf(t *testing.T, address string) string {
+// cookieOf opens a session over the connection, closes the connection, and returns the session's cookie pair.
+func cookieOf(t *testing.T, c net.Conn) string {
 	t.Helper()
-	_, cookie, ok := strings.Cut(firstAnswer(t, address), "Set-Cookie: ")
-	if !ok {
-		t.Fatal("no cookie")
+	defer c.Close()
+	_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
+	response, err := io.ReadAll(c)
+	_, cookie, ok := strings.Cut(string(response), "Set-Cookie: ")
+	if err != nil || !ok {
+		t.Fatalf("no cookie in %q: %v", response, err)
 	}
 	cookie, _, _ = strings.Cut(cookie, ";")
 	return cookie
-}
-func firstAnswer(t *testing.T, address string) string {
-	t.Helper()
-	c, err := net.Dial("tcp", address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
-	b, err := io.ReadAll(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
 }

@@ -13,10 +13,13 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // TestOptionsWithCurl: a client that is not Go's gets of each option what it is for, by TLS and HTTP/2, and not without it.
 func TestOptionsWithCurl(t *testing.T) {
+	testtier.E2E(t, "it runs curl")
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("NOT TESTED: there is no curl on PATH; Debian has it in the package curl")
 	}

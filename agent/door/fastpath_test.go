@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // crossing is a request and its answer, as bytes.
@@ -428,7 +429,8 @@ func TestFirstRequestOfAConnection(t *testing.T) {
 
 // Both ways do the same.
 func TestBothWaysDoTheSame(t *testing.T) {
-	for _, where := range []string{"local", "remote", "local behind a proxy", "remote behind a proxy"} {
+	places := []string{"local", "remote behind a proxy", "remote", "local behind a proxy"}
+	for _, where := range testtier.Size(places[:2], places) {
 		t.Run(where, func(t *testing.T) {
 			bubble(t, 2, func(s *site) {
 				where, behind := strings.CutSuffix(where, " behind a proxy")

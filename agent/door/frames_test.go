@@ -367,6 +367,7 @@ func TestSomebodyElseInAFrame(t *testing.T) {
 // TestRecheckInAFrame: its next page asks for a click, by which the provider is asked; its scripts go on, and so does it while the provider
 // is away.
 func TestRecheckInAFrame(t *testing.T) {
+	testtier.Slow(t, "it simulates 13 hours")
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
 		asks := func(when string, want bool) {
@@ -456,7 +457,7 @@ func TestFrameOfAnApplicationAtAPath(t *testing.T) {
 
 // TestFramedFastPath: a frame's requests cost no allocation either.
 func TestFramedFastPath(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Frames: framesOf(t, intranet)}
 	outs := &pass.SignOuts{}
@@ -472,7 +473,7 @@ func TestFramedFastPath(t *testing.T) {
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+name+"="+value+"\r\nSec-Fetch-Site: same-origin\r\n")
 		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+name), []byte("; "+name), 1) // as browsers write it
-		if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}
 	}

@@ -277,7 +277,7 @@ func TestUsersOfAHeader(t *testing.T) {
 }
 
 func TestGrantsAllocateNothing(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	fenced(settings)
 	settings.Grants = grants("sales ?ales* anyone", "reports /reports/* anyone")
@@ -286,7 +286,7 @@ func TestGrantsAllocateNothing(t *testing.T) {
 		v := p.visitorWith(t, at, "", "X-Doc: Sales 2\r\n")
 		v.request = bytes.Replace(v.request, []byte("/doc/sales/x"), []byte("/doc/Sales%20%C3%84/x?a=b&document=Sales"), 1)
 		v.visit()
-		if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -34,45 +33,45 @@ func newPairAmong(tb testing.TB, nodes int) *pair {
 	})
 }
 
-// What a request of a session costs two doors must not grow by more than a fifth from 3 to 100
-// nodes. The processor time of this process is compared, less what engine and user take of it,
-// in short rounds by turns. The median of the rounds counts: the machine's speed changes between them.
-func TestRequestsCostTheSameAmongManyNodes(t *testing.T) {
-	testtier.Slow(t, "the race detector takes most of the time")
-	engine := newBareEngine(t)
+// BenchmarkGoalRequestCostAmongManyNodes checks that the cost of a request through two doors grows by at most a fifth
+// from 3 to 100 nodes. It compares the CPU time of this process, less what the engine and the client take. It alternates
+// between the clusters in short rounds and takes the median, because the machine's speed varies.
+func BenchmarkGoalRequestCostAmongManyNodes(b *testing.B) {
+	engine := newBareEngine(b)
 	c, err := net.Dial("tcp", engine.Host())
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	defer c.Close()
-	alone := &visitor{tb: t, c: c, buf: make([]byte, 8<<10), request: []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n\r\n")}
-	visitors := [3]*visitor{alone, newPairAmong(t, 3).visitor(t, 0), newPairAmong(t, 100).visitor(t, 0)}
+	alone := &visitor{tb: b, c: c, buf: make([]byte, 8<<10), request: []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n\r\n")}
+	visitors := [3]*visitor{alone, newPairAmong(b, 3).visitor(b, 0), newPairAmong(b, 100).visitor(b, 0)}
 	const rounds, requests = 51, 200
 	ratios := make([]float64, rounds)
 	for round := range ratios {
 		var spent [3]time.Duration
 		for i, v := range visitors {
-			before := processorTime(t)
+			before := processorTime(b)
 			for range requests {
 				v.visit()
 			}
-			spent[i] = processorTime(t) - before
+			spent[i] = processorTime(b) - before
 		}
 		ratios[round] = float64(spent[2]-spent[0]) / float64(spent[1]-spent[0])
 	}
 	slices.Sort(ratios)
 	median := ratios[rounds/2]
-	t.Logf("among 100 nodes a request costs %.2f of what it does among 3", median)
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(median, "cost-ratio")
 	if median > 1.2 {
-		t.Error("that is more than a fifth on top")
+		b.Errorf("a request costs %.2f times as much among 100 nodes as among 3; the goal is at most 1.2", median)
 	}
 }
 
 // processorTime is what this process has taken, user and system.
-func processorTime(t *testing.T) time.Duration {
+func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

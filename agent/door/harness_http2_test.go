@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
@@ -32,16 +31,12 @@ type streamConn struct {
 // errRefused is a request that the door ended as malformed, with its stream or its connection.
 var errRefused = errors.New("refused without an answer")
 
-func dialStreams(tb testing.TB, address string, config *tls.Config) *streamConn {
+func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn {
 	tb.Helper()
 	config = config.Clone()
 	config.NextProtos = []string{"h2"}
-	conn, err := tls.Dial("tcp", address, config)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	conn := tls.Client(p.dial(tb, at), config)
 	tb.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	c := &streamConn{Conn: conn, frames: http2.NewFramer(conn, conn)}
 	c.frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	c.fields = hpack.NewEncoder(&c.block)

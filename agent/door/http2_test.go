@@ -67,7 +67,7 @@ func secureClient(p *pair, at int, pool *x509.CertPool, h2 bool) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(h2)
 	protocols.SetHTTP1(!h2)
-	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
+	return &http.Client{Timeout: hangLimit, Transport: &http.Transport{
 		TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12}, Protocols: protocols,
 	}}
 }
@@ -158,7 +158,7 @@ func TestBadHandshakes(t *testing.T) {
 	}
 	defer c.Close()
 	_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = c.SetReadDeadline(time.Now().Add(hangLimit))
 	if b, err := io.ReadAll(c); strings.Contains(string(b), "200") || isTimeoutError(err) {
 		t.Errorf("cleartext at a door that speaks TLS: %q, %v", b, err)
 	}
@@ -184,7 +184,7 @@ func TestNamedProtocol(t *testing.T) {
 			t.Errorf("of %s the door chose %q", offered, got)
 		}
 		if want == "acme-tls/1" {
-			_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+			_ = c.SetDeadline(time.Now().Add(hangLimit))
 			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 			if b, err := io.ReadAll(c); len(b) > 0 || isTimeoutError(err) {
 				t.Errorf("after the handshake: %q, %v", b, err)
@@ -290,7 +290,7 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(hangLimit))
 		_, _ = io.WriteString(conn, http2.ClientPreface)
 		frames := http2.NewFramer(conn, conn)
 		frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)

@@ -109,47 +109,60 @@ func rawWebSocket(tb testing.TB, to string) (fd int) {
 	return fd
 }
 
-// memory is what the process holds on its heap, in bytes, without what can be let go.
-func memory() int64 {
-	runtime.GC()
-	runtime.GC() // pools are emptied by the second
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
+// TestIdleWebSocketsNeedNoGoroutines checks that the door parks idle cleartext WebSockets in its event loops.
+func TestIdleWebSocketsNeedNoGoroutines(t *testing.T) {
+	n := testtier.Size(100, 1000)
+	p, open := idleWebSockets(t, n)
+	goroutines := runtime.NumGoroutine()
+	open(n)
+	// The goroutine that upgrades a connection ends only after the client has its response.
+	for end := time.Now().Add(hangLimit); ; time.Sleep(time.Millisecond) {
+		more, count := runtime.NumGoroutine()-goroutines, p.doors[1].sockets.count()
+		if more <= n/10 && count == warmWebSockets+n {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%d of %d WebSockets are open, with %d more goroutines", count, warmWebSockets+n, more)
+		}
+	}
 }
 
-// An idle WebSocket in cleartext, its session with it, takes less than 1.45 KB.
-func TestIdleWebSocketIsSmall(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector takes memory")
-	const n = 1000
-	var files unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil || files.Cur < 5*n {
-		t.Skipf("%d descriptors are too few (%v)", files.Cur, err)
+// BenchmarkGoalIdleWebSocket checks that an idle cleartext WebSocket and its session take at most 1,450 bytes of heap.
+func BenchmarkGoalIdleWebSocket(b *testing.B) {
+	const n, goal = 1000, 1450
+	_, open := idleWebSockets(b, n)
+	before := liveHeap()
+	open(n)
+	each := (liveHeap() - before) / n
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(each), "B/WebSocket")
+	if each > goal {
+		b.Errorf("an idle WebSocket takes %d bytes; the goal is at most %d", each, goal)
 	}
-	p := newPairBeside(t, newSockEngine(t), func(*Config) {})
+}
+
+// warmWebSockets is how many WebSockets idleWebSockets opens to start the event loops and fill the pools.
+const warmWebSockets = 100
+
+// idleWebSockets returns a pair of doors and a function that opens WebSockets at the second door. It skips the test if
+// the process lacks the file descriptors for that many.
+func idleWebSockets(tb testing.TB, most int) (p *pair, open func(n int)) {
+	var files unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil || files.Cur < uint64(5*(warmWebSockets+most)) {
+		tb.Skipf("the limit of %d file descriptors is too low (%v)", files.Cur, err)
+	}
+	p = newPairBeside(tb, newSockEngine(tb), func(*Config) {})
 	var fds []int
-	defer func() {
+	tb.Cleanup(func() {
 		for _, fd := range fds {
 			_ = unix.Close(fd)
 		}
-	}()
-	open := func(n int) {
+	})
+	open = func(n int) {
 		for range n {
-			fds = append(fds, rawWebSocket(t, p.users[1].Addr().String()))
+			fds = append(fds, rawWebSocket(tb, p.users[1].Addr().String()))
 		}
 	}
-	open(100)
-	before, goroutines := memory(), runtime.NumGoroutine()
-	open(n)
-	each := (memory() - before) / n
-	t.Logf("%d bytes each", each)
-	if each > 1450 {
-		t.Errorf("%d bytes each, want at most 1450", each)
-	}
-	if more := runtime.NumGoroutine() - goroutines; more > n/10 {
-		t.Errorf("%d goroutines for %d WebSockets", more, n)
-	}
-	if got := p.doors[1].sockets.count(); got != n+100 {
-		t.Errorf("%d WebSockets are open", got)
-	}
+	open(warmWebSockets)
+	return p, open
 }

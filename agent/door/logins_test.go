@@ -130,14 +130,11 @@ func (v *caller) visit() {
 	}
 }
 
-// TestNobodyGetsAnothersLogin: a thousand users who log their connections in, among each
+// TestNobodyGetsAnothersLogin: many users who log their connections in, among each
 // other, at both doors, so that half of the requests are passed on by another agent. Nobody
 // is ever answered in another's name, and a login lasts as long as the connection.
 func TestNobodyGetsAnothersLogin(t *testing.T) {
-	users := 1000
-	if testtier.Race {
-		users = 100
-	}
+	users := testtier.Size(100, 1000)
 	bubble(t, 2, func(s *site) {
 		engines := map[string]*logins{}
 		for _, n := range s.nodes {

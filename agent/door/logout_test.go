@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/oidc"
 	"github.com/ushercluster/usher/agent/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // logOut is the provider, which tells a door of a logout.
@@ -121,6 +122,7 @@ func TestLogoutEndsAllHosts(t *testing.T) {
 
 // TestSignOutAtAStrictHost: a pass that lets nobody in there any more still says which others end with it.
 func TestSignOutAtAStrictHost(t *testing.T) {
+	testtier.Slow(t, "it simulates an hour for each of three cases")
 	for name, leave := range map[string]func(*signInSite, *traveller){
 		"she signs out":               func(*signInSite, *traveller) {},
 		"she signs in again, and out": func(_ *signInSite, v *traveller) { v.lands(signInURL + "/") },

@@ -5,11 +5,19 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // TestOverHTTP2 runs tests of sessions, applications, sign-ins, grants and headers once more, with browsers that speak HTTP/2. By its
 // name a site knows that they shall.
 func TestOverHTTP2(t *testing.T) {
+	// These tests simulate hours or send many requests. The default tier runs them over HTTP/1.1 only.
+	long := []func(*testing.T){
+		TestFormOfAnotherHost, TestGroupsAtOtherHosts, TestGroupsOfAPass, TestIdleAndLife, TestLookAgain, TestRecheck,
+		TestRecheckAtOtherHosts, TestRefusedAtOtherHosts, TestSignedInFastPath, TestTwoApplications,
+	}
+	runAgain(t, testtier.Size(nil, long)...)
 	runAgain(t,
 		TestAccountsThatNobodyAllowed, TestAdmission, TestAnotherUserGetsAnotherSession, TestAnswerOfAnotherBrowser,
 		TestAnswerTakenTwice, TestAnswersGoToThisSiteAlone, TestApplicationWithItsOwnSignIn, TestBackToThisHost, TestBusyIsNotIdle,
@@ -17,12 +25,12 @@ func TestOverHTTP2(t *testing.T) {
 		TestCookiesAtTheDoor, TestCookiesOfDeadSessionsAreCleared, TestCookiesOfOtherSessionsAreHeldBack,
 		TestDocumentCookiesAreBounded, TestDocumentScope, TestDocumentScopeOfAnApplication, TestDraining, TestEngineFull,
 		TestEnginesLearnOfSignIns, TestEnginesSetNoPass, TestExplainNamesTheApplication, TestFormsOfThePortal,
-		TestForwardedHostIsAHost, TestGrantsOfOneApplication, TestGroupsAtOtherHosts, TestGroupsOfAPass, TestGuardsOfApplications, TestHSTSSubdomains, TestHostBehindProxy,
-		TestIdentityInTrailers, TestIdleAndLife, TestKeysOfPasses, TestLeave, TestMadeUpCodes, TestMaintenance, TestMethods, TestNoHostIsAsked,
+		TestForwardedHostIsAHost, TestGrantsOfOneApplication, TestGuardsOfApplications, TestHSTSSubdomains, TestHostBehindProxy,
+		TestIdentityInTrailers, TestKeysOfPasses, TestLeave, TestMadeUpCodes, TestMaintenance, TestMethods, TestNoHostIsAsked,
 		TestNoLongerAllowed, TestNoSeatSaysWhy, TestNobodyAnswersInTime, TestNobodyBecomesSomebody, TestNotReady,
 		TestOpenOnesEndWithTheirGrant, TestOtherHostsWithoutCookies, TestOwnerRestartAdopts, TestPassAtOneHost,
 		TestPassOfAnotherHost, TestPlantedLogin, TestPlantedPass, TestPortalShowsWhatOpens, TestPrefix, TestProviderDown, TestPublicKeys,
-		TestRateLimit, TestRecheck, TestRecheckAtOtherHosts, TestRedirectsToTheEngine, TestRefusedAtOtherHosts, TestRequestsFromOtherSites, TestReservations,
+		TestRateLimit, TestRedirectsToTheEngine, TestRequestsFromOtherSites, TestReservations,
 		TestRestartKeepsUsersApart, TestResultUsedTwice, TestRuleBindsNewSessions, TestRuleLeavesNone, TestRulesSeeTheUser,
 		TestServiceAloneNamesUsers, TestServiceAway, TestServiceDecides, TestGroupsOfAService,
 		TestSessionBehindTLS, TestSessionsOfSignIns, TestSharedCachesKeepNothing, TestSignInAsSomebodyElse, TestSignInAtOtherHosts,
@@ -31,8 +39,8 @@ func TestOverHTTP2(t *testing.T) {
 		TestTabsOfANewBrowser, TestThreeTries, TestTimeLimitOfAnApplication, TestTokensAreCheckedOnce, TestUserOfAProxy,
 		TestUsersEndTheirSessions, TestUsersOfAHeader, TestWebSocketCookies, TestWebSocketsFromAnotherApplication,
 		TestWhereThePortalIs, TestWhoIsAskedToSignIn,
-		TestTwoApplications, TestSignedInFastPath, TestPasswordForm, TestForgedForm, TestGuesses,
-		TestLookAgain, TestFormOfAnotherHost, TestAnswerCutShort, TestNoContinueInsideAnAnswer, TestTargetTooLong,
+		TestPasswordForm, TestForgedForm, TestGuesses,
+		TestAnswerCutShort, TestNoContinueInsideAnAnswer, TestTargetTooLong,
 	)
 }
 

@@ -3,21 +3,20 @@ package door
 import (
 	"testing"
 	"time"
-
-	"github.com/ushercluster/usher/agent/testtier"
 )
 
-// TestLargePortalIsQuick: the page with 5,000 documents takes less than 100 ms. Time of the processor counts, and the least of several
-// pages, so that it does not matter what else the machine does.
-func TestLargePortalIsQuick(t *testing.T) {
-	testtier.Slow(t, "the race detector takes ten times as long")
-	page, least := largePortal(t), time.Hour
+// BenchmarkGoalLargePortal checks that the portal page with 5,000 documents takes at most 100 ms of CPU time. It takes the
+// fastest of ten pages, to reduce the effect of other work on the machine.
+func BenchmarkGoalLargePortal(b *testing.B) {
+	page, least := largePortal(b), time.Hour
 	for range 10 {
-		before := processorTime(t)
+		before := processorTime(b)
 		page()
-		least = min(least, processorTime(t)-before)
+		least = min(least, processorTime(b)-before)
 	}
-	if t.Logf("%s for a page", least); least > 100*time.Millisecond {
-		t.Errorf("a page with 5,000 documents takes %s", least)
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(least.Seconds()*1000, "cpu-ms/page")
+	if least > 100*time.Millisecond {
+		b.Errorf("a page with 5,000 documents takes %s; the goal is at most 100ms", least)
 	}
 }

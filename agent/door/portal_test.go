@@ -225,6 +225,9 @@ func TestSignedOutOfThePortal(t *testing.T) {
 	})
 }
 
+// TestLargePortal checks that the page lists all documents for a user with hundreds of groups and grants.
+func TestLargePortal(t *testing.T) { largePortal(t)() }
+
 func BenchmarkPortal(b *testing.B) {
 	page := largePortal(b)
 	for b.Loop() {

@@ -285,7 +285,7 @@ func TestProxiedSocket(t *testing.T) {
 }
 
 func TestProxiedAllocatesNothing(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	p := newPairWith(t, func(c *Config) {
 		set := *c.Settings()
 		set.TrustedNetworks = prefixes("127.0.0.0/8")
@@ -293,7 +293,7 @@ func TestProxiedAllocatesNothing(t *testing.T) {
 	})
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorVia(t, at, block("192.0.2.7"))
-		if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}
 	}

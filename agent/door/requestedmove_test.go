@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -268,7 +269,7 @@ func TestMoveUnderLoss(t *testing.T) {
 // TestMovesAmidTrouble moves users about while connections between agents break and pause, and they go on clicking at all doors:
 // who is served is served where the last move that was done has brought the session, whatever cookie they have.
 func TestMovesAmidTrouble(t *testing.T) {
-	for _, seed := range []uint64{0, 1, 29, 84, 98, 138} {
+	for _, seed := range testtier.Size([]uint64{29, 84}, []uint64{0, 1, 29, 84, 98, 138}) {
 		bubble(t, 4, func(s *site) {
 			s.net.SetDelay(time.Millisecond)
 			rng := rand.New(rand.NewPCG(seed, 1))

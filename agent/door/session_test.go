@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/cookie"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -549,7 +550,7 @@ func TestCountsAreExact(t *testing.T) {
 			nd.engine.on(func(_ http.ResponseWriter, r *http.Request) { time.Sleep(time.Duration(len(r.URL.Path)) * time.Second) })
 		}
 		var wait sync.WaitGroup
-		for i := range 60 {
+		for i := range testtier.Size(15, 60) {
 			wait.Go(func() {
 				b := s.browser()
 				defer b.leaveConnections()

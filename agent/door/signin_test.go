@@ -1084,7 +1084,7 @@ func TestProviderDown(t *testing.T) {
 
 // TestSignedInFastPath: it costs no allocation to know who is signed in.
 func TestSignedInFastPath(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
 	settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour}
 	outs := &pass.SignOuts{}
@@ -1098,7 +1098,7 @@ func TestSignedInFastPath(t *testing.T) {
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+passCookie+"="+value+"\r\n")
 		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+passCookie), []byte("; "+passCookie), 1) // as browsers write it
-		if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}
 	}

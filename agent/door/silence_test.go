@@ -14,12 +14,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // An engine that thinks within its answer is waited for, whatever the answer is like; its user is
 // there all the time.
 func TestEngineThinks(t *testing.T) {
-	const pause = 20 * time.Minute
+	pause := testtier.Size(6*time.Minute, 20*time.Minute) // Both exceed the default timeout for the header section.
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		part := strings.Repeat("x", 40_000)
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {

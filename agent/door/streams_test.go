@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -182,16 +181,18 @@ func TestTooManyStreams(t *testing.T) {
 
 // A connection by which requests are taken back again and again is ended; a browser whose
 // user goes to another page keeps its own.
-func TestTooManyResets(t *testing.T) {
-	p, client := secureBeside(t, newWaiting().ServeHTTP, func(*Config) {})
-	config := client.Transport.(*http.Transport).TLSClientConfig.Clone()
-	config.NextProtos = []string{"h2"}
-	conn, err := tls.Dial("tcp", p.users[1].Addr().String(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestTooManyResets(t *testing.T) { synctest.Test(t, tooManyResets) }
+
+// tooManyResets needs fake time, because the door limits the rate of resets.
+func tooManyResets(t *testing.T) {
+	cert, pool := certificate(t)
+	nw := inMemory()
+	engine := &recorder{l: nw.listen(t), net: nw} // It accepts no connection, so no request gets a response.
+	p := newPairOn(t, nw, engine, func(c *Config) {
+		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
+	})
+	conn := tls.Client(p.dial(t, 1), &tls.Config{RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}})
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
 	_, _ = io.WriteString(conn, http2.ClientPreface)
 	frames := http2.NewFramer(conn, conn)
 	_ = frames.WriteSettings()
@@ -214,7 +215,7 @@ func TestTooManyResets(t *testing.T) {
 				return err
 			}
 			if f, is := f.(*http2.PingFrame); is && f.IsAck() { // all before it has been seen
-				untilIdle(t, p.doors[1])
+				synctest.Wait()
 				return nil
 			}
 		}
@@ -228,6 +229,7 @@ func TestTooManyResets(t *testing.T) {
 	if err := takeBack(0); err != nil {
 		t.Fatalf("a browser's connection: %v", err)
 	}
+	var err error
 	for range resetsAtOnce / atOnce {
 		if err = takeBack(atOnce); err != nil {
 			break
@@ -235,15 +237,5 @@ func TestTooManyResets(t *testing.T) {
 	}
 	if err == nil || isTimeoutError(err) {
 		t.Errorf("the connection is still there: %v", err)
-	}
-}
-
-// untilIdle returns when no request over HTTP/2 is under way.
-func untilIdle(t *testing.T, d *Door) {
-	t.Helper()
-	for began := time.Now(); d.active.count() > 0; runtime.Gosched() {
-		if time.Since(began) > 20*time.Second {
-			t.Fatal("requests that were taken back go on")
-		}
 	}
 }

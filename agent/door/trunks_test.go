@@ -20,9 +20,12 @@ import (
 // TestOverTrunks runs tests of what goes wrong between doors once more, with doors to which one request is a crowd. By its name a
 // site knows that. TestMovesAmidTrouble is not among them: its seeds are for the timing without trunks.
 func TestOverTrunks(t *testing.T) {
+	// These tests simulate hours or send much data. The default tier runs them without trunks only.
+	long := []func(*testing.T){TestBothWaysDoTheSame, TestEngineThinks, TestLargeBodies}
+	runAgain(t, testtier.Size(nil, long)...)
 	runAgain(t,
-		TestAnswerCutShort, TestAnswerIdle, TestBodies, TestBothWaysDoTheSame, TestClientGone, TestEndlessAnswersEnd, TestEngineDeadAgentAlive,
-		TestEngineThinks, TestEventSourceComesAgain, TestInformationalAndTrailers, TestLargeBodies, TestMoveOnRequest, TestNobodyGetsAnothersLogin,
+		TestAnswerCutShort, TestAnswerIdle, TestBodies, TestClientGone, TestEndlessAnswersEnd, TestEngineDeadAgentAlive,
+		TestEventSourceComesAgain, TestInformationalAndTrailers, TestMoveOnRequest, TestNobodyGetsAnothersLogin,
 		TestOwnerCutOffWhileAnswering, TestOwnerKilled, TestOwnerLostWhileAnswering, TestOwnerPauses, TestOwnerRestartAdopts, TestOwnerUnheardHere,
 		TestPinnedConnection, TestPostIsNotSentTwice, TestPostMovesWhenNotSent, TestPostToOwnerCutOff, TestShutdown, TestSlowAnswerIsNotSilence,
 		TestSlowEngineTimesOut, TestStreaming, TestUserReadsNothing,
@@ -160,7 +163,7 @@ func TestAgentTakesNoTrunk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCrowd(t, 30, func(c *crowd) {
 				how(c.line).Store(true)
-				if c.ask(http.MethodPost, 100); c.line.dials.Load() != 1 {
+				if c.ask(http.MethodPost, testtier.Size(10, 100)); c.line.dials.Load() != 1 {
 					t.Errorf("it was dialled %d times", c.line.dials.Load())
 				}
 				how(c.line).Store(false)
@@ -237,7 +240,7 @@ func TestLargeAnswersHaveTheTrunkToThemselves(t *testing.T) {
 }
 
 func TestTrunkAllocatesNothing(t *testing.T) {
-	testtier.SkipUnderRace(t, "the race detector allocates")
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	var line trunkLine
 	p := newPairWith(t, func(c *Config) {
 		dial := c.Peers.DialTrunk
@@ -253,7 +256,7 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 			t.Fatal("no request has taken a trunk")
 		}
 	}
-	if n := testing.AllocsPerRun(2000, func() { v.visit() }); n > 0 {
+	if n := v.allocations(); n > 0 {
 		t.Errorf("%v allocations for a request", n)
 	}
 }

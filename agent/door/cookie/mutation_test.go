@@ -10,13 +10,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestNoChangedCookieIsGood changes a good cookie a million times, in its text and in its bytes, and
+// TestNoChangedCookieIsGood changes a good cookie many times, in its text and in its bytes, and
 // hands it to the sealer. None may open, nor the good one under another name.
 func TestNoChangedCookieIsGood(t *testing.T) {
-	tries := 1_000_000
-	if testtier.Race {
-		tries /= 10
-	}
+	tries := testtier.Size(20_000, 1_000_000)
 	s := testSealer(0, Key{ID: 7, Key: [32]byte{1}}, Key{ID: 6, Key: [32]byte{2}})
 	good, err := s.Seal("usher", Token{Session: [16]byte{1, 2, 3}, Engine: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "shiny"), Issued: time.Unix(1_800_000_000, 0)})
 	if err != nil {

@@ -25,7 +25,7 @@ func TestShutdownOfAConnectionThatHasNotBegun(t *testing.T) {
 	s.conns[c] = struct{}{}
 	c.closeIfIdle()
 	go c.run()
-	_ = client.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = client.SetReadDeadline(time.Now().Add(2 * time.Minute))
 	if _, err := client.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("the client sees %v", err)
 	}

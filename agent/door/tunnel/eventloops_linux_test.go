@@ -14,28 +14,28 @@ const canPoll = true
 
 // An end that reads nothing holds up the other one, and is cut when it makes no progress.
 func TestParkedStalled(t *testing.T) {
+	const timeout = 4 * writeTimeout // It differs from the default, to show that the setting applies.
 	for _, stalled := range []string{"client", "engine"} {
 		t.Run(stalled, func(t *testing.T) {
 			// Only what is polled has our clock: deadlines of sockets know the machine's.
-			onSorts(t, []string{"polled"}, Config{WriteTimeout: 20 * time.Second}, func(f *field) {
+			onSorts(t, []string{"polled"}, Config{WriteTimeout: timeout}, func(f *field) {
 				src, masked := f.engine, false
 				if stalled == "engine" {
 					src, masked = f.browser, true
 				}
-				b := frame(masked, 0x82, make([]byte, 64<<20))
-				_ = src.SetWriteDeadline(time.Now().Add(time.Second))
-				if n, err := src.Write(b); err == nil {
-					f.Fatalf("%d bytes were taken though nobody reads them", n)
+				written := make(chan error, 1)
+				go func() { _, err := src.Write(frame(masked, 0x82, make([]byte, 8<<20))); written <- err }()
+				check := func() {
+					for _, lp := range f.group.loops.loops {
+						lp.checkAll()
+					}
 				}
-				f.clock.pass(19 * time.Second)
-				f.nudge()
-				select {
-				case <-f.done:
-					f.Fatalf("cut too early: %v", f.err)
-				default:
+				if passed := f.endedByTimeout(10*time.Second, check); passed <= timeout {
+					f.Errorf("cut after only %v: %v", passed, f.err)
 				}
-				f.clock.pass(2 * time.Second)
-				f.ended() // the loop looks once a second
+				if <-written == nil {
+					f.Error("the whole frame was taken although nobody reads it")
+				}
 				if !strings.Contains(f.err.Error(), "write to "+stalled) || !errors.Is(f.err, os.ErrDeadlineExceeded) {
 					f.Errorf("ended with %v", f.err)
 				}
@@ -47,8 +47,8 @@ func TestParkedStalled(t *testing.T) {
 // An end that has been reset while it was not being read does not keep the loop busy.
 func TestParkedResetWhileHeldUp(t *testing.T) {
 	onSockets(t, Config{}, func(f *field) {
-		_ = f.engine.SetWriteDeadline(time.Now().Add(500 * time.Millisecond))
-		_, _ = f.engine.Write(frame(false, 0x82, make([]byte, 64<<20)))
+		_ = f.engine.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+		_, _ = f.engine.Write(frame(false, 0x82, make([]byte, 8<<20)))
 		_ = f.engine.(*net.TCPConn).SetLinger(0)
 		f.engine.Close()
 		if strings.HasSuffix(f.Name(), "pumped") {

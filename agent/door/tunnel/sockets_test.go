@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // wrapped is a connection that tells nobody what it wraps but NetConn.
@@ -53,12 +55,12 @@ func sockets(tb testing.TB) (dialled, accepted net.Conn) {
 	return dialled, accepted
 }
 
-// clock can be put forward by hand.
-type clock struct{ atomic.Int64 }
+// clock moves only when the test advances it, so a busy machine cannot make a timeout expire.
+type clock struct{ unixNano atomic.Int64 }
 
-func (c *clock) now() time.Time { return time.Now().Add(time.Duration(c.Load())) }
+func (c *clock) now() time.Time { return time.Unix(0, c.unixNano.Load()) }
 
-func (c *clock) pass(d time.Duration) { c.Add(int64(d)) }
+func (c *clock) pass(d time.Duration) { c.unixNano.Add(int64(d)) }
 
 // field is a tunnel on real sockets.
 type field struct {
@@ -82,10 +84,16 @@ func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
 	for _, sort := range sorts {
 		t.Run(sort, func(t *testing.T) {
 			f := &field{T: t, done: make(chan struct{})}
+			f.clock.unixNano.Store(time.Now().Add(time.Hour).UnixNano()) // Socket deadlines derive from it and must not expire.
 			f.group = Open(f.clock.now)
 			cfg := cfg
 			f.browser, cfg.Client = sockets(t)
 			cfg.Server, f.engine = sockets(t)
+			for _, nc := range []net.Conn{f.browser, cfg.Client, cfg.Server, f.engine} {
+				// With fixed buffers, the amount of data in flight does not depend on how the kernel tunes them.
+				_ = nc.(*net.TCPConn).SetReadBuffer(128 << 10)
+				_ = nc.(*net.TCPConn).SetWriteBuffer(128 << 10)
+			}
 			if sort == "polled" {
 				cfg.Client = shell{cfg.Client, &f.shells}
 			} else {
@@ -94,7 +102,6 @@ func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
 			cfg.End = func(s Stats, err error) { f.stats, f.err = s, err; close(f.done) }
 			for _, nc := range []net.Conn{f.browser, f.engine} {
 				_ = nc.SetDeadline(time.Now().Add(patience))
-				_ = nc.(*net.TCPConn).SetReadBuffer(64 << 10) // so that it is soon full
 			}
 			f.group.Start(cfg, func(tun *Tunnel) { f.Tunnel = tun })
 			fn(f)
@@ -109,8 +116,8 @@ func onSorts(t *testing.T, sorts []string, cfg Config, fn func(f *field)) {
 	}
 }
 
-// patience is how long a test waits for what must come.
-const patience = 20 * time.Second
+// patience is how long a test waits for something that must happen. It only guards against a hang.
+const patience = 2 * time.Minute
 
 // ended waits for the end of the tunnel.
 func (f *field) ended() {
@@ -120,6 +127,24 @@ func (f *field) ended() {
 	case <-time.After(patience):
 		f.group.Close()
 		f.Fatal("the tunnel does not end")
+	}
+}
+
+// endedByTimeout advances the clock in steps until the tunnel has ended, and returns by how much it has advanced.
+// After each step it calls check, which makes the tunnel read the clock.
+func (f *field) endedByTimeout(step time.Duration, check func()) (passed time.Duration) {
+	f.Helper()
+	for hang := time.After(patience); ; passed += step {
+		select {
+		case <-f.done:
+			return passed
+		case <-time.After(10 * time.Millisecond):
+			f.clock.pass(step)
+			check()
+		case <-hang:
+			f.group.Close()
+			f.Fatal("the tunnel does not end")
+		}
 	}
 }
 
@@ -177,7 +202,7 @@ func TestSocketsUnderLoad(t *testing.T) {
 		way := func(from, to net.Conn, masked bool, seed uint64) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			var all []byte
-			for len(all) < 24<<20 {
+			for len(all) < testtier.Size(4<<20, 24<<20) {
 				size := r.IntN(200)
 				if r.IntN(4) == 0 {
 					size = r.IntN(300_000)
@@ -186,7 +211,7 @@ func TestSocketsUnderLoad(t *testing.T) {
 			}
 			full := make(chan struct{}) // nobody takes more
 			work.Go(func() {
-				_ = from.SetWriteDeadline(time.Now().Add(500 * time.Millisecond))
+				_ = from.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 				n, err := from.Write(all)
 				close(full)
 				if err == nil {
@@ -302,6 +327,7 @@ func TestSocketsEnds(t *testing.T) {
 					break
 				}
 			}
+			f.endedByTimeout(linger, f.nudge) // If all writes were taken, no error ends the tunnel.
 		}, ""},
 		{"the group", func(f *field) { f.group.Close() }, ErrClosed.Error()},
 	} {

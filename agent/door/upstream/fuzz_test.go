@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // read is an answer as somebody read it.
@@ -91,8 +92,8 @@ func TestAnswerMutations(t *testing.T) {
 		"A: b\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.0 200\r\n", "2\r\nab\r\n", "0\r\n\r\n", "A: b\r\n\r\n", "\x85", "\xa0", "\"", "204", "304"}
 	starts := []string{"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab", "HTTP/1.0 200 OK\r\nA: b\r\n\r\nab",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n5;x\r\nhello\r\n0\r\nA: b\r\n\r\n", "HTTP/1.1 304 N\r\nContent-Length: 2\r\n\r\n"}
-	accepted := 0
-	for range 50_000 {
+	tries, accepted := testtier.Size(5_000, 50_000), 0
+	for range tries {
 		s := pick(starts)
 		for range 1 + rng.IntN(3) {
 			at := rng.IntN(len(s) + 1)
@@ -103,7 +104,7 @@ func TestAnswerMutations(t *testing.T) {
 			accepted++
 		}
 	}
-	if accepted < 5000 {
+	if accepted < tries/10 {
 		t.Errorf("only %d answers were accepted: the comparison is of little worth", accepted)
 	}
 }

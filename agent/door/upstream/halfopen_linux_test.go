@@ -57,15 +57,19 @@ func TestCheckSilentFindsTheDead(t *testing.T) {
 	if err := <-forgotten; err != nil {
 		t.Skipf("a connection cannot be forgotten here: %v", err)
 	}
-	pool.CheckSilent()
-	pool.CheckSilent()
-	select {
-	case err := <-answered:
-		if err == nil {
-			t.Error("the request was answered by nobody")
+	// The request may not count as waiting yet, so the test checks periodically, as a door does.
+	for hang := time.After(2 * time.Minute); ; {
+		pool.CheckSilent()
+		select {
+		case err := <-answered:
+			if err == nil {
+				t.Error("the request was answered by nobody")
+			}
+			return
+		case <-time.After(10 * time.Millisecond):
+		case <-hang:
+			t.Fatal("the request waits forever on a dead connection")
 		}
-	case <-time.After(10 * time.Second):
-		t.Fatal("the request waits for ever on a connection that is dead")
 	}
 }
 

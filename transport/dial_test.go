@@ -201,11 +201,17 @@ func TestEndedConnectionIsNotPassedOn(t *testing.T) {
 		t.Cleanup(func() { _ = p.Close() })
 		return p
 	}
-	ctx, leave := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	// The handshake waits until the first caller has returned. Otherwise that caller could still take the connection.
+	returned := make(chan struct{})
+	leave := func() { cancel(); <-returned }
 	a, b := open(&leaver{leave: leave}, 'a'), open(transport.System{}, 'b')
 	go func() { _ = b.Run(t.Context()) }()
 	ln, target := b.Listen(transport.ProtoSession), transport.Target{ID: nodeID('b'), Addr: b.Addr().String()}
-	if _, err := a.Dial(ctx, target, transport.ProtoSession); !errors.Is(err, context.Canceled) {
+	_, err := a.Dial(ctx, target, transport.ProtoSession)
+	close(returned)
+	if !errors.Is(err, context.Canceled) {
 		t.Fatalf("dialled: %v, want nobody there to take it", err)
 	}
 	first, err := ln.Accept()
@@ -214,7 +220,7 @@ func TestEndedConnectionIsNotPassedOn(t *testing.T) {
 	}
 	first.Close()
 	go greet(ln)
-	c, err := a.Dial(t.Context(), target, transport.ProtoSession)
+	c, err := a.Dial(within(t, 2*time.Minute), target, transport.ProtoSession)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,16 +69,19 @@ func killUnderLoad(t *testing.T, n int) {
 	l := c.leader("")
 	time.Sleep(2 * time.Second)
 	w := c.write(8, c.others(l), 5*time.Millisecond)
-	time.Sleep(time.Second)
+	time.Sleep(underLoad(time.Second))
 	began := time.Now()
-	go c.crash(l.id)
+	var crashing sync.WaitGroup
+	crashing.Go(func() { c.crash(l.id) })
 	const settle = 5 * time.Millisecond // what was on its way back from the leader arrives
 	took := w.next(began.Add(settle)) + settle
 	t.Logf("%d nodes: the next write was acknowledged %v after the kill", n, took)
 	if most := 60 * time.Millisecond; took > most {
 		t.Errorf("it took %v, want %v", took, most)
 	}
-	time.Sleep(3 * time.Second)
+	time.Sleep(underLoad(3 * time.Second))
+	w.stop()
+	crashing.Wait() // Until then, the group still takes the crashed member for the leader.
 	w.end()
 	c.agree()
 }
@@ -253,7 +256,6 @@ func TestSecondInRank(t *testing.T) {
 // TestLeadersThatCrashAgainAndAgain has two of five machines that die whenever they
 // lead, under load, and that get the central role again and again.
 func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
-	testtier.Slow(t, "takes five times as long under the race detector")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -267,7 +269,7 @@ func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
 			e.watch(c.nodes[i])
 		}
 		sick := all[:2]
-		w := c.write(5, all, 20*time.Millisecond)
+		w := c.write(testtier.Size(2, 5), all, testtier.Size(150*time.Millisecond, 20*time.Millisecond))
 		began, kills := time.Now(), 0
 		for ; time.Since(began) < 25*time.Second; kills++ {
 			l := c.leader("")
@@ -502,7 +504,6 @@ func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
 
 // TestWhoeverLeadsCrashes kills the leader of five as soon as there is one, under load.
 func TestWhoeverLeadsCrashes(t *testing.T) {
-	testtier.Slow(t, "takes five times as long under the race detector")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -515,9 +516,9 @@ func TestWhoeverLeadsCrashes(t *testing.T) {
 			all = append(all, c.nodes[i])
 			e.watch(c.nodes[i])
 		}
-		w := c.write(5, all, 20*time.Millisecond)
+		w := c.write(testtier.Size(2, 5), all, testtier.Size(150*time.Millisecond, 20*time.Millisecond))
 		began, kills := time.Now(), 0
-		for ; time.Since(began) < 35*time.Second; kills++ {
+		for ; time.Since(began) < testtier.Size(15*time.Second, 35*time.Second); kills++ {
 			l := c.leader("")
 			time.Sleep(300 * time.Millisecond)
 			c.crash(l.id)
@@ -530,7 +531,7 @@ func TestWhoeverLeadsCrashes(t *testing.T) {
 		c.agree()
 		t.Logf("%d kills, %d elections by detection, the others by timeouts", kills, len(e.at))
 		// One that has just started has not spoken yet, and is never a majority.
-		if kills < 15 || len(e.at) < 1 {
+		if kills < testtier.Size(6, 15) || len(e.at) < 1 {
 			t.Fatal("too few of them: this test sees nothing")
 		}
 		// Two may come soon after each other: those that were started since the first are not damped.

@@ -23,6 +23,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/consensus/disk"
 	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -549,6 +550,10 @@ type load struct {
 	at    []time.Time // of each acknowledgement
 	lost  []error     // writes of an unknown outcome, or refused
 }
+
+// underLoad returns how long a test lets busy writers run: d in the slow tier, and a tenth of it otherwise. Every write
+// is synced to a real disk, so writes are what these tests spend their time on.
+func underLoad(d time.Duration) time.Duration { return testtier.Size(d/10, d) }
 
 // write starts n writers, which take turns at the given nodes and rest between writes.
 func (c *group) write(n int, at []*member, rest time.Duration) *load {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // TestPaceOfHeartbeats: a leader's are seldom, yet twice within a timeout, and go to all followers together.
@@ -80,7 +82,7 @@ func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 
 // TestFormerLeaderFallsSilent: whoever has lost its lease must not keep the others from electing.
 func TestFormerLeaderFallsSilent(t *testing.T) {
-	for i := range 10 {
+	for i := 0; i < 10; i += testtier.Size(4, 1) {
 		synctest.Test(t, func(t *testing.T) {
 			c, l := settled(t, 5)
 			defer c.stopAll()

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -17,10 +18,11 @@ func TestMovesUnderLoad(t *testing.T) {
 		defer c.stopAll()
 		all := []*member{c.nodes[c.ids[0]], c.nodes[c.ids[1]], c.nodes[c.ids[2]]}
 		w := c.write(32, all, 5*time.Millisecond)
-		time.Sleep(500 * time.Millisecond)
+		time.Sleep(underLoad(500 * time.Millisecond))
 		began, pair := time.Now(), []*member{l, c.others(l)[0]}
 		term := l.store.Status().Term
-		for k := range 10 {
+		moves := testtier.Size[uint64](2, 10)
+		for k := range moves {
 			from, to := pair[k%2], pair[(k+1)%2]
 			if err := from.store.Handover(t.Context(), to.id); err != nil {
 				t.Fatal(err)
@@ -33,8 +35,8 @@ func TestMovesUnderLoad(t *testing.T) {
 		if gap > 150*time.Millisecond {
 			t.Errorf("%v without an acknowledgement", gap)
 		}
-		if now := c.leader("").store.Status().Term; now != term+10 {
-			t.Errorf("%d terms for 10 moves", now-term)
+		if now := c.leader("").store.Status().Term; now != term+moves {
+			t.Errorf("%d terms for %d moves", now-term, moves)
 		}
 		w.end()
 		if n := len(w.lost); n > 0 {

@@ -15,7 +15,7 @@ import (
 // TestAFollowerThatReturns is cut off under writes, and has all of them two seconds after
 // the cut has healed, however long it was away and whoever leads then.
 func TestAFollowerThatReturns(t *testing.T) {
-	testtier.Slow(t, "takes five times as long under the race detector")
+	every := testtier.Size(time.Second, 100*time.Millisecond)
 	for _, c := range []struct {
 		name  string
 		away  time.Duration
@@ -23,10 +23,10 @@ func TestAFollowerThatReturns(t *testing.T) {
 		moves bool          // the leader changes meanwhile
 		fails bool          // Raft's dials fail at once; else they hang
 	}{
-		{"after 75 seconds", 75 * time.Second, 100 * time.Millisecond, false, false},
-		{"after 75 seconds of errors", 75 * time.Second, 100 * time.Millisecond, false, true},
-		{"after an hour", time.Hour, time.Minute, false, false},
-		{"to another leader", 75 * time.Second, 100 * time.Millisecond, true, true},
+		{"after 75 seconds", 75 * time.Second, every, false, false},
+		{"after 75 seconds of errors", 75 * time.Second, every, false, true},
+		{"after a long time", testtier.Size(5*time.Minute, time.Hour), time.Minute, false, false},
+		{"to another leader", 75 * time.Second, every, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { cutOffAndReturn(t, c.away, c.every, c.moves, c.fails) })
@@ -44,7 +44,7 @@ func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool)
 		if _, err := l.store.Apply(t.Context(), put(fmt.Sprintf("row-%d", k))); err != nil {
 			t.Fatal(err)
 		}
-		if moves && k == 100 {
+		if moves && k == int(10*time.Second/every) {
 			if err := l.store.Handover(t.Context(), other.id); err != nil {
 				t.Fatal(err)
 			}

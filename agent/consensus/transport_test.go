@@ -51,14 +51,17 @@ func TestVotesOverConnectionsThatAreGone(t *testing.T) {
 		c.start(other.id)
 		time.Sleep(12 * time.Second)
 		w := c.write(8, c.others(l), 5*time.Millisecond)
-		time.Sleep(time.Second)
+		time.Sleep(underLoad(time.Second))
 		began := time.Now()
-		go c.crash(l.id)
+		var crashing sync.WaitGroup
+		crashing.Go(func() { c.crash(l.id) })
 		took := w.next(began.Add(5*time.Millisecond)) + 5*time.Millisecond
 		if t.Logf("the next write was acknowledged %v after the kill", took); took > 150*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
-		time.Sleep(3 * time.Second)
+		time.Sleep(underLoad(3 * time.Second))
+		w.stop()
+		crashing.Wait() // Until then, the group still takes the crashed member for the leader.
 		w.end()
 	})
 }

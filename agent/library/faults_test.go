@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -369,8 +370,9 @@ func TestPastVersionsOnANewDisk(t *testing.T) {
 	})
 }
 
-// TestManyFiles publishes as many files as can take effect together.
+// TestManyFiles publishes many files at once: in the slow tier, as many as can take effect together.
 func TestManyFiles(t *testing.T) {
+	files := testtier.Size(200, fsm.MaxPublished)
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, other := c.machine(1), c.machine(2)
@@ -378,12 +380,12 @@ func TestManyFiles(t *testing.T) {
 		other.start(c)
 		c.carriers(2)
 		var pairs []string
-		for i := range fsm.MaxPublished {
+		for i := range files {
 			path := fmt.Sprintf("%d/%d", i%10, i)
 			pairs = append(pairs, path, "text "+path)
 		}
 		out, err := m.publish(pairs...)
-		if err != nil || len(out.Nodes) != 2 || out.Files != fsm.MaxPublished {
+		if err != nil || len(out.Nodes) != 2 || out.Files != files {
 			t.Fatalf("%+v, %v", out, err)
 		}
 		c.eventually(time.Minute, "all files on the other node", func() bool {
@@ -397,9 +399,10 @@ func TestManyFiles(t *testing.T) {
 	})
 }
 
-// TestLargeFile: memory does not grow with the size of a file.
+// TestLargeFile replicates a large file. In the slow tier, the file is much larger than the allowed growth of the heap,
+// which shows that no node holds it in memory.
 func TestLargeFile(t *testing.T) {
-	const size = 300 << 20
+	size := testtier.Size[int64](8<<20, 300<<20)
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, other := c.machine(1), c.machine(2)

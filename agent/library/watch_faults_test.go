@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -190,6 +191,7 @@ func TestIgnoredFileWhereARunWrites(t *testing.T) {
 
 // TestRefusedFilesRest: files that the library does not take are tried less and less often.
 func TestRefusedFilesRest(t *testing.T) {
+	testtier.Slow(t, "it retries 16 files for 13 minutes of fake time")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		all[0].write("reports/a", "one")
@@ -330,6 +332,7 @@ func TestQuotaOfAFolder(t *testing.T) {
 
 // TestRoomOfSaves: only versions that are kept take room.
 func TestRoomOfSaves(t *testing.T) {
+	testtier.Slow(t, "it scans two folders for half an hour of fake time")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		for i := range 30 {
@@ -510,6 +513,7 @@ func TestBadNameWhereARunWrites(t *testing.T) {
 
 // TestSlowRemoval: a folder that is deleted file by file is asked about, too.
 func TestSlowRemoval(t *testing.T) {
+	testtier.Slow(t, "it replicates and removes 200 files one by one")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -530,6 +534,7 @@ func TestSlowRemoval(t *testing.T) {
 
 // TestAnswerHoldsOnce: the next time that many files are gone somebody is asked again.
 func TestAnswerHoldsOnce(t *testing.T) {
+	testtier.Slow(t, "it scans folders with 60 files for many minutes of fake time")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]

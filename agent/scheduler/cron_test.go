@@ -311,8 +311,7 @@ func compareWithOracle(t *testing.T, zone *time.Location, begin, end time.Time) 
 }
 
 func TestCronAgainstOracle(t *testing.T) {
-	testtier.Slow(t, "some ten seconds")
-	for _, name := range []string{
+	all := []string{
 		"UTC", "Europe/Berlin", "Europe/London", "America/New_York", "America/Sao_Paulo", "Asia/Kolkata",
 		"Australia/Lord_Howe", // moves by half an hour
 		"Africa/Casablanca",   // twice around Ramadan
@@ -320,15 +319,16 @@ func TestCronAgainstOracle(t *testing.T) {
 		"Asia/Beirut",         // at midnight, northern hemisphere
 		"Antarctica/Troll",    // by two hours
 		"Pacific/Chatham",     // at a quarter to
-	} {
+	}
+	for _, name := range testtier.Size([]string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"}, all) {
 		t.Run(name, func(t *testing.T) {
 			zone, err := time.LoadLocation(name)
 			if err != nil {
 				t.Fatal(err)
 			}
 			y := func(y int) time.Time { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC) }
-			compareWithOracle(t, zone, y(2024), y(2028))
-			compareWithOracle(t, zone, y(2040), y(2042)) // by rule: tables end in 2037
+			compareWithOracle(t, zone, y(2024), y(testtier.Size(2025, 2028)))
+			compareWithOracle(t, zone, y(2040), y(testtier.Size(2041, 2042))) // by rule: tables end in 2037
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -267,7 +268,7 @@ func (m *model) restore() {
 // TestPlansAreAccepted tries random tasks, people and workers: what a plan says is never refused, and in the end all
 // runs are over.
 func TestPlansAreAccepted(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testtier.Size[uint64](4, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				m := newModel(t, seed)

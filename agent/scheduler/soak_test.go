@@ -19,15 +19,14 @@ import (
 
 var (
 	soakSeed        = flag.Uint64("soak.seed", 1, "what the soak's tasks and faults are drawn from")
-	soakOccurrences = flag.Int("soak.occurrences", 10_000, "how many occurrences of a thousand tasks the soak brings due")
+	soakOccurrences = flag.Int("soak.occurrences", testtier.Size(1_000, 10_000), "how many occurrences become due during the soak")
 )
 
-// TestSoak: a thousand tasks on five nodes, in fake time. The leader is killed, cut off or paused every 20 s, workers
-// are killed at every step, and clocks are set wrong. Each occurrence has exactly one terminal record, no two runs of a
-// task overlap, nothing runs without a committed start, starts are late by seconds at most, and what does
-// not succeed has a fault to show for it. scripts/soak.sh runs it at length.
+// TestSoak runs a hundred tasks (a thousand in the slow tier) on five nodes, in fake time. The leader is killed, cut off
+// or paused every 20 s, workers are killed at every step, and clocks are set wrong. Each occurrence must have exactly one
+// terminal record, runs of a task must not overlap, nothing may run without a committed start, starts may be late by
+// seconds at most, and every failure must be explained by a fault. scripts/soak.sh runs it for longer.
 func TestSoak(t *testing.T) {
-	testtier.Slow(t, "some twenty seconds")
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, *soakSeed, 5)
 		s := newSoak(t, w)
@@ -35,7 +34,7 @@ func TestSoak(t *testing.T) {
 		w.c.must(&fsm.SetSetting{Key: "scheduler.parallel", Value: "64"})
 		w.c.must(&fsm.SetSetting{Key: "scheduler.history_total", Value: "1000000"})
 		s.begin = time.Now()
-		s.duties = randomTasks(*soakSeed, 1000, s.begin)
+		s.duties = randomTasks(*soakSeed, testtier.Size(100, 1000), s.begin)
 		s.end = putSoakTasks(s.duties, *soakOccurrences, s.begin)
 		for _, d := range s.duties {
 			w.duties[d.task.Name] = d

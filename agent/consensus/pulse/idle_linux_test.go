@@ -21,31 +21,28 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// idleTime is given by scripts/bench.sh pulse: nothing else must run while it is measured.
-var idleTime = flag.Duration("idle", 0, "how long TestIdleCost measures; 0: not at all")
+// idleTime is set by scripts/bench.sh pulse --idle.
+var idleTime = flag.Duration("idle", 30*time.Second, "how long BenchmarkGoalIdleCost measures")
 
 // idleGoal is what a node of five may spend on the pulse while nothing happens: a share
 // of one core.
 const idleGoal = 0.002
 
-// TestIdleCost runs five hubs over TLS on loopback and takes the processor time of the whole
-// process, TLS and kernel included.
-func TestIdleCost(t *testing.T) {
-	if *idleTime <= 0 {
-		t.Skip("by hand: scripts/bench.sh pulse measures it")
-	}
+// BenchmarkGoalIdleCost runs five hubs over TLS on loopback and measures the CPU time of the whole
+// process, including TLS and the kernel.
+func BenchmarkGoalIdleCost(b *testing.B) {
 	const n = 5
-	conf := selfSigned(t)
+	conf := selfSigned(b)
 	lns, addrs := make([]net.Listener, n), map[peer.ID]string{}
 	all := ids("abcde")
 	for i, id := range all {
-		ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+		ln, err := new(net.ListenConfig).Listen(b.Context(), "tcp", "127.0.0.1:0")
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		lns[i], addrs[id] = tls.NewListener(ln, conf), ln.Addr().String()
 	}
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(b.Context())
 	var wg sync.WaitGroup
 	hubs := make([]*Hub, n)
 	for i, id := range all {
@@ -72,7 +69,7 @@ func TestIdleCost(t *testing.T) {
 		})
 		wg.Go(func() {
 			if err := hubs[i].Run(ctx); err != nil {
-				t.Error(err)
+				b.Error(err)
 			}
 		})
 	}
@@ -88,37 +85,39 @@ func TestIdleCost(t *testing.T) {
 		}
 		return true
 	}
-	for end := time.Now().Add(20 * time.Second); !connected(); {
+	for end := time.Now().Add(time.Minute); !connected(); {
 		if time.Now().After(end) {
-			t.Fatal("the servers do not reach each other")
+			b.Fatal("the servers do not reach each other")
 		}
 		<-time.After(10 * time.Millisecond)
 	}
-	before, began := processorTime(t), time.Now()
+	before, began := processorTime(b), time.Now()
 	<-time.After(*idleTime)
-	spent := float64(processorTime(t)-before) / float64(time.Since(began)) / n
+	spent := float64(processorTime(b)-before) / float64(time.Since(began)) / n
 	fmt.Printf("pulse of five idle nodes over %v: %.3f %% of a core on each, goal %.1f %%\n", *idleTime, 100*spent, 100*idleGoal)
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(100*spent, "%core/node")
 	if spent > idleGoal {
-		t.Error("the goal is missed")
+		b.Error("the goal is missed")
 	}
 	if !connected() {
-		t.Error("connections were lost meanwhile")
+		b.Error("connections were lost meanwhile")
 	}
 }
 
 // processorTime is getrusage(2), user and system.
-func processorTime(t *testing.T) time.Duration {
+func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-func selfSigned(t *testing.T) *tls.Config {
+func selfSigned(b *testing.B) *tls.Config {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "pulse"},
@@ -126,7 +125,7 @@ func selfSigned(t *testing.T) *tls.Config {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, // what is checked costs at the start alone

@@ -15,12 +15,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // TestPowerCuts cuts the power at each step: what was not synced by then is half there afterwards. Every version that was
 // promised is still here, and what readers see is whole.
 func TestPowerCuts(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range testtier.Size[uint64](3, 10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			powerCuts(t, rand.New(rand.NewPCG(seed, 2)))

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 var when = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -300,7 +301,7 @@ type crash struct{}
 // TestCrashes ends the process at each step of random publications, while others write too. Afterwards every version gets
 // in place, readers have only seen whole ones, and nothing that others wrote is gone.
 func TestCrashes(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testtier.Size[uint64](4, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			crashes(t, rand.New(rand.NewPCG(seed, 1)), seed%4 == 3)

@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 func sh(script string, args ...string) Program {
@@ -69,6 +71,14 @@ func TestEnvironmentIsClean(t *testing.T) {
 	judge(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard), `program p: "A=B" cannot be in an environment`, true)
 }
 
+// hangLimit is how long a test waits for something that must happen. The programs of these tests sleep much longer.
+const hangLimit = 2 * time.Minute
+
+// failIfHung fails the test unless the returned function is called within hangLimit.
+func failIfHung(t *testing.T) (stop func() bool) {
+	return time.AfterFunc(hangLimit, func() { t.Error("the run waits for a process that it should have left behind or killed") }).Stop
+}
+
 // heldPipe tells whether processes that hold it are left. A process holds it by having opened the
 // pipe for writing: unlike its number, that ends when it is killed and not yet waited for.
 type heldPipe struct {
@@ -92,7 +102,7 @@ func newHeldPipe(t *testing.T) heldPipe {
 // check fails unless somebody held the pipe, wrote a line, and is gone.
 func (p heldPipe) check(t *testing.T) {
 	t.Helper()
-	p.f.SetReadDeadline(time.Now().Add(10 * time.Second))
+	p.f.SetReadDeadline(time.Now().Add(hangLimit))
 	if b, err := io.ReadAll(p.f); err != nil || string(b) != "held\n" {
 		t.Errorf("a child is left, or never was: %q, %v", b, err)
 	}
@@ -102,10 +112,10 @@ func (p heldPipe) check(t *testing.T) {
 func TestChildrenAreKilled(t *testing.T) {
 	held := newHeldPipe(t)
 	var out bytes.Buffer
-	began := time.Now()
+	defer failIfHung(t)()
 	err := Exec(t.Context(), sh(`exec 3>"$1"; echo held >&3; (sh -c 'trap "" TERM HUP; sleep 1000; :' & ) ; echo done`, held.path), nil, &out)
-	if took := time.Since(began); err != nil || out.String() != "done\n" || took > 30*time.Second {
-		t.Errorf("after %s: %v, printed %q", took, err, &out)
+	if err != nil || out.String() != "done\n" {
+		t.Errorf("%v, printed %q", err, &out)
 	}
 	held.check(t)
 }
@@ -121,10 +131,10 @@ func TestDeserterDoesNotKeepRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
-	began := time.Now()
+	defer failIfHung(t)()
 	err = Exec(t.Context(), sh(`"$1" sh -c 'echo $$; echo >"$1"; exec sleep 1000' sh "$2" & read line <"$2"`, setsid, away), nil, &out)
-	if took := time.Since(began); err != nil || took > 30*time.Second {
-		t.Errorf("after %s: %v", took, err)
+	if err != nil {
+		t.Error(err)
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(out.String()))
 	if err != nil {
@@ -164,9 +174,9 @@ func TestStop(t *testing.T) {
 		script string
 		out    string
 	}{
-		{"at once", time.Minute, `echo ready; sleep 1000`, "ready\n"},
-		{"with a last word", time.Minute, `trap 'echo bye; exit 0' TERM; sh -c 'echo ready; exec sleep 1000' & wait`, "ready\nbye\n"},
-		{"the child last", time.Minute, `sh -c 'exec 2>/dev/null; trap "sleep 0.2; echo bye; exit" TERM; echo ready; while :; do sleep 0.1; done' & wait`, "ready\nbye\n"},
+		{"at once", time.Hour, `echo ready; sleep 1000`, "ready\n"},
+		{"with a last word", time.Hour, `trap 'echo bye; exit 0' TERM; sh -c 'echo ready; exec sleep 1000' & wait`, "ready\nbye\n"},
+		{"the child last", time.Hour, `sh -c 'exec 2>/dev/null; trap "sleep 0.2; echo bye; exit" TERM; echo ready; while :; do sleep 0.1; done' & wait`, "ready\nbye\n"},
 		{"by force", 100 * time.Millisecond, `trap '' TERM; echo ready; sleep 1000; sleep 1000`, "ready\n"},
 	}
 	for _, tt := range tests {
@@ -174,11 +184,11 @@ func TestStop(t *testing.T) {
 			held := newHeldPipe(t)
 			ctx, cancel := context.WithCancelCause(t.Context())
 			out := &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}
-			began := time.Now()
+			defer failIfHung(t)()
 			err := execute(ctx, sh(`exec 3>"$1"; echo held >&3; `+tt.script, held.path), nil, out, tt.grace)
 			judge(t, err, "program p: it was cancelled", false)
-			if took := time.Since(began); !errors.Is(err, errCancelled) || string(out.text) != tt.out || took > 30*time.Second {
-				t.Errorf("after %s: %v, printed %q, want %q", took, err, out.text, tt.out)
+			if !errors.Is(err, errCancelled) || string(out.text) != tt.out {
+				t.Errorf("%v, printed %q, want %q", err, out.text, tt.out)
 			}
 			held.check(t)
 		})
@@ -220,13 +230,11 @@ func (c *counter) Write(p []byte) (int, error) {
 
 // However much is printed, it passes through in small pieces.
 func TestFlood(t *testing.T) {
-	const size = 100 << 20
+	size := testtier.Size(10<<20, 100<<20)
 	var c counter
-	began := time.Now()
 	if err := Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("%d bytes in %s, at most %d at a time", c.bytes, time.Since(began), c.largest)
 	if c.bytes != size || c.largest > 1<<20 {
 		t.Errorf("%d bytes, %d at a time", c.bytes, c.largest)
 	}

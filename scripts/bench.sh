@@ -10,6 +10,9 @@ help() {
 bench.sh: measure usher on this machine
 
 Usage:
+  bench.sh goals [PACKAGE...]
+      the speed and memory goals of single packages: runs every Go benchmark named BenchmarkGoal* once, one package
+      at a time; a few minutes. PACKAGE is a directory such as agent/door
   bench.sh footprint [--idle DURATION] [--restarts N]
       what one idle agent costs: memory, processor, size of the binary, and the time from its start until it
       knows a leader
@@ -59,7 +62,7 @@ Usage:
   bench.sh pulse [--idle DURATION]
       processor time of the pulse between five idle servers, over TLS
 
-  --markdown   print Markdown (not of the last three)
+  --markdown   print Markdown (not for goals, state, waiters and pulse)
 
 Needs Go and Linux. rsync and OpenSSH are those that are installed. etcd, HAProxy, nginx and Caddy are those on PATH; else
 Debian's packages are downloaded and unpacked into ${XDG_CACHE_HOME:-~/.cache}/usher-bench, and nothing is
@@ -72,15 +75,36 @@ Exit codes: 0 all goals reached, 1 one missed or the run failed, 2 usage.
 TEXT
 }
 
-# tests PACKAGE TEST FLAG VALUE PATTERN [--FLAG VALUE]: a measurement that is a test of a package. Lines with the
-# pattern are its result.
-tests() {
-  local package=$1 test=$2 flag=$3 value=$4 pattern=$5
+# benchmark PACKAGE NAME FLAG VALUE PATTERN [--FLAG VALUE] runs one Go benchmark with a flag, and prints the lines of
+# its output that match the pattern.
+benchmark() {
+  local package=$1 name=$2 flag=$3 value=$4 pattern=$5
   shift 5
   [ $# = 0 ] || { [ $# = 2 ] && [ "$1" = "--$flag" ]; } || { help >&2 && exit 2; }
   CGO_ENABLED=0 go test -c -o "$work/test" "$package"
-  "$work/test" -test.v -test.run "^$test\$" "-$flag" "${2:-$value}" >"$work/out" || { cat "$work/out" && exit 1; }
+  "$work/test" -test.v -test.run '^$' -test.bench "^$name\$" -test.benchtime 1x "-$flag" "${2:-$value}" >"$work/out" ||
+    { cat "$work/out" && exit 1; }
   grep -E "$pattern|SKIP" "$work/out"
+}
+
+# goals [PACKAGE...] runs the BenchmarkGoal* benchmarks of the given packages, or of all that have one. It continues
+# after a failure, and fails at the end.
+goals() {
+  local packages package failed=()
+  if [ $# = 0 ]; then
+    mapfile -t packages < <(grep -rl --include='*_test.go' '^func BenchmarkGoal' -- */ | xargs -r -n 1 dirname | sort -u)
+  else
+    packages=("$@")
+  fi
+  [ ${#packages[@]} != 0 ] || { printf 'bench.sh: no package has a BenchmarkGoal* benchmark\n' >&2 && exit 1; }
+  for package in "${packages[@]}"; do
+    grep -qs '^func BenchmarkGoal' -- "$package"/*_test.go ||
+      { printf 'bench.sh: %s has no BenchmarkGoal* benchmark; see bench.sh --help\n' "$package" >&2 && exit 2; }
+  done
+  for package in "${packages[@]}"; do
+    CGO_ENABLED=0 go test -v -run '^$' -bench '^BenchmarkGoal' -benchtime 1x "./$package" || failed+=("$package")
+  done
+  [ ${#failed[@]} = 0 ] || { printf 'bench.sh: a goal was missed or a benchmark failed in: %s\n' "${failed[*]}" >&2 && exit 1; }
 }
 
 # state runs two processes, so that the second one's memory is that of a restore.
@@ -129,13 +153,14 @@ measure() {
 case " ${*:---help} " in *" -h "* | *" --help "*) help && exit ;; esac
 [ "$(uname -s)" = Linux ] || { printf 'bench.sh: this needs Linux\n' >&2 && exit 1; }
 ulimit -n "$(ulimit -Hn)"
+export USHER_TESTS=slow,e2e # no test tier may skip or shrink a measurement
 work=$(mktemp -d) libraries='' found='' binary='' tree=''
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 case $1 in
-  state) "$@" ;;
-  pulse) tests ./agent/consensus/pulse TestIdleCost idle 30s 'idle nodes' "${@:2}" ;;
-  waiters) tests ./agent/admin TestManyWaiters waiters 10000 'TestManyWaiters/.*:' "${@:2}" ;;
+  goals | state) "$@" ;;
+  pulse) benchmark ./agent/consensus/pulse BenchmarkGoalIdleCost idle 30s 'idle nodes' "${@:2}" ;;
+  waiters) benchmark ./agent/admin BenchmarkGoalManyWaiters waiters 10000 'B/waiter' "${@:2}" ;;
   *) measure "$@" ;;
 esac

@@ -4,7 +4,7 @@
 #
 #   ./scripts/soak.sh scheduler                       1,000 tasks and 100,000 occurrences: two to
 #                                                     four minutes on one core
-#   ./scripts/soak.sh scheduler --occurrences 10000   as many as with each change
+#   ./scripts/soak.sh scheduler --occurrences 10000   as many as in the slow test tier
 #   ./scripts/soak.sh scheduler --seeds 5 --seed 11   seeds 11 to 15, one after the other
 #
 # Progress is printed, then the figures of each seed. The output of a seed that fails is kept
@@ -34,7 +34,7 @@ done
 
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
-export CGO_ENABLED=0
+export CGO_ENABLED=0 USHER_TESTS=slow # the slow tier selects the full number of tasks
 go test -c -o "$tmp/soak" ./agent/scheduler
 
 failed=0

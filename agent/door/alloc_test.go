@@ -302,7 +302,7 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 			own.Application = ApplicationSettings{Name: "own", Hosts: []string{"*.example/doc/", "app/doc/"}, StripPrefix: true}
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 		}
-		settings.Compress = i == 6 // for a client that takes none
+		settings.Compress = i == 6                  // for a client that takes none
 		t.Run(strconv.Itoa(i), func(t *testing.T) { // The doors of one case stop before the next case is measured.
 			p := newPairWith(t, func(c *Config) { c.Settings = func() *Settings { return settings } })
 			for at, where := range []string{"remote", "local"} {

@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/consensus"
 	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/internal/certs"
 	"github.com/ushercluster/usher/agent/internal/egress"
@@ -344,6 +345,15 @@ func (a *Agent) Status() consensus.Status {
 
 // View is the state as this node has it now.
 func (a *Agent) View() fsm.View { return a.node.View() }
+
+// Directory returns the nodes and engines that the door knows now, or nil if it has no state yet. The door's settings,
+// rules and keys are at least as new as the directory's revision. The caller must not modify the result.
+func (a *Agent) Directory() *door.Directory {
+	if r := a.running.Load(); r != nil {
+		return r.projection.Directory()
+	}
+	return nil
+}
 
 // Close gives back what New opened. It is needed only when Run is not called.
 func (a *Agent) Close() error { return a.teardown.unwind(nil) }

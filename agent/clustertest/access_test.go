@@ -10,6 +10,7 @@ import (
 
 // TestWhoOpenedWhat: any node tells what users did at all doors, also after a restart, and names the nodes that it could not ask.
 func TestWhoOpenedWhat(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := knownUsers(t)
 		client := c.Node(1).API()
@@ -55,7 +56,7 @@ func TestWhoOpenedWhat(t *testing.T) {
 		}
 
 		set(t, c.Node(1), "audit.access_keep", "0s")
-		time.Sleep(time.Second)
+		c.Settle()
 		get(t, c.Browser(), c.Node(1).Door()+"/doc/sales")
 		time.Sleep(3 * time.Second)
 		if got := list(api.AccessFilter{Since: "4s"}, 0); len(got) != 0 {

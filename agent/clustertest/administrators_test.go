@@ -96,6 +96,7 @@ const console = "http://localhost:14748"
 // TestAdministratorsSignIn: one signs in at a follower's console, changes a setting there, and has no rights any more once the
 // provider says that she is out of the group.
 func TestAdministratorsSignIn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
 		const door = "http://localhost:8080"
@@ -119,8 +120,7 @@ func TestAdministratorsSignIn(t *testing.T) {
 		} {
 			set(t, c.Node(1), key, value)
 		}
-		c.WaitSame()
-		time.Sleep(2 * time.Second) // doors take their settings, and keys for passes
+		c.Settle()
 
 		central := c.WaitCentral()
 		follower, other := c.Node(1), c.Node(2)

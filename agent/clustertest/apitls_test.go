@@ -47,6 +47,7 @@ func writeCertificate(t *testing.T, cert, key, addr string, serial int64) {
 // TestAPITakesRenewedCertificates replaces the admin API's files while it runs, and signs in over
 // TLS.
 func TestAPITakesRenewedCertificates(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var cert, key string
 		c := New(t, 1, func(n *Node) {

@@ -29,6 +29,7 @@ func ask(t *testing.T, c *Cluster, at *Node, host, path string) (status int, nod
 // TestApplications: an application that is added on one node is served by every door, on its own engines, without seats of
 // the license and with documents of its own, and can be closed.
 func TestApplications(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) {
 			if n.Name == "n3" {
@@ -48,8 +49,7 @@ func TestApplications(t *testing.T) {
 		if _, err := client.ApplyLicense(ctx, api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\nSESSION_CALS;1"}); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		for i := range 6 {
 			if status, node, code := ask(t, c, c.Node(1+i%3), "wiki.example", "/doc/sales"); status != http.StatusOK || node != "n3" {
 				t.Errorf("the application: %d %s on %q", status, code, node)
@@ -60,7 +60,7 @@ func TestApplications(t *testing.T) {
 				t.Errorf("user %d of the default application: %d %s on %q", i+1, status, code, node)
 			}
 		}
-		time.Sleep(2 * time.Second) // load reports
+		c.Settle()
 		sessions, err := c.Node(2).API().Sessions(ctx, api.SessionFilter{Document: "wiki:sales"})
 		if err != nil || len(sessions.Items) != 6 || sessions.Items[0].Application != "wiki" {
 			t.Errorf("sessions: %+v, %v", sessions.Items, err)
@@ -77,8 +77,7 @@ func TestApplications(t *testing.T) {
 		if _, err := client.PutApplication(ctx, "wiki", spec); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		if status, _, code := ask(t, c, c.Node(2), "wiki.example", "/doc/sales"); status != http.StatusServiceUnavailable || code != "maintenance" {
 			t.Errorf("in maintenance: %d %s", status, code)
 		}

@@ -58,6 +58,7 @@ func assertionChanges() []change {
 
 // TestTokensForEngines: every door signs with the same keys, which are made when they are needed and go when they are not.
 func TestTokensForEngines(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		ctx, client := t.Context(), c.Node(1).API()
@@ -69,8 +70,7 @@ func TestTokensForEngines(t *testing.T) {
 		if _, err := client.PutApplication(ctx, "grafana", spec); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(5 * time.Second)
-		c.WaitSame()
+		c.Settle()
 		first := ""
 		for i := range 3 {
 			text := publicKeys(t, c.Node(1+i), c.Browser())
@@ -95,9 +95,8 @@ func TestTokensForEngines(t *testing.T) {
 		if err := client.RemoveApplication(ctx, "grafana"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Second)
-		if n := len(c.Node(1).Agent.View().Secrets("assertion-key/")); n != 0 {
-			t.Errorf("%d keys that nobody needs", n)
-		}
+		c.Eventually(2*time.Second, "removal of the keys that nobody needs", func() bool {
+			return len(c.Node(1).Agent.View().Secrets("assertion-key/")) == 0
+		})
 	})
 }

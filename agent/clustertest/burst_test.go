@@ -36,6 +36,7 @@ func (b *bench) land(users int, path string) map[string]int {
 // before, and yet no engine gets much more than its share. Load reports come at their
 // own times, so the moments of the bursts differ.
 func TestBurstLandsEvenly(t *testing.T) {
+	t.Parallel()
 	const users, least, most = 120, 34, 46 // a third, give or take 15 %
 	bursts := []struct {
 		name  string
@@ -72,6 +73,7 @@ func TestBurstLandsEvenly(t *testing.T) {
 // TestOneDoorFillsAllEngines: steady load that comes through one door is not kept
 // away from the engine beside it, nor kept on it.
 func TestOneDoorFillsAllEngines(t *testing.T) {
+	t.Parallel()
 	const users = 300
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, 3)

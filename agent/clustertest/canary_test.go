@@ -91,7 +91,7 @@ func sendSecret(t *testing.T, c *Cluster, client *api.Client) {
 // TestCanaries plants secrets by every way in and looks for them in all that an agent writes: Raft's
 // log, snapshots, the copy of the state, backups, logs, the debug pages and the API's answers.
 func TestCanaries(t *testing.T) {
-	testtier.Slow(t, "it looks through a hundred MB byte by byte")
+	testtier.Slow(t, "it searches 100 MB of files and answers for secrets")
 	const engineSecret, query, bearer, open = "canary-of-the-engine-5150", "canary-in-a-query-5151", "canary-of-a-user-5152", "canary-that-is-no-secret"
 	synctest.Test(t, func(t *testing.T) {
 		var written everything
@@ -119,7 +119,7 @@ func TestCanaries(t *testing.T) {
 		must(err)
 		join, err := client.CreateJoinToken(t.Context(), api.JoinTokenSpec{})
 		must(err)
-		time.Sleep(time.Second) // the settings are felt
+		c.Settle()
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.Door()+"/doc/sales?access_token="+query, nil)
 		must(err)
 		req.Header.Set("Authorization", "Bearer "+bearer)

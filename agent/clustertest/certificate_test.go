@@ -87,6 +87,7 @@ func (c *Cluster) load(users int, pause time.Duration, doors ...*Node) (stop fun
 // TestCertificatesRenewThemselves: by four fifths of their life all nodes have new ones, and
 // nobody notices.
 func TestCertificatesRenewThemselves(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clock later
 		c := New(t, 3, clock.use)
@@ -116,6 +117,7 @@ func (l *later) now() time.Time { return time.Now().Add(time.Duration(l.ahead.Lo
 // TestAClusterThatWasOffForMonths comes up by itself: every server renews its own certificate from
 // the sealed CA before it talks to anybody.
 func TestAClusterThatWasOffForMonths(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clock later
 		c := New(t, 3, clock.use)
@@ -140,6 +142,8 @@ func TestAClusterThatWasOffForMonths(t *testing.T) {
 // TestCertificateByAWrongClock: a machine whose clock is 25 days ahead renews its certificate, and
 // the others still take it, also when the clock has been set.
 func TestCertificateByAWrongClock(t *testing.T) {
+	testtier.Slow(t, "it simulates four minutes of three nodes")
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clock later
 		c := New(t, 3, func(n *Node) {
@@ -179,7 +183,8 @@ func TestCertificateByAWrongClock(t *testing.T) {
 // passes, so that they and the certificates are renewed. No request fails, and in the end the old CA's
 // word is worth nothing.
 func TestKeysChangeUnderLoad(t *testing.T) {
-	testtier.Slow(t, "ten thousand requests")
+	testtier.Slow(t, "it sends ten thousand requests")
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clock later
 		c := New(t, 4, clock.use, func(n *Node) {
@@ -249,6 +254,7 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 
 // TestTheCAWaitsForWhoIsAway: a node that is off holds the replacement up, and then follows.
 func TestTheCAWaitsForWhoIsAway(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.Eventually(10*time.Second, "all certificates told", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
@@ -270,6 +276,7 @@ func TestTheCAWaitsForWhoIsAway(t *testing.T) {
 // TestARemovedServerLearnsNothingMore: its connections end everywhere within two seconds, and what
 // it has seen of the keys opens nothing that comes.
 func TestARemovedServerLearnsNothingMore(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		gone := c.Node(3)
@@ -305,6 +312,7 @@ func TestARemovedServerLearnsNothingMore(t *testing.T) {
 // TestARemovedNodeIsCutOff: connections that somebody holds open with a member's certificate end on
 // every node within two seconds of its removal, and there are no new ones.
 func TestARemovedNodeIsCutOff(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		gone := c.Node(3)
@@ -376,6 +384,7 @@ func isCode(err error, code fsm.Code) bool {
 // TestRevokedEverywhere: a token that was revoked at one node is refused by all others at once, not
 // with the leader's next word to them.
 func TestRevokedEverywhere(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
 		client := func(n *Node, token string) *api.Client {

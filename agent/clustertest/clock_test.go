@@ -16,6 +16,7 @@ import (
 // TestTasksFollowTheStatesClock: the central node's clock is twenty seconds off, which is too little for it to give the
 // role up. Tasks run by the time that the state goes by, the median of the clocks.
 func TestTasksFollowTheStatesClock(t *testing.T) {
+	t.Parallel()
 	for _, off := range []time.Duration{20 * time.Second, -20 * time.Second} {
 		t.Run(off.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -31,10 +32,11 @@ func TestTasksFollowTheStatesClock(t *testing.T) {
 				if _, err := central.API().PutTask(t.Context(), "t", spec); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(5*every + every/2)
+				turns := testtier.Size(2, 5)
+				time.Sleep(time.Duration(turns)*every + every/2)
 				all := central.Agent.View().Occurrences("t")
-				if len(all) != 5 || c.Central() != central {
-					t.Errorf("%d due times in five turns", len(all))
+				if len(all) != turns || c.Central() != central {
+					t.Errorf("%d due times in %d turns", len(all), turns)
 				}
 				for _, o := range all {
 					if late := o.Claimed.Time().Sub(o.Due.Time()); late > time.Second || o.State != fsm.OccurrenceSucceeded {
@@ -65,7 +67,8 @@ func (w *wrongClock) set(ahead time.Duration) { w.ahead.Store(int64(ahead)) }
 // it. It costs lateness at most: after some minutes it runs each minute again, no run was lost or doubled, and the
 // cluster's time is right. The clock of the central node is a.
 func TestWrongClocks(t *testing.T) {
-	testtier.Slow(t, "hours of a cluster's time")
+	testtier.Slow(t, "it simulates hours of cluster time")
+	t.Parallel()
 	type all []*wrongClock
 	for _, tt := range []struct {
 		name   string
@@ -172,6 +175,7 @@ func TestWrongClocks(t *testing.T) {
 
 // TestWrongClocksAreNamed: every node's status, and usher doctor there, name the clock that is wrong, and no other.
 func TestWrongClocksAreNamed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clocks []*wrongClock
 		c := New(t, 2, func(n *Node) {

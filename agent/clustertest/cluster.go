@@ -6,7 +6,7 @@
 //	synctest.Test(t, func(t *testing.T) {
 //	    c := clustertest.New(t, 3)
 //	    c.Node(1).Crash()
-//	    c.WaitCentral()
+//	    c.Settle()
 //	    ...
 //	})
 //
@@ -71,14 +71,17 @@ type Node struct {
 	Access io.Writer                           // access logs in the combined form; nil: they go to the log
 	Now    func() time.Time                    // the machine's clock; nil: the bubble's
 	Ring   *logs.Ring                          // gets them too, for the agent's own page; nil: there is none
+	// Unhealthy names the engines that the test breaks on purpose. Settle does not wait for them to be healthy.
+	Unhealthy []string
+
 	cancel context.CancelFunc
 	done   chan error
 
 	machine *memnet.Host // answers for Host while the agent is dead: see kill
 }
 
-// New makes a cluster of n nodes and waits until every one is ready and the voters
-// are what the policy wants. Clean-up stops them and checks the invariants. It must
+// New makes a cluster of n nodes and waits until the voters are what the policy wants
+// and every door is ready (see Settle). Clean-up stops them and checks the invariants. It must
 // be called inside a bubble. Every machine is handed to the prepare functions before
 // its agent starts for the first time.
 func New(t *testing.T, n int, prepare ...func(*Node)) *Cluster {
@@ -99,7 +102,7 @@ func (c *Cluster) Beside(n int, prepare ...func(*Node)) *Cluster {
 	return (&Cluster{T: c.T, Net: c.Net, User: c.User, log: c.log, prepare: prepare, index: c.index + 1}).build(n)
 }
 
-// build creates the first node, has the others join, and waits for the voters.
+// build creates the first node, has the others join, and waits for the voters and the doors.
 func (c *Cluster) build(n int) *Cluster {
 	c.T.Helper()
 	c.T.Cleanup(c.close)
@@ -115,6 +118,7 @@ func (c *Cluster) build(n int) *Cluster {
 		c.JoinNode(c.Add())
 	}
 	c.WaitVoters(min(n-(n+1)%2*btoi(n > 2), 5))
+	c.Settle()
 	return c
 }
 
@@ -361,7 +365,7 @@ func (c *Cluster) WaitVoters(n int) {
 	})
 }
 
-// WaitSame waits until all running nodes have the same state.
+// WaitSame waits until all running nodes have the same state. Their doors follow a moment later: see Settle.
 func (c *Cluster) WaitSame() {
 	c.T.Helper()
 	c.Eventually(30*time.Second, "equal states", func() bool {
@@ -373,10 +377,13 @@ func (c *Cluster) WaitSame() {
 	})
 }
 
+// pollEvery is how often a condition is checked, in the bubble's time.
+const pollEvery = 20 * time.Millisecond
+
 // Eventually waits, in the bubble's time, until cond holds.
 func (c *Cluster) Eventually(limit time.Duration, what string, cond func() bool) {
 	c.T.Helper()
-	for end := time.Now().Add(limit); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(limit); ; time.Sleep(pollEvery) {
 		if cond() {
 			return
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -36,6 +37,7 @@ func set(t *testing.T, n *Node, key, value string) {
 func text(n *Node, key string) string { return n.Agent.View().Text(key) }
 
 func TestThreeNodesElectWriteIsolateHeal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		c := New(t, 3)
@@ -71,6 +73,7 @@ func TestThreeNodesElectWriteIsolateHeal(t *testing.T) {
 
 // TestWriteWhileTheCentralNodeVanishes: the machine has lost its power, and the others take a moment to know.
 func TestWriteWhileTheCentralNodeVanishes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, central, other := voting(t, 3)
 		c.Net.Isolate(central.Host)
@@ -115,11 +118,11 @@ func session(t *testing.T, c *Cluster, at *Node) (node string, cookies []*http.C
 }
 
 func TestSessionsStayAcrossDoors(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		counts := map[string]int{}
 		for i := range 30 {
 			node, cookies := session(t, c, c.Node(1+i%3))
@@ -139,11 +142,11 @@ func TestSessionsStayAcrossDoors(t *testing.T) {
 }
 
 func TestOwnerCrashMovesItsSessionsAlone(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		type user struct {
 			node    string
 			cookies []*http.Cookie
@@ -175,11 +178,11 @@ func TestOwnerCrashMovesItsSessionsAlone(t *testing.T) {
 }
 
 func TestWithoutQuorumTheDoorGoesOn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		last := c.Node(3)
 		var cookies []*http.Cookie
 		for node := ""; node != last.Name; {
@@ -188,7 +191,7 @@ func TestWithoutQuorumTheDoorGoesOn(t *testing.T) {
 		c.Node(1).Crash()
 		c.Node(2).Crash()
 		time.Sleep(5 * time.Second)
-		for range 10 {
+		for range testtier.Size(2, 10) {
 			if status, node, _ := get(t, c.Browser(), last.Door()+"/doc/sales", cookies...); status != 200 || node != last.Name {
 				t.Fatalf("an existing session without quorum: status %d from %s", status, node)
 			}
@@ -216,6 +219,7 @@ func TestWithoutQuorumTheDoorGoesOn(t *testing.T) {
 }
 
 func TestDoorsServeFromTheCacheBeforeThereIsALeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		set(t, c.Node(1), "door.show_node", "true")
@@ -252,6 +256,7 @@ func TestDoorsServeFromTheCacheBeforeThereIsALeader(t *testing.T) {
 }
 
 func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		four := c.Add()
@@ -276,6 +281,7 @@ func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
 
 // A node that was off, or cut off, while it was removed learns it all the same.
 func TestRemovedWhileAway(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		off, cut := c.Add(), c.Add()
@@ -300,6 +306,7 @@ func TestRemovedWhileAway(t *testing.T) {
 }
 
 func TestAddressesMayChangeAndBeSwapped(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		time.Sleep(12 * time.Second) // the caches are written
@@ -337,6 +344,7 @@ func TestAddressesMayChangeAndBeSwapped(t *testing.T) {
 }
 
 func TestCentralCutOffWhileATaskRuns(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		for _, n := range c.Up() { // reloads take a while
@@ -368,7 +376,7 @@ func TestCentralCutOffWhileATaskRuns(t *testing.T) {
 		c.Eventually(time.Minute, "a running task", running)
 		c.Net.Isolate(central.Host)
 		next := c.WaitCentral(central)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(testtier.Size(time.Minute, 2*time.Minute))
 		c.Net.HealAll()
 		if _, err := next.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
 			t.Fatal(err)
@@ -408,6 +416,7 @@ func checkHistory(t *testing.T, n *Node, task string, every time.Duration) {
 }
 
 func TestPlannedMoveOfTheCentralRole(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		for i := range 6 {
@@ -436,6 +445,7 @@ func TestPlannedMoveOfTheCentralRole(t *testing.T) {
 }
 
 func TestRolledBackDataDirectoryFollowsAnew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		n := c.Node(3)
@@ -484,6 +494,7 @@ func TestRolledBackDataDirectoryFollowsAnew(t *testing.T) {
 // TestVotersStayWhenNodesBlink crashes nodes and starts them at once, so that gossip
 // is behind the truth all the time. What gossip believes must not cost a voter.
 func TestVotersStayWhenNodesBlink(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		check := func(what string) {
@@ -493,7 +504,7 @@ func TestVotersStayWhenNodesBlink(t *testing.T) {
 				}
 			}
 		}
-		for round := range 12 {
+		for round := range testtier.Size(4, 12) {
 			n := c.Node(1 + round%3)
 			if round%2 == 1 {
 				n = c.WaitCentral()
@@ -505,7 +516,7 @@ func TestVotersStayWhenNodesBlink(t *testing.T) {
 				check(n.Name + " blinked")
 			}
 		}
-		for range 100 {
+		for range testtier.Size(50, 100) {
 			time.Sleep(300 * time.Millisecond)
 			check("afterwards")
 		}
@@ -517,11 +528,11 @@ func TestVotersStayWhenNodesBlink(t *testing.T) {
 }
 
 func TestDrainKeepsSessionsUntilItsDeadline(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		n := c.Node(2)
 		var cookies []*http.Cookie
 		for node := ""; node != n.Name; {
@@ -531,7 +542,7 @@ func TestDrainKeepsSessionsUntilItsDeadline(t *testing.T) {
 		if _, err := c.Node(1).API().Drain(t.Context(), n.Name, change); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		c.Settle()
 		for range 10 { // new sessions go elsewhere, the old one stays
 			if node, _ := session(t, c, c.Node(1)); node == n.Name {
 				t.Fatal("a draining node took a new session")

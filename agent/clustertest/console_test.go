@@ -12,11 +12,11 @@ import (
 // TestEngineDrainsAlone: an engine that is drained by itself gets no new sessions and keeps its own, also at its own node's
 // door, and each session says why it is where it is. Tasks run where somebody wants them.
 func TestEngineDrainsAlone(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(time.Second) // the doors follow the state a moment later
+		c.Settle()
 		client := c.Node(1).API()
 		list := func(node string) []api.Session {
 			t.Helper()
@@ -38,7 +38,7 @@ func TestEngineDrainsAlone(t *testing.T) {
 		if _, err := client.DrainEngine(t.Context(), engine, api.StateChange{}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(3 * time.Second)
+		c.Settle()
 		before := len(list("n1"))
 		for i := range 10 {
 			session(t, c, c.Node(1+i%2))
@@ -71,7 +71,7 @@ func TestEngineDrainsAlone(t *testing.T) {
 			}
 		}
 		set(t, c.Node(1), "license.required", "true")
-		time.Sleep(3 * time.Second)
+		c.Settle()
 		get(t, c.Browser(), c.Node(2).Door()+"/doc/sales")
 		if l, err := client.TurnedAway(t.Context()); err != nil || len(l.Items) != 1 || l.Items[0].Node.Name != "n2" || l.Items[0].Document != "sales" {
 			t.Errorf("turned away: %+v, %v", l, err)

@@ -46,6 +46,7 @@ func examined(t *testing.T, n *Node) (lines []api.Line, took time.Duration) {
 }
 
 func TestDoctorOfAWholeCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.TLSCert = filepath.Join(n.Config.DataDir, "node.crt") })
 		time.Sleep(15 * time.Second) // engines are probed, caches written
@@ -78,6 +79,7 @@ func TestDoctorOfAWholeCluster(t *testing.T) {
 
 // From outside nothing changes, and what can be known is known.
 func TestExamineFromOutside(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		time.Sleep(15 * time.Second)
@@ -165,7 +167,7 @@ func contents(t *testing.T, dir string) map[string]string {
 
 // Nothing that is secret leaves an agent by its pages, even where it stands in the log.
 func TestDebugPagesHoldNoSecrets(t *testing.T) {
-	testtier.Slow(t, "half a minute of regular expressions under the race detector")
+	testtier.SkipUnderRace(t, "its regular expressions take half a minute there")
 	const secret = "planted-engine-secret-5150"
 	synctest.Test(t, func(t *testing.T) {
 		ring := new(logs.Ring)
@@ -176,6 +178,7 @@ func TestDebugPagesHoldNoSecrets(t *testing.T) {
 		c := New(t, 1, func(n *Node) {
 			n.Ring, n.Config.Engine.SecretFile = ring, file
 			n.Config.Engines = append(n.Config.Engines, "other=http://127.0.0.1:9/")
+			n.Unhealthy = []string{"other"}
 		})
 		n := c.Node(1)
 		join, err := n.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{})

@@ -15,13 +15,14 @@ import (
 // cluster learns that case does not count, they are one seat, nobody loses a session, and rules and limits see the
 // document by whatever name.
 func TestDocumentsInAnyCase(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := knownUsers(t)
 		set(t, c.Node(1), "session.scope", "document")
 		set(t, c.Node(1), "door.document_patterns", "?document={document}")
 		set(t, c.Node(1), "license.assign", "document")
 		c.license("NUMBER_OF_CLUSTER_NODES;3\nDOCUMENT_CALS;3\nSESSION_CALS;9")
-		time.Sleep(time.Second) // until the doors go by it
+		c.Settle()
 		opens := func(browser *http.Client, user, path string) (node string) {
 			t.Helper()
 			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, c.Node(1).Door()+path, nil) // fails never
@@ -87,8 +88,7 @@ func TestDocumentsInAnyCase(t *testing.T) {
 		if _, err := c.Node(1).API().PutRule(t.Context(), "sales", rule); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		for range 5 {
 			if at := opens(browser(), "ben", "/?DOCUMENT=saleS%2FStock.qvw"); at != c.Node(3).Name {
 				t.Errorf("a rule in other case did not see the document: it is at %s", at)

@@ -19,6 +19,7 @@ import (
 // Doors with certificates of the cluster's authority serve whoever trusts it, by address
 // and by name, and after a restart without a quorum.
 func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.Door.TLS = "internal" })
 		row, err := c.Node(2).API().Cluster(t.Context())
@@ -62,6 +63,7 @@ func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
 // HTTP/2 is spoken but where it is switched off, for the cluster or for an application. A browser that has a connection for
 // another host is sent to one for this.
 func TestHTTP2IsSwitchedOff(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Door.TLS = "internal" })
 		n := c.Node(1)
@@ -87,7 +89,7 @@ func TestHTTP2IsSwitchedOff(t *testing.T) {
 		if _, err := n.API().PutApplication(t.Context(), "old", api.ApplicationSpec{Hosts: []string{"old.example"}, Engines: []string{"*"}, Settings: map[string]string{"door.http2": "false"}}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		c.Settle()
 		for _, r := range []struct{ connection, host, want string }{
 			{"old.example", "old.example", "HTTP/1.1 200"}, {"new.example", "old.example", "HTTP/2.0 421"}, {"new.example", "new.example", "HTTP/2.0 503"},
 		} {
@@ -98,7 +100,7 @@ func TestHTTP2IsSwitchedOff(t *testing.T) {
 		if _, err := n.API().SetSetting(t.Context(), "door.http2", "false"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		c.Settle()
 		if got := get("new.example", "new.example"); got != "HTTP/1.1 503" {
 			t.Errorf("switched off for the cluster: %s", got)
 		}
@@ -107,6 +109,7 @@ func TestHTTP2IsSwitchedOff(t *testing.T) {
 
 // TestPublicPort: a port forwarding may bring users from other ports than those that doors listen on.
 func TestPublicPort(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) {
 			n.Config.Door.TLS, n.Config.Door.Redirect = "internal", n.Host.IP()+":8081"
@@ -118,7 +121,7 @@ func TestPublicPort(t *testing.T) {
 		if _, err := n.API().SetSetting(t.Context(), "door.public_port", "443"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		c.Settle()
 		for host, want := range map[string]string{"bi.example:9080": "https://bi.example:9443/a?b", "other.example:9080": "https://other.example/a?b"} {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.Config.Door.Redirect+"/a?b", nil)
 			if err != nil {
@@ -139,6 +142,7 @@ func TestPublicPort(t *testing.T) {
 
 // Of the suites of TLS 1.2, the door takes those that seal a record in one step.
 func TestDoorRefusesWeakSuites(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Door.TLS = "internal" })
 		for suite, good := range map[uint16]bool{

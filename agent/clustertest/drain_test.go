@@ -16,8 +16,7 @@ func drainedLater(t *testing.T) (*Cluster, *Node, []*http.Cookie) {
 	t.Helper()
 	c := New(t, 3)
 	set(t, c.Node(1), "door.show_node", "true")
-	c.WaitSame()
-	time.Sleep(2 * time.Second)
+	c.Settle()
 	n := c.Node(2)
 	var cookies []*http.Cookie
 	for node := ""; node != n.Name; {
@@ -43,6 +42,7 @@ func stateOf(t *testing.T, at *Node, name string) (state, then peer.State) {
 // The cluster ends a drain as it was told to, though nobody waits and the node is started
 // again meanwhile; not before the last session has gone.
 func TestDrainThenStandby(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, n, cookies := drainedLater(t)
 		time.Sleep(5 * time.Second)
@@ -68,6 +68,7 @@ func TestDrainThenStandby(t *testing.T) {
 // A node that is restarted while it drains ends the drain when it is back: its sessions
 // are those that come back to it, and none does.
 func TestDrainThenStandbyOverARestart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, n, _ := drainedLater(t)
 		time.Sleep(2 * time.Second)
@@ -88,6 +89,7 @@ func TestDrainThenStandbyOverARestart(t *testing.T) {
 
 // Who activates the node meanwhile has changed his mind.
 func TestDrainThenStandbyIsTakenBack(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, n, _ := drainedLater(t)
 		time.Sleep(2 * time.Second)

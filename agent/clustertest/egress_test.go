@@ -46,10 +46,11 @@ func egressChange() change {
 // TestEngineAtAForbiddenAddress: the agent starts and says what is wrong; nobody is asked
 // there until the cluster allows it.
 func TestEngineAtAForbiddenAddress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		b := &bench{apis: map[string]*api.Client{}}
-		b.Cluster = New(t, 1, func(n *Node) { n.Config.Engines = []string{"odd=http://" + metadataIP} })
+		b.Cluster = New(t, 1, func(n *Node) { n.Config.Engines, n.Unhealthy = []string{"odd=http://" + metadataIP}, []string{"odd"} })
 		ln, err := b.Net.Host("metadata", metadataIP).Listen(t.Context(), "tcp", metadataIP+":80")
 		if err != nil {
 			t.Fatal(err)

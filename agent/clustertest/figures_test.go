@@ -11,6 +11,7 @@ import (
 
 // TestEveryNodeKnowsTheDay: each node has the figures of all, also one that has just started, and tells its own.
 func TestEveryNodeKnowsTheDay(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute + 5*time.Second)))

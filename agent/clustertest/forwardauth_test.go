@@ -45,6 +45,7 @@ func authService(t *testing.T, c *Cluster) *atomic.Int64 {
 
 // TestForwardAuth: each of its settings is felt at every door, and grants, seats and engines go by what the service says.
 func TestForwardAuth(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, 2)
 		ctx, client, connections := t.Context(), b.apis[b.nodes[0].Name], authService(t, b.Cluster)
@@ -53,7 +54,7 @@ func TestForwardAuth(t *testing.T) {
 			for i := 0; i < len(pairs); i += 2 {
 				b.set(pairs[i], pairs[i+1])
 			}
-			time.Sleep(2 * time.Second)
+			b.Settle()
 		}
 		look := func(when, who string, want int) (engine http.Header) {
 			t.Helper()
@@ -119,6 +120,7 @@ func TestForwardAuth(t *testing.T) {
 
 // TestForwardAuthAtAForbiddenAddress: a service is dialled as all else is that people configure.
 func TestForwardAuthAtAForbiddenAddress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const linkLocal = "169.254.7.7" // in the network of this test, which is in memory
 		b := newBench(t, 1)
@@ -141,7 +143,7 @@ func TestForwardAuthAtAForbiddenAddress(t *testing.T) {
 			if allowed {
 				b.set(egress.Setting, linkLocal)
 			}
-			time.Sleep(time.Second)
+			b.Settle()
 			if s := b.user(b.nodes[0]).get("/"); s.status != http.StatusServiceUnavailable || dialled.Load() != allowed {
 				t.Errorf("allowed %v: %d, dialled %v", allowed, s.status, dialled.Load())
 			}

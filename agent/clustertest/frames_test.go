@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 )
 
 // TestSitesThatMayFrame: every door tells browsers the sites of the cluster, or those of the application, and what is no site is refused.
 func TestSitesThatMayFrame(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSignInSite(t)
 		client := s.Node(1).API()
@@ -24,8 +24,7 @@ func TestSitesThatMayFrame(t *testing.T) {
 		if _, err := client.PutApplication(t.Context(), "wiki", wiki); err != nil {
 			t.Fatal(err)
 		}
-		s.WaitSame()
-		time.Sleep(time.Second)
+		s.Settle()
 		for door := range s.up {
 			for host, want := range map[string]string{"localhost": "https://intranet.example:443", "wiki.localhost": "https://*.shop.example:443"} {
 				r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.Node(door+1).Door()+"/", nil)

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/oidc"
@@ -13,6 +12,7 @@ import (
 // TestGrants: what is granted on one node counts at every door, for the groups that the provider names, and for as long as the
 // grant is there.
 func TestGrants(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		provider := signInProvider(t, c)
@@ -26,8 +26,7 @@ func TestGrants(t *testing.T) {
 		for _, s := range [][2]string{{"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
 			set(t, c.Node(1), s[0], s[1])
 		}
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		v := &signInBrowser{c, map[string]string{}}
 		v.signIn(provider, "/doc/sales")
 		expect := func(when string, want int) {
@@ -45,8 +44,7 @@ func TestGrants(t *testing.T) {
 			if _, err := client.PutGrant(ctx, name, api.GrantSpec{Document: document, To: to}, api.IfAbsent()); err != nil {
 				t.Fatal(err)
 			}
-			c.WaitSame()
-			time.Sleep(time.Second)
+			c.Settle()
 		}
 		expect("without grants", http.StatusOK)
 		grant("other", "Other", "signed-in")
@@ -66,8 +64,7 @@ func TestGrants(t *testing.T) {
 		if err := client.RemoveGrant(ctx, "sales"); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		expect("the grant is removed", http.StatusForbidden)
 	})
 }

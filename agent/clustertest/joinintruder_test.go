@@ -25,6 +25,7 @@ import (
 
 // Two machines ask two servers at the same moment on a token for one.
 func TestOneUseLetsOneIn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		token := c.oneUse()
@@ -55,6 +56,7 @@ func TestOneUseLetsOneIn(t *testing.T) {
 // secret. When that is used up, the request is good for the same machine and no other: its
 // keys are not in it.
 func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		token, err := identity.ParseJoinToken(c.oneUse())

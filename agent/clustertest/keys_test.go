@@ -30,14 +30,14 @@ func (b *tab) key() uint64 {
 // a session whose cookie is sealed with the old one stays where it is, whichever door its user
 // comes to.
 func TestCookiesOutliveTheChangeOfKeys(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
 		c := New(t, 2, func(n *Node) {
 			n.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 		})
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		visit := func(at *Node) *tab {
 			jar, _ := cookiejar.New(nil) // fails never
 			b := &tab{t: t, client: c.Browser(), document: "sales"}

@@ -330,8 +330,9 @@ type bench struct {
 	own    map[string]user // with sessions on their door's engine
 
 	keep   map[string]bool // IDs of sessions that outlive a look
-	serial atomic.Int64    // makes names
-	doing  string          // for errors; set between looks
+	dice   dice
+	serial atomic.Int64 // makes names
+	doing  string       // for errors; set between looks
 }
 
 func newBench(t *testing.T, n int, options ...func(*Node)) *bench {
@@ -349,27 +350,17 @@ func newBench(t *testing.T, n int, options ...func(*Node)) *bench {
 		b.apis[n.Name] = n.API()
 		b.ids[n.Name] = peer.MakeEngineID(n.ID(), "lab")
 	}
-	b.settle()
 	return b
 }
 
-// settle waits until every node sees every engine healthy.
-func (b *bench) settle() {
-	b.T.Helper()
-	b.Eventually(30*time.Second, "healthy engines", func() bool {
-		for _, n := range b.nodes {
-			st, err := b.apis[n.Name].Status(b.T.Context())
-			if err != nil || st.Counts.EnginesHealthy != len(b.nodes) {
-				return false
-			}
-		}
-		return true
-	})
-}
+// dice returns the same pseudorandom sequence in every run. It is safe for concurrent use.
+type dice struct{ throws atomic.Uint64 }
+
+func (d *dice) intN(n int) int { return rand.New(rand.NewPCG(1, d.throws.Add(1))).IntN(n) }
 
 // random is the name of any node, and a client of its API.
 func (b *bench) random() (string, *api.Client) {
-	n := b.nodes[rand.IntN(len(b.nodes))]
+	n := b.nodes[b.dice.intN(len(b.nodes))]
 	return n.Name, b.apis[n.Name]
 }
 

@@ -24,15 +24,16 @@ import (
 )
 
 var (
-	librarySeeds  = flag.Int("library.seeds", 3, "how many runs TestLibraryFaults makes")
+	librarySeeds  = flag.Int("library.seeds", testtier.Size(1, 3), "how many runs TestLibraryFaults makes")
 	libraryFirst  = flag.Uint64("library.seed", 1, "the seed of the first")
-	libraryFaults = flag.Int("library.faults", 4, "how many faults each has")
+	libraryFaults = flag.Int("library.faults", testtier.Size(2, 4), "how many faults each has")
 )
 
 // TestLibraryFaults lets people change files at any node while nodes crash, stop, are cut off, and one of them loses its
 // disk, its index, or gets back an old copy of its folder. What was acknowledged is there in the end, folders equal the
 // state, each version can be read, and nobody has ever seen bytes that nobody wrote, or an older version after a newer one.
 func TestLibraryFaults(t *testing.T) {
+	t.Parallel()
 	seeds := uint64(*librarySeeds)
 	if testtier.Race {
 		seeds = 1

@@ -17,6 +17,7 @@ import (
 // TestLibraryAfterRestore restores a backup on new machines that get the old ones' folders, one after the other. What was
 // published after the backup is published again, the newest copy wins, and what people have done since stays.
 func TestLibraryAfterRestore(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")
@@ -115,6 +116,7 @@ func TestLibraryAfterRestore(t *testing.T) {
 
 // TestLibraryWithoutItsDisks restores the state alone. It says which bytes are missing, and they need no more than to be sent.
 func TestLibraryWithoutItsDisks(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		c.withLibrary("documents")
@@ -157,6 +159,7 @@ func TestLibraryWithoutItsDisks(t *testing.T) {
 // TestLibraryAfterRecover goes on with the one server that is left, whose state is older than what the others had published.
 // A lost one that is set up anew brings its folder, and what the state lacks.
 func TestLibraryAfterRecover(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")

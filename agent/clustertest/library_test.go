@@ -46,6 +46,7 @@ func (n *Node) putFile(ctx context.Context, library, path, text string) (api.Pub
 
 // TestLibrary puts, replaces, restores and deletes a file, and finds the same in each node's folder.
 func TestLibrary(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")
@@ -102,6 +103,7 @@ func TestLibrary(t *testing.T) {
 
 // TestLibraryOfANodeThatWasAway: it gets what it missed, and what was deleted meanwhile does not come back.
 func TestLibraryOfANodeThatWasAway(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")
@@ -138,6 +140,7 @@ func TestLibraryOfANodeThatWasAway(t *testing.T) {
 
 // TestLibraryDiskIsNotMounted: an empty folder is not taken for a deletion, nor filled.
 func TestLibraryDiskIsNotMounted(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")
@@ -172,6 +175,7 @@ func TestLibraryDiskIsNotMounted(t *testing.T) {
 
 // TestLibraryInTheEngine: what becomes of a file shows in the built-in engines at once, at every door.
 func TestLibraryInTheEngine(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.Engine.Documents = "library:documents" })
 		c.withLibrary("documents")
@@ -232,9 +236,12 @@ func TestLibraryInTheEngine(t *testing.T) {
 
 // TestEnginesLearnOfFiles: an engine is told which files have changed in the folder beside it, whichever node took them.
 func TestEnginesLearnOfFiles(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls := make(chan string, 10)
-		c := New(t, 2, func(n *Node) { n.Config.Engines = []string{"builtin", "app=http://127.0.0.1:3838"} })
+		c := New(t, 2, func(n *Node) {
+			n.Config.Engines, n.Unhealthy = []string{"builtin", "app=http://127.0.0.1:3838"}, []string{"app"}
+		})
 		ln, err := c.Node(2).Host.Listen(t.Context(), "tcp", "127.0.0.1:3838")
 		if err != nil {
 			t.Fatal(err)
@@ -264,6 +271,7 @@ func TestEnginesLearnOfFiles(t *testing.T) {
 
 // TestLibraryThatANodeCarriesNoMore: the cluster learns of it, also when the node was away, and the files stay.
 func TestLibraryThatANodeCarriesNoMore(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")

@@ -26,6 +26,7 @@ func (l *logged) Write(p []byte) (int, error) {
 
 // Of a key that stands in a line twice, programs read one value and people the other.
 func TestLogLinesHaveNoKeyTwice(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := new(logged)
 		c := New(t, 3, func(n *Node) { n.Log = log })

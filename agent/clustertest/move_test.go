@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // TestMoveASession moves a user with a seat from node to node, over the API of any of them, as an operator does.
 func TestMoveASession(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := knownUsers(t)
 		c.license("NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;1")
@@ -62,7 +62,7 @@ func TestMoveASession(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(3 * time.Second)
+		c.Settle()
 		var p *api.Problem
 		if _, err := c.Node(2).API().MoveSession(t.Context(), s.ID, api.SessionMove{}); !errors.As(err, &p) || p.Detail != "no other engine takes the session: 2 draining" {
 			t.Errorf("with nowhere to go: %v", err)
@@ -71,7 +71,7 @@ func TestMoveASession(t *testing.T) {
 			t.Errorf("it is on %s", now.Engine)
 		}
 		audit, err := c.Node(1).API().Audit(t.Context(), api.AuditFilter{Action: "session.move"})
-		if err != nil || len(audit.Items) != 4 || peer.ID(audit.Items[0].Target).Valid() {
+		if err != nil || len(audit.Items) != 4 || audit.Items[0].Target != s.ID[:16] { // the short form of the ID
 			t.Errorf("the audit has %+v, %v", audit.Items, err)
 		}
 	})

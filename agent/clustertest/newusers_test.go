@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -13,6 +12,7 @@ import (
 // TestStatusSaysWhoGetsNoSession: whatever keeps new users out is said at every node, by its own reason, and only as
 // long as it lasts.
 func TestStatusSaysWhoGetsNoSession(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
 		c.WaitSame()
@@ -27,7 +27,7 @@ func TestStatusSaysWhoGetsNoSession(t *testing.T) {
 		}
 		expect := func(when, reason string) {
 			t.Helper()
-			time.Sleep(5 * time.Second) // load reports
+			c.Settle()
 			for _, n := range c.Up() {
 				s, err := n.API().Status(t.Context())
 				if err != nil {

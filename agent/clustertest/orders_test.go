@@ -139,7 +139,8 @@ func ordersOf(nodes, steps int, actions ...action) []order {
 // can be changed: at once after a removal that was not refused, and after kills when the nodes are back, or when usher
 // recover was run because they never come. The shortest order that does not is the one that fails.
 func TestOrdersOfChanges(t *testing.T) {
-	testtier.Slow(t, "hundreds of clusters")
+	testtier.Slow(t, "it starts hundreds of clusters")
+	t.Parallel()
 	all := []action{actRemove, actLeave, actDrain, actStandby, actKill, actReturn}
 	votes := []action{actRemove, actLeave, actKill, actReturn} // the others take no vote
 	for steps := 1; steps <= max(*orderSteps, 2); steps++ {

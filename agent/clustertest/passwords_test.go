@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/ldap/ldaptest"
@@ -81,6 +80,7 @@ func directoryOf(t *testing.T, c *Cluster) *ldaptest.Server {
 // TestUsersTypePasswords: one door shows the form, another one asks the directory, and all know who it is. Of ten wrong passwords
 // over three doors the directory hears of five.
 func TestUsersTypePasswords(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		directory := directoryOf(t, c)
@@ -97,8 +97,7 @@ func TestUsersTypePasswords(t *testing.T) {
 		set(t, c.Node(1), "sign_in.url", signInURL)
 		set(t, c.Node(1), "sign_in.provider", "corp")
 		set(t, c.Node(1), "user.source", "sign-in")
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 
 		v := &signInBrowser{c, map[string]string{}}
 		if resp := v.post(c.Node(2), v.form(c.Node(1)), "ada", "ada pass"); resp.Header.Get("Refresh") != "0; url="+signInURL+"/doc/sales" {
@@ -109,7 +108,7 @@ func TestUsersTypePasswords(t *testing.T) {
 				t.Errorf("%s: %s %s", n.Name, resp.Status, resp.Header.Get("X-Usher-Error"))
 			}
 		}
-		time.Sleep(2 * time.Second) // load reports
+		c.Settle()
 		if l, err := client.Sessions(ctx, api.SessionFilter{User: "ada"}); err != nil || len(l.Items) != 1 {
 			t.Errorf("sessions of ada: %+v, %v", l.Items, err)
 		}
@@ -151,7 +150,7 @@ func TestUsersTypePasswords(t *testing.T) {
 		if err := client.RemoveUser(ctx, "night"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		if resp := night.get(c.Node(3), "/doc/sales"); resp.StatusCode != http.StatusSeeOther {
 			t.Errorf("night, who was removed: %s", resp.Status)
 		}

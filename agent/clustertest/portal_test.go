@@ -43,6 +43,7 @@ func (v *signInBrowser) page(at *Node, method, path, form string) (resp *http.Re
 
 // TestPortal: a user signs in at one door and finds their documents at each, opens one, and ends the session that it has.
 func TestPortal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		provider := signInProvider(t, c)
@@ -67,8 +68,7 @@ func TestPortal(t *testing.T) {
 		for _, s := range [][2]string{{"portal.libraries", "documents/*.csv"}, {"portal.enabled", "true"}, {"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
 			set(t, c.Node(1), s[0], s[1])
 		}
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 
 		v := &signInBrowser{c, map[string]string{}}
 		v.signIn(provider, "/usher/")
@@ -104,15 +104,13 @@ func TestPortal(t *testing.T) {
 			t.Errorf("the session goes on: %+v, %v", l.Items, err)
 		}
 		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"user:ada"}}))
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		everywhere("granted the other one", secrets, nil)
 		if err := client.RemoveGrant(ctx, "board"); err != nil {
 			t.Fatal(err)
 		}
 		must(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		everywhere("nothing left", []string{"Hier ist kein Dokument für Sie", "Sie sind angemeldet als ada."}, append(secrets, "sales"))
 	})
 }

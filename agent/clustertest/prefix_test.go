@@ -4,13 +4,13 @@ import (
 	"net/http"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 )
 
 // TestApplicationAtAPath: a path of a host leads to its application from every door, with the path or without.
 func TestApplicationAtAPath(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, 2)
 		spec := api.ApplicationSpec{Engines: []string{"lab*"}, Settings: map[string]string{"door.strip_prefix": "true"}}
@@ -24,7 +24,7 @@ func TestApplicationAtAPath(t *testing.T) {
 		}
 		look := func(prefix string) {
 			t.Helper()
-			time.Sleep(time.Second)
+			b.Settle()
 			for _, n := range b.nodes {
 				if s := b.user(n).get("/Wiki/x"); s.status != http.StatusOK || s.echo.Header.Get("X-Forwarded-Prefix") != prefix {
 					t.Errorf("at %s: %d %v", n.Name, s.status, s.echo.Header)

@@ -12,6 +12,7 @@ import (
 // TestProgramsComeByTokens: a token that was made at one node counts at every door, for its application and what its groups were
 // granted, until it is revoked or expires. Signed tokens count only where the site wants them, and says whose they must be.
 func TestProgramsComeByTokens(t *testing.T) {
+	t.Parallel()
 	keys := keyFile(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -33,8 +34,7 @@ func TestProgramsComeByTokens(t *testing.T) {
 		}
 		expect := func(why, token string, want int) {
 			t.Helper()
-			c.WaitSame()
-			time.Sleep(2 * time.Second)
+			c.Settle()
 			for _, n := range c.Up() {
 				if resp := (&signInBrowser{c, map[string]string{}}).get(n, "/doc/sales", "Accept", "*/*", "Authorization", "Bearer "+token); resp.StatusCode != want {
 					t.Errorf("%s, %s: %s %s, want %d", why, n.Name, resp.Status, resp.Header.Get("X-Usher-Error"), want)

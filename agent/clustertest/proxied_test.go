@@ -13,6 +13,7 @@ import (
 // A door that is told so serves who comes through a trusted proxy and says whose the
 // connection is, and nobody else; after a restart at once, for it remembers whom it trusts.
 func TestProxyProtocol(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Door.ProxyProtocol = true })
 		n := c.Node(1)
@@ -36,7 +37,10 @@ func TestProxyProtocol(t *testing.T) {
 			t.Errorf("nobody is trusted: %d", got)
 		}
 		set(t, n, "door.trusted_networks", "10.9.9.0/24")
-		c.Eventually(10*time.Second, "an answer through the proxy", func() bool { return status(header) == http.StatusOK })
+		c.Settle()
+		if got := status(header); got != http.StatusOK {
+			t.Errorf("through the proxy: %d", got)
+		}
 		if got := status(""); got != 0 {
 			t.Errorf("without a header: %d", got)
 		}

@@ -27,6 +27,7 @@ import (
 // Raft believes whoever reaches it. So a certificate of the cluster alone must not do:
 // neither an edge's, nor that of a server that is no member.
 func TestRaftHearsMembersOnly(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		as   func(c *Cluster) tls.Certificate
@@ -52,6 +53,7 @@ func TestRaftHearsMembersOnly(t *testing.T) {
 // A removed server has connections from before, on which nobody asks for its certificate
 // again.
 func TestRaftHearsNoRemovedServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 4)
 		goes := c.Node(4)

@@ -20,12 +20,14 @@ import (
 	"github.com/ushercluster/usher/agent/oidc"
 	"github.com/ushercluster/usher/agent/setup"
 	"github.com/ushercluster/usher/agent/snapshot"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/agent/vault"
 )
 
 // TestAllDisksLost saves a snapshot through any node, loses every machine, and restores it
 // on others. Files are changed as Windows allows it, which is stricter than Unix.
 func TestAllDisksLost(t *testing.T) {
+	t.Parallel()
 	t.Cleanup(durable.LikeWindows())
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -125,6 +127,7 @@ func TestAllDisksLost(t *testing.T) {
 
 // TestTwoOfThreeDisksLost recovers the survivor, likewise.
 func TestTwoOfThreeDisksLost(t *testing.T) {
+	t.Parallel()
 	t.Cleanup(durable.LikeWindows())
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
@@ -206,6 +209,8 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 // TestRecoverOnASecondSurvivor finds that the cluster goes on elsewhere; and where the others
 // are started all the same, both sides say that there are two.
 func TestRecoverOnASecondSurvivor(t *testing.T) {
+	testtier.Slow(t, "two halves of a cluster dial each other for a minute")
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.WaitCentral()
@@ -244,6 +249,7 @@ func TestRecoverOnASecondSurvivor(t *testing.T) {
 
 // TestRecoveryCutShort lets the machine lose power between the last two steps.
 func TestRecoveryCutShort(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n := c.Node(1)
@@ -276,6 +282,7 @@ func (n *Node) keepThree(t *testing.T) {
 
 // TestSnapshotsByTheClock looks at what a server saves by itself.
 func TestSnapshotsByTheClock(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n := c.Node(1)
@@ -323,6 +330,7 @@ func TestSnapshotsByTheClock(t *testing.T) {
 // TestSnapshotsOfAWrongClock: files that a clock which was ahead has named do not push out new
 // ones, and a directory that takes none shows in the status.
 func TestSnapshotsOfAWrongClock(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
 		n := c.Node(1)
@@ -375,6 +383,7 @@ func TestSnapshotsOfAWrongClock(t *testing.T) {
 
 // TestSnapshotWithoutQuorum is labelled, and refused unless it is asked for.
 func TestSnapshotWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.Node(1).Crash()

@@ -96,6 +96,7 @@ func (w *writers) everywhere(path, text string) {
 
 // TestReloadPublishes has a task write its document, others and none that it may not, and a task after it read them.
 func TestReloadPublishes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		read := make(chan string, 9)
 		var w *writers
@@ -192,6 +193,7 @@ func TestReloadPublishes(t *testing.T) {
 
 // TestReloadOnANodeThatDies kills the node that reloads at some moment: the result is everywhere, or nowhere.
 func TestReloadOnANodeThatDies(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		type start struct {
 			node  *Node
@@ -214,6 +216,7 @@ func TestReloadOnANodeThatDies(t *testing.T) {
 		w.everywhere("a.qvw", "old")
 		w.task("load", api.TaskSpec{Document: "a.qvw", Attempts: 1, Writes: []string{"documents/a.qvw", "documents/b.qvd"}})
 		text, there, published := "old", "", 0
+		rng := rand.New(rand.NewPCG(1, 1))
 		for step := range 6 {
 			o, err := w.Up()[0].API().RunTask(t.Context(), "load")
 			if err != nil {
@@ -227,7 +230,7 @@ func TestReloadOnANodeThatDies(t *testing.T) {
 				is, err := w.Up()[0].API().Occurrence(t.Context(), o.ID)
 				t.Fatalf("it has not begun: %+v, %v", is, err)
 			}
-			time.Sleep(time.Duration(step)*100*time.Millisecond + rand.N(100*time.Millisecond))
+			time.Sleep(time.Duration(step)*100*time.Millisecond + time.Duration(rng.Int64N(int64(100*time.Millisecond))))
 			victim := run.node
 			e := w.labs[slices.Index(w.nodes, victim)]
 			dead.Store(run.fence, true)

@@ -13,6 +13,7 @@ import (
 
 // A dead node needs no force while a quorum remains, and is refused when it comes back.
 func TestRemoveADeadNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		dead := c.Node(3)
@@ -40,6 +41,7 @@ func TestRemoveADeadNode(t *testing.T) {
 // Force removes a living voter although no majority stays alive. It is as the command
 // says: nothing can be changed until the other one is back.
 func TestForcedRemovalWaitsForTheOthers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		stays, goes, dead := c.Node(1), c.Node(2), c.Node(3)

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -29,6 +28,7 @@ func visit(t *testing.T, c *Cluster, at *Node, path string) (status int, node, c
 // follows the central role, and binds new sessions only; one that leaves no engine
 // refuses, and status says so.
 func TestRulesSendSessionsElsewhere(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		ctx := t.Context()
@@ -38,8 +38,7 @@ func TestRulesSendSessionsElsewhere(t *testing.T) {
 		if _, err := client.PutRule(ctx, "off-central", api.RuleSpec{Resource: "App_*", Condition: "node.is_central == false"}, api.IfAbsent()); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		for i := range 12 {
 			if _, node, _ := visit(t, c, c.Node(1+i%3), "/doc/App_1"); node == central.Name || node == "" {
 				t.Fatalf("a session went to %q, central is %s", node, central.Name)
@@ -66,8 +65,7 @@ func TestRulesSendSessionsElsewhere(t *testing.T) {
 		if _, err := client.PutRule(ctx, "nowhere", api.RuleSpec{Resource: "App_2", Condition: "false"}); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		if status, node, code := visit(t, c, c.Node(3), "/doc/App_2"); status != http.StatusServiceUnavailable || code != "no_engine_allowed" {
 			t.Errorf("status %d %s on %q", status, code, node)
 		}
@@ -92,8 +90,7 @@ func TestRulesSendSessionsElsewhere(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		if status, node, _ := visit(t, c, c.Node(3), "/doc/App_2"); node == "" {
 			t.Errorf("after the rules were removed: %d", status)
 		}

@@ -5,7 +5,6 @@ import (
 	"strconv"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/oidc"
@@ -14,6 +13,7 @@ import (
 // TestSeatsOfMembers: with one named seat the first member of a group who signs in has it, also for sessions at other doors. The
 // second one gets it when the first has left the group.
 func TestSeatsOfMembers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		provider := signInProvider(t, c)
@@ -28,7 +28,7 @@ func TestSeatsOfMembers(t *testing.T) {
 			set(t, c.Node(1), s[0], s[1])
 		}
 		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1")
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		signIn := func(user string, groups ...string) *signInBrowser {
 			t.Helper()
 			provider.Lock()
@@ -76,6 +76,7 @@ func TestSeatsOfMembers(t *testing.T) {
 
 // TestSeatOfOneOfManyGroups: a pass has no room for all groups, and keeps the one that brings a seat from the moment that it does.
 func TestSeatOfOneOfManyGroups(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
 		provider := signInProvider(t, c)
@@ -89,11 +90,11 @@ func TestSeatOfOneOfManyGroups(t *testing.T) {
 		for _, s := range [][2]string{{"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}, {"license.assign", "none"}} {
 			set(t, c.Node(1), s[0], s[1])
 		}
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		if _, err := client.PutSeatGroup(ctx, "finance"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		var groups []string
 		for i := range 400 {
 			groups = append(groups, "a"+strconv.Itoa(i))
@@ -104,7 +105,7 @@ func TestSeatOfOneOfManyGroups(t *testing.T) {
 		v := &signInBrowser{c, map[string]string{}}
 		v.signIn(provider, "/doc/sales")
 		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1") // only now, so that the seat comes by the pass
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		if status, code := v.ask(c.Node(1)); status != http.StatusOK {
 			t.Errorf("%d %s", status, code)
 		}

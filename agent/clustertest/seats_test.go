@@ -74,8 +74,7 @@ func knownUsers(t *testing.T) *Cluster {
 	set(t, c.Node(1), "user.source", "header")
 	set(t, c.Node(1), "door.trusted_networks", "10.9.9.9/32")
 	set(t, c.Node(1), "door.show_node", "true")
-	c.WaitSame()
-	time.Sleep(2 * time.Second)
+	c.Settle()
 	return c
 }
 
@@ -86,6 +85,7 @@ func (c *Cluster) seatsTaken() int {
 // TestTwentySeatsForTwoHundred: users arrive at three doors within a second, and the central node dies
 // meanwhile. As many get in as there are seats, the others are told so, and each who leaves lets one in.
 func TestTwentySeatsForTwoHundred(t *testing.T) {
+	t.Parallel()
 	const users, owned = 200, 20
 	synctest.Test(t, func(t *testing.T) {
 		c := knownUsers(t)
@@ -162,6 +162,7 @@ func TestTwentySeatsForTwoHundred(t *testing.T) {
 
 // TestFirstLicenseCountsAtOnce: the moment the first license is applied, no door opens a session without a seat.
 func TestFirstLicenseCountsAtOnce(t *testing.T) {
+	t.Parallel()
 	for at := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			c := knownUsers(t)
@@ -203,6 +204,7 @@ func (c *Cluster) endSessionOf(user string) {
 // TestSeatsWithoutAMajority: who has a seat of their own gets in at a node that is cut off, others do
 // as far as the node has leased seats, for as long as license.grace says.
 func TestSeatsWithoutAMajority(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := knownUsers(t)
 		set(t, c.Node(1), "license.assign", "none")

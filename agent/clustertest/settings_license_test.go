@@ -49,7 +49,7 @@ func licensed(seats string) func(*bench) {
 		if _, err := client.ApplyLicense(b.T.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\n" + seats}); err != nil {
 			b.T.Fatalf("apply a license on %s: %v", at, err)
 		}
-		time.Sleep(time.Second)
+		b.Settle()
 	}
 }
 

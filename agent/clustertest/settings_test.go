@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -66,8 +67,9 @@ var elsewhere = map[string]func(*testing.T){
 
 // TestEverySettingIsFeltOnEveryNode changes each setting through a random node and
 // looks at what all nodes do: by default, a second after the change, and a second
-// after it was taken back.
+// after it was taken back. The default tier checks that every setting has a row, and tries every tenth.
 func TestEverySettingIsFeltOnEveryNode(t *testing.T) {
+	t.Parallel()
 	changes := slices.Concat(
 		doorChanges(), portalChanges(), brandingChanges(), sessionChanges(), userChanges(keyFile(t)), assertionChanges(), []change{egressChange()}, clusterChanges(), licenseChanges(),
 	)
@@ -86,19 +88,19 @@ func TestEverySettingIsFeltOnEveryNode(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	testtier.Slow(t, "a minute under the race detector, nine seconds without")
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, 3)
-		for _, r := range changes {
-			b.try(r)
+		for i := 0; i < len(changes); i += testtier.Size(10, 1) {
+			b.try(changes[i])
 		}
 	})
 }
 
 // try changes the setting and takes it back.
 func (b *bench) try(r change) {
-	for key, value := range r.with {
-		b.set(key, value)
+	with := slices.Sorted(maps.Keys(r.with))
+	for _, key := range with {
+		b.set(key, r.with[key])
 	}
 	time.Sleep(time.Second)
 	if r.begin != nil {
@@ -116,7 +118,7 @@ func (b *bench) try(r change) {
 		r.end(b)
 	}
 	b.keep = nil
-	for key := range r.with {
+	for _, key := range with {
 		b.unset(key)
 	}
 }
@@ -145,7 +147,7 @@ func (b *bench) checkNodes(r change, want bool, when string) {
 		}
 	}
 	b.closeSessions()
-	b.settle()
+	b.Settle()
 }
 
 // brandingChanges are the settings by which users know the site.
@@ -478,7 +480,7 @@ func clusterChanges() []change {
 			felt: func(b *bench, n *Node) bool {
 				u := b.own[n.Name]
 				b.labs[n.Name].down()
-				defer b.settle()
+				defer b.Settle()
 				defer b.labs[n.Name].up()
 				u.get("/") // finds the engine dead
 				time.Sleep(2 * time.Second)
@@ -538,7 +540,7 @@ func clusterChanges() []change {
 			b.own[n.Name].get("/") // finds the engine dead
 			time.Sleep(2 * time.Second)
 			b.labs[n.Name].up()
-			b.settle()
+			b.Settle()
 			time.Sleep(2 * time.Second)
 			return !slices.ContainsFunc(b.explained(b.next(n), ""), func(e api.RouteEngine) bool {
 				return e.Node.Name == n.Name && e.Weight < 100
@@ -624,7 +626,7 @@ func (b *bench) fills(n *Node) bool {
 // waitsForNodes cuts a node off for two seconds and reports whether a session of it is
 // still there afterwards, for a user who asked meanwhile.
 func (b *bench) waitsForNodes(n *Node) bool {
-	defer b.settle()
+	defer b.Settle()
 	owner := b.next(n)
 	u := b.own[owner.Name].through(n)
 	b.Net.Isolate(owner.Host)

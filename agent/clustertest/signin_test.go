@@ -13,6 +13,7 @@ import (
 // central one, for reads and writes. The cookie goes to doors too, for browsers know no ports: an
 // engine must not see it.
 func TestSignInHoldsEverywhere(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var clock later
 		b := newBench(t, 3, clock.use)

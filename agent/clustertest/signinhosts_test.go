@@ -4,7 +4,6 @@ import (
 	crand "crypto/rand"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -39,7 +38,8 @@ type signInSite struct {
 	provider *oidctest.Provider
 	whose    sync.Mutex     // the provider's browser
 	up       [3]atomic.Bool // doors to which a balancer leads
-	cuts     atomic.Int32   // answers that were lost
+	dice     dice
+	cuts     atomic.Int32 // answers that were lost
 }
 
 func newSignInSite(t *testing.T) *signInSite {
@@ -62,14 +62,16 @@ func newSignInSite(t *testing.T) *signInSite {
 	if _, err := client.PutApplication(ctx, "wiki", api.ApplicationSpec{Hosts: []string{"wiki.localhost"}, Engines: []string{"wiki"}}); err != nil {
 		t.Fatal(err)
 	}
-	for key, value := range map[string]string{"sign_in.url": registered, "sign_in.provider": "corp", "sign_in.hosts": "bi.localhost", "sign_in.consoles": consoleURL, "engine.identity": "grafana", "user.source": "sign-in"} {
-		set(t, s.Node(1), key, value)
+	for _, setting := range [][2]string{
+		{"sign_in.url", registered}, {"sign_in.provider", "corp"}, {"sign_in.hosts", "bi.localhost"}, {"sign_in.consoles", consoleURL},
+		{"engine.identity", "grafana"}, {"user.source", "sign-in"},
+	} {
+		set(t, s.Node(1), setting[0], setting[1])
 	}
 	for i := range s.up {
 		s.open(i)
 	}
-	s.WaitSame()
-	time.Sleep(5 * time.Second) // engines are probed, and told
+	s.Settle()
 	return s
 }
 
@@ -87,16 +89,7 @@ func listen(t *testing.T, n *Node, addr string, h http.Handler) {
 // open has the provider at a door's machine, as loopback is, and users come to it.
 func (s *signInSite) open(door int) {
 	s.T.Helper()
-	n := s.Node(door + 1)
-	listen(s.T, n, "127.0.0.1:5556", s.provider)
-	s.Eventually(10*time.Second, "door that works", func() bool { // a balancer asks the same
-		resp, err := s.Browser().Get(n.Door() + "/usher/status")
-		if err != nil {
-			return false
-		}
-		_ = resp.Body.Close()
-		return resp.StatusCode == http.StatusOK
-	})
+	listen(s.T, s.Node(door+1), "127.0.0.1:5556", s.provider)
 	s.up[door].Store(true)
 }
 
@@ -107,14 +100,14 @@ func (s *signInSite) kill(door int) {
 	n := s.Node(door + 1)
 	n.Crash()
 	n.Start()
-	n.WaitReady()
+	s.Settle()
 	s.open(door)
 }
 
 // door is any that is up, but not that one.
 func (s *signInSite) door(not int) int {
 	for {
-		if i := rand.IntN(len(s.up)); i != not && s.up[i].Load() {
+		if i := s.dice.intN(len(s.up)); i != not && s.up[i].Load() {
 			return i
 		}
 	}
@@ -223,6 +216,7 @@ func (s *signInSite) person(name string) *person {
 // TestConsoleAsksWhoSignedIn: a console of sign_in.consoles is told, with the user's groups, and users of the application default
 // sign in at its further names.
 func TestConsoleAsksWhoSignedIn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSignInSite(t)
 		p := s.person("ada")
@@ -265,8 +259,7 @@ func TestConsoleAsksWhoSignedIn(t *testing.T) {
 		for key, value := range map[string]string{"sign_in.consoles": "", "sign_in.hosts": ""} {
 			set(t, s.Node(1), key, value)
 		}
-		s.WaitSame()
-		time.Sleep(time.Second)
+		s.Settle()
 		if to := ask(); to != "" {
 			t.Errorf("a console that is no longer in sign_in.consoles hears %s", to)
 		}
@@ -276,18 +269,19 @@ func TestConsoleAsksWhoSignedIn(t *testing.T) {
 	})
 }
 
-// TestSignInWhileDoorsDie signs a thousand users in at two hosts, of which the provider knows one, while a door is killed with each
+// TestSignInWhileDoorsDie signs many users in at two hosts, of which the provider knows one, while a door is killed with each
 // answer of a login in its hands. Nobody sees an error page or is somebody else, and the provider is asked again only by those who
 // have lost an answer; it knows them by then, without a password.
 func TestSignInWhileDoorsDie(t *testing.T) {
-	testtier.Slow(t, "a thousand users")
+	t.Parallel()
+	users := testtier.Size(100, 1000)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSignInSite(t)
 		var all sync.WaitGroup
 		asked := atomic.Int32{}
-		for i := range 1000 {
+		for i := range users {
 			all.Go(func() {
-				time.Sleep(time.Duration(i) * 50 * time.Millisecond)
+				time.Sleep(time.Duration(i) * testtier.Size(150*time.Millisecond, 50*time.Millisecond))
 				p := s.person(fmt.Sprint("user", i))
 				for _, address := range []string{wikiHost + "/doc/sales?x=1", registered + "/doc/sales"} {
 					if err := p.open(address); err != nil {
@@ -311,8 +305,8 @@ func TestSignInWhileDoorsDie(t *testing.T) {
 			}
 		}
 		all.Wait()
-		if n, cuts := asked.Load(), s.cuts.Load(); n > 1000+cuts {
-			t.Errorf("the provider is asked %d times for 1000 users, who have lost %d answers", n, cuts)
+		if n, cuts := asked.Load(), s.cuts.Load(); int(n-cuts) > users {
+			t.Errorf("the provider is asked %d times for %d users, who have lost %d answers", n, users, cuts)
 		}
 		t.Logf("%d answers were lost, and the provider was asked %d times", s.cuts.Load(), asked.Load())
 	})

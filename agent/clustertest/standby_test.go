@@ -70,8 +70,7 @@ func twoOfThree(t *testing.T) *Cluster {
 	c.license("NUMBER_OF_CLUSTER_NODES;2")
 	become(c, c.Node(1), 2*time.Second, "n1 active, n2 active, n3 draining (license)")
 	become(c, c.Node(1), 5*time.Second, "n1 active, n2 active, n3 standby (license)")
-	c.WaitSame()
-	time.Sleep(2 * time.Second)
+	c.Settle()
 	return c
 }
 
@@ -112,6 +111,7 @@ func kill(c *Cluster, n *Node) (end func()) {
 
 // TestStandbyTakesOver goes through the life of a license for two of three nodes.
 func TestStandbyTakesOver(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := twoOfThree(t)
 		if got := opened(t, c, c.Node(3)); got != "n1 n2" {
@@ -121,8 +121,7 @@ func TestStandbyTakesOver(t *testing.T) {
 		end := kill(c, n2)
 		t.Logf("replaced %v after the kill", become(c, at, 4*time.Second, "n1 active, n2 standby (replaced), n3 active"))
 		end()
-		c.WaitSame()
-		time.Sleep(100 * time.Millisecond) // the doors look
+		c.Settle()
 		if got := opened(t, c, at); got != "n1 n3" {
 			t.Errorf("after the crash sessions open on %s", got)
 		}
@@ -150,6 +149,7 @@ func TestStandbyTakesOver(t *testing.T) {
 
 // TestStandbyWithoutLicense has an operator's spare stand in for the central node.
 func TestStandbyWithoutLicense(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		if _, err := c.Node(1).API().Standby(t.Context(), "n3", api.StateChange{}); err != nil {

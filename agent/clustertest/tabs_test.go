@@ -91,12 +91,12 @@ func (j oneName) SetCookies(_ *url.URL, c []*http.Cookie) { j.CookieJar.SetCooki
 // TestTabsOnTwoEnginesKeepBothMemories: in document scope a browser's documents are on
 // different engines, whose own cookies have one name and one path.
 func TestTabsOnTwoEnginesKeepBothMemories(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 2)
 		set(t, c.Node(1), "session.scope", "document")
 		set(t, c.Node(1), "door.show_node", "true")
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 
 		jar, _ := cookiejar.New(nil) // fails never
 		client := c.Browser()

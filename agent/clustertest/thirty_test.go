@@ -87,15 +87,17 @@ var scaleCounts = flag.Bool("scale", false, "count the dials of thirty agents wh
 
 // TestThirtyAgents counts what thirty agents do to each other, while their users go on, when machines fall silent and when
 // all start together. When each dialled whomever it missed without measure, and all asked the same few about it, eight silent
-// ones made 13,000 dials and 4,800 handshakes.
+// ones made 13,000 dials and 4,800 handshakes. The default tier runs ten agents.
 func TestThirtyAgents(t *testing.T) {
-	testtier.Slow(t, "thirty agents")
-	const size, watched = 30, 12 * time.Second
+	t.Parallel()
+	const watched = 12 * time.Second
+	size, silent := testtier.Size(10, 30), testtier.Size(3, 8)
+	mostDials, mostHandshakes := testtier.Size(300, 2500), testtier.Size(150, 1000) // ten agents make about 190 and 90
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, size)
 		set(t, c.Node(1), "door.show_node", "true")
 		c.Net.SetDelay(time.Millisecond)
-		time.Sleep(2 * time.Second) // load reports
+		c.Settle()
 		stay := slices.Clone(c.nodes)
 		silence := func(n int) dials {
 			gone := stay[len(stay)-n:]
@@ -118,10 +120,10 @@ func TestThirtyAgents(t *testing.T) {
 		if *scaleCounts {
 			silence(1)
 		}
-		if made := silence(8); sum(made.all) > 2500 || sum(made.handshakes) > 1000 {
-			t.Errorf("eight silent machines made the others dial too much: %v", made)
+		if made := silence(silent); sum(made.all) > mostDials || sum(made.handshakes) > mostHandshakes {
+			t.Errorf("%d silent machines made the others dial too much: %v", silent, made)
 		}
-		if *scaleCounts {
+		if *scaleCounts || size < 30 { // thirty take minutes
 			up := c.Up()
 			for _, n := range up {
 				n.Crash()
@@ -132,6 +134,7 @@ func TestThirtyAgents(t *testing.T) {
 			}
 			time.Sleep(watched)
 			t.Logf("all start: %v", c.dialsOf(up))
+			c.Settle()
 			c.WaitSame()
 		}
 	})
@@ -155,6 +158,8 @@ func sessionsOn(t *testing.T, c *Cluster, nodes []*Node) map[string][]*http.Cook
 // TestLeaderlessAgentsAskFew: while nobody leads, each agent asks whether it was removed. If all asked all, a large cluster
 // would have no processor left for its election.
 func TestLeaderlessAgentsAskFew(t *testing.T) {
+	testtier.Slow(t, "it runs nine agents")
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 9)
 		central := c.WaitCentral()

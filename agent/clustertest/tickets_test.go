@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/kerberos/kerberostest"
@@ -16,6 +15,7 @@ import (
 // TestUsersHaveTickets: users of a domain are signed in without a question. The directory says who they are, and has the last word.
 // The old key counts on beside a new one.
 func TestUsersHaveTickets(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const service, realm = "HTTP/localhost", "CORP.EXAMPLE"
 		c := New(t, 3)
@@ -40,8 +40,7 @@ func TestUsersHaveTickets(t *testing.T) {
 		}
 		set(t, c.Node(1), "sign_in.provider", "corp")
 		set(t, c.Node(1), "user.source", "sign-in")
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 
 		signIn := func(user string, version uint8, want int) *signInBrowser {
 			t.Helper()
@@ -77,8 +76,7 @@ func TestUsersHaveTickets(t *testing.T) {
 		if p, err := client.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: spec, NoKeytab: true}); err != nil || p.HasKeytab {
 			t.Errorf("%+v, %v", p, err)
 		}
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 		v := &signInBrowser{c, map[string]string{}}
 		if resp := v.get(c.Node(1), strings.Replace(v.form(c.Node(1)), "/password?", "/kerberos?", 1)); resp.StatusCode != http.StatusBadRequest {
 			t.Errorf("without a keytab: %s", resp.Status)

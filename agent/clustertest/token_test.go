@@ -12,6 +12,7 @@ import (
 // A token for some documents does on every node what it is for and nothing else, and the
 // cluster learns when it was used.
 func TestTokenForSomeDocuments(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
 		ctx, root := t.Context(), c.Node(1).API()

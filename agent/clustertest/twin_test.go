@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -58,6 +59,8 @@ func (c *Cluster) awaitTwins(limit time.Duration, other *Cluster) {
 
 // Only one of the clusters knows an address of the other, which is not that of the central node.
 func TestTheSameLicenseTwice(t *testing.T) {
+	testtier.Slow(t, "it simulates 20 minutes of two clusters")
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		logs := &lines{}
 		comes := func(c *Cluster, want int) { (&visitor{c: c}).must(want, c.Node(1)) } // somebody new
@@ -113,6 +116,7 @@ func TestTheSameLicenseTwice(t *testing.T) {
 
 // An agent that was told to join the machine of another cluster asks there too.
 func TestTheSameLicenseWhereAnAgentWasToJoin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		one := New(t, 1)
 		other := one.Beside(1, func(n *Node) { n.Config.Cluster.Join = []string{one.Node(1).Host.IP()} })
@@ -126,6 +130,7 @@ func TestTheSameLicenseWhereAnAgentWasToJoin(t *testing.T) {
 // TestRelayedLicenses: who sits between two clusters with the same license, and is taken by each for the other,
 // makes neither believe it.
 func TestRelayedLicenses(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		one := New(t, 1)
 		other := one.Beside(1)

@@ -99,6 +99,7 @@ func (v *signInBrowser) signIn(provider http.Handler, path string) {
 // TestUsersSignIn: one door sends a user to the provider, another one takes the answer, and all know who it is, until an
 // operator signs them out, or a server is removed that knows the keys.
 func TestUsersSignIn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		provider := signInProvider(t, c)
@@ -121,8 +122,7 @@ func TestUsersSignIn(t *testing.T) {
 			t.Errorf("with the right one: %+v, %v", got, err)
 		}
 		set(t, c.Node(1), "user.source", "sign-in")
-		c.WaitSame()
-		time.Sleep(2 * time.Second)
+		c.Settle()
 
 		v := &signInBrowser{c, map[string]string{}}
 		signIn := func() {
@@ -146,7 +146,7 @@ func TestUsersSignIn(t *testing.T) {
 		if got, err := client.TestProvider(ctx, "corp"); err != nil || !strings.Contains(strings.Join(got.Steps, "\n"), `"ada", in 1 groups (finance)`) {
 			t.Errorf("the test after a login at this node: %+v, %v", got, err)
 		}
-		time.Sleep(2 * time.Second) // load reports
+		c.Settle()
 		l, err := client.Sessions(ctx, api.SessionFilter{User: "ada"})
 		if err != nil || len(l.Items) != 1 {
 			t.Errorf("sessions of ada: %+v, %v", l.Items, err)
@@ -173,22 +173,20 @@ func TestUsersSignIn(t *testing.T) {
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		signedOut("no longer allowed")
 
 		spec.Allow = []string{"group:finance"}
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
 		}
-		c.WaitSame()
-		time.Sleep(time.Second)
+		c.Settle()
 		signIn()
 		if err := c.Node(1).API().RemoveNode(ctx, "n3", false); err != nil {
 			t.Fatal(err)
 		}
 		_ = c.Node(3).Ended() // it was removed
-		time.Sleep(5 * time.Second)
+		c.Settle()
 		signedOut("a server was removed")
 		signIn()
 
@@ -207,7 +205,7 @@ func TestUsersSignIn(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		scripts(http.StatusOK, "and on")
 		set(t, c.Node(1), "sign_in.strict", "true")
-		time.Sleep(time.Second)
+		c.Settle()
 		scripts(http.StatusUnauthorized, "sign_in.strict")
 		set(t, c.Node(1), "sign_in.strict", "false")
 		signIn()
@@ -215,7 +213,7 @@ func TestUsersSignIn(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		scripts(http.StatusUnauthorized, "sign_in.life")
 		set(t, c.Node(1), "sign_in.access", "open")
-		time.Sleep(time.Second)
+		c.Settle()
 		scripts(http.StatusOK, "sign_in.access")
 	})
 }

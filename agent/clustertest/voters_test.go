@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -57,6 +58,7 @@ func goesOn(c *Cluster, voters int) {
 // TestRemovedVoterLeavesAQuorum removes the central node and another one, asked at either, as usher
 // leave is at the node that goes.
 func TestRemovedVoterLeavesAQuorum(t *testing.T) {
+	t.Parallel()
 	for n := 2; n <= 3; n++ {
 		for _, goes := range []string{"central", "other"} {
 			for _, asked := range []string{"central", "other"} {
@@ -80,6 +82,7 @@ func TestRemovedVoterLeavesAQuorum(t *testing.T) {
 
 // TestLastVoterStays: without it there is no cluster.
 func TestLastVoterStays(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, only, _ := voting(t, 1)
 		for _, force := range []bool{false, true} {
@@ -94,6 +97,7 @@ func TestLastVoterStays(t *testing.T) {
 // TestRemovedVoterLosesItsPower: the moment the removal is answered, the machine that was removed is
 // off, and nobody waits for a vote of it, nor for its answer when the next one is removed.
 func TestRemovedVoterLosesItsPower(t *testing.T) {
+	t.Parallel()
 	for n := 2; n <= 3; n++ {
 		t.Run(fmt.Sprintf("%d voters", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -118,6 +122,8 @@ func TestRemovedVoterLosesItsPower(t *testing.T) {
 
 // TestReplacedVoterLeavesAQuorum lets a machine join in the place of one that lives.
 func TestReplacedVoterLeavesAQuorum(t *testing.T) {
+	testtier.Slow(t, "it starts and restarts several clusters")
+	t.Parallel()
 	for n := 1; n <= 3; n++ {
 		for _, goes := range []string{"central", "other"} {
 			if n == 1 && goes == "other" {
@@ -163,6 +169,7 @@ func TestReplacedVoterLeavesAQuorum(t *testing.T) {
 // TestVotersStay has the central node do what takes its sessions, its role or its certificate, and
 // not its vote.
 func TestVotersStay(t *testing.T) {
+	t.Parallel()
 	for n := 1; n <= 3; n++ {
 		t.Run(fmt.Sprintf("%d voters", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -1,0 +1,220 @@
+package clustertest
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/cookiejar"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// The tests in this file are small versions, in fake time, of what scripts/lab.sh checks with real processes.
+// The promises are listed in docs/reliability.md.
+
+// TestLossOfAMinority crashes the central node and as many others as the cluster can spare. Acknowledged changes are
+// still there, and new ones are accepted. After one more loss, writes fail and old answers say that they are old.
+func TestLossOfAMinority(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{3, 5} {
+		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, size)
+				c.Net.SetDelay(time.Millisecond)
+				ctx, central := t.Context(), c.WaitCentral()
+				if _, err := central.API().PutTask(ctx, "load", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := central.API().CreateToken(ctx, api.TokenSpec{Name: "robot", Role: "admin"}); err != nil {
+					t.Fatal(err)
+				}
+				set(t, central, "door.show_node", "true")
+				central.Crash()
+				for len(c.Up()) > size/2+1 {
+					c.Up()[0].Crash()
+				}
+
+				c.WaitCentral()
+				for _, n := range c.Up() {
+					client := n.API()
+					if s, err := client.Setting(ctx, "door.show_node"); err != nil || s.Stale || s.Value != "true" {
+						t.Errorf("the setting at %s: %+v, %v", n.Name, s, err)
+					}
+					if _, err := client.Task(ctx, "load"); err != nil {
+						t.Errorf("the task at %s: %v", n.Name, err)
+					}
+					tokens, err := client.Tokens(ctx)
+					if err != nil || !slices.ContainsFunc(tokens.Items, func(k api.Token) bool { return k.Name == "robot" }) {
+						t.Errorf("the tokens at %s: %+v, %v", n.Name, tokens.Items, err)
+					}
+					set(t, n, "site.title", "Written at "+n.Name)
+				}
+				c.Settle()
+				for _, n := range c.Up() {
+					session(t, c, n)
+				}
+
+				last := c.Up()[1]
+				known := last.Agent.View().Revision()
+				c.Up()[0].Crash()
+				const outage = 5 * time.Second
+				time.Sleep(outage)
+				if _, err := last.API().SetSetting(ctx, "site.title", "Refused"); problemCode(err) != "no_quorum" {
+					t.Errorf("a write without a majority: %v", err)
+				}
+				s, err := last.API().Setting(ctx, "door.show_node", api.Stale())
+				if err != nil || !s.Stale || s.Revision < known || time.Duration(s.Age) < outage/2 || s.Value != "true" {
+					t.Errorf("a read without a majority, which had reached revision %d: %+v, %v", known, s, err)
+				}
+				session(t, c, last)
+			})
+		})
+	}
+}
+
+// TestRollingRestart restarts each node in turn while users send requests through a load balancer, which checks the
+// status page of every door and never repeats a request. No request may fail.
+//
+// The requests are GETs, which a door may send to another engine. A slow POST can still fail: when the stopping node
+// refuses a new connection, the other doors cut the requests that they have in progress there (see Door.inquiry).
+func TestRollingRestart(t *testing.T) {
+	t.Parallel()
+	const users, checkEvery = 12, 250 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, 3)
+		b.set("door.shutdown_delay", "1s")
+		b.Settle()
+		b.Net.SetDelay(time.Millisecond)
+		ctx, cancel := context.WithCancel(t.Context())
+		var work sync.WaitGroup
+		defer work.Wait()
+		defer cancel()
+
+		open := make([]atomic.Bool, len(b.nodes))
+		for i, n := range b.nodes {
+			open[i].Store(true)
+			check := b.user(n)
+			work.Go(func() {
+				for ; ctx.Err() == nil; pause(ctx, checkEvery) {
+					open[i].Store(check.get("/usher/status").status == http.StatusOK)
+				}
+			})
+		}
+		var requests atomic.Int64
+		for i := range users {
+			u := b.user(nil)
+			jar, _ := cookiejar.New(nil) // never fails
+			u.client.Jar = oneName{jar}
+			work.Go(func() {
+				pause(ctx, time.Duration(i)*17*time.Millisecond)
+				for turn := i; ctx.Err() == nil; turn++ {
+					at := turn % len(open)
+					if !open[at].Load() {
+						pause(ctx, time.Millisecond)
+						continue
+					}
+					u.door = b.nodes[at]
+					if s := u.get("/slow?ms=200"); s.status != http.StatusOK || s.err != nil {
+						t.Errorf("user %d at %s: status %d, %v: %s", i, u.door.Name, s.status, s.err, s.text)
+						return
+					}
+					requests.Add(1)
+				}
+			})
+		}
+
+		time.Sleep(time.Second) // until every user has a session
+		for _, n := range b.nodes {
+			before := requests.Load()
+			n.Stop()
+			time.Sleep(time.Second)
+			n.Start()
+			b.Settle()
+			if during := requests.Load() - before; during < users {
+				t.Errorf("only %d requests were answered while %s restarted", during, n.Name)
+			}
+		}
+	})
+}
+
+// TestAttemptsStartAtMostOnce counts the reloads that reach the engines while the node that runs one is killed, and
+// while the central node is killed or cut off.
+func TestAttemptsStartAtMostOnce(t *testing.T) {
+	t.Parallel()
+	const every = 4 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		type attempt struct {
+			due    int64
+			number int
+		}
+		var starts sync.Map // the node's name by attempt
+		began := make(chan *Node)
+		labs := map[*Node]*lab{}
+		c := New(t, 3, func(n *Node) {
+			labs[n] = newLab(t, n)
+			labs[n].write = func(q engine.ReloadRequest) error {
+				if first, again := starts.LoadOrStore(attempt{q.Occurrence.Unix(), q.Attempt}, n.Name); again {
+					t.Errorf("attempt %d of the run due at %s started on %s and again on %s", q.Attempt, q.Occurrence, first, n.Name)
+				}
+				select {
+				case began <- n:
+				default:
+				}
+				pause(t.Context(), time.Second)
+				return nil
+			}
+		})
+		c.Net.SetDelay(time.Millisecond)
+		spec := api.TaskSpec{
+			Document: "sales", Every: api.Duration(every), Attempts: 3,
+			Timeout: api.Duration(time.Minute), CatchUp: api.Duration(5 * time.Minute),
+		}
+		if _, err := c.Node(1).API().PutTask(t.Context(), "t", spec); err != nil {
+			t.Fatal(err)
+		}
+		nextStart := func() (n *Node) {
+			t.Helper()
+			select {
+			case n = <-began:
+			case <-time.After(5 * time.Minute):
+				t.Fatal("no reload has started for five minutes")
+			}
+			return n
+		}
+		restart := func(n *Node) {
+			labs[n].down()
+			n.Crash()
+			labs[n].up()
+			n.Start()
+			c.Settle()
+		}
+
+		restart(nextStart())
+		nextStart()
+		restart(c.WaitCentral())
+		nextStart()
+		central := c.WaitCentral()
+		c.Net.Isolate(central.Host)
+		c.WaitCentral(central)
+		time.Sleep(2 * every)
+		c.Net.HealHost(central.Host)
+		c.Settle()
+		for range 10 {
+			nextStart()
+		}
+
+		central = c.WaitCentral()
+		if _, err := central.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
+			t.Fatal(err)
+		}
+		c.Eventually(3*time.Minute, "end of every occurrence", func() bool { return len(central.Agent.View().OpenOccurrences()) == 0 })
+		checkHistory(t, central, "t", every)
+	})
+}

@@ -13,23 +13,19 @@ import (
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/clustertest"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/transport/memnet"
-)
-
-// The time of faults when nothing is asked for, and how many seeds.
-const (
-	clusterTime  = 2 * time.Minute
-	clusterSeeds = 10
 )
 
 // TestCluster breaks whole clusters: agents with their gossip, doors, engines, scheduler
 // and files. A crash here is that of a process; what it has written is on the disk.
 func TestCluster(t *testing.T) {
-	seeds(t, clusterSeeds, func(t *testing.T, seed uint64) {
+	t.Parallel()
+	seeds(t, testtier.Size(1, 10), func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		defer f.report()
 		f.open(3 + 2*int(seed%4/3))
-		f.play(forTime(clusterTime))
+		f.play(forTime(testtier.Size(time.Minute, 2*time.Minute)))
 		f.heal()
 		f.judge()
 	})
@@ -106,8 +102,7 @@ func (f *fleet) open(n int) {
 	if _, err := f.apis[0].PutLibrary(f.t.Context(), library, api.LibrarySpec{}); err != nil {
 		f.t.Fatal(err)
 	}
-	f.WaitSame()
-	time.Sleep(2 * time.Second) // load reports
+	f.Settle()
 	for i := range userCount {
 		f.users = append(f.users, newUser(f, i))
 	}

@@ -38,6 +38,8 @@
 // one seed. A failure that depends on a narrow race may need some repetitions to come
 // again: -sim.repeat.
 //
+// The default test tier runs a few short seeds, the slow tier some hundred, and scripts/sim.sh as many as it is asked for.
+//
 // For TestSeats days do not pass: all clocks are set forward, as a day of heartbeats would take long.
 //
 // Not to be had in a bubble: processes that stand still while the clock goes on (SIGSTOP),

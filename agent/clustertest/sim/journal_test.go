@@ -16,23 +16,22 @@ import (
 var (
 	oneSeed    = flag.Uint64("sim.seed", 0, "run this seed alone and print what happened")
 	fromSeed   = flag.Uint64("sim.from", 1, "the first seed")
-	numSeeds   = flag.Int("sim.seeds", 0, "how many seeds; 0: as many as are quick")
-	lasting    = flag.Duration("sim.for", 0, "time of the faults, in the clock of the cluster; 0: what is quick")
+	numSeeds   = flag.Int("sim.seeds", 0, "how many seeds; 0: the default of the test tier")
+	lasting    = flag.Duration("sim.for", 0, "time of the faults, in the clock of the cluster; 0: the default of the test tier")
 	repeats    = flag.Int("sim.repeat", 1, "run each seed this often")
-	operations = flag.Int64("sim.operations", 0, "how many seats are given out and taken back; 0: as many as are quick")
+	operations = flag.Int64("sim.operations", 0, "how many seats are given out and taken back; 0: the default of the test tier")
 	withLogs   = flag.Bool("sim.log", false, "print the nodes' log lines, too")
 	lazy       = flag.Bool("sim.lazy", false, "disks lie about what they have written: the simulation must fail")
 )
 
-// seeds calls f for each seed that is asked for, as a test of its own, or for a quick number of
-// them. The race detector makes a seed take eight times as long: one in forty is run with it, and
-// all of them without it beside (scripts/test.sh).
-func seeds(t *testing.T, quick int, f func(t *testing.T, seed uint64)) {
+// seeds calls f in a subtest for each seed that the flags select, or for count seeds if they select none. The race
+// detector makes a seed take eight times as long, so it runs one fortieth of count.
+func seeds(t *testing.T, count int, f func(t *testing.T, seed uint64)) {
 	from, n := *fromSeed, *numSeeds
 	if n == 0 {
-		n = quick
+		n = count
 		if testtier.Race {
-			n = (quick + 39) / 40
+			n = (count + 39) / 40
 		}
 	}
 	if *oneSeed != 0 {
@@ -52,11 +51,12 @@ func seeds(t *testing.T, quick int, f func(t *testing.T, seed uint64)) {
 	}
 }
 
-func forTime(quick time.Duration) time.Duration {
+// forTime returns the duration of the faults: that of the flag -sim.for, or else the given one.
+func forTime(otherwise time.Duration) time.Duration {
 	if *lasting > 0 {
 		return *lasting
 	}
-	return quick
+	return otherwise
 }
 
 // journal is what happened in a run. Safe for concurrent use.

@@ -16,25 +16,21 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/consensus/disk"
+	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// The time of faults when nothing is asked for, and how many seeds.
-const (
-	raftTime  = 40 * time.Second
-	raftSeeds = 200
-)
-
 // TestRaft breaks three or five stores, which is all of the replication and none of what
 // stands on it.
 func TestRaft(t *testing.T) {
-	seeds(t, raftSeeds, func(t *testing.T, seed uint64) {
+	t.Parallel()
+	seeds(t, testtier.Size(12, 200), func(t *testing.T, seed uint64) {
 		r := newRun(t, seed, "raft")
 		defer r.close()
 		r.open(3 + 2*int(seed%2))
-		r.play(forTime(raftTime))
+		r.play(forTime(40 * time.Second))
 		r.heal()
 		r.judge()
 	})

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	seatOperations = 200_000 // when nothing is asked for
+	seatOperations = 200_000 // in the slow tier
 	visitors       = 1_000
 	// burst is how often all visitors do something at the same moment: the leader then packs
 	// their commands into full entries.
@@ -61,10 +61,10 @@ func newSeatRun(t *testing.T, seed uint64) *seatRun {
 	switch {
 	case *operations > 0:
 		s.left.Store(*operations)
-	case testtier.Race || testing.Short():
+	case testtier.Race:
 		s.left.Store(seatOperations / 40)
 	default:
-		s.left.Store(seatOperations)
+		s.left.Store(testtier.Size[int64](seatOperations/10, seatOperations))
 	}
 	return s
 }

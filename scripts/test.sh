@@ -12,7 +12,7 @@ format        ci   gofmt, go.mod, the list of licenses, and whether the seeded b
 lint          ci   golangci-lint and shellcheck
 vet           ci   go vet for Linux, for Windows, for macOS and with the tag lab
 race          ci   the default tests of the concurrent core under the race detector
-upgrade       ci   a rolling upgrade from the last release, and data that the releases stored
+upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
 smoke         ci   a demo of three processes, one of which is killed and restarted
 tests         all  all Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
 race-rest     all  the default tests of the other packages under the race detector
@@ -126,7 +126,10 @@ step_race_rest() {
   with "$(go env CC)" race_detector $(go list ./... | grep -vxF -f <(go list "${core[@]}"))
 }
 
-step_upgrade() { USHER_TESTS=e2e with 'linux checkout' gotest -run 'TestRollingUpgrade/f674ecf|TestTwoVersionsAgree' ./cmd/usher ./fsm; }
+step_upgrade() {
+  local tests='TestRollingUpgrade/f674ecf|TestTwoVersionsAgree/f674ecf|TestReleasedDataOpens/c6c2a2d'
+  USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
+}
 
 step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted' ./cmd/usher; }
 

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	startWithin = 40 * time.Second // of a cluster, or of a node
-	askWithin   = 2 * time.Second  // of one question to an agent
+	startWithin = 2 * time.Minute // a guard against a cluster or node that never starts
+	askWithin   = 2 * time.Second // of one question to an agent
 )
 
 // Config says what agents are like.

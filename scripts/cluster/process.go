@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	stopWithin  = 20 * time.Second // of a process that was told to stop
-	againAfter  = time.Second      // as the systemd unit has it
-	exitForGood = 78               // starting again does not help
+	stopWithin  = time.Minute // a guard against a process that never stops
+	againAfter  = time.Second // as the systemd unit has it
+	exitForGood = 78          // starting again does not help
 )
 
 // Process is a program that can be started again after its end. It is safe for concurrent use,

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/ushercluster/usher/agent/testtier"
 )
 
 // world is a register that is right, and the history of clients who use it.
@@ -106,7 +108,7 @@ func (w *world) step() {
 // A correct register is never accused, however the history is cut, and the parts say the
 // same as the whole.
 func TestCorrectRegister(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range testtier.Size[uint64](4, 60) {
 		ops := random(seed, 300)
 		e := newEvidence(ops, Input{})
 		if v := e.linearizability(); v.Violations != 0 || v.Checked < 200 {
@@ -141,8 +143,9 @@ func linearizable(g *register, most int) bool {
 
 // Wherever a history is cut, the verdict is that of the whole: also when it is a bad one.
 func TestPartsAgreeWithTheWhole(t *testing.T) {
-	bad := 0
-	for seed := range uint64(400) {
+	var bad uint64
+	seeds := testtier.Size[uint64](80, 400)
+	for seed := range seeds {
 		ops := random(seed, 40)
 		rng := rand.New(rand.NewPCG(seed, 2))
 		o := &ops[rng.IntN(len(ops))]
@@ -159,8 +162,8 @@ func TestPartsAgreeWithTheWhole(t *testing.T) {
 			}
 		}
 	}
-	if bad < 50 || bad > 350 {
-		t.Errorf("%d of 400 histories are bad: too few of one sort", bad)
+	if bad < seeds/8 || bad > seeds*7/8 {
+		t.Errorf("%d of %d histories are bad: too few of one sort", bad, seeds)
 	}
 }
 

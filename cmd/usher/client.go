@@ -74,7 +74,7 @@ func (p *program) address(c *cli.Context) string {
 // ownAddress is the admin API of this machine's agent: its socket if there is one, else where it listens.
 func (p *program) ownAddress(c *cli.Context) string {
 	cfg := p.ownConfig(c)
-	system := filepath.Join(config.SystemRuntimeDir, datadir.Socket)
+	system := p.systemSocket
 	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket), system); path != "" {
 		return "unix:" + path
 	}

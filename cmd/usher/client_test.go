@@ -52,7 +52,6 @@ func TestTheOwnSocketIsFound(t *testing.T) {
 }
 
 func TestWithoutASocketItIsTheDefaultPort(t *testing.T) {
-	skipBesideInstalledAgent(t)
 	// The test does not connect, because a real agent may listen on that port.
 	got := newFixture(t).ownAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
 	if want := "http://127.0.0.1:14748"; got != want {

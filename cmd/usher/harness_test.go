@@ -23,7 +23,6 @@ import (
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/setup"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -57,16 +56,6 @@ type fixture struct {
 	vars     map[string]string
 	signal   chan os.Signal
 	machine  *fakeMachine
-}
-
-// skipBesideInstalledAgent skips the test if usher is installed on this machine. A command without an address prefers the
-// installed agent's socket to the test's server, whatever the fixture says, and would act on the real node.
-func skipBesideInstalledAgent(t *testing.T) {
-	t.Helper()
-	socket := filepath.Join(config.SystemRuntimeDir, datadir.Socket)
-	if _, err := os.Stat(socket); err == nil || errors.Is(err, os.ErrPermission) {
-		t.Skipf("an installed agent may listen at %s, and the test's commands would reach it", socket)
-	}
 }
 
 func newFixture(t *testing.T) *fixture {

@@ -80,7 +80,6 @@ func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 
 // The commands that ask an agent find the one of the installation, wherever it listens.
 func TestClientFindsTheInstalledAgent(t *testing.T) {
-	skipBesideInstalledAgent(t)
 	f := newFixture(t)
 	client := newFakeAPI(t)
 	client.fill()

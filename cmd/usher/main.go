@@ -26,6 +26,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/datadir"
 )
 
 func main() {
@@ -53,6 +54,7 @@ type program struct {
 	poll           time.Duration // interval of pollUntil
 	examiner       localExaminer
 	defaultConfig  string      // the configuration file that doctor reads if none is named
+	systemSocket   string      // where an installed agent listens
 	configDir      string      // of this user; "" for none
 	cacheDir       string      // of this user; "" for none
 	umask          os.FileMode // the user's, for files that the user asked for
@@ -90,6 +92,7 @@ func systemProgram(signals <-chan os.Signal) *program {
 		env: os.LookupEnv, facts: systemFacts(os.LookupEnv), now: wallClock(os.LookupEnv), signals: signals,
 		machine: systemMachine{version: b.Version}, executable: executable, build: b, poll: defaultPoll,
 		examiner: systemExaminer{}, defaultConfig: defaultConfigFile, configDir: configDir, cacheDir: cacheDir,
+		systemSocket: filepath.Join(config.SystemRuntimeDir, datadir.Socket),
 	}
 }
 

@@ -68,8 +68,15 @@ func (m *machine) write(path, text string) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		m.c.t.Fatal(err)
 	}
+	before, errBefore := os.Stat(name)
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 		m.c.t.Fatal(err)
+	}
+	// Writes that are seconds apart in fake time can fall into one tick of the file system's clock.
+	if after, err := os.Stat(name); err == nil && errBefore == nil && after.ModTime().Equal(before.ModTime()) {
+		if err := os.Chtimes(name, time.Time{}, after.ModTime().Add(time.Second)); err != nil {
+			m.c.t.Fatal(err)
+		}
 	}
 }
 

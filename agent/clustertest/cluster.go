@@ -148,7 +148,7 @@ func (c *Cluster) Add() *Node {
 		Node:    config.Node{Name: n.Name},
 		Cluster: config.Cluster{Bind: ip + ":14747", ElectionTimeout: 500 * time.Millisecond},
 		Door:    config.Door{Listen: ip + ":8080"},
-		API:     config.API{Socket: "/run/usher/usher.sock"},
+		API:     config.API{Socket: filepath.Join(dir, "..", "run", datadir.Socket)},
 		Engines: []string{"builtin"},
 		Engine:  config.Engine{Documents: docs},
 		Library: config.Library{Dir: filepath.Join(dir, "..", "libraries")},

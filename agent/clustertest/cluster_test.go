@@ -376,7 +376,9 @@ func TestCentralCutOffWhileATaskRuns(t *testing.T) {
 		c.Eventually(time.Minute, "a running task", running)
 		c.Net.Isolate(central.Host)
 		next := c.WaitCentral(central)
-		time.Sleep(testtier.Size(time.Minute, 2*time.Minute))
+		// If the run is on the node that is cut off, due times are skipped until that node counts as lost, which takes
+		// 45 s. The cut lasts long enough for most occurrences to succeed anyway.
+		time.Sleep(2 * time.Minute)
 		c.Net.HealAll()
 		if _, err := next.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
 			t.Fatal(err)

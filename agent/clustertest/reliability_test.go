@@ -81,9 +81,6 @@ func TestLossOfAMinority(t *testing.T) {
 
 // TestRollingRestart restarts each node in turn while users send requests through a load balancer, which checks the
 // status page of every door and never repeats a request. No request may fail.
-//
-// The requests are GETs, which a door may send to another engine. A slow POST can still fail: when the stopping node
-// refuses a new connection, the other doors cut the requests that they have in progress there (see Door.inquiry).
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	const users, checkEvery = 12, 250 * time.Millisecond
@@ -142,6 +139,38 @@ func TestRollingRestart(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestStoppingNodeFinishesForwardedRequests stops a node while its engine works on a POST from another door, which
+// cannot be sent again. The door finds that the node takes no new connections, and must still wait for the response,
+// unless the node then falls silent.
+func TestStoppingNodeFinishesForwardedRequests(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name   string
+		cutOff bool
+		want   int
+	}{{"finishes", false, http.StatusOK}, {"falls silent", true, http.StatusBadGateway}} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t, 3)
+				b.openOwn()
+				b.Net.SetDelay(time.Millisecond)
+				stopping := b.Node(2)
+				u := b.own[stopping.Name].through(b.Node(1))
+				response := make(chan seen, 1)
+				go func() { response <- u.ask(http.MethodPost, "/slow?ms=12000", "") }()
+				time.Sleep(100 * time.Millisecond)
+				if c.cutOff {
+					time.AfterFunc(3*time.Second, func() { b.Net.Isolate(stopping.Host) })
+				}
+				_ = stopping.end() // a node that is cut off cannot stop in order
+				if s := <-response; s.status != c.want {
+					t.Errorf("got status %d (%v), want %d: %s", s.status, s.err, c.want, s.text)
+				}
+			})
+		})
+	}
 }
 
 // TestAttemptsStartAtMostOnce counts the reloads that reach the engines while the node that runs one is killed, and

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"hash/fnv"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/upstream"
 	"github.com/ushercluster/usher/agent/internal/cadence"
 	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -224,7 +226,12 @@ func (d *Door) inquiry(id peer.ID) {
 	ctx, cancel := context.WithTimeout(d.life.ctx, 2*limit)
 	defer cancel()
 	answered := make(chan bool, 2)
-	go func() { answered <- d.answers(ctx, id) }()
+	var declined atomic.Bool
+	go func() {
+		err := d.probe(ctx, id)
+		declined.Store(isDeclined(err))
+		answered <- err == nil
+	}()
 	again := time.AfterFunc(limit, func() {
 		if pool.Heard().After(began) && d.answers(ctx, id) {
 			answered <- true
@@ -253,7 +260,11 @@ func (d *Door) inquiry(id peer.ID) {
 	if s == reachable {
 		return
 	}
-	pool.CutSilent()
+	// An agent that stops declines new calls while it finishes the requests that it has. If it hangs or dies after all,
+	// the next inquiry cuts them.
+	if !declined.Load() {
+		pool.CutSilent()
+	}
 	// Nothing comes through these; whoever opens another one gets it by way of the witness.
 	closeSockets(d.sockets.of(func(node peer.ID) bool { return node == id }), closeServiceRestart)
 }
@@ -310,9 +321,19 @@ func (s reachability) String() string {
 }
 
 // answers reports whether an agent answers while ctx lasts.
-func (d *Door) answers(ctx context.Context, id peer.ID) bool {
-	var out answerBatch
-	return d.control(ctx, id, askPath, askBatch{}, &out) == nil
+func (d *Door) answers(ctx context.Context, id peer.ID) bool { return d.probe(ctx, id) == nil }
+
+// probe makes an empty call to an agent.
+func (d *Door) probe(ctx context.Context, id peer.ID) error {
+	return d.control(ctx, id, askPath, askBatch{}, new(answerBatch))
+}
+
+// isDeclined reports whether a call failed because the other agent rejected the TLS handshake or closed an established
+// connection. Such an agent does not hang.
+func isDeclined(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	alert := ok && op.Op == "remote error" // how crypto/tls reports an alert
+	return alert || errors.Is(err, upstream.ErrNoAnswer)
 }
 
 type reachRequest struct {

@@ -386,20 +386,22 @@ func TestCentralCutOffWhileATaskRuns(t *testing.T) {
 		c.Eventually(2*time.Minute, "an end of every occurrence", func() bool {
 			return len(next.Agent.View().OpenOccurrences()) == 0
 		})
-		checkHistory(t, next, "t", 5*time.Second)
+		if succeeded, all := checkHistory(t, next, "t", 5*time.Second); succeeded < all/2 {
+			t.Errorf("only %d of %d occurrences succeeded", succeeded, all)
+		}
 		c.WaitSame()
 	})
 }
 
 // checkHistory checks that every due time from the first to the last has exactly
-// one record, that each is terminal, and that no two attempts overlapped.
-func checkHistory(t *testing.T, n *Node, task string, every time.Duration) {
+// one record, that each is terminal, and that no two attempts overlapped. It returns
+// how many occurrences succeeded, and how many there are.
+func checkHistory(t *testing.T, n *Node, task string, every time.Duration) (succeeded, total int) {
 	t.Helper()
 	all := n.Agent.View().Occurrences(task)
 	if len(all) < 10 {
 		t.Fatalf("only %d occurrences", len(all))
 	}
-	succeeded := 0
 	for i, o := range all {
 		if !o.State.Terminal() {
 			t.Errorf("the occurrence due %s is %s", o.Due.Time(), o.State)
@@ -411,10 +413,7 @@ func checkHistory(t *testing.T, n *Node, task string, every time.Duration) {
 			succeeded++
 		}
 	}
-	t.Logf("%d occurrences, %d succeeded", len(all), succeeded)
-	if succeeded < len(all)/2 {
-		t.Errorf("only %d of %d succeeded", succeeded, len(all))
-	}
+	return succeeded, len(all)
 }
 
 func TestPlannedMoveOfTheCentralRole(t *testing.T) {

@@ -27,8 +27,7 @@ import (
 // TestAllDisksLost saves a snapshot through any node, loses every machine, and restores it
 // on others. Files are changed as Windows allows it, which is stricter than Unix.
 func TestAllDisksLost(t *testing.T) {
-	t.Parallel()
-	t.Cleanup(durable.LikeWindows())
+	t.Cleanup(durable.LikeWindows()) // affects the whole process, so this test cannot run in parallel
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		l := c.WaitCentral()
@@ -127,8 +126,7 @@ func TestAllDisksLost(t *testing.T) {
 
 // TestTwoOfThreeDisksLost recovers the survivor, likewise.
 func TestTwoOfThreeDisksLost(t *testing.T) {
-	t.Parallel()
-	t.Cleanup(durable.LikeWindows())
+	t.Cleanup(durable.LikeWindows()) // affects the whole process, so this test cannot run in parallel
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		l := c.WaitCentral()

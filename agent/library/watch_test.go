@@ -73,8 +73,8 @@ func (m *machine) write(path, text string) {
 		m.c.t.Fatal(err)
 	}
 	// Writes that are seconds apart in fake time can fall into one tick of the file system's clock.
-	if after, err := os.Stat(name); err == nil && errBefore == nil && after.ModTime().Equal(before.ModTime()) {
-		if err := os.Chtimes(name, time.Time{}, after.ModTime().Add(time.Second)); err != nil {
+	if after, err := os.Stat(name); err == nil && errBefore == nil && !after.ModTime().After(before.ModTime()) {
+		if err := os.Chtimes(name, time.Time{}, before.ModTime().Add(time.Second)); err != nil {
 			m.c.t.Fatal(err)
 		}
 	}

@@ -334,14 +334,15 @@ func (d *demo) printCommands(o *printer, nodes []readyNode) {
 	o.line("  usher status\n  usher console\n  usher session list\n  usher task history %s", d.p.quote(d.taskName()))
 	o.line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
 	if d.documents == "" {
-		o.line("Save a CSV file in a node's folder of documents, and open it at every door. Kill the node: it is still there.\n")
+		o.line("Save a CSV file in a node's folder of documents, and open it at every door. The file stays available if you kill that node.\n")
 		o.line("  %s %s\n", save, d.p.quote(filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, demoSaved+".csv")))
 		for _, n := range nodes {
 			o.line("  %s/doc/%s", n.Door, demoSaved)
 		}
 		o.line("")
 	}
-	o.line("Kill a node, watch the others take over, and restart it. A restarted node stays in the foreground of its terminal:\n")
+	o.line("Kill a node, watch the others take over, and restart it. A restarted node stays in the foreground of its terminal.")
+	o.line("After a kill, repeat the line with demo env, so that usher talks to a node that is running:\n")
 	for _, n := range nodes {
 		o.line("  %s %d\n  %s\n", kill, n.PID, n.Start)
 	}

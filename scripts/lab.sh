@@ -75,7 +75,7 @@ The others need no root; their agents are on loopback:
   burst      5,000 new users within ten seconds at five doors: how evenly they are placed. Half a minute
   rolling    three agents are restarted one after the other under 2,000 users behind HAProxy: no request may
              fail. Half a minute. --install downloads Debian's HAProxy, if there is none, and installs nothing
-  demo       what the README promises of usher demo, with kill -9. Two minutes
+  demo       what the tour shows of usher demo, with kill -9. Two minutes
   addresses  all nodes start again with each other's addresses, then with new ones. Ten seconds
   overload   30 agents, far more than there are cores, join together; a third is killed and comes back; all are killed
              and start together, then one by one. All must be well within a minute each time, and answer on their

@@ -64,8 +64,8 @@ run() {
   "$tmp/sim" -test.run "^$test\$" -test.v -test.parallel 1 -test.timeout "$4" -sim.from "$2" -sim.seeds "$3" -sim.for "$time" -sim.operations "$operations" "${@:5}"
 }
 
-# chunk KIND FROM COUNT: the seeds in one process; those that it does not speak of, because
-# it ended early, once more, each in its own. The verdicts are a line each.
+# chunk KIND FROM COUNT runs the seeds in one process and prints a verdict for each. If the process crashes or hangs,
+# all seeds that it has not reported as passed count as failed.
 # shellcheck disable=SC2317 # xargs calls it
 chunk() {
   local kind=$1 first=$2 count=$3 out s minutes=5
@@ -75,16 +75,9 @@ chunk() {
   for ((s = first; s < first + count; s++)); do
     if grep -q -e "--- PASS: Test[A-Za-z]*/seed=$s " "$out"; then
       printf 'pass %s\n' "$s"
-      continue
-    fi
-    mkdir -p out/sim
-    if grep -q -e "--- FAIL: Test[A-Za-z]*/seed=$s " "$out" || [ "$count" = 1 ]; then
-      cp "$out" "out/sim/$kind-$s.txt"
-      printf 'fail %s\n' "$s"
-    elif run "$kind" "$s" 1 5m >"out/sim/$kind-$s.txt" 2>&1; then
-      rm "out/sim/$kind-$s.txt"
-      printf 'pass %s\n' "$s"
     else
+      mkdir -p out/sim
+      cp "$out" "out/sim/$kind-$s.txt"
       printf 'fail %s\n' "$s"
     fi
   done

@@ -14,17 +14,17 @@ vet           ci   go vet for Linux, for Windows, for macOS and with the tag lab
 race          ci   the default tests of the concurrent core under the race detector
 upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
 smoke         ci   a demo of three processes, one of which is killed and restarted
-tests         all  all Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
-race-rest     all  the default tests of the other packages under the race detector
-simulations   all  Raft, whole clusters, seats and the scheduler in fake time, with more seeds
-mutants       all  seeded bugs, each of which a test must catch
 deployment    all  the systemd unit and its sandbox, the Vagrantfile, install.sh and provision.sh
 lab           all  real agents under faults, address changes, bursts and rolling restarts
-proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
+proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in front of the doors
 applications  all  Jupyter and Shiny behind the doors
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
 packages      all  builds for all platforms, the .deb and .rpm packages, and the reproducible build
+simulations   all  Raft, whole clusters, seats and the scheduler in fake time, with more seeds
+tests         all  all Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
+mutants       all  seeded bugs, each of which a test must catch
+race-rest     all  the default tests of the other packages under the race detector
 install       -    installs the Debian packages that the other steps use; needs root
 '
 
@@ -54,12 +54,13 @@ usage_error() {
 # skip REASON reports work that was left out. The scripts that the steps call print the same word.
 skip() { printf 'SKIPPED: %s\n' "$1"; }
 
-# has NEED reports whether a requirement is met. NEED is linux, root, namespaces, checkout or a program's name.
+# has NEED reports whether a requirement is met. NEED is one of the words below or a program's name.
 has() {
   case $1 in
     linux) [ "$(uname -s)" = Linux ] ;;
     root) [ "$(id -u)" -eq 0 ] ;;
     namespaces) unshare --net --mount --pid --fork true 2>/dev/null ;;
+    user-namespaces) unshare --map-root-user --net true 2>/dev/null ;;
     checkout) [ -e .git ] && has git ;;
     *) command -v "$1" >/dev/null ;;
   esac
@@ -72,7 +73,7 @@ with() {
     if ! has "$need"; then
       case $need in
         linux) need=Linux ;;
-        namespaces) need='permission to create namespaces' ;;
+        *namespaces) need='permission to create namespaces' ;;
         checkout) need='a Git checkout' ;;
       esac
       skip "$2 needs $need"
@@ -133,7 +134,10 @@ step_upgrade() {
 
 step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted' ./cmd/usher; }
 
-step_tests() { USHER_TESTS=slow,e2e gotest ./...; }
+step_tests() {
+  USHER_TESTS=slow,e2e gotest ./...
+  GOFLAGS="$GOFLAGS -tags=lab" gotest ./cmd/usher
+}
 
 step_simulations() {
   ./scripts/sim.sh raft --seeds 100
@@ -176,7 +180,7 @@ step_applications() { ./scripts/applications.sh; }
 
 step_clients() {
   with linux ./scripts/clients.sh
-  with 'linux firefox-esr unshare ip' ./scripts/firefox.sh
+  with 'linux firefox-esr user-namespaces ip' ./scripts/firefox.sh
 }
 
 step_providers() {
@@ -258,7 +262,7 @@ main() {
 
   exec </dev/null # nothing here may prompt
   # The scripts that the steps call build with the same options, so every package is compiled once.
-  GOFLAGS="$(go env GOFLAGS) -trimpath"
+  GOFLAGS="$(! has go || go env GOFLAGS) -trimpath" # the step install needs no Go
   export GOFLAGS CGO_ENABLED=0 PATH=$PATH:/usr/sbin:/sbin
   unset USHER_TESTS
   work=$(mktemp -d)

@@ -73,12 +73,11 @@ func (t *trial) startServers(ctx context.Context) error {
 	return nil
 }
 
-// here reports whether a program is on PATH, and says so if it is not. That fails nothing: scripts/applications.sh has tried to
-// get it.
+// here reports whether a program is on the PATH, and reports its part as skipped if it is not.
 func here(program string) bool {
 	_, err := exec.LookPath(program)
 	if err != nil {
-		fmt.Printf("NOTE: %s is not here and could not be had from conda-forge: nobody tries it\n", program)
+		fmt.Printf("SKIPPED: %s is not installed; put it or micromamba on the PATH\n", program)
 	}
 	return err == nil
 }

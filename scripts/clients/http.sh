@@ -79,7 +79,7 @@ websocket_by_curl() {
     fetch "ws://$url"
     check "curl's own ws://" grep -qa "hello from $1" "$cluster/body"
   else
-    skip "curl's own ws://: this curl is built without it (it is experimental from 7.86 on)" || true
+    note "this curl is built without ws://, like that of Debian 12, so only the handshake above was checked"
   fi
 }
 

@@ -27,7 +27,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Demo shows on a running `usher demo`, with kill -9, what the README promises:
+// Demo shows on a running `usher demo`, with kill -9, what the tour shows:
 //
 //   - users who change the door at every request are never moved, and are spread evenly over the engines;
 //   - each agent is killed in turn, the central node as well, with WebSockets open: users are served elsewhere in

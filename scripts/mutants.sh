@@ -17,9 +17,8 @@ A bug is scripts/mutants/AREA-WHAT.patch: a patch that git can apply, and on top
   Bug: what is broken, in one line
   Promise: which promise that breaks
   Test: PACKAGE TEST
-  Tiers: slow or e2e; leave this line out if the default tier catches the bug
 
-The test has to pass without the patch and to fail with it. Anything else is a failure:
+The test must be in the default tier, pass without the patch and fail with it. Anything else is a failure:
   SURVIVED                        it passes with the bug, too: the test is what is missing
   DOES NOT APPLY, DOES NOT BUILD  the code has changed: break the new code in the same way
   NO SUCH TEST, FAILS ANYWAY      it was renamed or skipped, or fails without the bug

@@ -58,7 +58,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return fmt.Errorf("there is no bug %s: %w", *only, errUsage)
 	case *list:
 		for _, m := range chosen {
-			fmt.Fprintf(out, "%s: %s\n    %s: %s\n", m.name, m.bug, m.promise, m.catcher())
+			fmt.Fprintf(out, "%s: %s\n    %s: %s %s\n", m.name, m.bug, m.promise, m.pkg, m.test)
 		}
 		return nil
 	case *check:
@@ -90,7 +90,7 @@ func tryAll(ctx context.Context, out io.Writer, chosen []mutant, within time.Dur
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.name, err)
 		}
-		fmt.Fprintf(out, "%-14s %s: %s\n", v, m.name, m.catcher())
+		fmt.Fprintf(out, "%-14s %s: %s %s\n", v, m.name, m.pkg, m.test)
 		if v != caught {
 			missed++
 		}
@@ -147,15 +147,6 @@ type mutant struct {
 	bug, promise string
 	pkg          string // directory from the root of the tree
 	test         string // of package testing, with subtests behind slashes
-	tiers        string // the value of USHER_TESTS that the test needs to catch the bug; "" for the default tier
-}
-
-// catcher names the test that must catch the bug, with its tiers if it needs any.
-func (m mutant) catcher() string {
-	if m.tiers == "" {
-		return m.pkg + " " + m.test
-	}
-	return fmt.Sprintf("%s %s (%s)", m.pkg, m.test, m.tiers)
 }
 
 // readMutants reads the patches of a directory whose names fit one of the patterns, sorted by name.
@@ -192,13 +183,13 @@ func readMutants(dir string, patterns []string) ([]mutant, error) {
 	return all, nil
 }
 
-var headOf = regexp.MustCompile(`^Bug: (.+)\nPromise: (.+)\nTest: (\S+) (Test\S+)\n(?:Tiers: (\S+)\n)?\ndiff --git `)
+var headOf = regexp.MustCompile(`^Bug: (.+)\nPromise: (.+)\nTest: (\S+) (Test\S+)\n\ndiff --git `)
 
 // parseHead reads what stands above a patch.
 func parseHead(text string) (mutant, error) {
 	f := headOf.FindStringSubmatch(text)
 	if f == nil {
-		return mutant{}, errors.New("a patch must begin with the lines Bug:, Promise:, Test: PACKAGE TEST, optionally Tiers:, and an empty line")
+		return mutant{}, errors.New("a patch begins with the lines Bug:, Promise: and Test: PACKAGE TEST, and an empty one")
 	}
-	return mutant{bug: f[1], promise: f[2], pkg: f[3], test: f[4], tiers: f[5]}, nil
+	return mutant{bug: f[1], promise: f[2], pkg: f[3], test: f[4]}, nil
 }

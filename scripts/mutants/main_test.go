@@ -16,7 +16,6 @@ func TestParseHead(t *testing.T) {
 	for text, want := range map[string]mutant{
 		"Bug: b: c\nPromise: p\nTest: agent/door TestToken\n" + diff + "Test: not ours\n": {bug: "b: c", promise: "p", pkg: "agent/door", test: "TestToken"},
 		"Bug: b\nPromise: p\nTest: fsm TestX/one_case\n" + diff:                           {bug: "b", promise: "p", pkg: "fsm", test: "TestX/one_case"},
-		"Bug: b\nPromise: p\nTest: fsm TestX\nTiers: slow\n" + diff:                       {bug: "b", promise: "p", pkg: "fsm", test: "TestX", tiers: "slow"},
 		"Promise: p\nTest: fsm TestX\n" + diff:                                            {},
 		"Bug: b\nPromise: p\nTest: TestX\n" + diff:                                        {},
 		"Bug: b\nPromise: p\nTest: fsm ExampleX\n" + diff:                                 {},
@@ -33,22 +32,12 @@ const (
 	tinyCode = "package tiny\n\nfunc Add(a, b int) int {\n\treturn a + b\n}\n"
 	tinyTest = `package tiny
 
-import (
-	"os"
-	"testing"
-)
+import "testing"
 
 func TestAdd(t *testing.T) {
 	if Add(2, 3) != 5 {
 		t.Error("2 + 3")
 	}
-}
-
-func TestSlow(t *testing.T) {
-	if os.Getenv("USHER_TESTS") != "slow" {
-		t.Skip()
-	}
-	TestAdd(t)
 }
 
 func TestWeak(t *testing.T) { Add(2, 3) }
@@ -75,8 +64,6 @@ func TestTry(t *testing.T) {
 		"hangs.patch":    tinyPatch("TestAdd", "select {}"),
 		"nobuild.patch":  tinyPatch("TestAdd", "return nothing"),
 		"sick.patch":     tinyPatch("TestSick", "return a - b"),
-		"skipped.patch":  tinyPatch("TestSlow", "return a - b"),
-		"slow.patch":     tinyPatch("TestSlow\nTiers: slow", "return a - b"),
 		"stale.patch":    strings.Replace(tinyPatch("TestAdd", "return a - b"), "-\treturn a + b", "-\treturn b + a", 1),
 		"survives.patch": tinyPatch("TestWeak", "return a - b"),
 		"untested.patch": tinyPatch("TestGone", "return a - b"),
@@ -104,7 +91,6 @@ func TestTry(t *testing.T) {
 	}
 	want := map[string]verdict{
 		"caught": caught, "hangs": hung, "nobuild": noBuild, "sick": unhealthy, "stale": noApply, "survives": survived, "untested": noTest,
-		"skipped": noTest, "slow": caught,
 	}
 	for _, m := range all {
 		// Only the test that hangs may reach its timeout. Its run without the bug is remembered from "caught".

@@ -59,7 +59,7 @@ func (t *trial) try(ctx context.Context, m mutant) (verdict, error) {
 
 // healthy looks whether the test passes without a bug, once for each test. It says why not, or "".
 func (t *trial) healthy(ctx context.Context, m mutant) (verdict, error) {
-	key := m.catcher()
+	key := m.pkg + " " + m.test
 	if v, ok := t.sound[key]; ok {
 		return v, nil
 	}
@@ -97,8 +97,8 @@ func (t *trial) test(ctx context.Context, m mutant, binary string) (verdict, err
 	pattern := "^" + strings.ReplaceAll(m.test, "/", "$/^") + "$"
 	cmd := exec.CommandContext(limit, binary, "-test.v", "-test.run", pattern, "-test.timeout", t.timeout.String())
 	cmd.Dir = filepath.Join(t.tree, filepath.FromSlash(m.pkg))
-	cmd.Env = append(cmd.Environ(), testtier.Variable+"="+m.tiers)
-	cmd.WaitDelay = time.Second // it may leave processes behind that hold the pipe
+	cmd.Env = append(cmd.Environ(), testtier.Variable+"=") // the default tier must catch every bug
+	cmd.WaitDelay = time.Second                            // it may leave processes behind that hold the pipe
 	out, err := cmd.CombinedOutput()
 	t.words = string(out)
 	var exit *exec.ExitError

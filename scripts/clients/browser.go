@@ -22,6 +22,9 @@ func startBrowser(ctx context.Context, program, profile string) (*browser, error
 		return nil, err
 	}
 	page, err := b.Open()
+	if err == nil { // a page that asks before it is left, as Jupyter's does, would block the navigation
+		err = page.Before(`addEventListener("beforeunload", e => e.stopImmediatePropagation(), true)`)
+	}
 	if err != nil {
 		_ = b.Close()
 		return nil, err

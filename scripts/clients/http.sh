@@ -116,7 +116,7 @@ part_h2() {
 part_h2spec() {
   local h2spec n failed
   h2spec=$(command -v h2spec) || {
-    GOBIN=$work GOFLAGS='' go install github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible || skip "h2spec cannot be installed" || return 0
+    GOBIN=$work go -C scripts/clients/h2spec install tool || skip "h2spec cannot be installed" || return 0
     h2spec=$work/h2spec
   }
   engine=echo

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+	"sync/atomic"
 )
 
 // Conn is an authenticated connection of the cluster port. It hides the *tls.Conn
@@ -59,7 +60,13 @@ type protoListener struct {
 	conns chan net.Conn
 	done  chan struct{}
 	once  sync.Once
+
+	rejecting atomic.Bool // see RejectNew
 }
+
+// RejectNew makes the handshakes of new connections fail, as Close does. Unlike Close, it lets Accept return the
+// connections whose handshake has already begun.
+func (l *protoListener) RejectNew() { l.rejecting.Store(true) }
 
 // Accept implements net.Listener.
 func (l *protoListener) Accept() (net.Conn, error) {

@@ -229,3 +229,31 @@ func TestEndedConnectionIsNotPassedOn(t *testing.T) {
 		t.Errorf("read %q, %v from a connection that had ended", got, err)
 	}
 }
+
+// TestRejectNew checks that a connection which the client already regards as open is still accepted.
+func TestRejectNew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		a, closeA := w.port(w.net.Host("a", "10.0.0.1"), w.ours, serverID('a'), nil)
+		defer closeA()
+		b, closeB := w.port(w.net.Host("b", "10.0.0.2"), w.ours, serverID('b'), nil)
+		defer closeB()
+		w.net.SetDelay(10 * time.Millisecond) // the client's handshake ends this much before the server's
+		ln := b.Listen(transport.ProtoSession)
+		early, err := a.Dial(t.Context(), targetB, transport.ProtoSession)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer early.Close()
+
+		ln.(interface{ RejectNew() }).RejectNew()
+		go greet(ln)
+		if got, err := io.ReadAll(early); err != nil || len(got) == 0 {
+			t.Errorf("the early connection read %q, %v", got, err)
+		}
+		if late, err := a.Dial(t.Context(), targetB, transport.ProtoSession); err == nil {
+			late.Close()
+			t.Error("a later handshake succeeded")
+		}
+	})
+}

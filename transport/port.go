@@ -252,7 +252,10 @@ func (p *Port) handshake(raw net.Conn) (*Conn, error) {
 			if hasLeft(raw) {
 				return nil, errLeft
 			}
-			return p.creds.server(h, func(proto Proto) bool { return p.listener(proto) != nil })
+			return p.creds.server(h, func(proto Proto) bool {
+				l := p.listener(proto)
+				return l != nil && !l.rejecting.Load()
+			})
 		},
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), HandshakeTimeout)

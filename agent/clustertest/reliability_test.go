@@ -173,6 +173,28 @@ func TestStoppingNodeFinishesForwardedRequests(t *testing.T) {
 	}
 }
 
+// TestRequestCrossesAStop stops a node while a POST from another door is on its way there, on a connection that the node
+// closes as idle. No engine has seen the request, so another one must serve it.
+func TestRequestCrossesAStop(t *testing.T) {
+	t.Parallel()
+	const delay = 20 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, 3)
+		b.openOwn()
+		stopping := b.Node(2)
+		u := b.own[stopping.Name].through(b.Node(1))
+		u.ask(http.MethodPost, "/", "opens the connection")
+		b.Net.SetDelay(delay)
+		response := make(chan seen, 1)
+		go func() { response <- u.ask(http.MethodPost, "/", "data") }()
+		time.Sleep(3*delay + delay/2) // the browser has connected and sent its request, and the door has forwarded it
+		stopping.Stop()
+		if s := <-response; s.status != http.StatusOK {
+			t.Errorf("got status %d (%v): %s", s.status, s.err, s.text)
+		}
+	})
+}
+
 // TestAttemptsStartAtMostOnce counts the reloads that reach the engines while the node that runs one is killed, and
 // while the central node is killed or cut off.
 func TestAttemptsStartAtMostOnce(t *testing.T) {

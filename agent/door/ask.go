@@ -3,6 +3,7 @@ package door
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -154,6 +155,9 @@ func (d *Door) refusesKey(ctx context.Context, w placeRequest, e peer.EngineID) 
 	return d.control(ctx, e.Node(), askPath, askBatch{[]askRequest{q}}, &out) == nil && len(out.Answers) == 1 && out.Answers[0].Refuses
 }
 
+// errAgentStopping means that a call was answered with farewell.
+var errAgentStopping = errors.New("the agent is stopping")
+
 // control makes one call between agents: JSON there and back.
 func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out any) error {
 	b, err := json.Marshal(in)
@@ -173,6 +177,8 @@ func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out a
 	switch {
 	case err != nil:
 		return fmt.Errorf("read answer of agent: %w", err)
+	case resp.Header.Get(fieldRefused) == string(refusedGone):
+		return errAgentStopping
 	case resp.Status != http.StatusOK:
 		return fmt.Errorf("agent answered %d", resp.Status)
 	}

@@ -25,7 +25,7 @@ const (
 	refusedMoved       refusal = "moved"            // an operator moved the session to another engine
 	refusedOtherUser   refusal = "another_user"     // the session is another known user's
 	refusedNoSeat      refusal = "no_seat"          // opening only
-	refusedGone        refusal = "owner_gone"       // of a relay: the owner refused the connection, or gossip lost it
+	refusedGone        refusal = "owner_gone"       // the owner is stopping, or a relay cannot reach it
 	refusedUnreachable refusal = "owner_unreachable"
 )
 

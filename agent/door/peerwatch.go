@@ -328,12 +328,12 @@ func (d *Door) probe(ctx context.Context, id peer.ID) error {
 	return d.control(ctx, id, askPath, askBatch{}, new(answerBatch))
 }
 
-// isDeclined reports whether a call failed because the other agent rejected the TLS handshake or closed an established
-// connection. Such an agent does not hang.
+// isDeclined reports whether a call failed because the other agent rejected the TLS handshake, said farewell, or closed
+// an established connection. An agent does that while it stops, and it does not hang.
 func isDeclined(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	alert := ok && op.Op == "remote error" // how crypto/tls reports an alert
-	return alert || errors.Is(err, upstream.ErrNoAnswer)
+	return alert || errors.Is(err, errAgentStopping) || errors.Is(err, upstream.ErrNoAnswer)
 }
 
 type reachRequest struct {

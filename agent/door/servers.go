@@ -51,8 +51,14 @@ func (d *Door) makeServers() {
 	d.servers.agents = server(nil, d.answerAgent, 4*keepAlive, http1.Limits{
 		Head: maxAgentHead, Fields: 2 * maxHeadFields, Target: maxTargetLen,
 	})
+	d.servers.agents.Farewell = farewell
 	d.servers.trunks = trunk.NewServer(d.log)
 }
+
+// farewell is what a stopping agent writes to the idle connections of other doors before it closes them. Without it, a
+// door could not know whether an engine has seen a POST that crossed the close, and would have to fail the request.
+const farewell = "HTTP/1.1 503 Service Unavailable\r\n" + fieldRefused + ": " + string(refusedGone) + "\r\n" +
+	"Content-Length: 0\r\nConnection: close\r\n\r\n"
 
 // acceptTrunks has each stream of other agents' trunks served as a connection of theirs, until the listener is closed.
 func (d *Door) acceptTrunks() {
@@ -67,8 +73,12 @@ func (d *Door) acceptTrunks() {
 	}
 }
 
-// shutdownAgents closes what other doors arrive by, and waits for their requests.
+// shutdownAgents says farewell to other doors, and waits for the requests that they have in progress.
 func (d *Door) shutdownAgents(ctx context.Context) error {
+	// Closing the listener would also drop connections whose handshake has begun, along with their first requests.
+	if l, ok := d.cfg.Peers.Listener.(interface{ RejectNew() }); ok {
+		l.RejectNew()
+	}
 	if err := d.servers.agents.Shutdown(ctx); err != nil {
 		return err
 	}

@@ -44,6 +44,7 @@ type Conn struct {
 	final  bool // the client has said that it sends nothing behind the head of this one
 	taken  bool // by Hijack
 	linger bool // the client may still be sending
+	busy   bool // a request has begun, and has not left the connection ready for another one
 	early  []byte
 }
 
@@ -152,6 +153,11 @@ func (c *Conn) run() {
 	for ok := c.enter(idle, c.rest); ok && !c.s.isClosing(); {
 		ok = c.next()
 	}
+	if c.s.Farewell != "" && !c.busy && c.s.isClosing() {
+		_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(lingerTime))
+		_, err := c.Write([]byte(c.s.Farewell))
+		c.linger, c.over = true, err != nil
+	}
 }
 
 // remoteAddr is made once, for the first Handler: after Begin.
@@ -191,6 +197,7 @@ func (c *Conn) next() bool {
 	if err := c.reader.Wait(); err != nil || !c.enter(inHead, c.s.head) {
 		return false
 	}
+	c.busy = true
 	q, err := c.reader.ReadRequest()
 	if err != nil {
 		c.malformed(err)
@@ -212,7 +219,8 @@ func (c *Conn) next() bool {
 	}
 	c.endRequest()
 	c.linger = c.linger || wished && !c.keep // it may have sent another one
-	return c.keep && !c.over
+	c.busy = !c.keep || c.over
+	return !c.busy
 }
 
 // malformed answers what is no request.

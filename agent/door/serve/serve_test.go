@@ -335,6 +335,47 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
+// Only connections that are between two requests get the farewell: elsewhere it would deny a request that was processed.
+func TestFarewell(t *testing.T) {
+	const farewell = "HTTP/1.1 503 Stopping\r\n\r\n"
+	h := func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/" {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if r.URL.Path == "/abort" {
+			panic(http.ErrAbortHandler)
+		}
+	}
+	bubble(t, h, func(w *world) {
+		w.s.Farewell = farewell
+		cases := []struct {
+			name, request string
+			want          bool
+			conn          net.Conn
+		}{
+			{"new", "", true, w.dial()},
+			{"used", get, true, w.dial()},
+			{"busy", "GET /wait HTTP/1.1\r\nHost: a\r\n\r\n", false, w.dial()},
+			{"aborted", "GET /abort HTTP/1.1\r\nHost: a\r\n\r\n", false, w.dial()},
+		}
+		for _, c := range cases {
+			_, _ = io.WriteString(c.conn, c.request)
+		}
+		synctest.Wait()
+		if err := w.s.Shutdown(w.t.Context()); err != nil {
+			t.Error(err)
+		}
+		for _, c := range cases {
+			if got, _ := io.ReadAll(c.conn); strings.HasSuffix(string(got), farewell) != c.want {
+				t.Errorf("the %s connection got %q", c.name, got)
+			}
+		}
+		if got, _ := w.say(get); got != farewell {
+			t.Errorf("a connection after Shutdown got %q", got)
+		}
+	})
+}
+
 // Close ends what a Handler waits for.
 func TestClose(t *testing.T) {
 	var ended chan struct{} // of the bubble

@@ -268,7 +268,7 @@ func (u *visitor) visit(ctx context.Context, n int) error {
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	if err != nil || resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s, %w: %.200s", method, resp.Status, err, text)
+		return errors.Join(fmt.Errorf("%s: %s: %.200s", method, resp.Status, text), err)
 	}
 	for _, c := range resp.Cookies() {
 		if c.Name == "usher" {

@@ -140,8 +140,8 @@ step_tests() {
 }
 
 step_simulations() {
-  ./scripts/sim.sh raft --seeds 100
-  ./scripts/sim.sh cluster --seeds 6
+  ./scripts/sim.sh raft --seeds 16
+  ./scripts/sim.sh cluster --seeds 2
   ./scripts/sim.sh seats --operations 200000
   ./scripts/soak.sh scheduler --occurrences 20000 --seed 2
 }

@@ -52,34 +52,30 @@ func (f *snapshotTransfer) Inject(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// write writes much until every other node has a snapshot that is far beyond the
-// victim's log. What it sets has no effect here.
+// bulkySettings hold the long values that fill the log. They limit nobody's access, so the
+// API does not spend time on comparing who is admitted before and after each write.
+var bulkySettings = []string{"session.idle_timeout_by_document", "session.max_life_by_document", "door.access_log_redact"}
+
+// write fills the log until every other node has a snapshot that is far beyond the victim's log.
 func (f *snapshotTransfer) write(ctx context.Context, i int, enough context.CancelFunc) {
 	others := f.others()
 	for n := 0; ctx.Err() == nil; n++ {
 		client := others[(i+n)%len(others)].Client
 		_, _ = client.ImportSettings(ctx, api.Settings{Settings: map[string]string{
-			"door.trusted_networks": networks(i, n), "door.document_patterns": patterns(i, n),
-		}}) // what is refused or lost is written once more
+			bulkySettings[0]: longList(i, n, "=1h"), bulkySettings[1]: longList(i, n, "=24h"), bulkySettings[2]: longList(i, n, ""),
+		}}) // the next write makes up for one that is refused or lost
 		if n%20 == 0 && f.Bites(ctx) == nil {
 			enough()
 		}
 	}
 }
 
-// networks is a long value of a setting, different each time: networks for documentation.
-func networks(i, n int) string {
+// longList returns a list of almost 2 KiB that differs for each writer and each write. Its names
+// match no document and no query parameter, so the settings have no effect.
+func longList(writer, n int, suffix string) string {
 	var out []string
-	for k := range 90 {
-		out = append(out, fmt.Sprintf("2001:db8:%x:%x::/64", (i*131+n)%65536, k+1))
-	}
-	return strings.Join(out, ",")
-}
-
-func patterns(i, n int) string {
-	out := []string{"/doc/{document}"}
-	for k := range 60 {
-		out = append(out, fmt.Sprintf("/laboratory/%d/%d/%d/{document}", i, n, k))
+	for k := range 30 {
+		out = append(out, fmt.Sprintf("laboratory_%020d_%020d_%05d%s", writer, n, k, suffix))
 	}
 	return strings.Join(out, ",")
 }
@@ -139,7 +135,7 @@ func (f *snapshotTransfer) Heal(ctx context.Context) error {
 		return err
 	})
 	return errors.Join(err, cluster.Until(ctx, 20*time.Second, "the settings are as before", func(ctx context.Context) error {
-		for _, key := range []string{"door.trusted_networks", "door.document_patterns"} {
+		for _, key := range bulkySettings {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			_, err := f.others()[0].Client.UnsetSetting(ctx, key)
 			cancel()

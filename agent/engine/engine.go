@@ -56,6 +56,7 @@ type Engine struct {
 	probeBy       Probe // see SetProbe
 	state         healthState
 	probeDuration time.Duration // by the last probe
+	probeShare    float64       // see Status.ProbePermille; 0 to 1
 	report        *Report
 	reportErr     string
 	nextReportAt  time.Time // when the load report is asked for again
@@ -72,6 +73,14 @@ type Status struct {
 	ReportErr string  // why there is no report although the engine seems to offer one
 
 	ProbeDuration time.Duration // of the last probe
+
+	// Blocked reports that the last probe timed out although the engine is there. It is set
+	// after a single such probe, so Health may still be Healthy.
+	Blocked bool
+
+	// ProbePermille is the share of Timing.Timeout that recent probes took, from 0 to 1000, averaged
+	// over about three probes. A probe that timed out counts as 1000, and a refused one is ignored.
+	ProbePermille int
 }
 
 // New returns an engine that has not been probed: it is Unhealthy until the
@@ -160,6 +169,7 @@ func (e *Engine) status() Status {
 	s := Status{
 		Health: e.state.health, Since: e.state.since, Err: e.state.err,
 		Report: e.report, ReportErr: e.reportErr, ProbeDuration: e.probeDuration,
+		Blocked: e.state.busy, ProbePermille: permille(e.probeShare),
 	}
 	if s.Health == peer.Dead {
 		s.LostAt = s.Since.Add(e.timing.FailAfter)
@@ -167,8 +177,8 @@ func (e *Engine) status() Status {
 	return s
 }
 
-// Changed receives a value after any field of the status but ProbeDuration changed;
-// several changes may be one value. It has one reader.
+// Changed receives a value after any field of the status but ProbeDuration and ProbePermille
+// changed; several changes may be one value. It has one reader.
 func (e *Engine) Changed() <-chan struct{} { return e.changed }
 
 // SetTiming changes the timing and starts the next probe at once. It returns the error

@@ -104,6 +104,7 @@ func (e *Engine) probe(ctx context.Context) {
 	}
 	e.mu.Lock()
 	e.probeDuration = took
+	e.probeShare = nextProbeShare(e.probeShare, took, timing.Timeout, err)
 	e.mu.Unlock()
 	e.metrics.probe(took, err == nil)
 	if err != nil {
@@ -117,6 +118,24 @@ func (e *Engine) probe(ctx context.Context) {
 	e.observe(sawGoodProbe, "")
 	e.refreshReport(ctx, timing.Timeout)
 }
+
+// probesAveraged is roughly how many probes Status.ProbePermille covers.
+const probesAveraged = 3
+
+// nextProbeShare adds a probe that ended with err to the moving average of the share of the timeout that probes take.
+func nextProbeShare(average float64, took, timeout time.Duration, err error) float64 {
+	share := min(max(float64(took)/float64(timeout), 0), 1)
+	switch {
+	case errors.Is(err, errProbeTimeout):
+		share = 1
+	case refused(err):
+		return average
+	}
+	return average + (share-average)/probesAveraged
+}
+
+// permille converts a share from 0 to 1 to thousandths.
+func permille(share float64) int { return int(share*1000 + 0.5) }
 
 // takesConnections reports whether an engine that is late is there: it has taken a connection since then. On
 // this machine nothing but a full queue of connections keeps one waiting.

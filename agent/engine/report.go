@@ -30,7 +30,14 @@ const (
 	reportFailedRetry = 30 * time.Second
 )
 
-// Report is an engine's load report: the response to GET load.
+// The names of the drivers that produce load reports.
+const (
+	DriverUsher   = "usher"   // the engine API's GET load
+	DriverMetrics = "metrics" // a Prometheus page on the engine
+	DriverProcess = "process" // the CPU time of the engine's processes
+)
+
+// Report is an engine's load report. Its JSON form is the response to GET load.
 type Report struct {
 	Version      int              `json:"version"` // 1
 	LoadPermille *int             `json:"load_permille,omitempty"`
@@ -38,6 +45,7 @@ type Report struct {
 	Documents    []DocumentReport `json:"documents"` // sorted by Key
 
 	Received time.Time `json:"-"` // by our clock
+	Driver   string    `json:"-"` // the source of LoadPermille: DriverUsher, DriverMetrics or DriverProcess
 }
 
 // DocumentReport is a document that the engine holds in memory.
@@ -55,9 +63,10 @@ func (r *Report) Permille() int {
 	return *r.LoadPermille
 }
 
-// Keys returns the keys of at most limit documents, the largest ones, sorted.
+// Keys returns the keys of at most limit documents, the largest ones, sorted. It returns nil
+// only if the driver does not know which documents the engine holds.
 func (r *Report) Keys(limit int) []string {
-	if r == nil {
+	if r == nil || r.Documents == nil && (r.Driver == DriverProcess || r.Driver == DriverMetrics) {
 		return nil
 	}
 	docs := slices.Clone(r.Documents)
@@ -162,6 +171,7 @@ func parseReportResponse(ans response, withSecret bool) (*Report, time.Duration,
 		if err != nil {
 			return nil, reportFailedRetry, err
 		}
+		r.Driver = DriverUsher
 		return r, 0, nil
 	case ans.denied() && withSecret:
 		return nil, reportFailedRetry, fmt.Errorf("load report: the engine answered %d to our secret", ans.status)

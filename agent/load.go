@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/shirou/gopsutil/v4/cpu"
 	"github.com/shirou/gopsutil/v4/mem"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/figures"
 	"github.com/ushercluster/usher/agent/internal/certs"
 	"github.com/ushercluster/usher/agent/membership"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -33,6 +36,7 @@ type loadReporter struct {
 	view    func() fsm.View
 	now     func() time.Time
 	minute  figures.Meter
+	gauges  []placement.Gauge // one for each of engines
 
 	unreachable func() []peer.ID // see consensus.Store.Unreachable
 	certs       *certs.Store     // of the door; nil: there are none
@@ -46,6 +50,7 @@ func (r *loadReporter) run(ctx context.Context) error {
 	t := time.NewTicker(loadEvery)
 	defer t.Stop()
 	var seq uint64
+	r.gauges = make([]placement.Gauge, len(r.engines))
 	m := Machine{Cores: runtime.GOMAXPROCS(0)} // within a container's limits
 	for {
 		seq++
@@ -94,17 +99,19 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			slices.Sort(e.Documents) // some may be from before the application was there
 			e.Documents = slices.Compact(e.Documents)
 		}
-		for _, local := range r.engines {
+		for k, local := range r.engines {
 			if local.Name() != e.Name {
 				continue
 			}
 			st := local.Status()
-			if st.Report != nil {
-				e.Permille = st.Report.Permille()
-				if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
-					e.Documents = keys
+			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
+				e.Documents = keys
+				if st.Report.Driver != engine.DriverProcess { // the portal trusts the documents of engines that have a Permille
+					e.Permille = st.Report.Permille()
 				}
 			}
+			reserve := int(v.For(fsm.OwnerOf(applications, e.Name)).Int("placement.memory_reserve"))
+			e.Usage = r.gauges[k].Assess(signalsOf(e.Usage.Work, st, m, reserve), r.now())
 		}
 		if names.IgnoreCase { // engines say names as they know them
 			e.Documents = names.Keys(e.Documents)
@@ -112,6 +119,46 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	}
 	slices.SortFunc(l.Engines, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })
 	return l
+}
+
+// signalsOf collects what is known about the load of one engine.
+func signalsOf(work peer.Work, st engine.Status, m Machine, memoryReserve int) placement.Signals {
+	s := placement.Signals{
+		Work: work, Probe: st.ProbePermille, Blocked: st.Blocked,
+		CPU: m.CPUPermille, MemFreeBytes: m.MemFreeBytes, MemTotalBytes: m.MemTotalBytes, MemoryReserve: memoryReserve,
+	}
+	if load := st.Report.Permille(); load >= 0 {
+		s.Driver, s.DriverSignal = load, peer.SignalReport
+		switch st.Report.Driver {
+		case engine.DriverProcess:
+			s.DriverSignal = peer.SignalProcess
+		case engine.DriverMetrics:
+			s.DriverSignal = peer.SignalMetrics
+		}
+	}
+	return s
+}
+
+// collectors returns the gauges that show the latest report.
+func (r *loadReporter) collectors() []prometheus.Collector {
+	var out []prometheus.Collector
+	for _, e := range r.engines {
+		gauge := func(name, help string, value func(peer.Usage) float64) prometheus.Collector {
+			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"engine": e.Name()}}, func() float64 {
+				l, _ := cmp.Or(r.last.Load(), &peer.Load{}).Engine(e.Name())
+				return value(l.Usage)
+			})
+		}
+		out = append(out,
+			gauge("usher_engine_load_ratio", "Load of an engine, from 0 to 1.", func(u peer.Usage) float64 { return float64(u.Permille()) / 1000 }),
+			gauge("usher_engine_saturated", "1 while an engine is saturated, otherwise 0.", func(u peer.Usage) float64 {
+				if u.Saturated {
+					return 1
+				}
+				return 0
+			}))
+	}
+	return out
 }
 
 // Machine is the load of the whole machine.

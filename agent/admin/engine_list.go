@@ -108,11 +108,15 @@ func enginesOf(s *clusterState, n *fsm.Node, rules engineRules) []api.Engine {
 	for _, name := range n.Engines {
 		get(name)
 	}
+	p := s.peers.of(n.ID)
 	if n.ID == s.self {
 		for _, l := range s.local.Engines {
-			fromLocal(get(l.Name), l)
+			e := get(l.Name)
+			fromLocal(e, l)
+			reported, _ := p.Load.Engine(l.Name)
+			e.Usage = api.UsageOf(reported.Usage)
 		}
-	} else if p := s.peers.of(n.ID); p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // else what it reported is gone with it
+	} else if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // else what it reported is gone with it
 		for _, l := range p.Load.Engines {
 			fromReport(get(l.Name), l, s.now.Time().Sub(p.Load.Received))
 		}
@@ -137,7 +141,7 @@ func fromReport(e *api.Engine, l peer.EngineLoad, age time.Duration) {
 		permille := l.Permille
 		e.LoadPermille = &permille
 	}
-	e.ReportAge = ageOfReport(age)
+	e.ReportAge, e.Usage = ageOfReport(age), api.UsageOf(l.Usage)
 }
 
 // ageOfReport is at least a millisecond, because zero stands for "none".

@@ -231,13 +231,40 @@ func (s clusterState) nodeWarnings(nodes []api.Node) []api.Warning {
 			out = append(out, warning(api.WarnCertificateEnds, nodeObject(n.Name), "a certificate of the door of "+n.Name+" is valid only until "+ends.UTC().Format(minuteFormat),
 				"replace its files, which the agent then reads without a restart"))
 		}
-		for _, e := range n.Engines {
-			if n.Status == peer.StatusAlive && (e.Health == peer.Dead || e.Health == peer.Unhealthy) {
-				out = append(out, warning(api.WarnEngineUnhealthy, api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health), "usher node show "+n.Name+" says what the last probe met"))
-			}
+		if n.Status == peer.StatusAlive {
+			out = append(out, engineWarnings(n, s.peers.of(n.ID).Load)...)
 		}
 	}
 	return out
+}
+
+func engineWarnings(n api.Node, load peer.Load) []api.Warning {
+	var out []api.Warning
+	for _, e := range n.Engines {
+		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
+		switch reported, _ := load.Engine(e.Name); {
+		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
+			out = append(out, warning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
+				"usher node show "+n.Name+" says what the last probe met"))
+		case reported.Usage.Lasting:
+			cause, next := saturationText(reported.Usage.Signal)
+			out = append(out, warning(api.WarnEngineSaturated, object, fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))
+		}
+	}
+	return out
+}
+
+func saturationText(signal peer.Signal) (cause, next string) {
+	next = "find out what keeps it busy, or add engines"
+	switch signal {
+	case peer.SignalMemory:
+		return "its machine has less free memory than placement.memory_reserve", "free some memory, add nodes, or lower that setting"
+	case peer.SignalProbe:
+		return "it does not respond to health probes in time", next
+	case peer.SignalProcess:
+		return "its process uses all the CPU time that it can", next
+	}
+	return "it reports full load", next
 }
 
 func versionWarnings(nodes []api.Node) []api.Warning {

@@ -116,6 +116,23 @@ type Engine struct {
 	Error string    `json:"error,omitempty"`
 
 	Runs []string `json:"runs,omitempty"` // like Node.Runs: the reloads in progress on this engine
+
+	Usage Usage `json:"usage,omitzero"`
+}
+
+// Usage is the load of an engine as placement sees it. It is zero if the engine's agent has not reported any.
+type Usage struct {
+	Permille  int         `json:"permille"`  // 0 to 1000
+	Signal    peer.Signal `json:"signal"`    // the signal that determined the load
+	Saturated bool        `json:"saturated"` // the engine gets new sessions only if no other engine takes them
+}
+
+// UsageOf converts the usage in a load report.
+func UsageOf(u peer.Usage) Usage {
+	if !u.Measured() {
+		return Usage{}
+	}
+	return Usage{Permille: u.Permille(), Signal: u.Signal, Saturated: u.Saturated}
 }
 
 // Session is one browser's stay on one engine, as the engine's agent counts it.

@@ -122,9 +122,10 @@ type RouteEngine struct {
 	Rule     string        `json:"rule,omitempty"`   // with reason rule
 	Sessions int           `json:"sessions"`         // as this door counts them
 	Weight   int           `json:"weight"`
-	Spare    int           `json:"spare_permille"` // free capacity
+	Spare    int           `json:"spare_permille"` // 1000 minus the load
 	Score    int64         `json:"score"`          // by the strategy; less is better
 	Loaded   bool          `json:"loaded"`         // it holds the document, and its machine has memory to spare
+	Usage    Usage         `json:"usage,omitzero"`
 }
 
 // RouteView is what a door knows of a way.

@@ -90,7 +90,8 @@ const (
 	WarnNodeFailed      = "node_failed"
 	WarnNodeSilent      = "node_silent" // it has not answered recently
 	WarnEngineUnhealthy = "engine_unhealthy"
-	WarnCAWaits         = "ca_waits" // the replacement of the certificate authority waits for a node
+	WarnEngineSaturated = "engine_saturated" // for half a minute or longer
+	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
 	WarnTaskFailed      = "task_failed" // its last run did
 	WarnSchedulePaused  = "schedule_paused"

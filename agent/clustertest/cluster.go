@@ -24,6 +24,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -73,6 +74,8 @@ type Node struct {
 	Ring   *logs.Ring                          // gets them too, for the agent's own page; nil: there is none
 	// Unhealthy names the engines that the test breaks on purpose. Settle does not wait for them to be healthy.
 	Unhealthy []string
+	// Machine replaces the load of the machine, which is otherwise low. It may be set at any time.
+	Machine atomic.Pointer[agent.Machine]
 
 	cancel context.CancelFunc
 	done   chan error
@@ -216,6 +219,9 @@ func (n *Node) Start() {
 	a, err := agent.New(n.Config, agent.Options{
 		Network: n.Host, Log: log.With().Str("test_node", n.Name).Logger(), Level: level, Version: "test",
 		Machine: func() agent.Machine {
+			if m := n.Machine.Load(); m != nil {
+				return *m
+			}
 			return agent.Machine{Cores: 6, CPUPermille: 100, MemFreeBytes: 8 << 30, MemTotalBytes: 16 << 30}
 		},
 		SocketUser:  func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },

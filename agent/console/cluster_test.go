@@ -106,7 +106,7 @@ func testNode(name string, sessions, cpu, memory int) api.Node {
 		n.Engines = []api.Engine{{
 			ID: peer.EngineID(string(id) + "/qvs"), Name: "qvs", Node: ref(name), NodeState: peer.StateActive, Health: peer.Healthy, Sessions: sessions, InFlight: 3,
 			Documents: []string{"sales", "orders", "people", "stock"}, URL: "http://127.0.0.1:4747", Since: ago(7 * time.Hour),
-			State: peer.StateActive, Weight: 100,
+			State: peer.StateActive, Weight: 100, Usage: api.Usage{Permille: 420, Signal: peer.SignalProcess},
 		}}
 	}
 	return n
@@ -299,7 +299,7 @@ func testRest() fakeAPI {
 		"GET /v1/rules":                   api.List[api.Rule]{Items: []api.Rule{rule}},
 		"GET /v1/rules/finance":           rule,
 		"POST /v1/rules/test":             api.RuleTested{Action: api.RuleOpens, Fits: true, Engines: []api.RuleTestEngine{{Node: bi1, Allowed: true}, {Node: bi2}}},
-		"GET /v1/route":                   api.Route{Door: bi1, Strategy: "least-loaded", Engines: []api.RouteEngine{{Node: bi2, Engine: "id/qvs", Verdict: api.RouteChosen, Loaded: true}, {Node: ref("bi3"), Engine: "id-of-bi3/qvs", Verdict: api.RouteIn}, {Node: bi1, Verdict: api.RouteOut, Reason: "rule", Rule: "finance"}}},
+		"GET /v1/route":                   api.Route{Door: bi1, Strategy: "least-loaded", Engines: []api.RouteEngine{{Node: bi2, Engine: "id/qvs", Verdict: api.RouteChosen, Loaded: true}, {Node: ref("bi3"), Engine: "id-of-bi3/qvs", Verdict: api.RouteIn, Usage: api.Usage{Permille: 1000, Signal: peer.SignalMemory, Saturated: true}}, {Node: bi1, Verdict: api.RouteOut, Reason: "rule", Rule: "finance"}}},
 		"GET /v1/ca":                      api.Authority{Phase: "done", Members: []api.Certificate{{Node: bi1, Until: now.Add(20 * 24 * time.Hour)}}},
 		"GET /v1/snapshots":               api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Node: bi1, Name: "state-7.snap", At: ago(5 * time.Hour), Size: 123456}}},
 		"GET /v1/applications":            api.List[api.Application]{Items: []api.Application{app}},

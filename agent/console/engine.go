@@ -22,6 +22,33 @@ func (v *visit) EngineMark(e api.Engine) mark {
 	return mark{"", "ok", e.Name}
 }
 
+// UsageText is an engine's load with the signal that determined it, or "" if it is unknown.
+func (v *visit) UsageText(u api.Usage) string {
+	signal := string(u.Signal)
+	switch u.Signal {
+	case "":
+		return ""
+	case peer.SignalRequests:
+		signal = v.T("requests")
+	case peer.SignalProbe:
+		signal = v.T("health probe")
+	case peer.SignalProcess:
+		signal = v.T("process")
+	case peer.SignalMetrics:
+		signal = v.T("metrics")
+	case peer.SignalReport:
+		signal = v.T("engine's report")
+	case peer.SignalCPU:
+		signal = v.T("CPU")
+	case peer.SignalMemory:
+		signal = v.T("memory")
+	}
+	if u.Saturated {
+		return v.T("saturated") + " (" + signal + ")"
+	}
+	return v.Percent(u.Permille) + " (" + signal + ")"
+}
+
 // EngineActs are what can be done with one engine of a node.
 func (p *nodePage) EngineActs(e api.Engine) []act {
 	to := func(what string) string { return at("nodes", p.Node.Name, "engines", e.Name, what) }

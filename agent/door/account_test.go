@@ -107,7 +107,7 @@ func TestRequestsOfSessions(t *testing.T) {
 		defer b.leaveConnections()
 		read := func() (ofSession, ofEngine uint64) {
 			synctest.Wait()
-			return owner.door.Sessions(nil)[0].Requests, owner.door.owner.engines["app"].inFlight.requests()
+			return owner.door.Sessions(nil)[0].Requests, owner.door.owner.engines["app"].answered.Load()
 		}
 		dropped := false
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {

@@ -72,19 +72,45 @@ type offer struct {
 	OK          bool   `json:"ok"`
 	Reason      string `json:"reason,omitempty"`
 	Sessions    int    `json:"sessions"`  // open askLag ago
-	InFlight    int    `json:"in_flight"` // on average
+	InFlight    int    `json:"in_flight"` // on average; for older doors
 	Permille    int    `json:"load_permille"`
 	CPUPermille int    `json:"cpu_permille"`
 	MemFree     uint64 `json:"memory_free_bytes"`
 	MemTotal    uint64 `json:"memory_total_bytes"`
+
+	Usage offeredUsage `json:"usage,omitzero"` // older agents send none
+}
+
+// offeredUsage is a peer.Usage on the wire.
+type offeredUsage struct {
+	Busy        int         `json:"busy"`
+	Queue       int         `json:"queue"`
+	SessionCost int         `json:"session_cost"`
+	Fresh       int         `json:"fresh"`
+	Pressure    int         `json:"pressure"`
+	Signal      peer.Signal `json:"signal"`
+	Saturated   bool        `json:"saturated"`
+}
+
+func offerOf(name string, a placement.Answer) offer {
+	l, u := a.Load, a.Load.Usage
+	return offer{
+		name, a.OK, string(a.Reason), l.Sessions, (u.Busy + u.Queue + 500) / 1000, l.Permille, l.CPUPermille, l.MemFreeBytes, l.MemTotalBytes,
+		offeredUsage{u.Busy, u.Queue, u.SessionCost, u.Fresh, u.Pressure, u.Signal, u.Saturated},
+	}
 }
 
 func (o offer) answer(node peer.ID) placement.Answer {
+	u := o.Usage
 	return placement.Answer{
 		Engine: peer.MakeEngineID(node, o.Name), OK: o.OK, Reason: placement.Reason(o.Reason),
 		Load: placement.Load{
-			Sessions: o.Sessions, InFlight: o.InFlight, Permille: o.Permille, CPUPermille: o.CPUPermille,
+			Sessions: o.Sessions, Permille: o.Permille, CPUPermille: o.CPUPermille,
 			MemFreeBytes: o.MemFree, MemTotalBytes: o.MemTotal,
+			Usage: peer.Usage{
+				Work:     peer.Work{Busy: u.Busy, Queue: u.Queue, SessionCost: u.SessionCost, Fresh: u.Fresh},
+				Pressure: u.Pressure, Signal: u.Signal, Saturated: u.Saturated,
+			},
 		},
 	}
 }
@@ -232,10 +258,7 @@ func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	}
 	for _, name := range q.Engines {
 		a := d.owner.offer(id, name, d.ownLoad(name), asking{from, q.Since, q.Busy})
-		l := a.Load
-		out.Engines = append(out.Engines, offer{
-			name, a.OK, string(a.Reason), l.Sessions, l.InFlight, l.Permille, l.CPUPermille, l.MemFreeBytes, l.MemTotalBytes,
-		})
+		out.Engines = append(out.Engines, offerOf(name, a))
 	}
 	return out, nil
 }

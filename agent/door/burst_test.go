@@ -162,13 +162,13 @@ func TestBusyEnginesGetFewer(t *testing.T) {
 			}
 			return len(busy.door.Sessions(nil)) - before
 		}
-		time.Sleep(2 * inFlightWindow)
+		time.Sleep(20 * time.Second)
 		if n := arrive(); n > 3 {
 			t.Errorf("a busy engine got %d of 30 sessions", n)
 		}
 		close(free)
 		wait.Wait()
-		time.Sleep(10 * inFlightWindow)
+		time.Sleep(5 * time.Minute)
 		if n := arrive(); n < 12 {
 			t.Errorf("an engine that is idle again and has fewer sessions got %d of 30", n)
 		}

@@ -1,7 +1,6 @@
 package door
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/door/http1"
@@ -73,25 +72,22 @@ func (d *Door) Explain(host string, r FilterRequest) (Explanation, bool) {
 			}
 		}
 	}
-	for _, l := range placement.Explain(out.Strategy, all, placement.Request{}) {
-		e := ExplainedEngine{Explanation: l}
-		if by, no := ruled[l.Engine]; no && l.Eligible {
-			e.Eligible, e.Reason, e.Rule = false, RuledOut, by
+	excluded := func(c *placement.Candidate) placement.Reason {
+		switch eligible, _ := placement.Eligible(*c, placement.Request{}); {
+		case !set.has(c.Engine):
+			return OtherApplication
+		case eligible && ruled[c.Engine] != "":
+			return RuledOut
 		}
-		if !set.has(l.Engine) {
-			e.Eligible, e.Reason, e.Rule = false, OtherApplication, ""
+		return ""
+	}
+	for _, l := range placement.Explain(out.Strategy, all, excluded) {
+		e := ExplainedEngine{Explanation: l}
+		if l.Reason == RuledOut {
+			e.Rule = ruled[l.Engine]
 		}
 		out.Engines = append(out.Engines, e)
 	}
-	slices.SortStableFunc(out.Engines, func(a, b ExplainedEngine) int {
-		switch {
-		case a.Eligible == b.Eligible:
-			return 0
-		case a.Eligible:
-			return -1
-		}
-		return 1
-	})
 	return out, true
 }
 

@@ -25,15 +25,16 @@ type fastPath struct {
 	c *serve.Conn
 	r *request
 
-	binding binding // at the user's door only
-	node    peer.ID // of the engine; at the user's door only
-	pool    *upstream.Pool
-	engine  *ownedEngine   // at the owner only
-	row     *row           // at the owner only: a request of it is counted
-	permit  circuit.Permit // of the engine's circuit; with row
-	replied bool           // the engine has answered; with row
-	opens   bool           // the request may open its document; with row
-	pausing bool           // the answer has begun, and more of it is waited for
+	binding  binding // at the user's door only
+	node     peer.ID // of the engine; at the user's door only
+	nodeName string  // of that node, if responses show it
+	pool     *upstream.Pool
+	engine   *ownedEngine   // at the owner only
+	row      *row           // at the owner only: a request of it is counted
+	permit   circuit.Permit // of the engine's circuit; with row
+	replied  bool           // the engine has answered; with row
+	opens    bool           // the request may open its document; with row
+	pausing  bool           // the answer has begun, and more of it is waited for
 
 	out      []byte // what is written next
 	head     int    // the length of the request's head in out
@@ -69,6 +70,9 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
 	x := d.newFastPath(c, r)
 	defer x.free()
 	x.binding, x.node = b, b.engine.Node()
+	if r.set.ShowNode {
+		x.nodeName = d.nodeName(x.node) // a node that is removed while it serves the request has no name afterwards
+	}
 	d.metrics.inFlight.Inc()
 	defer d.metrics.inFlight.Dec()
 	if x.node == d.cfg.Self {

@@ -52,7 +52,7 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 		return x.failed(w, err, n >= x.head)
 	}
 	x.c.Await(serve.Ticks(limit))
-	resp, err := x.readHead(w)
+	resp, err := x.awaitHead(w)
 	if err == nil {
 		err = w.Answered()
 	}
@@ -112,6 +112,21 @@ func (x *fastPath) takeBody() bool {
 		x.c.EndAfter()
 		return false
 	}
+}
+
+// awaitHead is readHead, measured as work of the engine if that is local.
+func (x *fastPath) awaitHead(w *upstream.BorrowedConn) (*http1.Response, error) {
+	if x.engine == nil {
+		return x.readHead(w)
+	}
+	began := x.r.began
+	if x.r.ContentLength > 0 { // the client may have been slow to send the body
+		began = x.d.cfg.Now()
+	}
+	x.engine.work.begin(began.UnixNano())
+	resp, err := x.readHead(w)
+	x.engine.work.end(x.d.cfg.Now().UnixNano())
+	return resp, err
 }
 
 // readHead reads up to the head of the final answer, and passes on those before it.
@@ -340,7 +355,7 @@ func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm
 		dst = x.d.date.Append(dst, x.d.wall())
 	}
 	if x.r.set.ShowNode && x.r.conn.agent == "" {
-		dst = append(append(dst, fieldNode+": "...), x.d.nodeName(x.node)...)
+		dst = append(append(dst, fieldNode+": "...), x.nodeName...)
 		dst = append(dst, '\r', '\n')
 	}
 	if x.r.client.secure && x.r.set.HSTS > 0 && resp.Find("strict-transport-security", 0) < 0 {

@@ -202,7 +202,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request
 	}
 	conn := p.req.conn
 	q.Pin, q.Session = conn.pin(e.pool), c.session.mark()
-	resp, err := e.pool.RoundTrip(ctx, q)
+	resp, err := e.roundTrip(ctx, q, p.body, d.cfg.Now)
 	if err != nil {
 		// A dead engine was refused by begin: one that refuses now has died just now.
 		f = diagnose(ctx, err)

@@ -79,6 +79,11 @@ type node struct {
 	done   chan error
 	agents atomic.Pointer[agentsFunc] // nil: the door's own
 	ahead  atomic.Int64               // its wall clock, nanoseconds
+
+	// These are guarded by the site's lock.
+	signals    placement.Signals // what the agent observes beside the door's own measurements
+	gauge      placement.Gauge
+	unmeasured bool // it reports like an older agent
 }
 
 // bubble runs f with a site of n nodes in fake time and takes it down again.
@@ -309,6 +314,11 @@ func (s *site) reportOne(nd *node) {
 	l := d.Loads()[0]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	signals := nd.signals
+	signals.Work = l.Usage.Work
+	if !nd.unmeasured {
+		l.Usage = nd.gauge.Assess(signals, time.Now())
+	}
 	s.reports[nd.engine.id], s.reported[nd.id] = l, time.Now()
 }
 
@@ -335,7 +345,7 @@ func (s *site) directory(self *node) *Directory {
 		dir.Documents[nd.engine.id] = l.Documents
 		dir.Engines = append(dir.Engines, placement.Candidate{
 			Engine: nd.engine.id, NodeName: nd.name, Weight: 100, State: state, Status: status, Health: l.Health, Busy: l.Busy,
-			Load: placement.Load{Sessions: l.Sessions, InFlight: l.InFlight, Permille: -1}, MaxSessions: nd.engine.MaxSessions(),
+			Load: placement.Load{Sessions: l.Sessions, Usage: l.Usage, Permille: -1}, MaxSessions: nd.engine.MaxSessions(),
 		})
 	}
 	return dir

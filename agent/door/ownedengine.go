@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
@@ -20,7 +21,9 @@ type ownedEngine struct {
 	Engine
 	id       peer.EngineID
 	pool     *upstream.Pool
-	inFlight inFlightMeter
+	work     workMeter
+	inFlight atomic.Int64  // requests that have not ended, without WebSockets
+	answered atomic.Uint64 // requests since the agent started
 	circuit  circuit.Circuit
 
 	mu        sync.Mutex
@@ -79,6 +82,9 @@ func (e *ownedEngine) expireReservations(now int64) {
 
 // opened and ended keep the count of rows; the table calls them.
 func (e *ownedEngine) opened(r *row, now int64) {
+	if !r.choice.export().Adopted { // an adopted session is already part of the engine's load
+		e.work.opened()
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions++
@@ -126,25 +132,25 @@ func (e *ownedEngine) pruneFresh(now int64) {
 // door's own ones it holds those that were decided up to since: that door counts the
 // later ones itself, each exactly once whether it is open yet or not. Places that are
 // kept do not count, only towards the limit: a door keeps two for each session, and
-// how the questions of others will end cannot be told.
-func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) int {
+// how the questions of others will end cannot be told. recent is the number of open sessions that are left out.
+func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, recent int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.pruneFresh(now)
-	n := e.sessions
 	for _, f := range e.fresh {
 		own := f.stamp != 0 && f.door == door
 		if own && f.stamp > since || !own && f.at > now-int64(askLag) {
-			n--
+			recent++
 		}
 	}
-	return n
+	return e.sessions - recent, recent
 }
 
 // load is the owner's part of a load report. Documents are those of the most
 // sessions.
-func (e *ownedEngine) load(health peer.Health) peer.EngineLoad {
-	l := peer.EngineLoad{Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: e.inFlight.now(), Permille: -1}
+func (e *ownedEngine) load(health peer.Health, now int64) peer.EngineLoad {
+	l := peer.EngineLoad{Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1}
+	l.Usage.Work = e.work.read(now)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l.Sessions = e.sessions

@@ -80,7 +80,7 @@ func (l *lease) end() {
 // cancel is end for a request that no engine has seen.
 func (l *lease) cancel() {
 	if l.opened {
-		l.o.table.cancel(l.row, l.fresh, l.o.now().UnixNano())
+		l.o.table.cancel(l.row, l.fresh)
 		return
 	}
 	l.end()
@@ -315,7 +315,9 @@ func (o *owner) offer(id SessionID, name string, known placement.Load, by asking
 			a.Reason = placement.CircuitOpen
 			break
 		}
-		a.Load.Sessions, a.Load.InFlight = e.settled(by.door, by.since, now), e.inFlight.average(now)
+		settled, recent := e.settled(by.door, by.since, now)
+		a.Load.Sessions, a.Load.Usage.Work = settled, e.work.read(now)
+		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
 		if a.OK = e.reserve(id, o.limit(e), now); !a.OK {
 			a.Reason = placement.Full
 		}

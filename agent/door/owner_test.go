@@ -35,8 +35,8 @@ func TestOver(t *testing.T) {
 		r, _ := tb.open(&row{id: SessionID{n}, engine: e, created: now.UnixNano(), seen: now.UnixNano()}, new(claim), now.UnixNano())
 		return r
 	}
-	tb.cancel(open(1), true, now.UnixNano())  // never began
-	tb.cancel(open(2), false, now.UnixNano()) // moved here, and goes on elsewhere
+	tb.cancel(open(1), true)  // never began
+	tb.cancel(open(2), false) // moved here, and goes on elsewhere
 	tb.leave(open(3), now.UnixNano(), true)
 	tb.end(SessionID{3})
 	tb.end(SessionID{3})
@@ -108,8 +108,8 @@ func TestOwnerDecides(t *testing.T) {
 	if _, f := o.beginRequest(context.Background(), claim{engine: "other"}); f == nil || f.refused != refusedNotHere {
 		t.Errorf("another engine: %+v", f)
 	}
-	if len(e.reserved) != 0 || e.inFlight.now() != 0 {
-		t.Errorf("left: %d places kept, %d in flight", len(e.reserved), e.inFlight.now())
+	if len(e.reserved) != 0 || e.inFlight.Load() != 0 {
+		t.Errorf("left: %d places kept, %d in flight", len(e.reserved), e.inFlight.Load())
 	}
 	if n := e.sessions; n != 3 {
 		t.Errorf("%d sessions, want 1, 2 and 5", n)
@@ -162,17 +162,17 @@ func TestCancelledOpening(t *testing.T) {
 	first, _ := o.beginRequest(context.Background(), c)
 	second, _ := o.beginRequest(context.Background(), c)
 	first.cancel()
-	if l := e.load(peer.Healthy); l.Sessions != 1 || l.InFlight != 1 || len(l.Documents) != 1 {
+	if l := e.load(peer.Healthy, 0); l.Sessions != 1 || l.InFlight != 1 || len(l.Documents) != 1 {
 		t.Errorf("another request uses it: %+v", l)
 	}
 	second.end()
-	if l := e.load(peer.Healthy); l.Sessions != 1 || l.InFlight != 0 {
+	if l := e.load(peer.Healthy, 0); l.Sessions != 1 || l.InFlight != 0 {
 		t.Errorf("after it: %+v", l)
 	}
 	c.session = SessionID{2}
 	third, _ := o.beginRequest(context.Background(), c)
 	third.cancel()
-	if l := e.load(peer.Healthy); l.Sessions != 1 || l.InFlight != 0 {
+	if l := e.load(peer.Healthy, 0); l.Sessions != 1 || l.InFlight != 0 {
 		t.Errorf("after one that was cancelled: %+v", l)
 	}
 }
@@ -188,7 +188,7 @@ func TestDocumentsOfSessions(t *testing.T) {
 			tb.note(r, "shared", netip.Addr{})
 		}
 	}
-	l := e.load(peer.Healthy)
+	l := e.load(peer.Healthy, 0)
 	if len(l.Documents) != peer.MaxDocuments || len(e.documents) != 3*(maxRowDocuments-1)+1 {
 		t.Errorf("%d documents reported, %d held", len(l.Documents), len(e.documents))
 	}
@@ -209,12 +209,15 @@ func TestOfferTellsAverages(t *testing.T) {
 		engines: map[string]*ownedEngine{"app": e}, table: newTable(nil), settings: DefaultSettings,
 		choose: noChoice, state: func(peer.EngineID) peer.State { return peer.StateActive }, now: func() time.Time { return now },
 	}
-	e.inFlight.add(40, now.UnixNano())
-	if a := o.offer(SessionID{1}, "app", placement.Load{CPUPermille: 7}, asking{}); !a.OK || a.Load.InFlight != 0 || a.Load.CPUPermille != 7 {
+	e.work.read(now.UnixNano())
+	for range 40 {
+		e.work.begin(now.UnixNano())
+	}
+	if a := o.offer(SessionID{1}, "app", placement.Load{CPUPermille: 7}, asking{}); !a.OK || a.Load.Usage.Busy != 0 || a.Load.CPUPermille != 7 {
 		t.Errorf("at once: %+v", a)
 	}
 	now = now.Add(time.Minute)
-	if a := o.offer(SessionID{1}, "app", placement.Load{}, asking{}); a.Load.InFlight != 40 {
+	if a := o.offer(SessionID{1}, "app", placement.Load{}, asking{}); a.Load.Usage.Busy != 1000 || offerOf("app", a).InFlight != 40 {
 		t.Errorf("after a minute: %+v", a)
 	}
 }
@@ -264,7 +267,7 @@ func TestOpenedMeanwhile(t *testing.T) {
 			t.Errorf("%q: %s, want %s", c.user, got, c.want)
 		}
 	}
-	if n := e.inFlight.now(); n != 0 {
+	if n := e.inFlight.Load(); n != 0 {
 		t.Errorf("%d requests in flight", n)
 	}
 }

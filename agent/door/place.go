@@ -105,8 +105,10 @@ func (f *candidateSet) empty() bool {
 func (d *Door) askGroups(ctx context.Context, w placeRequest, f *candidateSet, groups int) (peer.EngineID, stamp, bool) {
 	for group, cs := range f.in[:groups] {
 		w.busy = group >= busyEngines
-		if e, at, ok := d.askRounds(ctx, w, f, cs, group == fullEngines || group == suspectEngines); ok {
-			return e, at, true
+		for _, tier := range placement.Tiers(w.strategy(), cs) {
+			if e, at, ok := d.askRounds(ctx, w, f, tier, group == fullEngines || group == suspectEngines); ok {
+				return e, at, true
+			}
 		}
 	}
 	return "", 0, false

@@ -172,10 +172,10 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 			// However slow the answer: the door counts it, the owner must not.
 			e := owner.door.owner.engines["app"]
 			now := time.Now().UnixNano()
-			if got := e.settled(s.nodes[0].id, decided[0]-1, now); got != 0 {
+			if got, _ := e.settled(s.nodes[0].id, decided[0]-1, now); got != 0 {
 				t.Errorf("at %s, for the door that decided: %d", owner.name, got)
 			}
-			if got := e.settled(s.nodes[2].id, decided[0]-1, now); got != 1 {
+			if got, _ := e.settled(s.nodes[2].id, decided[0]-1, now); got != 1 {
 				t.Errorf("at %s, for another door: %d", owner.name, got)
 			}
 			slow := askRequest{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}

@@ -161,7 +161,7 @@ func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answe
 	full := make([]placement.Answer, len(answers))
 	for i, h := range answers {
 		full[i] = h.Answer
-		full[i].Load.Sessions += c.decidedAfter(h.Engine, h.since) + (c.asked[h.Engine]+1)/2
+		full[i].Unreported = c.decidedAfter(h.Engine, h.since) + (c.asked[h.Engine]+1)/2
 		if h.OK && !h.presumed && h.since >= c.reports[h.Engine].since {
 			c.reports[h.Engine] = ownerReport{load: h.Load, since: h.since, heard: now}
 		}
@@ -211,9 +211,7 @@ func (c *placer) newest(cand placement.Candidate, reported, now time.Time) owner
 	if !reported.IsZero() {
 		since = max(since, stampAt(reported))
 	}
-	w := ownerReport{load: cand.Load, since: since, heard: reported}
-	w.load.InFlight = said.load.InFlight // a report's are those of one instant, not an average
-	return w
+	return ownerReport{load: cand.Load, since: since, heard: reported}
 }
 
 // sweep forgets what is too old to correct anything.

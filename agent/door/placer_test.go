@@ -166,21 +166,16 @@ func TestNewestWord(t *testing.T) {
 			}
 			if !c.answered.IsZero() {
 				h := yes(e, 20, stampAt(c.answered.Add(-askLag)))
-				h.Load.InFlight = 3
 				ch.reports[e] = ownerReport{load: h.Load, since: h.since, heard: c.answered}
 			}
-			cand := placement.Candidate{Engine: e, Load: placement.Load{Sessions: 10, InFlight: 7}}
+			cand := placement.Candidate{Engine: e, Load: placement.Load{Sessions: 10}}
 			p := ch.presume(cand, c.reported, testTime)
 			if !p.OK || !p.presumed || p.Load.Sessions != c.sessions {
 				t.Errorf("presumed %+v", p)
 			}
 			ch.correct(&cand, c.reported, testTime)
-			inFlight := 0 // of the instant of a report, which says nothing
-			if !c.answered.IsZero() {
-				inFlight = 3
-			}
-			if cand.Load.Sessions != c.sessions || cand.Unreported != c.own || cand.Load.InFlight != inFlight {
-				t.Errorf("%d sessions and %d own, %d in flight, want %d and %d, %d", cand.Load.Sessions, cand.Unreported, cand.Load.InFlight, c.sessions, c.own, inFlight)
+			if cand.Load.Sessions != c.sessions || cand.Unreported != c.own {
+				t.Errorf("%d sessions and %d own, want %d and %d", cand.Load.Sessions, cand.Unreported, c.sessions, c.own)
 			}
 			// What is presumed is corrected by the same decisions.
 			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own, stampAt(testTime))}, testTime); best != 0 {
@@ -290,49 +285,19 @@ func TestSettledSessions(t *testing.T) {
 		{"the clock of the owner was read before another one's", "c", 0, 100*sec + lag/4, 2},
 	}
 	for _, c := range cases {
-		if got := e.settled(c.door, c.since, c.at); got != c.want {
+		if got, _ := e.settled(c.door, c.since, c.at); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}
 	tb.end(SessionID{4})
-	if got := e.settled("a", 1999, 100*sec+lag/2); got != 2 {
+	if got, _ := e.settled("a", 1999, 100*sec+lag/2); got != 2 {
 		t.Errorf("after one of them ended: %d, want 2", got)
 	}
-	if got := e.settled("a", 0, 100*sec+lag/2+int64(freshLife)); got != 5 || len(e.fresh) != 0 {
+	if got, _ := e.settled("a", 0, 100*sec+lag/2+int64(freshLife)); got != 5 || len(e.fresh) != 0 {
 		t.Errorf("long after: %d, want 5; %d are fresh for ever", got, len(e.fresh))
 	}
 	open(7, "a", 4000, 500*sec)
-	if got := e.settled("c", 0, 100*sec); got != 6 {
+	if got, _ := e.settled("c", 0, 100*sec); got != 6 {
 		t.Errorf("after the clock was set back: %d, want 6", got)
-	}
-}
-
-func TestWorkIsAveraged(t *testing.T) {
-	var w inFlightMeter
-	at := func(d time.Duration) int64 { return testTime.Add(d).UnixNano() }
-	if w.now() != 0 || w.average(at(0)) != 0 {
-		t.Fatal("not idle at first")
-	}
-	w.add(40, at(0))
-	if n := w.average(at(100 * time.Millisecond)); n != 0 || w.now() != 40 {
-		t.Errorf("a burst's first requests count for %d", n)
-	}
-	if n := w.average(at(inFlightWindow)); n != 25 { // 1 - 1/e of 40
-		t.Errorf("%d after 10 s, want 25", n)
-	}
-	if n := w.average(at(time.Minute)); n != 40 {
-		t.Errorf("%d in the end, want 40", n)
-	}
-	if n := w.average(at(0)); n != 40 {
-		t.Errorf("%d after the clock was set back", n)
-	}
-	w.add(-40, at(time.Minute))
-	if n := w.average(at(2 * time.Minute)); n != 0 {
-		t.Errorf("%d after a minute of rest", n)
-	}
-	w.add(40, at(3*time.Minute))
-	w.add(-40, at(3*time.Minute+inFlightWindow))
-	if n := w.average(at(3*time.Minute + inFlightWindow)); n != 25 {
-		t.Errorf("%d just after 10 s of work, want 25", n)
 	}
 }

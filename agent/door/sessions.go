@@ -106,13 +106,13 @@ func (d *Door) interrupt(r *row, open []socket, requests int) {
 	}
 }
 
-// Loads are the owner's counts for load reports, sorted by engine. Permille is -1:
-// what an engine says of itself is not the door's to know. A closed session counts until its last request
+// Loads are the owner's counts for load reports, sorted by engine. Permille is -1 and Usage has only its
+// Work, because the door does not know the other signals. A closed session counts until its last request
 // has ended, so that a drain waits for it.
 func (d *Door) Loads() []peer.EngineLoad {
 	out := make([]peer.EngineLoad, 0, len(d.owner.engines))
 	for _, e := range d.owner.engines {
-		l := e.load(d.owner.reportedHealth(e))
+		l := e.load(d.owner.reportedHealth(e), d.cfg.Now().UnixNano())
 		l.Sessions += d.lastAnswers.unfinished(e, d.owner.table)
 		out = append(out, l)
 	}

@@ -119,7 +119,7 @@ type PlaceSettings struct {
 	NodeFailAfter        time.Duration // and those of a node that answers no agent
 	MaxSessionsPerEngine int           // 0 for no limit
 	SlowStart            time.Duration // until an engine that has come up gets its whole share; 0 at once
-	MemoryReserve        int           // percent of a machine's memory that loaded documents must leave free
+	MemoryReserve        int           // percent of a machine's memory that should stay free
 	Circuit              circuit.Settings
 }
 

@@ -173,8 +173,9 @@ func (r *row) notePass(by passMark) {
 
 func (r *row) enter(now int64) {
 	r.inFlight++
+	r.engine.work.resumed(time.Duration(now - r.seen))
 	r.seen = max(r.seen, now)
-	r.engine.inFlight.add(1, now)
+	r.engine.inFlight.Add(1)
 }
 
 // open inserts a row, or takes the one that another request opened meanwhile, and
@@ -226,8 +227,9 @@ func (t *table) leave(r *row, now int64, answered bool) {
 	defer s.mu.Unlock()
 	r.inFlight--
 	r.seen = max(r.seen, now)
-	r.engine.inFlight.end(now, answered)
+	r.engine.inFlight.Add(-1)
 	if answered {
+		r.engine.answered.Add(1)
 		r.requests++
 	}
 	if r.closing && r.inFlight == 0 && s.rows[r.id] == r {
@@ -246,12 +248,12 @@ func (t *table) ended(s *shard, r *row) {
 
 // cancel is leave for a request that did not reach its engine. A session that it
 // opened, and nobody else has used, never was; unless it is fresh it goes on elsewhere.
-func (t *table) cancel(r *row, fresh bool, now int64) {
+func (t *table) cancel(r *row, fresh bool) {
 	s := t.shard(r.id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.inFlight--
-	r.engine.inFlight.add(-1, now)
+	r.engine.inFlight.Add(-1)
 	if r.inFlight == 0 && s.rows[r.id] == r {
 		s.remove(r)
 		if fresh && t.over != nil {
@@ -318,7 +320,7 @@ func (t *table) note(r *row, document string, addr netip.Addr) {
 }
 
 // attach adds a WebSocket to a row; it returns false when the session is over.
-func (t *table) attach(r *row, w socket, now int64) bool {
+func (t *table) attach(r *row, w socket) bool {
 	s := t.shard(r.id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -326,17 +328,17 @@ func (t *table) attach(r *row, w socket, now int64) bool {
 		return false
 	}
 	r.sockets = append(r.sockets, w)
-	r.engine.inFlight.add(-1, now) // an idle WebSocket is no work
+	r.engine.inFlight.Add(-1) // an idle WebSocket is no work
 	return true
 }
 
-func (t *table) detach(r *row, w socket, now int64) {
+func (t *table) detach(r *row, w socket) {
 	s := t.shard(r.id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := slices.Index(r.sockets, w); i >= 0 {
 		r.sockets = slices.Delete(r.sockets, i, i+1)
-		r.engine.inFlight.add(1, now) // until leave
+		r.engine.inFlight.Add(1) // until leave
 	}
 }
 

@@ -41,10 +41,14 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	if g.d = d; p.handOver != nil {
 		p.handOver(g)
 	}
+	var observer tunnel.Observer
+	if g.lease != nil {
+		observer = &g.lease.e.work
+	}
 	g.enter()
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
-		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave,
+		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
 	}, func(w *tunnel.Tunnel) { g.open(w, node) })
 	return nil
 }
@@ -66,7 +70,7 @@ func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 		ws.admission.end = func() { w.Shutdown(closeServiceRestart, closeGrace) }
 		ws.d.admissions.add(ws.admission)
 	}
-	if ws.lease != nil && !ws.d.owner.table.attach(ws.lease.row, w, ws.d.cfg.Now().UnixNano()) {
+	if ws.lease != nil && !ws.d.owner.table.attach(ws.lease.row, w) {
 		w.Shutdown(closeServiceRestart, closeGrace)
 	}
 }
@@ -79,7 +83,7 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d.sockets.remove(ws.w)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
-		d.owner.table.detach(ws.lease.row, ws.w, d.cfg.Now().UnixNano())
+		d.owner.table.detach(ws.lease.row, ws.w)
 		ws.lease.end()
 	}
 	d.metrics.websockets.Dec()

@@ -51,7 +51,13 @@ func (r report) newer(old report) bool {
 
 // hasNews reports whether r says something of engines or refusals that an earlier report of the same node did not.
 func (r report) hasNews(old report) bool {
-	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !reflect.DeepEqual(r.Load.Engines, old.Load.Engines)
+	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews)
+}
+
+// sameNews ignores the averages in Usage, which drift even while an engine is idle.
+func sameNews(a, b peer.EngineLoad) bool {
+	a.Usage, b.Usage = peer.Usage{Saturated: a.Usage.Saturated}, peer.Usage{Saturated: b.Usage.Saturated}
+	return reflect.DeepEqual(a, b)
 }
 
 var healthCodes = []peer.Health{0: "", 1: peer.Healthy, 2: peer.Unhealthy, 3: peer.Dead, busyCode: peer.Unhealthy}
@@ -90,7 +96,8 @@ func encodeReport(r report) []byte {
 		}
 	}
 	// Optional parts follow. Each is written if it, or a later one, has a value.
-	m, alarms := r.Load.Minute, !r.Load.CertificateEnds.IsZero() || len(r.Load.Unreachable) > 0
+	usage := slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
+	m, alarms := r.Load.Minute, !r.Load.CertificateEnds.IsZero() || len(r.Load.Unreachable) > 0 || usage
 	if r.Load.Refuses != "" || m != (peer.Minute{}) || alarms {
 		b = appendString(b, r.Load.Refuses)
 	}
@@ -104,6 +111,11 @@ func encodeReport(r report) []byte {
 		b = binary.AppendUvarint(b, uint64(len(r.Load.Unreachable)))
 		for _, id := range r.Load.Unreachable {
 			b = appendString(b, string(id))
+		}
+	}
+	if usage {
+		for _, e := range r.Load.Engines {
+			b = appendUsage(b, e.Usage)
 		}
 	}
 	return b
@@ -147,6 +159,11 @@ func decodeReport(b []byte) (report, error) {
 	}
 	if d.err == nil && len(d.b) > 0 {
 		decodeAlarms(&d, &r.Load)
+	}
+	if d.err == nil && len(d.b) > 0 {
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].Usage = decodeUsage(&d)
+		}
 	}
 	if d.err != nil {
 		return report{}, d.err
@@ -209,7 +226,7 @@ func fit(r report) report {
 		e.Sessions = clamp(e.Sessions, 0, math.MaxInt32)
 		e.InFlight = clamp(e.InFlight, 0, math.MaxInt32)
 		e.Permille = clamp(e.Permille, -1, 1000)
-		e.Documents = documents(e.Documents)
+		e.Documents, e.Usage = documents(e.Documents), fitUsage(e.Usage)
 	}
 	if len(encodeReport(r)) <= maxReport {
 		return r

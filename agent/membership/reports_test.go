@@ -259,6 +259,7 @@ func TestDecodeReport(t *testing.T) {
 	good, refusing := encodeReport(sample()), sample()
 	refusing.Load.Refuses, refusing.Load.Minute = "x", peer.Minute{Requests: 1}
 	refusing.Load.Unreachable = []peer.ID{refusing.ID}
+	refusing.Load.Engines[0].Usage.Signal = peer.SignalRequests
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
 		t.Errorf("a later version: %+v, %v", got, err)
@@ -377,6 +378,7 @@ func TestFitCutsDocumentsFirst(t *testing.T) {
 }
 
 func FuzzReport(f *testing.F) {
+	f.Add(encodeReport(sampleWithUsage()))
 	f.Add(encodeReport(sample()))
 	f.Add(encodeReport(report{ID: someID}))
 	f.Add(encodeReport(fit(report{ID: someID, Load: peer.Load{Engines: engines(16, 32, 100)}})))

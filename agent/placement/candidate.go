@@ -37,11 +37,12 @@ type Candidate struct {
 // Load is the reported load of an engine and its machine.
 type Load struct {
 	Sessions      int    // bound to the engine
-	InFlight      int    // requests in progress
 	Permille      int    // by the engine itself, 0 to 1000; negative when it reports none
 	CPUPermille   int    // of all cores of the machine, 0 to 1000
 	MemFreeBytes  uint64 // both zero when unknown
 	MemTotalBytes uint64
+	Usage         peer.Usage
+	Baseline      Baseline // set by the door, not reported: see Tiers
 }
 
 // Request is what a session needs from an engine.

@@ -15,5 +15,8 @@
 // the one with the lower known load: the power of two choices (Mitzenmacher 2001, "The Power of
 // Two Choices in Randomized Load Balancing").
 //
+// The agent beside an engine measures its load for all doors: a Meter follows the requests, and a Gauge adds the other signals.
+// leastLoadedScore turns the result into a rank.
+//
 // Which nodes are active is decided here, too, where a license or an operator keeps some on standby (standby.go).
 package placement

@@ -1,15 +1,19 @@
 package placement
 
-import "math/rand/v2"
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+)
 
-// LeastLoaded is the default: by sessions, CPU, memory and the load that the engine reports.
+// LeastLoaded is the default strategy. It chooses the engine that will have the lowest load once its newest sessions are at work.
 type LeastLoaded struct{}
 
 // Name implements Strategy.
 func (LeastLoaded) Name() string { return "least-loaded" }
 
 // Needs implements Strategy.
-func (LeastLoaded) Needs() Needs { return Needs{} }
+func (LeastLoaded) Needs() Needs { return Needs{Usage: true} }
 
 // Score implements Strategy.
 func (LeastLoaded) Score(sessions int, l Load, weight int) int64 {
@@ -30,30 +34,95 @@ func (s LeastLoaded) Better(a, b Answer) bool { return betterScore(s, a, b) }
 // Compare implements Strategy.
 func (s LeastLoaded) Compare(a, b *Candidate) int { return byScore(s, a, b) }
 
-// minSpareCapacity is the lower bound of the spare capacity in permille. Above 80 % utilisation a report depends
-// more on the moment than on the machine, and 1/(1-utilisation) would amplify that noise.
-const minSpareCapacity = 200
+// The constants of the score, chosen with the model in waiting_test.go. A load of 1 is an engine that is busy all the time.
+const (
+	// queueFactor is the load of each waiting request beyond the first. It is small because queues come and go quickly, but it
+	// is all that tells engines apart that serve many requests at once and are therefore always busy.
+	queueFactor = 0.1
+	// lookAhead is the number of further sessions with which engines are compared. It keeps users away from a slow engine
+	// while that happens to be idle.
+	lookAhead = 8
+	// minSessionCost spreads a burst of users whose cost is not known yet.
+	minSessionCost = 0.01
+	// lightLoad is the load below which nobody waits, so that differences are noise.
+	lightLoad = 0.1
+	// fairShareCost is the score of an engine that has exactly its share of the sessions.
+	fairShareCost = 0.02
+	// fewSessions keeps a difference of a few sessions from looking like a multiple of the share.
+	fewSessions = 5
+)
 
-// leastLoadedScore is the work per spare capacity; lower is better. The work is the number of sessions, which last for about
-// an hour, plus the requests in progress. The spare capacity is the lowest of CPU, memory and the engine's own
-// report, because the time in a queue grows with 1/(1-utilisation).
-func leastLoadedScore(sessions int, l Load, w int) int64 {
-	work := int64(sessions) + int64(l.InFlight) + 1
-	return work * 1_000_000 / (weightOf(w) * spareCapacity(l))
+// leastLoadedScore rates an engine; lower is better. sessions includes those that l does not count yet.
+//
+// The score has two terms. The first is the square of the expected load, because waits grow faster than the load. The second is
+// the fourth power of the engine's sessions relative to its share. That term alone decides among lightly loaded engines. It is
+// negligible under load until an engine holds about twice its share, so weights still matter, and an engine that fails quickly
+// does not attract every user.
+func leastLoadedScore(sessions int, l Load, weight int) int64 {
+	share := float64(weightOf(weight)) / DefaultWeight
+	crowding := (float64(sessions+1)/share + fewSessions) / (l.Baseline.Sessions + fewSessions)
+	score := fairShareCost * math.Pow(crowding, 4)
+	if u := l.Usage; !l.Baseline.Unmeasured {
+		requests := fraction(u.Busy) + queueFactor*fraction(u.Queue)/share
+		cost, fresh := fraction(u.SessionCost), fraction(u.Fresh)+float64(sessions-l.Sessions)
+		allowance := lookAhead*cost + fresh*max(cost, l.Baseline.SessionCost, minSessionCost)/share
+		score += math.Pow(max(0, math.Hypot(requests, fraction(u.Pressure))+allowance-lightLoad), 2)
+	}
+	return int64(min(math.Round(score*1e6), 1<<53))
 }
 
-// spareCapacity is the damped free capacity in permille, from 800 to 1000. A session lasts for an hour, but a report
-// covers only the last seconds, so a machine that is busy now gets fewer sessions, not none. One that stays busy has
-// more requests in progress, and those count in full. Memory counts only when less than a fifth is free: before that,
-// the used part is mostly cache.
-func spareCapacity(l Load) int64 {
-	s := 1000 - int64(l.CPUPermille)
-	if l.Permille >= 0 {
-		s = min(s, 1000-int64(l.Permille))
-	}
-	if l.MemTotalBytes > 0 {
-		free := int64(float64(l.MemFreeBytes) / float64(l.MemTotalBytes) * 1000)
-		s = min(s, 5*free)
-	}
-	return (3000 + max(minSpareCapacity, min(1000, s))) / 4
+func fraction(permille int) float64 { return float64(permille) / 1000 }
+
+// Baseline describes the engines among which a door chooses. Each of them is scored against it.
+type Baseline struct {
+	Sessions    float64 // that an engine of DefaultWeight would have if all got their share, plus one
+	SessionCost float64 // the median, which also applies to an engine that is too idle to show its own
+	// Unmeasured is set if an agent is too old to measure usage. Its engines would look idle, so only sessions count.
+	Unmeasured bool
 }
+
+// BaselineOf returns the baseline of cs.
+func BaselineOf(cs []Candidate) Baseline {
+	if len(cs) == 0 {
+		return Baseline{}
+	}
+	var b Baseline
+	shares, costs := 0.0, make([]int, len(cs))
+	for i := range cs {
+		c := &cs[i]
+		shares += float64(weightOf(c.Weight)) / DefaultWeight
+		b.Sessions += float64(c.Load.Sessions + c.Unreported + 1)
+		costs[i] = c.Load.Usage.SessionCost
+		b.Unmeasured = b.Unmeasured || !c.Load.Usage.Measured()
+	}
+	slices.Sort(costs)
+	b.Sessions, b.SessionCost = b.Sessions/shares, fraction(costs[len(costs)/2])
+	return b
+}
+
+// Tiers splits cs into the groups that a door tries one after the other, and sets the baseline in each. For strategies that use
+// load, saturated engines come last. No group is empty.
+func Tiers(s Strategy, cs []Candidate) [][]Candidate {
+	var preferred, saturated []Candidate
+	for _, c := range cs {
+		if avoids(s, c.Load) {
+			saturated = append(saturated, c)
+		} else {
+			preferred = append(preferred, c)
+		}
+	}
+	var tiers [][]Candidate
+	for _, tier := range [][]Candidate{preferred, saturated} {
+		baseline := BaselineOf(tier)
+		for i := range tier {
+			tier[i].Load.Baseline = baseline
+		}
+		if len(tier) > 0 {
+			tiers = append(tiers, tier)
+		}
+	}
+	return tiers
+}
+
+// avoids reports whether s uses an engine with that load only as a last resort.
+func avoids(s Strategy, l Load) bool { return l.Usage.Saturated && s.Needs().Usage }

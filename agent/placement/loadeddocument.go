@@ -7,14 +7,14 @@ import (
 )
 
 // LoadedDocument chooses an engine that has the document in memory and memory to spare, or else the one with the most free
-// memory. See Candidate.Loaded.
+// memory. See Candidate.Loaded. If all engines that hold the document are saturated, another one loads it: see Tiers.
 type LoadedDocument struct{}
 
 // Name implements Strategy.
 func (LoadedDocument) Name() string { return "loaded-document" }
 
 // Needs implements Strategy.
-func (LoadedDocument) Needs() Needs { return Needs{Document: true} }
+func (LoadedDocument) Needs() Needs { return Needs{Document: true, Usage: true} }
 
 // Score implements Strategy.
 func (LoadedDocument) Score(sessions int, l Load, weight int) int64 {

@@ -51,7 +51,7 @@ func compareScores(s Strategy, a, b *Candidate) int {
 
 // betterScore reports whether b's answer has the lower score.
 func betterScore(s Strategy, a, b Answer) bool {
-	return s.Score(b.Load.Sessions, b.Load, b.Weight) < s.Score(a.Load.Sessions, a.Load, a.Weight)
+	return s.Score(b.Load.Sessions+b.Unreported, b.Load, b.Weight) < s.Score(a.Load.Sessions+a.Unreported, a.Load, a.Weight)
 }
 
 // byScore orders engines for people.

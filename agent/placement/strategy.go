@@ -39,6 +39,7 @@ func strategies() []Strategy {
 type Needs struct {
 	User     bool // sessions of one user go to one engine, wherever the others go
 	Document bool // each document has a session of its own
+	Usage    bool // the measured load counts, and saturated engines are a last resort
 }
 
 // State is what a door remembers for the strategies. The zero value is ready. It is not safe for
@@ -92,6 +93,8 @@ type Answer struct {
 	Reason Reason // why not
 	Load   Load
 	Weight int
+	// Unreported counts the sessions that the door has placed on the engine and that Load does not include.
+	Unreported int
 	// Loaded and Free are filled in by the door, for LoadedDocument: Candidate.Loaded, and the free memory by which
 	// the engine was chosen.
 	Loaded bool
@@ -101,6 +104,7 @@ type Answer struct {
 // WithCandidate fills in what the door itself knows about the engine.
 func (a Answer) WithCandidate(c Candidate) Answer {
 	a.Weight, a.Loaded, a.Free = c.Weight, c.Loaded, freeMemory(&c)*float64(weightOf(c.Weight))
+	a.Load.Baseline = c.Load.Baseline
 	return a
 }
 
@@ -108,6 +112,9 @@ func (a Answer) WithCandidate(c Candidate) Answer {
 func Better(s Strategy, a, b Answer) bool {
 	if !a.OK || !b.OK {
 		return b.OK
+	}
+	if avoids(s, a.Load) != avoids(s, b.Load) { // the saturation is newer than the last report
+		return avoids(s, a.Load)
 	}
 	return s.Better(a, b)
 }

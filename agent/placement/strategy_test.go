@@ -208,7 +208,7 @@ func seeded() *rand.Rand { return rand.New(rand.NewPCG(7, 7)) }
 func good(id string) Candidate {
 	return Candidate{
 		Engine: peer.EngineID(id), NodeName: "node-" + id[:1], Weight: 100, State: peer.StateActive,
-		Status: peer.StatusAlive, Health: peer.Healthy, Load: Load{Permille: -1},
+		Status: peer.StatusAlive, Health: peer.Healthy, Load: Load{Permille: -1, Usage: peer.Usage{Signal: peer.SignalRequests}},
 	}
 }
 
@@ -276,16 +276,23 @@ func TestRanking(t *testing.T) {
 		{"fewer sessions", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 3 }, func(c *Candidate) { c.Load.Sessions = 4 }},
 		{"own count corrects the report", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 4 }, func(c *Candidate) { c.Load.Sessions, c.Unreported = 3, 2 }},
 		{"weight", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Weight = 15, 200 }, func(c *Candidate) { c.Load.Sessions = 9 }},
-		{"spare CPU", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 12 }, func(c *Candidate) { c.Load.Sessions, c.Load.CPUPermille = 10, 900 }},
-		{"the engine's own word", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 12 }, func(c *Candidate) { c.Load.Sessions, c.Load.Permille = 10, 900 }},
-		{"scarce memory", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 12 }, func(c *Candidate) {
-			c.Load.Sessions, c.Load.MemFreeBytes, c.Load.MemTotalBytes = 10, 5<<30, 100<<30
-		}},
-		{"memory in plenty does not count", LeastLoaded{}, func(c *Candidate) {
-			c.Load.Sessions, c.Load.MemFreeBytes, c.Load.MemTotalBytes = 10, 30<<30, 100<<30
-		}, func(c *Candidate) { c.Load.Sessions = 11 }},
-		{"requests being answered", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 5 }, func(c *Candidate) { c.Load.Sessions, c.Load.InFlight = 4, 3 }},
-		{"sessions only", Sessions{}, func(c *Candidate) { c.Load.Sessions, c.Load.CPUPermille = 3, 990 }, func(c *Candidate) { c.Load.Sessions = 4 }},
+		{"busy time", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 14 }, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 10, 600 }},
+		{"other signals", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions = 14 }, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 10, 600 }},
+		{"light load is noise", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 100, 90 }, func(c *Candidate) { c.Load.Sessions = 101 }},
+		{"the queue of engines that are always busy", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 4000} },
+			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} }},
+		{"a larger engine may have a longer queue", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work, c.Weight = peer.Work{Busy: 1000, Queue: 7000}, 200 },
+			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} }},
+		{"a reload on an engine that is always busy", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 1000, Queue: 5000} },
+			func(c *Candidate) { c.Load.Usage.Work, c.Load.Usage.Pressure = peer.Work{Busy: 1000, Queue: 4000}, 900 }},
+		{"a slow engine", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 600, SessionCost: 30} },
+			func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 500, SessionCost: 120} }},
+		{"sessions that were just placed", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Busy = 500 }, func(c *Candidate) { c.Load.Usage.Work = peer.Work{Busy: 400, Fresh: 20_000} }},
+		{"sessions that this door just placed", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 1000, 500 },
+			func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy, c.Unreported = 980, 400, 20 }},
+		{"an older agent's engine does not look idle", LeastLoaded{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Busy = 10, 900 },
+			func(c *Candidate) { c.Load.Sessions, c.Load.Usage = 11, peer.Usage{} }},
+		{"sessions only", Sessions{}, func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Pressure = 3, 990 }, func(c *Candidate) { c.Load.Sessions = 4 }},
 		{"equal: the holder of the document", LeastLoaded{}, func(c *Candidate) { c.HoldsDocument = true }, func(*Candidate) {}},
 	}
 	for _, c := range cases {
@@ -293,6 +300,8 @@ func TestRanking(t *testing.T) {
 			a, b := good("a/x"), good("b/x")
 			c.a(&a)
 			c.b(&b)
+			a.Load.Baseline = BaselineOf([]Candidate{a, b})
+			b.Load.Baseline = a.Load.Baseline
 			rng := seeded()
 			for range 20 {
 				if first, _ := Choose(c.strategy, []Candidate{a, b}, rng, nil); first != 0 {
@@ -377,14 +386,16 @@ func TestSampleDrawsDistinct(t *testing.T) {
 }
 
 func TestExplain(t *testing.T) {
-	cs := []Candidate{good("c/x"), good("b/x"), good("a/x"), good("d/x"), good("e/y")}
+	cs := []Candidate{good("c/x"), good("b/x"), good("a/x"), good("d/x"), good("e/y"), good("f/x"), good("g/x")}
 	cs[0].Load.Sessions = 12
-	cs[1].Load.Sessions, cs[1].Unreported, cs[1].Load.CPUPermille = 4, 1, 615
+	cs[1].Load.Sessions, cs[1].Unreported, cs[1].Load.Usage = 4, 1, peer.Usage{Pressure: 615, Signal: peer.SignalCPU}
+	cs[5].Load.Usage = peer.Usage{Signal: peer.SignalMemory, Saturated: true}
+	ruledOut := func(c *Candidate) Reason { return map[peer.EngineID]Reason{"g/x": "rule"}[c.Engine] }
 	cs[2].Health = peer.Dead
 	cs[3].State = peer.StateDraining
 	cs[4].Load.Sessions, cs[4].Weight = 12, 400
 	var b bytes.Buffer
-	if err := writeTable(&b, Explain(LeastLoaded{}, cs, Request{})); err != nil {
+	if err := writeTable(&b, Explain(LeastLoaded{}, cs, ruledOut)); err != nil {
 		t.Fatal(err)
 	}
 	golden(t, "explain.txt", b.Bytes())
@@ -393,14 +404,14 @@ func TestExplain(t *testing.T) {
 // writeTable writes the explanations as a table.
 func writeTable(w io.Writer, lines []Explanation) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(tw, "ENGINE\tNODE\tSESSIONS\tWEIGHT\tSPARE\tSCORE\tTAKES SESSIONS")
+	fmt.Fprintln(tw, "ENGINE\tNODE\tSESSIONS\tWEIGHT\tLOAD\tSCORE\tTAKES SESSIONS")
 	for _, l := range lines {
 		takes := "yes"
 		if !l.Eligible {
 			takes = "no: " + string(l.Reason)
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%d\t%d\t%d.%d%%\t%d\t%s\n",
-			l.Engine, l.NodeName, l.Sessions, l.Weight, l.Spare/10, l.Spare%10, l.Score, takes)
+		fmt.Fprintf(tw, "%s\t%s\t%d\t%d\t%d %s\t%d\t%s\n",
+			l.Engine, l.NodeName, l.Sessions, l.Weight, l.Usage.Permille(), l.Usage.Signal, l.Score, takes)
 	}
 	return tw.Flush()
 }

@@ -53,8 +53,8 @@ type Place struct {
 var ErrNoWorker = errors.New("no node can run the task")
 
 // PickPlace chooses the node for a task: an alive and active server with the tag and a healthy engine of that name; of
-// those the one with the fewest running tasks, then the lowest CPU load, then the lowest ID. On the node it prefers an
-// engine that has the document in memory, then the first by name. The error wraps ErrNoWorker and says why the best
+// those one that is not saturated, then the one with the fewest running tasks, the lowest load, and the lowest ID. On the node it
+// prefers an engine that has the document in memory, then the least loaded one. The error wraps ErrNoWorker and says why the best
 // node cannot run the task.
 func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 	var best *Worker
@@ -69,7 +69,7 @@ func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 			}
 			continue
 		}
-		if best == nil || compareWorkers(w, best) < 0 {
+		if best == nil || comparePlaces(w, engine, best, place.Engine) < 0 {
 			best, place = w, Place{Node: w.ID, Engine: engine}
 		}
 	}
@@ -79,9 +79,32 @@ func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 	return place, nil
 }
 
-func compareWorkers(a, b *Worker) int {
-	return cmp.Or(cmp.Compare(a.Running, b.Running),
-		cmp.Compare(a.Load.CPUPermille, b.Load.CPUPermille), cmp.Compare(a.ID, b.ID))
+func comparePlaces(a *Worker, engineA string, b *Worker, engineB string) int {
+	loadA, saturatedA := loadAt(a, engineA)
+	loadB, saturatedB := loadAt(b, engineB)
+	return cmp.Or(compareBools(saturatedA, saturatedB), cmp.Compare(a.Running, b.Running), cmp.Compare(loadA, loadB), cmp.Compare(a.ID, b.ID))
+}
+
+// loadAt returns the load that a task meets on an engine of w. A task without an engine competes with all engines of the machine
+// for its CPU and memory, but is not affected by their other signals.
+func loadAt(w *Worker, engine string) (permille int, saturated bool) {
+	if e, ok := w.Load.Engine(engine); ok {
+		return max(e.Usage.Permille(), w.Load.CPUPermille), e.Usage.Saturated // older agents report only the CPU
+	}
+	return w.Load.CPUPermille, slices.ContainsFunc(w.Load.Engines, func(e peer.EngineLoad) bool {
+		return e.Usage.Saturated && e.Usage.Signal == peer.SignalMemory
+	})
+}
+
+// compareBools sorts false before true.
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
 }
 
 // matchEngine returns the engine of w that can run the task, or why there is none; depth grows with the number of
@@ -119,7 +142,7 @@ func nodeMismatch(n TaskNeeds, w *Worker) (reason string, depth int) {
 	return "", 0
 }
 
-// matchingEngines returns the engines of w that can run the task, first those that have its document in memory; a single
+// matchingEngines returns the engines of w that can run the task, first those that have its document in memory, then by load; a single
 // empty name if it needs no engine. If there is none, it returns the reason and the depth of the best engine.
 func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, depth int) {
 	allowed := func(engine string) bool {
@@ -142,7 +165,7 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 	if n.Engine != "" {
 		reason = fmt.Sprintf("has no engine %q", n.Engine)
 	}
-	holders := 0
+	var able []peer.EngineLoad
 	for _, e := range w.Load.Engines {
 		switch {
 		case n.Engine != "" && e.Name != n.Engine:
@@ -154,13 +177,15 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 			if depth < 8 {
 				reason, depth = fmt.Sprintf("engine %q is %s", e.Name, e.Health), 7
 			}
-		case !allowed(e.Name):
-		case hasDocument(&e, n.Document):
-			names = slices.Insert(names, holders, e.Name)
-			holders++
-		default:
-			names = append(names, e.Name)
+		case allowed(e.Name):
+			able = append(able, e)
 		}
+	}
+	slices.SortStableFunc(able, func(a, b peer.EngineLoad) int {
+		return cmp.Or(compareBools(hasDocument(&b, n.Document), hasDocument(&a, n.Document)), cmp.Compare(a.Usage.Permille(), b.Usage.Permille()))
+	})
+	for _, e := range able {
+		names = append(names, e.Name)
 	}
 	if len(names) > 0 {
 		return names, "", 9

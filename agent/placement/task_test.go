@@ -27,6 +27,16 @@ func TestPickPlace(t *testing.T) {
 		{"fewest running", TaskNeeds{}, func(ws []Worker) { ws[0].Running, ws[1].Running = 1, 1 }, "c/e1"},
 		{"then lowest load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[2].Load.CPUPermille = 2, 1 }, "b/e1"},
 		{"running before load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[1].Running, ws[2].Running = 999, 1, 1 }, "a/e1"},
+		{"the engine's load", TaskNeeds{Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Busy, ws[1].Load.CPUPermille = 700, 300 }, "c/e1"},
+		{"the less loaded engine of a node", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Pressure = 700 }, "a/e2"},
+		{"saturation before running", TaskNeeds{Engine: "e1"}, func(ws []Worker) {
+			ws[0].Load.Engines[0].Usage.Saturated, ws[1].Running, ws[2].Running = true, 2, 1
+		}, "c/e1"},
+		{"all saturated", TaskNeeds{Only: "a", Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Saturated = true }, "a/e1"},
+		{"a program avoids a machine without memory, but not a blocked engine", TaskNeeds{NoEngine: true}, func(ws []Worker) {
+			ws[0].Load.Engines[0].Usage = peer.Usage{Saturated: true, Signal: peer.SignalMemory}
+			ws[1].Load.Engines[0].Usage = peer.Usage{Saturated: true, Signal: peer.SignalProbe}
+		}, "b/"},
 		{"engine by name", TaskNeeds{Engine: "e2"}, func([]Worker) {}, "a/e2"},
 		{"not an application's engine", TaskNeeds{Document: "sales", Reserved: map[string]string{"e2": "bi"}}, func([]Worker) {}, "a/e1"},
 		{"unless it is named", TaskNeeds{Engine: "e2", Reserved: map[string]string{"e2": "bi"}}, func([]Worker) {}, "a/e2"},

@@ -121,7 +121,7 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID) plac
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
 		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, Tags: n.Tags,
 		Load: placement.Load{
-			Sessions: e.Sessions, InFlight: e.InFlight, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
+			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
 			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,
 		},
 	}

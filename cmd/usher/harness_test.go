@@ -319,8 +319,9 @@ func node1() api.Node {
 		Status: peer.StatusAlive, Since: ago(3 * time.Minute), Central: true, Voter: true, Self: true,
 		Load: api.NodeLoad{ReportAge: api.Duration(time.Second), CPUPermille: 123, MemFreeBytes: 3 << 30, MemTotalBytes: 8 << 30, Sessions: 7},
 		Engines: []api.Engine{
-			{ID: peer.MakeEngineID(id1, "shiny"), Name: "shiny", Health: peer.Healthy, Sessions: 7, InFlight: 1, LoadPermille: &half, Documents: []string{"sales", "people"}},
-			{ID: peer.MakeEngineID(id1, "jupyter"), Name: "jupyter", Health: peer.Dead, Error: "connection refused"},
+			{ID: peer.MakeEngineID(id1, "shiny"), Name: "shiny", Health: peer.Healthy, Sessions: 7, InFlight: 1, LoadPermille: &half, Documents: []string{"sales", "people"},
+				Usage: api.Usage{Permille: 500, Signal: peer.SignalReport}},
+			{ID: peer.MakeEngineID(id1, "jupyter"), Name: "jupyter", Health: peer.Dead, Error: "connection refused", Usage: api.Usage{Permille: 1000, Signal: peer.SignalMemory, Saturated: true}},
 		},
 	}
 }
@@ -584,7 +585,7 @@ func (a *fakeAPI) fillRules() {
 		Door: ref(id1, "bi-1"), Strategy: "least-loaded", RouteQuery: api.RouteQuery{Document: "App_1", User: "ada"}, Rules: []string{"app"},
 		Verdict: "a new session goes to shiny on node bi-1, the only engine that may take it",
 		Engines: []api.RouteEngine{
-			{Engine: one, Node: ref(id1, "bi-1"), Verdict: api.RouteChosen, Sessions: 3, Weight: 100, Spare: 912, Score: 43},
+			{Engine: one, Node: ref(id1, "bi-1"), Verdict: api.RouteChosen, Sessions: 3, Weight: 100, Spare: 912, Score: 43, Usage: api.Usage{Permille: 88, Signal: peer.SignalRequests}},
 			{Engine: two, Node: ref(id2, "bi-2"), Verdict: api.RouteOut, Reason: "rule", Rule: "app", Sessions: 1, Weight: 100, Spare: 1000, Score: 20},
 			{Node: ref(id3, "bi-3"), Verdict: api.RouteOut, Reason: "no-engine"},
 		},

@@ -119,17 +119,34 @@ func (o *printer) nodes(all []api.Node) {
 			name += " *"
 		}
 		healthy := 0
+		var loads []string
 		for _, e := range n.Engines {
 			if e.Health == peer.Healthy {
 				healthy++
 			}
+			if load := usageText(e.Usage); load != "" && len(n.Engines) > 1 {
+				loads = append(loads, e.Name+" "+load)
+			} else if load != "" {
+				loads = append(loads, load)
+			}
 		}
 		rows = append(rows, []string{
 			name, n.ID.Short(), string(n.Status), string(n.State), nodeRoles(n), fmt.Sprintf("%d/%d", healthy, len(n.Engines)),
-			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr,
+			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, strings.Join(loads, ", "),
 		})
 	}
-	o.table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT"}, rows)
+	o.table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "LOAD"}, rows)
+}
+
+// usageText is an engine's load with the signal that determined it, or "" if it is unknown.
+func usageText(u api.Usage) string {
+	switch {
+	case u.Signal == "":
+		return ""
+	case u.Saturated:
+		return fmt.Sprintf("saturated (%s)", u.Signal)
+	}
+	return fmt.Sprintf("%s (%s)", percent(u.Permille), u.Signal)
 }
 
 func nodeRoles(n api.Node) string {
@@ -205,8 +222,8 @@ func memory(l api.NodeLoad) string {
 func (o *printer) engines(all []api.Engine) {
 	var rows [][]string
 	for _, e := range all {
-		load := ""
-		if e.LoadPermille != nil {
+		load := usageText(e.Usage)
+		if load == "" && e.LoadPermille != nil { // an older agent
 			load = percent(*e.LoadPermille)
 		}
 		health := string(e.Health)

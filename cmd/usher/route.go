@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"strings"
 
@@ -54,7 +53,7 @@ func (c *call) routeExplain() error {
 		for _, e := range r.Engines {
 			rows = append(rows, routeRow(e))
 		}
-		o.table([]string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "SPARE", "SCORE", "LOADED"}, rows)
+		o.table([]string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "LOAD", "SCORE", "LOADED"}, rows)
 	})
 }
 
@@ -68,7 +67,7 @@ func routeRow(e api.RouteEngine) []string {
 	}
 	return []string{
 		nodeName(e.Node), e.Engine.Name(), e.Verdict, why, strconv.Itoa(e.Sessions), strconv.Itoa(e.Weight),
-		fmt.Sprintf("%d.%d%%", e.Spare/10, e.Spare%10), strconv.FormatInt(e.Score, 10), yesNo(e.Loaded),
+		usageText(e.Usage), strconv.FormatInt(e.Score, 10), yesNo(e.Loaded),
 	}
 }
 

@@ -234,6 +234,7 @@ type EngineLoad struct {
 	InFlight  int      // requests being answered now
 	Permille  int      // the engine's own opinion, 0 to 1000; -1 when it reports none
 	Documents []string // held in memory, sorted; at most MaxDocuments
+	Usage     Usage
 }
 
 // MaxDocuments bounds the documents that a report names per engine, so that

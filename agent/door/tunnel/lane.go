@@ -73,8 +73,8 @@ func (l *lane) forward(p []byte) error {
 			return fmt.Errorf("frame of %s: %w", l.name(l.fromClient), err)
 		}
 		at += n
-		if l.fromClient && !l.scan.control() {
-			l.t.user.Store(now)
+		if !l.scan.control() {
+			l.t.noteData(l.fromClient, now)
 		}
 		if l.held != nil {
 			l.held = append(l.held, p[from:at]...)

@@ -37,6 +37,15 @@ type Config struct {
 	// goroutine of the group. The error is nil when an end closed or answered a Shutdown; else
 	// ErrIdle, ErrSilent, ErrGrace, ErrClosed, a *FrameError, or what a socket said.
 	End func(Stats, error)
+	// Observer is told how long the client waits for the server. May be nil.
+	Observer Observer
+}
+
+// Observer follows the messages of tunnels. Many tunnels may call it concurrently, and it must not block.
+type Observer interface {
+	// Replied is called for the first data frame from the server after a message from the client. asked is the time of the client's
+	// latest message, and previous is that of the reply before, or of the tunnel's start. Times are Unix nanoseconds.
+	Replied(previous, asked, now int64)
 }
 
 // counters count what a tunnel passes on, headers included, without what it adds or swallows itself.
@@ -55,6 +64,7 @@ type Tunnel struct {
 	now       func() time.Time
 	end       func(Stats, error)
 	warn      func()
+	observer  Observer
 	counters  counters
 	up, down  lane // to the server, to the client
 	lifecycle lifecycle
@@ -65,6 +75,8 @@ type Tunnel struct {
 	heard        atomic.Int64  // last bytes from the client, UnixNano
 	user         atomic.Int64  // last bytes of a message from the client
 	unanswered   atomic.Int64  // first ping since heard; 0: none
+	asked        atomic.Int64  // last bytes of a client's message that has no reply yet; 0: none
+	replied      int64         // the last reply; only the lane to the client uses it
 
 	mu       sync.Mutex
 	shutdown *closing // what Shutdown has asked for; the first call counts
@@ -77,7 +89,7 @@ type closing struct {
 }
 
 func newTunnel(cfg *Config, now func() time.Time) *Tunnel {
-	t := &Tunnel{now: now, end: cfg.End, lifecycle: newLifecycle(cfg)}
+	t := &Tunnel{now: now, end: cfg.End, observer: cfg.Observer, lifecycle: newLifecycle(cfg)}
 	t.up = lane{t: t, fromClient: true}
 	t.down = lane{t: t}
 	_, _ = rand.Read(t.marker[:]) // never fails
@@ -112,9 +124,22 @@ func (t *Tunnel) begin(wake func()) {
 	now := t.now().UnixNano()
 	t.heard.Store(now)
 	t.user.Store(now)
+	t.replied = now
 	t.mu.Lock()
 	t.wake = wake
 	t.mu.Unlock()
+}
+
+// noteData is called for each piece of a data frame, before the piece is passed on.
+func (t *Tunnel) noteData(fromClient bool, now int64) {
+	switch {
+	case fromClient:
+		t.user.Store(now)
+		t.asked.Store(now)
+	case t.observer != nil && t.asked.Load() != 0:
+		t.observer.Replied(t.replied, t.asked.Swap(0), now)
+		t.replied = now
+	}
 }
 
 // nudge has whoever runs the tunnel call step.

@@ -1,0 +1,107 @@
+package placement
+
+import (
+	"math"
+	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// The time constants of the moving averages. The results of waiting_test.go change little between half and twice these values.
+const (
+	loadWindow = 2 * time.Second  // for Busy, Queue and Fresh, which must follow sessions that come and go
+	costWindow = 30 * time.Second // for SessionCost, which is a property of the engine and of its users
+)
+
+// priorSessions are counted as if they were active at no cost, so that one demanding user does not make an engine look slow.
+const priorSessions = 3
+
+// Meter measures the work of one engine from the requests that pass its agent. Only Read computes averages, so the calls on
+// a request's path are a few additions. Call Read about once a second or more often.
+//
+// Times are nanoseconds on any one clock. The zero value is ready to use. A Meter is not safe for concurrent use.
+type Meter struct {
+	waiting  int64 // requests in progress
+	at       int64 // up to when the sums include them
+	lastBusy int64 // the latest time at which a request was waiting
+
+	// Sums since the last Read.
+	busySum, queueSum, activeSum int64
+	opened                       int
+
+	// Averages as of the last Read.
+	read               int64
+	busy, queue, fresh float64
+	demand, active     float64 // over costWindow
+}
+
+// Begin records that a request starts to wait for its response.
+func (m *Meter) Begin(now int64) {
+	m.advance(now)
+	m.waiting++
+}
+
+// End records that the response to such a request has begun, or that the request has failed.
+func (m *Meter) End(now int64) {
+	m.advance(now)
+	m.waiting--
+}
+
+// Waited records a wait that has just ended, for callers that cannot know in advance whether a response will come.
+func (m *Meter) Waited(since, now int64) {
+	m.advance(now)
+	if since >= now {
+		return
+	}
+	alone := max(0, now-max(since, m.lastBusy))
+	m.busySum += alone
+	m.queueSum += now - since - alone
+	m.lastBusy = max(m.lastBusy, now)
+}
+
+// Resumed records that a session is in use again after a pause. The pauses add up to the number of active sessions, which the
+// session table cannot tell, because it keeps the sessions of users who have left until they expire.
+func (m *Meter) Resumed(pause time.Duration) {
+	m.activeSum += int64(min(max(pause, 0), costWindow))
+}
+
+// Opened records a new session.
+func (m *Meter) Opened() { m.opened++ }
+
+// advance ignores times in the past, because concurrent callers read the clock before they take their lock.
+func (m *Meter) advance(now int64) {
+	if now <= m.at {
+		return
+	}
+	if m.waiting > 0 {
+		m.busySum += now - m.at
+		m.queueSum += (m.waiting - 1) * (now - m.at)
+		m.lastBusy = now
+	}
+	m.at = now
+}
+
+// Read returns the averages as of now.
+func (m *Meter) Read(now int64) peer.Work {
+	m.advance(now)
+	switch elapsed := float64(now - m.read); {
+	case elapsed > 0:
+		busy, queue := float64(m.busySum)/elapsed, float64(m.queueSum)/elapsed
+		fast, slow := -math.Expm1(-elapsed/float64(loadWindow)), -math.Expm1(-elapsed/float64(costWindow))
+		m.busy = min(1, m.busy+fast*(busy-m.busy)) // Waited can report more time than has elapsed
+		m.queue += fast * (queue - m.queue)
+		m.fresh -= fast * m.fresh
+		m.demand += slow * (busy + queueFactor*queue - m.demand)
+		m.active += slow * (float64(m.activeSum)/elapsed - m.active)
+		m.read, m.busySum, m.queueSum, m.activeSum = now, 0, 0, 0
+	case elapsed < -float64(time.Second): // the clock was set back
+		m.read, m.at, m.lastBusy = now, now, now
+	}
+	m.fresh, m.opened = m.fresh+float64(m.opened), 0
+	return peer.Work{
+		Busy: thousandths(m.busy), Queue: thousandths(m.queue), Fresh: thousandths(m.fresh),
+		SessionCost: thousandths(m.demand / (max(m.active, m.fresh) + priorSessions)),
+	}
+}
+
+func thousandths(v float64) int { return int(min(math.Round(v*1000), math.MaxInt32)) }

@@ -1,0 +1,178 @@
+package placement
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// meterAfter runs ten minutes in which each second is the same, and returns the last reading.
+func meterAfter(second func(m *Meter, at func(ms int64) int64)) peer.Work {
+	var m Meter
+	var last peer.Work
+	for s := range int64(600) {
+		at := func(ms int64) int64 { return (1000*s + ms) * int64(time.Millisecond) }
+		second(&m, at)
+		last = m.Read(at(1000))
+	}
+	return last
+}
+
+func TestMeter(t *testing.T) {
+	type clock = func(int64) int64
+	for _, c := range []struct {
+		name   string
+		second func(*Meter, clock)
+		want   peer.Work
+	}{
+		{"idle", func(*Meter, clock) {}, peer.Work{}},
+		{"one request at a time", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(400)) }, peer.Work{Busy: 300, SessionCost: 100}},
+		{"overlapping requests", func(m *Meter, at clock) { m.Begin(at(0)); m.Begin(at(100)); m.End(at(400)); m.End(at(570)) },
+			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
+		{"the same, reported afterwards", func(m *Meter, at clock) { m.Waited(at(0), at(400)); m.Waited(at(100), at(570)) },
+			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
+		{"a wait beside a request", func(m *Meter, at clock) { m.Begin(at(0)); m.Waited(at(100), at(400)); m.End(at(570)) },
+			peer.Work{Busy: 570, Queue: 300, SessionCost: 200}},
+		{"seven active sessions share the cost", func(m *Meter, at clock) {
+			for range 7 {
+				m.Resumed(time.Second)
+			}
+			m.Waited(at(0), at(500))
+		}, peer.Work{Busy: 500, SessionCost: 50}},
+		{"a session that returns after an hour was not active meanwhile", func(m *Meter, at clock) { m.Resumed(time.Hour); m.Waited(at(0), at(330)) },
+			peer.Work{Busy: 330, SessionCost: 10}},
+		{"callers that read the clock out of order", func(m *Meter, at clock) { m.Begin(at(100)); m.End(at(400)); m.Begin(at(390)); m.End(at(395)) },
+			peer.Work{Busy: 300, SessionCost: 100}},
+	} {
+		if got := meterAfter(c.second); got != c.want {
+			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestMeterForgets(t *testing.T) {
+	var m Meter
+	at := func(d time.Duration) int64 { return int64(time.Hour + d) }
+	m.Read(at(0))
+	m.Opened()
+	m.Waited(at(-4*time.Second), at(time.Millisecond))
+	if got := m.Read(at(time.Millisecond)); got.Fresh != 1000 || got.Busy != 1000 {
+		t.Errorf("after a long wait: %+v", got)
+	}
+	if got := m.Read(at(loadWindow)); got.Fresh != 368 || got.Busy != 368 { // 1/e
+		t.Errorf("one time constant later: %+v", got)
+	}
+	m.Read(at(-time.Minute)) // the clock is set back
+	if got := m.Read(at(-time.Minute + 20*time.Second)); got.Fresh != 0 || got.Busy != 0 {
+		t.Errorf("after the clock was set back: %+v", got)
+	}
+}
+
+func TestGauge(t *testing.T) {
+	memory := func(percent uint64) Signals {
+		return Signals{MemFreeBytes: percent, MemTotalBytes: 100, MemoryReserve: 10}
+	}
+	for _, c := range []struct {
+		name      string
+		signals   Signals
+		permille  int
+		signal    peer.Signal
+		saturated bool
+	}{
+		{"idle", Signals{}, 0, peer.SignalRequests, false},
+		{"always busy", Signals{Work: peer.Work{Busy: 1000, Queue: 50_000}, CPU: 300}, 1000, peer.SignalRequests, false},
+		{"all cores busy", Signals{Work: peer.Work{Busy: 200}, CPU: 1000}, 1000, peer.SignalCPU, false},
+		{"slow probes", Signals{Probe: 400, CPU: 300}, 400, peer.SignalProbe, false},
+		{"blocked", Signals{Probe: 330, Blocked: true, CPU: 900}, 1000, peer.SignalProbe, true},
+		{"a busy process", Signals{Driver: 700, DriverSignal: peer.SignalProcess, CPU: 100}, 700, peer.SignalProcess, false},
+		{"full load", Signals{Work: peer.Work{Busy: 1000}, Driver: 1000, DriverSignal: peer.SignalReport, Blocked: true}, 1000, peer.SignalReport, true},
+		{"memory is full of caches", memory(20), 0, peer.SignalRequests, false},
+		{"memory at the reserve", memory(10), 500, peer.SignalMemory, false},
+		{"memory below the reserve", memory(9), 1000, peer.SignalMemory, true},
+		{"no reserve", Signals{MemTotalBytes: 100}, 0, peer.SignalRequests, false},
+		{"unknown memory", Signals{MemoryReserve: 10}, 0, peer.SignalRequests, false},
+	} {
+		if u := new(Gauge).Assess(c.signals, time.Unix(1, 0)); u.Permille() != c.permille || u.Signal != c.signal || u.Saturated != c.saturated {
+			t.Errorf("%s: %d by %s, saturated %v", c.name, u.Permille(), u.Signal, u.Saturated)
+		}
+	}
+}
+
+func TestSaturationLasts(t *testing.T) {
+	var g Gauge
+	for _, step := range []struct {
+		second             int64
+		free               uint64 // permille
+		saturated, lasting bool
+	}{
+		{1, 105, false, false}, {2, 99, true, false}, {31, 105, true, false}, {32, 99, true, true}, {33, 110, false, false}, {34, 99, true, false},
+	} {
+		u := g.Assess(Signals{MemFreeBytes: step.free, MemTotalBytes: 1000, MemoryReserve: 10}, time.Unix(step.second, 0))
+		if u.Saturated != step.saturated || u.Lasting != step.lasting {
+			t.Errorf("at %d s: %+v", step.second, u)
+		}
+	}
+}
+
+// TestShares places users at one door, without further reports, and checks what the first engine gets. Most cases went wrong in
+// other load balancers.
+func TestShares(t *testing.T) {
+	busy := func(c *Candidate) { c.Load.Sessions, c.Load.Usage.Work = 20, peer.Work{Busy: 600, SessionCost: 30} }
+	idle := func(*Candidate) {}
+	saturated := func(c *Candidate) { c.Load.Usage = peer.Usage{Signal: peer.SignalMemory, Saturated: true} }
+	holds := func(c *Candidate) { c.HoldsDocument, c.Loaded = true, true }
+	for _, c := range []struct {
+		name          string
+		strategy      Strategy
+		first, others func(*Candidate)
+		users         int
+		fade          bool // users arrive so slowly that each has stopped being fresh when the next one comes
+		least, most   int
+	}{
+		{"idle engines share evenly", LeastLoaded{}, idle, idle, 30, true, 10, 10},
+		{"a burst does not all land on the idle engine", LeastLoaded{}, idle, busy, 100, false, 40, 70},
+		{"an engine that fails at once looks idle, but does not get everybody", LeastLoaded{}, idle, busy, 900, true, 450, 750},
+		{"a small weight is used from the start", LeastLoaded{}, func(c *Candidate) { c.Weight = 10 }, idle, 42, true, 2, 2},
+		{"a small weight holds under load", LeastLoaded{}, func(c *Candidate) { c.Weight = 10 }, busy, 1000, true, 48, 125},
+		{"a CPU spike does not empty a node", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Pressure = 170 }, idle, 300, true, 90, 100},
+		{"a saturated engine gets none", LeastLoaded{}, saturated, busy, 500, false, 0, 0},
+		{"unless all are saturated", LeastLoaded{}, saturated, saturated, 30, false, 10, 10},
+		{"other strategies ignore saturation", Sessions{}, saturated, idle, 30, false, 10, 10},
+		{"the holder of a document gets all", LoadedDocument{}, func(c *Candidate) { holds(c); busy(c) }, idle, 30, false, 30, 30},
+		{"until it is saturated", LoadedDocument{}, func(c *Candidate) { holds(c); saturated(c) }, idle, 30, false, 0, 0},
+	} {
+		cs := []Candidate{good("a/x"), good("b/x"), good("c/x")}
+		c.first(&cs[0])
+		c.others(&cs[1])
+		c.others(&cs[2])
+		got, rng := 0, rand.New(rand.NewPCG(1, 1))
+		for range c.users {
+			tier := Tiers(c.strategy, cs)[0]
+			i, _ := Choose(c.strategy, tier, rng, nil)
+			chosen := &cs[tier[i].Engine[0]-'a']
+			if c.fade {
+				chosen.Load.Sessions++
+			} else {
+				chosen.Unreported++
+			}
+			if chosen == &cs[0] {
+				got++
+			}
+		}
+		if got < c.least || got > c.most {
+			t.Errorf("%s: %d of %d users, want %d to %d", c.name, got, c.users, c.least, c.most)
+		}
+	}
+}
+
+func TestSaturationInAnAnswerCounts(t *testing.T) {
+	saturated := Answer{OK: true, Loaded: true, Load: Load{Usage: peer.Usage{Signal: peer.SignalProbe, Saturated: true}}}
+	busy := Answer{OK: true, Load: Load{Sessions: 100, Usage: peer.Usage{Signal: peer.SignalRequests, Work: peer.Work{Busy: 900}}}}
+	for s, want := range map[Strategy]bool{LeastLoaded{}: true, LoadedDocument{}: true, Sessions{}: false, RoundRobin{}: false} {
+		if got := Better(s, saturated, busy); got != want {
+			t.Errorf("%s prefers the busy engine to the saturated one: %v", s.Name(), got)
+		}
+	}
+}

@@ -36,6 +36,9 @@ func CachedView(path string, log zerolog.Logger) (fsm.View, bool) {
 	return fsm.View{}, false
 }
 
+// HadCache reports whether the store found a usable state.cache when it was opened.
+func (s *Store) HadCache() bool { return s.cached != nil }
+
 // readCache returns the cached view, or nil. A damaged cache is no fault: it is set
 // aside for whoever wants to look, and the live state will come.
 func readCache(path string, log zerolog.Logger) *fsm.View {

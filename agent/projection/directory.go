@@ -63,6 +63,9 @@ func (p *Projection) refresh(v fsm.View) {
 	d := directoryOf(v, p.gossip.Peers(), p.Self, p.inputs.owners)
 	p.inputs.since = sinceHealthy(d.Engines, p.inputs.since, p.Now())
 	p.directory.Store(d)
+	if self := v.Node(p.Self); (p.awaitBoot == 0 || self != nil && self.Boot >= p.awaitBoot) && !p.current.Swap(true) {
+		close(p.opened)
+	}
 }
 
 // directoryOf joins the node table (what operators want) with gossip (what is).

@@ -43,17 +43,18 @@ const testNode = peer.ID("aaaaaaaaaaaaaaaa")
 
 // world is a replicated state with everything that a projection needs around it. It has no network.
 type world struct {
-	t        *testing.T
-	rng      *rand.Rand
-	state    *fsm.FSM
-	now      time.Time
-	sealKey  identity.SealKey
-	dataKeys []identity.DataKey // by ID minus one
-	withheld bool               // the node has no usable copy of the newest data key yet
-	delay    time.Duration      // until a connection fails; only for tests in fake time
-	probes   []string
-	serial   uint64
-	history  []string
+	awaitBoot uint64
+	t         *testing.T
+	rng       *rand.Rand
+	state     *fsm.FSM
+	now       time.Time
+	sealKey   identity.SealKey
+	dataKeys  []identity.DataKey // by ID minus one
+	withheld  bool               // the node has no usable copy of the newest data key yet
+	delay     time.Duration      // until a connection fails; only for tests in fake time
+	probes    []string
+	serial    uint64
+	history   []string
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -123,7 +124,7 @@ func (w *world) start(first fsm.View) *Projection {
 		engines = append(engines, must(engine.New(must(engine.ParseFlag(name+"=http://127.0.0.1:1")), engine.Options{Dial: w.DialContext, Now: func() time.Time { return time.Unix(0, 0) }})))
 	}
 	p := New(Config{
-		Node: node.New(testNode, first, func() time.Time { return w.now }, log), Gossip: w, Leader: func() peer.ID { return testNode },
+		Node: node.New(testNode, first, func() time.Time { return w.now }, log), Gossip: w, Leader: func() peer.ID { return testNode }, AwaitBoot: w.awaitBoot,
 		Port: new(transport.Port), Egress: egress.New(w), Vault: secrets, Engines: engines, Level: logs.NewLevel(zerolog.InfoLevel),
 		Ring: vault.NewRing(secrets, vault.CookieKeyPrefix, log), PassRing: vault.NewRing(secrets, vault.PassKeyPrefix, log),
 	})
@@ -135,7 +136,7 @@ func (w *world) start(first fsm.View) *Projection {
 func (w *world) describe(p *Projection, withSignOuts bool) []string {
 	d := &dumper{probes: w.probes, seen: map[visited]string{}, skip: map[string]bool{
 		// What the configuration is built from, and the bookkeeping that this test is there to check.
-		"Projection.Node": true, "Projection.gossip": true, "Projection.vault": true, "Projection.inputs": true, "Ring.vault": true, "Guard.nw": true,
+		"Projection.Node": true, "Projection.gossip": true, "Projection.vault": true, "Projection.inputs": true, "Projection.opened": true, "Ring.vault": true, "Guard.nw": true,
 		// A rate limit, which the probes set off.
 		"KeyStore.lastMissing": true,
 		// Lists are built on demand; they are requested below.
@@ -470,4 +471,27 @@ func TestNoNoticeOfRemovedKeys(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.checkAgainstFreshStart(running)
 	})
+}
+
+// A node without a cached state replays history. Its door must not admit users by old rules, or take the sessions of nodes that
+// it does not know yet.
+func TestDoorIsClosedWhileHistoryIsReplayed(t *testing.T) {
+	w := newWorld(t, 1)
+	w.awaitBoot = 2
+	p := w.start(w.View())
+	for boot, want := range []bool{false, false, true} {
+		if boot > 0 {
+			w.mustApply(&fsm.ReportNode{ID: testNode, Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel, Boot: uint64(boot), Nonce: make([]byte, 16)})
+			p.refresh(w.View())
+		}
+		opened := false
+		select {
+		case <-p.Opened():
+			opened = true
+		default:
+		}
+		if hasDirectory, hasSettings := p.Directory() != nil, p.Settings() == p.settings.Load(); hasDirectory != want || hasSettings != want || opened != want {
+			t.Errorf("at start %d: directory %v, settings %v, opened %v; want all %v", boot, hasDirectory, hasSettings, opened, want)
+		}
+	}
 }

@@ -59,6 +59,9 @@ type Config struct {
 	// Certificate reports whether the door has one for a host, or for all below *.example.com. Nil: it speaks no TLS.
 	Certificate func(host string) bool
 	Passwords   *password.Hasher // of the cluster's own users
+	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
+	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
+	AwaitBoot uint64
 }
 
 // Projection holds what was derived last. It is safe for concurrent use.
@@ -92,6 +95,10 @@ type Projection struct {
 
 	portals portalLists
 
+	awaitBoot uint64
+	current   atomic.Bool   // directory and settings are no longer from the past
+	opened    chan struct{} // closed when current is set
+
 	inputs inputs // Run's own, from the first refresh on
 }
 
@@ -122,6 +129,7 @@ func New(c Config) *Projection {
 	p := &Projection{
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault, ring: c.Ring, passRing: c.PassRing,
 		engines: c.Engines, level: c.Level, certificate: c.Certificate, passwords: c.Passwords,
+		awaitBoot: c.AwaitBoot, opened: make(chan struct{}),
 	}
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()
@@ -134,10 +142,23 @@ func New(c Config) *Projection {
 }
 
 // Directory is where sessions may go; nil before there is a state.
-func (p *Projection) Directory() *door.Directory { return p.directory.Load() }
+func (p *Projection) Directory() *door.Directory {
+	if !p.current.Load() {
+		return nil
+	}
+	return p.directory.Load()
+}
 
 // Settings are the door's.
-func (p *Projection) Settings() *door.Settings { return p.settings.Load() }
+func (p *Projection) Settings() *door.Settings {
+	if !p.current.Load() {
+		return door.ClosedSettings()
+	}
+	return p.settings.Load()
+}
+
+// Opened is closed once the door has a directory and settings. See Config.AwaitBoot.
+func (p *Projection) Opened() <-chan struct{} { return p.opened }
 
 // RunKeys reloads the keys that check users' tokens and watches the LDAP directory until ctx ends. Then it closes the connections
 // to services that name users.

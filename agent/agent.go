@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/consensus"
 	"github.com/ushercluster/usher/agent/datadir"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/internal/certs"
 	"github.com/ushercluster/usher/agent/internal/egress"
@@ -48,6 +49,9 @@ type Options struct {
 	Version   string
 	AccessOut io.Writer      // of access logs in the combined form; nil: they go to Log
 	Machine   func() Machine // nil: this machine's load
+	// Processes is where the CPU time of engines is read. If it is nil, an agent on the system's network reads this
+	// machine's processes, and any other agent reads none.
+	Processes process.System
 	// Interfaces lists the machine's network interfaces; nil is config.Interfaces.
 	Interfaces func() ([]config.Interface, error)
 	// Interrupted reports whether New should stop waiting for an address. It may be nil.
@@ -64,6 +68,9 @@ type Options struct {
 func (o *Options) defaults() {
 	if o.Network == nil {
 		o.Network = transport.System{}
+	}
+	if _, system := o.Network.(transport.System); system && o.Processes == nil {
+		o.Processes = process.Local()
 	}
 	if o.Now == nil {
 		o.Now = time.Now
@@ -243,7 +250,7 @@ func (a *Agent) open(ctx context.Context) error {
 	}
 	a.egress = egress.New(o.Network)
 	a.engines, err = openEngines(ctx, cfg, engineOptions{
-		node: n, network: o.Network, dial: a.egress.DialContext, delay: o.ReloadDelay, registerer: a.registry,
+		node: n, network: o.Network, dial: a.egress.DialContext, delay: o.ReloadDelay, registerer: a.registry, processes: o.Processes,
 	})
 	if err != nil {
 		return err

@@ -22,6 +22,7 @@ var layers = [][]string{
 	0: { // vocabulary, and what could serve any program
 		"fsm/peer", "agent/datadir", "agent/logs", "transport/rawio", "agent/door/proxyproto", "agent/backup", "agent/scrub", "agent/durable", "agent/internal/egress", "agent/internal/cadence", "agent/internal/deadline", "agent/scheduler/output", "agent/charset", "agent/content",
 		"agent/internal/clientaddr", "agent/door/corpus", "agent/testtier", "fsm/seatoracle", "agent/oidc/oidctest", "agent/locale", "agent/ldap/ldaptest", "agent/kerberos/kerberostest", "agent/account", "agent/saml/samltest",
+		"agent/engine/process",
 	},
 	1: {"fsm", "transport", "transport/memnet", "agent/api", "agent/door/http1", "agent/yamlfile", "agent/keypair", "agent/internal/inquiry", "agent/library/folder", "agent/library/archive", "agent/door/cookie", "agent/door/trunk"},
 	2: { // parts that do not know each other

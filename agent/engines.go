@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/transport"
@@ -32,6 +33,7 @@ type engineOptions struct {
 	dial       func(ctx context.Context, network, addr string) (net.Conn, error) // to engines
 	delay      func(document string) time.Duration                               // of the built-in engine's reloads
 	registerer prometheus.Registerer
+	processes  process.System
 }
 
 // localEngines are the engines of this node: those that it forwards to, and the built-in one if it
@@ -73,7 +75,7 @@ func openEngines(ctx context.Context, cfg config.Config, o engineOptions) (*loca
 		}
 		ec.API.SecretFile = cfg.Engine.SecretFile
 		e, err := engine.New(ec, engine.Options{
-			Dial: o.dial, Roots: roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"), Registerer: o.registerer,
+			Dial: o.dial, Roots: roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"), Registerer: o.registerer, Processes: o.processes,
 		})
 		if err != nil {
 			return nil, errors.Join(config.Permanent(err), l.Close())
@@ -126,7 +128,12 @@ func engineConfigs(cfg config.Config) ([]engine.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	processes, err := engine.ParseProcesses(cfg.Engine.Processes, names)
+	if err != nil {
+		return nil, err
+	}
 	for i := range all {
+		all[i].Process = processes[all[i].Name]
 		if all[i].Health, all[i].OwnHealth = probes(all[i].Name); all[i].OwnHealth || cfg.Engine.Health == "" {
 			continue
 		}

@@ -161,6 +161,7 @@ var applicationSettings = map[uint32][]string{
 		"site.colour", "site.logo", "site.notice", "site.title",
 		"user.forward_groups_header", "user.forward_groups_separator", "user.forward_headers", "user.forward_timeout", "user.forward_url", "user.forward_user_header",
 	},
+	10: {"engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path"},
 }
 
 // applicationSettingLevel is the feature level from which on applications can have a setting of their own; false for never.

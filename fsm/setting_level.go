@@ -74,6 +74,11 @@ var laterSpecs = map[uint32][]Spec{
 		{"egress.proxy", TypeText, "", 0, 512, nil, "HTTP proxy for the URLs that tasks call, identity providers and key sets, such as http://proxy.example.com:3128 or http://USER@proxy.example.com:3128; empty: none"},
 		{"egress.proxy_bypass", TypeList, "", 0, 2 * kib, nil, "domains and networks that are reached without egress.proxy, such as corp.example,10.0.0.0/8; loopback always is"},
 		{"egress.proxy_password", TypeSecret, "", 0, MaxSecretBytes, nil, "password of the user in egress.proxy"},
+		{"engine.cores", TypeInt, "0", 0, 4096, nil, "number of cores that an engine can use, for the driver process; 0: automatic"},
+		{"engine.documents_metric", TypeText, "", 0, 512, nil, "with engine.driver metrics: the metric and the label that name the loaded documents, such as document_bytes by name; empty: none"},
+		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics"}, "source of an engine's load: usher's load call, the CPU time of its processes, or its Prometheus page; auto: the load call if it reports a load, otherwise the processes of a local engine"},
+		{"engine.load_metric", TypeText, "", 0, 512, nil, "with engine.driver metrics: a selector and its value at full load, such as requests_in_flight / 200; counters are converted to rates per second"},
+		{"engine.metrics_path", TypeText, "/metrics", 1, 512, nil, "with engine.driver metrics: the path of the Prometheus page on the engine"},
 		{SettingClosed, TypeList, "", 0, 2 * kib, nil, "patterns of engines that no user reaches until an application claims them; usher adds those that a protected application loses"},
 	},
 }

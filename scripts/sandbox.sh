@@ -193,7 +193,8 @@ inside() {
   try internal "${flags[@]}" --door :8443 --door-tls internal --door-redirect :8080 --api off --log-format json
   try tls "${flags[@]}" --door :8443 --door-cert "$work/cert.pem" --door-key "$work/key.pem" \
     --api :14748 --api-cert "$work/cert.pem" --api-key "$work/key.pem" --api-name bi.example \
-    --engine "app=https://127.0.0.1:9" --engine-probe 'app=HEAD /healthz 200' --engine-ca "$data/ca.pem" --engine-secret-file "$work/secret"
+    --engine "app=https://127.0.0.1:9" --engine-probe 'app=HEAD /healthz 200' --engine-process app=app.service \
+    --engine-ca "$data/ca.pem" --engine-secret-file "$work/secret"
   # What the help lists and nothing above has tried.
   if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -f "$work/tried"; then
     die "these options were not tried: add them"

@@ -35,6 +35,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/config"
 	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/membership"
@@ -72,6 +73,8 @@ type Node struct {
 	Access io.Writer                           // access logs in the combined form; nil: they go to the log
 	Now    func() time.Time                    // the machine's clock; nil: the bubble's
 	Ring   *logs.Ring                          // gets them too, for the agent's own page; nil: there is none
+	// Processes are those of the simulated machine; nil means that the agent sees none.
+	Processes process.System
 	// Unhealthy names the engines that the test breaks on purpose. Settle does not wait for them to be healthy.
 	Unhealthy []string
 	// Machine replaces the load of the machine, which is otherwise low. It may be set at any time.
@@ -225,7 +228,7 @@ func (n *Node) Start() {
 			return agent.Machine{Cores: 6, CPUPermille: 100, MemFreeBytes: 8 << 30, MemTotalBytes: 16 << 30}
 		},
 		SocketUser:  func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
-		ReloadDelay: n.Delay, Ring: n.Ring, AccessOut: n.Access, Now: n.Now,
+		ReloadDelay: n.Delay, Ring: n.Ring, AccessOut: n.Access, Now: n.Now, Processes: n.Processes,
 	})
 	if err != nil {
 		n.c.T.Fatal(err)

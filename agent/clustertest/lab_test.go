@@ -119,6 +119,7 @@ func (e *lab) handler() http.Handler {
 		panic(http.ErrAbortHandler)
 	})
 	mux.HandleFunc("/vanish", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	mux.HandleFunc("/stats", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "busy 3\n") })
 	mux.HandleFunc("/ws", e.websocket)
 	mux.HandleFunc("/health", e.health)
 	mux.HandleFunc("/.well-known/", http.NotFound)

@@ -57,6 +57,12 @@ var elsewhere = map[string]func(*testing.T){
 	"sign_in.roles":       TestAdministratorsSignIn,
 	"sign_in.url":         TestUsersSignIn,
 
+	"engine.cores":            TestEngineDrivers,
+	"engine.documents_metric": TestEngineDrivers,
+	"engine.driver":           TestEngineDrivers,
+	"engine.load_metric":      TestEngineDrivers,
+	"engine.metrics_path":     TestEngineDrivers,
+
 	"egress.proxy":          TestOutgoingCallsUseTheProxy,
 	"egress.proxy_bypass":   TestOutgoingCallsUseTheProxy,
 	"egress.proxy_password": TestOutgoingCallsUseTheProxy,

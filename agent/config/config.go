@@ -79,6 +79,7 @@ type API struct {
 type Engine struct {
 	Health     string   // "/path?query" of an HTTP probe, or "tcp"
 	Probes     []string // in place of Health, in full: see engine.ParseProbes
+	Processes  []string // processes or systemd units of engines: see engine.ParseProcesses
 	CA         string   // PEM file of authorities that sign the engines' certificates, beside the machine's own
 	SecretFile string   // secret for the engine API; "" sends none
 	Documents  string   // directory of the built-in engine's *.csv files, or "library:NAME"

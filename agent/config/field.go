@@ -98,6 +98,8 @@ func engineFields() []Field {
 			pointer: func(c *Config) any { return &c.Engine.Health }},
 		{Key: "engine.probes", Flag: "engine-probe", Env: "USHER_ENGINE_PROBE", Value: "[NAME=]PROBE", Help: `health check in place of --engine-health, of one engine or of all: tcp, or [METHOD] PATH [STATUS] [host=HOST], such as "HEAD /healthz 200"; may be repeated`, Multiple: true,
 			pointer: func(c *Config) any { return &c.Engine.Probes }},
+		{Key: "engine.processes", Flag: "engine-process", Env: "USHER_ENGINE_PROCESS", Value: "[NAME=]PROCESS", Help: "systemd unit or program whose CPU time is the load of one engine or of all, such as shiny.service or QVS.exe, if the agent cannot find the engine by its port; may be repeated", Multiple: true,
+			pointer: func(c *Config) any { return &c.Engine.Processes }},
 		{Key: "engine.ca", Flag: "engine-ca", Env: "USHER_ENGINE_CA", Value: "FILE", Help: "authorities for the certificates of https engines (PEM), in addition to those that the machine trusts",
 			pointer: func(c *Config) any { return &c.Engine.CA }},
 		{Key: "engine.secret_file", Flag: "engine-secret-file", Env: "USHER_ENGINE_SECRET_FILE", Value: "FILE", Help: "file that holds the secret for the engines' load and reload calls",

@@ -218,8 +218,23 @@ func engines(f Facts) []api.Line {
 		}
 		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy
 		out = append(out, judged(l, bad, e.Health != peer.Healthy, "is the application server running? ask it as the agent does: "+e.Ask))
+		out = append(out, engineLoad(e)...)
 	}
 	return out
+}
+
+// engineLoad returns a line on the source of an engine's load, if the engine has one or should have one.
+func engineLoad(e Engine) []api.Line {
+	check := "engine " + e.Name + ", load"
+	switch {
+	case e.Health == peer.Dead:
+	case e.LoadErr != "":
+		seen, next, _ := strings.Cut(strings.Join(strings.Fields(e.LoadErr), " "), "; ") // drivers put their advice after a semicolon
+		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "check engine.driver: docs/engine.md, Load")))
+	case e.Driver != "":
+		return one(ok(check, "%d %%, from the driver %s", e.Permille/10, e.Driver))
+	}
+	return nil
 }
 
 // users are the lines on how users are known, if there is something to say.

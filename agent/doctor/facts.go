@@ -196,6 +196,10 @@ type Engine struct {
 	Since     time.Time
 	Err       string // of the last probe
 	Ask       string // a command that asks as the probe does
+
+	Driver   string // that reports the load; empty if none does
+	Permille int    // the load that it reports
+	LoadErr  string // why a driver has failed, or why a local engine cannot be measured
 }
 
 // Library is this node's copy of a library.

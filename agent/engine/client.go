@@ -35,12 +35,13 @@ type request struct {
 	body   []byte // nil sends none
 	kind   string // of the body; "" is JSON
 	secret bool   // send the engine API's secret if one is configured
+	accept string // the preferred media type of the response; "" is JSON
+	limit  int    // of the response's body; 0 is maxBody
 
 	progress io.Writer // receives progress texts; nil does not request them
 }
 
-// response holds at most maxBody bytes of the body; truncated reports that there were
-// more.
+// response holds the body up to the request's limit; truncated reports that there was more.
 type response struct {
 	status    int
 	header    http.Header
@@ -86,7 +87,7 @@ func contextCause(ctx context.Context, err error) error {
 
 func (e *Engine) requestHead(c request) ([]byte, error) {
 	host := cmp.Or(c.host, e.cfg.HostHeader, e.cfg.URL.Host)
-	accept := "application/json"
+	accept := cmp.Or(c.accept, "application/json")
 	if c.progress != nil {
 		accept += ", " + ProgressType
 	}
@@ -127,18 +128,19 @@ func readResponse(r io.Reader, c request) (response, error) {
 			limited.N = math.MaxInt64
 			return readStream(res.Body, c.progress) // not closed: that would read it to its end
 		}
-		limited.N = maxBody + 4<<10 // plus chunked framing
-		return readBody(res, limited)
+		limit := cmp.Or(c.limit, maxBody)
+		limited.N = int64(limit + limit/16) // plus chunked framing
+		return readBody(res, limited, limit)
 	}
 	return response{}, errors.New("more than 8 interim answers")
 }
 
-func readBody(res *http.Response, limited *io.LimitedReader) (response, error) {
+func readBody(res *http.Response, limited *io.LimitedReader, limit int) (response, error) {
 	defer func() { _ = res.Body.Close() }()
 	ans := response{status: res.StatusCode, header: res.Header}
-	body, err := io.ReadAll(io.LimitReader(res.Body, maxBody+1))
-	if len(body) > maxBody {
-		ans.body, ans.truncated = body[:maxBody], true
+	body, err := io.ReadAll(io.LimitReader(res.Body, int64(limit)+1))
+	if len(body) > limit {
+		ans.body, ans.truncated = body[:limit], true
 		return ans, nil
 	}
 	ans.body = body
@@ -224,6 +226,10 @@ func (e *Engine) dialOnce(ctx context.Context) (net.Conn, error) {
 	switch {
 	case err == nil:
 		e.metrics.dial("ok")
+		addr := addrIfLocal(conn)
+		e.mu.Lock()
+		e.localAddr = addr
+		e.mu.Unlock()
 		e.observe(sawConnection, "")
 	case refused(err):
 		e.metrics.dial("refused")

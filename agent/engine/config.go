@@ -41,6 +41,9 @@ type Config struct {
 	// OwnHealth says that Health was given for this engine, so that SetProbe leaves it.
 	OwnHealth bool
 	API       API
+
+	// Process names the engine's process or systemd unit for the process driver. If it is empty, the engine is found by its port.
+	Process string
 }
 
 // ProbeKind is a way to check an engine's health.

@@ -25,6 +25,11 @@
 //
 // The pure function [healthState.next] decides; everything else here moves bytes.
 //
+// # Drivers
+//
+// A [Driver] reads the engine's load and reloads its documents. The driver "usher" uses the engine API, "metrics" reads a
+// Prometheus page, and "process" measures CPU time. [Engine.SetDriver] selects one.
+//
 // # The engine API
 //
 // An engine may offer three paths, by default below [DefaultPrefix]: GET load, a

@@ -7,12 +7,14 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -35,6 +37,7 @@ type Options struct {
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer // nil leaves the metrics unregistered
 	Timing     Timing                // zero is DefaultTiming
+	Processes  process.System        // of the machine that Dial connects from; nil disables the process driver
 }
 
 // Engine is one application server that the agent fronts. It is safe for
@@ -47,6 +50,8 @@ type Engine struct {
 	log     zerolog.Logger
 	metrics *metrics
 
+	processes process.System // may be nil
+
 	changed  chan struct{} // for the reader of Changed; holds at most one value
 	probeNow chan struct{} // to Run: probe now
 	untold   untold        // for RunChanges
@@ -55,11 +60,10 @@ type Engine struct {
 	timing        Timing
 	probeBy       Probe // see SetProbe
 	state         healthState
-	probeDuration time.Duration // by the last probe
-	probeShare    float64       // see Status.ProbePermille; 0 to 1
-	report        *Report
-	reportErr     string
-	nextReportAt  time.Time // when the load report is asked for again
+	probeDuration time.Duration  // by the last probe
+	probeShare    float64        // see Status.ProbePermille; 0 to 1
+	localAddr     netip.AddrPort // where the last connection went, if the engine is on this machine
+	load          loadState
 }
 
 // Status is the current state of an engine. Report is shared: treat it as read-only.
@@ -70,7 +74,8 @@ type Status struct {
 	Err    string    // why it is not healthy, or the last failure below the threshold
 
 	Report    *Report // the engine's last load report; nil when it offers none
-	ReportErr string  // why there is no report although the engine seems to offer one
+	ReportErr string  // why a driver that is configured, or that the engine seems to support, has failed; advice follows a semicolon
+	LoadHint  string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
 
 	ProbeDuration time.Duration // of the last probe
 
@@ -108,12 +113,16 @@ func New(cfg Config, o Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{
-		cfg: cfg, dial: o.Dial, now: o.Now, metrics: m, timing: o.Timing, probeBy: cfg.Health,
+		cfg: cfg, dial: o.Dial, now: o.Now, metrics: m, timing: o.Timing, probeBy: cfg.Health, processes: o.Processes,
 		log:      o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
 		changed:  make(chan struct{}, 1),
 		probeNow: make(chan struct{}, 1),
 		untold:   untold{wake: make(chan struct{}, 1), folders: map[string]*untoldFolder{}},
 		state:    newHealthState(o.Now()),
+	}
+	e.load = loadState{settings: DriverSettings{Driver: DriverAuto}, driver: &usherDriver{e}}
+	if cfg.Builtin {
+		e.load.settings.Driver = DriverUsher
 	}
 	if cfg.URL.Scheme == "https" || cfg.URL.Scheme == schemeH2 {
 		e.tls = &tls.Config{
@@ -168,7 +177,7 @@ func (e *Engine) Status() Status {
 func (e *Engine) status() Status {
 	s := Status{
 		Health: e.state.health, Since: e.state.since, Err: e.state.err,
-		Report: e.report, ReportErr: e.reportErr, ProbeDuration: e.probeDuration,
+		Report: e.load.report, ReportErr: e.load.err, LoadHint: e.load.hint, ProbeDuration: e.probeDuration,
 		Blocked: e.state.busy, ProbePermille: permille(e.probeShare),
 	}
 	if s.Health == peer.Dead {
@@ -177,8 +186,8 @@ func (e *Engine) status() Status {
 	return s
 }
 
-// Changed receives a value after any field of the status but ProbeDuration and ProbePermille
-// changed; several changes may be one value. It has one reader.
+// Changed receives a value after the status has changed; several changes may be one value. It has one reader. It
+// ignores ProbeDuration, ProbePermille and LoadHint, and a load that the agent measures unless that reaches or leaves 1000.
 func (e *Engine) Changed() <-chan struct{} { return e.changed }
 
 // SetTiming changes the timing and starts the next probe at once. It returns the error
@@ -225,8 +234,11 @@ func (e *Engine) Probe() Probe {
 }
 
 // Run probes the engine at once and then every Interval until ctx ends; then it returns
-// nil. Call it once.
+// nil. Call it once. It also keeps the load report up to date.
 func (e *Engine) Run(ctx context.Context) error {
+	var sampler sync.WaitGroup
+	defer sampler.Wait()
+	sampler.Go(func() { e.sampleProcesses(ctx) })
 	for {
 		e.probe(ctx)
 		e.mu.Lock()

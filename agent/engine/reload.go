@@ -115,13 +115,21 @@ func (e *Engine) Reload(ctx context.Context, r ReloadRequest) (ReloadResult, err
 	if err := r.Validate(); err != nil {
 		return ReloadResult{}, err
 	}
-	if e.cfg.API.Off {
-		return e.countReload(ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine API is switched off", Permanent: true})
-	}
 	r.TimeoutSeconds = int(r.Timeout() / time.Second)
+	e.mu.Lock()
+	d := e.load.driver
+	e.mu.Unlock()
+	return e.countReload(d.Reload(ctx, r))
+}
+
+func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult, *ReloadError) {
+	e := d.engine
+	if e.cfg.API.Off {
+		return ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine API is switched off", Permanent: true}
+	}
 	body, err := json.Marshal(r)
 	if err != nil {
-		return ReloadResult{}, fmt.Errorf("encode reload: %w", err)
+		return ReloadResult{}, &ReloadError{Code: CodeBadRequest, Message: singleLine(err.Error()), Permanent: true, Err: err}
 	}
 	cctx, cancel := context.WithTimeoutCause(ctx, r.Timeout()+reloadGrace, errReloadTimeout)
 	defer cancel()
@@ -129,13 +137,13 @@ func (e *Engine) Reload(ctx context.Context, r ReloadRequest) (ReloadResult, err
 		method: http.MethodPost, target: e.cfg.API.Prefix + "reload", body: body, secret: true, progress: r.Progress,
 	})
 	if err != nil {
-		return e.countReload(ReloadResult{}, reloadInterrupted(ctx, cctx, err))
+		return ReloadResult{}, reloadInterrupted(ctx, cctx, err)
 	}
 	res, re := parseReloadResponse(ans)
 	if re != nil && re.Code == CodeUnknown && !strings.Contains(re.Message, r.Document) {
 		re.Message = singleLine(re.Message + ": " + r.Document) // who reads it later may not know what was asked for
 	}
-	return e.countReload(res, re)
+	return res, re
 }
 
 // countReload counts an outcome and turns a nil *ReloadError into a nil error.

@@ -80,12 +80,15 @@ func (r *Report) Keys(limit int) []string {
 	return keys
 }
 
-// equal ignores when the reports were received.
-func (r *Report) equal(o *Report) bool {
+// equivalent reports whether two reports differ too little to wake the reader of Changed. A measured load changes with
+// every sample, so it matters only whether it is unknown or saturated.
+func (r *Report) equivalent(o *Report) bool {
 	if r == nil || o == nil {
 		return r == o
 	}
-	return r.Permille() == o.Permille() && r.Sessions == o.Sessions && slices.Equal(r.Documents, o.Documents)
+	a, b := r.Permille(), o.Permille()
+	sameLoad := a == b || r.Driver != DriverUsher && min(a, b) >= 0 && max(a, b) < 1000
+	return sameLoad && r.Driver == o.Driver && r.Sessions == o.Sessions && slices.Equal(r.Documents, o.Documents)
 }
 
 // ParseReport reads a load report. It ignores unknown members, so that later versions can
@@ -134,76 +137,42 @@ func checkKey(k string) error {
 	return nil
 }
 
-// refreshReport fetches the load report if it is due. It never changes the engine's
-// health: the API is optional.
-func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) {
-	e.mu.Lock()
-	wait := e.cfg.API.Off || e.now().Before(e.nextReportAt)
-	e.mu.Unlock()
-	if wait {
-		return
+// usherDriver uses the engine API.
+type usherDriver struct{ engine *Engine }
+
+func (d *usherDriver) Load(ctx context.Context) (*Report, error) {
+	api := d.engine.cfg.API
+	if api.Off {
+		return nil, nil //nolint:nilnil // see Driver
 	}
-	cctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w (%v)", errProbeTimeout, timeout))
-	defer cancel()
-	ans, err := e.roundTrip(cctx, request{method: http.MethodGet, target: e.cfg.API.Prefix + "load", secret: true})
-	if ctx.Err() != nil {
-		return
-	}
-	var r *Report
-	pause := time.Duration(0)
+	ans, err := d.engine.roundTrip(ctx, request{method: http.MethodGet, target: api.Prefix + "load", secret: true})
 	if err != nil {
-		err, pause = contextCause(cctx, err), reportFailedRetry
-	} else {
-		r, pause, err = parseReportResponse(ans, e.cfg.API.SecretFile != "")
+		return nil, contextCause(ctx, err)
 	}
-	e.setReport(r, pause, err)
+	return parseReportResponse(ans, api.SecretFile != "")
 }
 
-// parseReportResponse reads the response to GET load: a report, or how long to wait before
-// the next request, with an error if the engine seems to offer reports.
-func parseReportResponse(ans response, withSecret bool) (*Report, time.Duration, error) {
+// parseReportResponse reads the response to GET load. It returns nil without an error if the engine offers no reports.
+func parseReportResponse(ans response, withSecret bool) (*Report, error) {
 	switch {
 	case ans.status == http.StatusOK && ans.isJSON():
 		if ans.truncated {
-			return nil, reportFailedRetry, fmt.Errorf("load report: longer than %d bytes", maxBody)
+			return nil, fmt.Errorf("load report: longer than %d bytes", maxBody)
 		}
 		r, err := ParseReport(ans.body)
 		if err != nil {
-			return nil, reportFailedRetry, err
+			return nil, err
 		}
 		r.Driver = DriverUsher
-		return r, 0, nil
+		return r, nil
 	case ans.denied() && withSecret:
-		return nil, reportFailedRetry, fmt.Errorf("load report: the engine answered %d to our secret", ans.status)
+		return nil, fmt.Errorf("load report: the engine answered %d to our secret", ans.status)
 	case ans.status < 500 || ans.status == http.StatusNotImplemented:
-		return nil, reportNotOfferedRetry, nil
+		return nil, nil //nolint:nilnil // see above
 	}
-	return nil, reportFailedRetry, fmt.Errorf("load report: the engine answered %d", ans.status)
+	return nil, fmt.Errorf("load report: the engine answered %d", ans.status)
 }
 
 func (a response) denied() bool {
 	return a.status == http.StatusUnauthorized || a.status == http.StatusForbidden
-}
-
-func (e *Engine) setReport(r *Report, pause time.Duration, err error) {
-	why := ""
-	if err != nil {
-		why = err.Error()
-	}
-	e.mu.Lock()
-	now := e.now()
-	if r != nil {
-		r.Received = now
-	}
-	news := !r.equal(e.report) || why != e.reportErr
-	failed := why != "" && e.reportErr == ""
-	e.report, e.reportErr = r, why
-	e.nextReportAt = now.Add(pause)
-	e.mu.Unlock()
-	if news {
-		signal(e.changed)
-	}
-	if failed {
-		e.log.Warn().Str(fieldError, why).Msg("engine gives no usable load report")
-	}
 }

@@ -299,6 +299,7 @@ func sampleTexts() map[string][]string {
 		"user.jwt_keys": {"https://keys.example/a", "https://keys.example/b"}, "user.jwt_algorithms": {"HS256", "HS256,RS256"},
 		"user.jwt_issuer": {"corp"}, "user.jwt_audience": {"bi"}, "door.document_patterns": {"/doc/{document}", "?document={document}"},
 		"session.max_life_by_document": {"Ada*=5m"}, "engine.health_probe": {"tcp", "/ready"}, "door.own_path": {"/gate/"},
+		"engine.load_metric": {"busy / 4"}, "engine.documents_metric": {"loaded by name"}, "engine.metrics_path": {"/stats"},
 	}
 }
 

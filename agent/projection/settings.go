@@ -247,6 +247,27 @@ func engineTiming(v fsm.View) engine.Timing {
 	}
 }
 
+func engineDriver(v fsm.View) engine.DriverSettings {
+	return engine.DriverSettings{
+		Driver: v.Text("engine.driver"), Cores: int(v.Int("engine.cores")),
+		MetricsPath: v.Text("engine.metrics_path"), LoadMetric: v.Text("engine.load_metric"), DocumentsMetric: v.Text("engine.documents_metric"),
+	}
+}
+
+// checkDriverSetting checks the syntax of the settings of the metrics driver.
+func checkDriverSetting(key, canon string) (err error) {
+	switch {
+	case canon == "":
+	case key == "engine.load_metric":
+		_, err = engine.ParseLoadMetric(canon)
+	case key == "engine.documents_metric":
+		_, err = engine.ParseDocumentsMetric(canon)
+	case key == "engine.metrics_path":
+		err = engine.CheckMetricsPath(canon)
+	}
+	return err
+}
+
 // validateSetting checks what the schema cannot: the form of patterns. Settings are
 // checked before they are proposed, so that a typing mistake never reaches a door.
 func validateSetting(key, value string) error {
@@ -257,7 +278,7 @@ func validateSetting(key, value string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(checkUserSetting(key, canon), checkServiceSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), branding.Check(key, canon)); err != nil {
+	if err := cmp.Or(checkUserSetting(key, canon), checkServiceSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon)); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {
@@ -392,6 +413,7 @@ func (p *Projection) applySettings(v fsm.View) {
 	}
 	for _, e := range p.engines {
 		owner := fsm.OwnerOf(applications, e.Name())
+		e.SetDriver(engineDriver(v.For(owner)))
 		if err := errors.Join(e.SetTiming(engineTiming(v.For(owner))), e.SetProbe(v.HealthProbe(owner))); err != nil {
 			p.Log.Error().Err(err).Str(logs.Engine, e.Name()).Msg("settings of an engine's health cannot be used")
 		}

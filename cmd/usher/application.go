@@ -129,6 +129,7 @@ func (c *call) applicationSettings(s *api.ApplicationSpec) error {
 		if !ok {
 			return usage("there are "+presetNames(), "there is no preset %q", name)
 		}
+		c.dropNewSettings(preset)
 		maps.Copy(settings, preset)
 	}
 	if c.cli.IsSet("logo") {

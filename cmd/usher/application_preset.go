@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +13,9 @@ import (
 const (
 	settingPatterns = "door.document_patterns"
 	settingProbe    = "engine.health_probe"
+	settingCores    = "engine.cores"
+
+	levelCores = 10 // the feature level that added settingCores
 )
 
 // applicationPresets are settings that suit what people run, by its name. They go by the documentation of these products:
@@ -21,6 +25,10 @@ func applicationPresets() map[string]map[string]string {
 	preset := func(probe string, documents ...string) map[string]string {
 		return map[string]string{settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s"}
 	}
+	oneCore := func(settings map[string]string) map[string]string { // a cgroup does not reveal that it runs an interpreter
+		settings[settingCores] = "1"
+		return settings
+	}
 	return map[string]map[string]string{
 		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
 			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),
@@ -29,9 +37,20 @@ func applicationPresets() map[string]map[string]string {
 		"qlikview":  preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}"),
 		// A request for the page runs the application, and another thread serves static files even while R is blocked. The
 		// 404 for an unknown path comes from the thread that serves users.
-		"shiny":     preset("/usher-health"),
-		"streamlit": preset("/_stcore/health 200"),
+		"shiny":     oneCore(preset("/usher-health")),
+		"streamlit": oneCore(preset("/_stcore/health 200")),
 		"superset":  preset("/health 200", "/superset/dashboard/{document}"),
+	}
+}
+
+// dropNewSettings removes what the cluster would reject from a preset, so that presets keep working during an upgrade.
+func (c *call) dropNewSettings(preset map[string]string) {
+	if preset[settingCores] == "" {
+		return
+	}
+	cluster, err := callAPI(c, func(ctx context.Context) (api.Cluster, error) { return c.api.Cluster(ctx) })
+	if err != nil || cluster.FeatureLevel < levelCores { // if the API is unreachable, the next call reports that
+		delete(preset, settingCores)
 	}
 }
 

@@ -143,6 +143,9 @@ func engineProblems(cfg config.Config) config.Problems {
 	if _, err := engine.ParseProbes(cfg.Engine.Probes, slices.Collect(maps.Keys(seen))); err != nil {
 		problems = append(problems, config.Problem{Key: "engine.probes", What: err.Error(), Next: `write --engine-probe "HEAD /healthz 200", or --engine-probe NAME=tcp`})
 	}
+	if _, err := engine.ParseProcesses(cfg.Engine.Processes, slices.Sorted(maps.Keys(seen))); err != nil {
+		problems = append(problems, config.Problem{Key: "engine.processes", What: err.Error(), Next: "write --engine-process NAME=shiny.service, or --engine-process QVS.exe"})
+	}
 	return problems
 }
 

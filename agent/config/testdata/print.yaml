@@ -30,6 +30,7 @@ engines:
 engine:
   health: /
   probes: []
+  processes: []
   ca: ""
   secret_file: ""
   documents: /srv/docs # from usher.yaml:6

@@ -1,0 +1,177 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+)
+
+// Driver is one way to read an engine's load and to reload its documents.
+type Driver interface {
+	// Load returns the current load report, or nil without an error if the engine offers none. It may
+	// return an incomplete report together with an error. Calls do not overlap, and ctx has a deadline.
+	Load(ctx context.Context) (*Report, error)
+
+	// Reload reloads a document and waits for the result. r is valid. Calls may overlap.
+	Reload(ctx context.Context, r ReloadRequest) (ReloadResult, *ReloadError)
+}
+
+// DriverAuto selects DriverUsher if the engine reports its own load, and otherwise DriverProcess if that finds the engine.
+const DriverAuto = "auto"
+
+// DriverSettings select and configure an engine's driver. They come from the cluster's settings.
+type DriverSettings struct {
+	Driver string // DriverAuto, which is the default, or the name of a driver
+	Cores  int    // that the engine can use, for DriverProcess; 0 is automatic
+
+	MetricsPath     string // see CheckMetricsPath
+	LoadMetric      string // see ParseLoadMetric
+	DocumentsMetric string // see ParseDocumentsMetric; may be empty
+}
+
+// reading is the result of a call to Driver.Load.
+type reading struct {
+	report *Report
+	err    error
+}
+
+// loadState holds an engine's drivers and their results. Engine.mu guards it.
+type loadState struct {
+	settings   DriverSettings
+	driver     Driver    // is called after each good probe, and for reloads
+	nextCallAt time.Time // when driver.Load may be called again
+	called     reading   // of driver
+	sampled    reading   // of the process driver, which runs even while probes fail
+
+	// These fields follow from the others; see Status.
+	report    *Report
+	err, hint string
+}
+
+// SetDriver changes the engine's driver. The built-in engine ignores it. If the settings are invalid, Status.ReportErr says why.
+func (e *Engine) SetDriver(s DriverSettings) {
+	s.Driver = cmp.Or(s.Driver, DriverAuto)
+	if s.Driver != DriverMetrics {
+		s = DriverSettings{Driver: s.Driver, Cores: s.Cores} // the other settings must not count as a change
+	}
+	e.updateLoad(func(l *loadState) {
+		if e.cfg.Builtin || l.settings == s {
+			return
+		}
+		*l = loadState{settings: s, driver: &usherDriver{e}, sampled: l.sampled}
+		if s.Driver == DriverMetrics {
+			l.driver = newMetricsDriver(e, s)
+		}
+		signal(e.probeNow)
+	})
+}
+
+// refreshReport calls the driver if that is due. It never changes the engine's health, because load reports are optional.
+func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) {
+	e.mu.Lock()
+	l := e.load
+	e.mu.Unlock()
+	if l.settings.Driver == DriverProcess || e.now().Before(l.nextCallAt) {
+		return
+	}
+	got := e.read(ctx, l.driver, timeout)
+	if ctx.Err() != nil {
+		return
+	}
+	var pause time.Duration
+	switch {
+	case got.report != nil:
+	case got.err != nil:
+		pause = reportFailedRetry
+	case l.settings.Driver == DriverUsher:
+		pause, got.err = reportFailedRetry, errors.New("the engine does not offer usher's load call; set engine.driver to auto, process or metrics")
+	default:
+		pause = reportNotOfferedRetry
+	}
+	e.updateLoad(func(now *loadState) {
+		if now.driver == l.driver { // otherwise SetDriver has replaced it during the call
+			now.called, now.nextCallAt = got, e.now().Add(pause)
+		}
+	})
+}
+
+func (e *Engine) read(ctx context.Context, d Driver, timeout time.Duration) reading {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w (%v)", errProbeTimeout, timeout))
+	defer cancel()
+	r, err := d.Load(ctx)
+	if r != nil {
+		r.Received = e.now()
+	}
+	return reading{r, err}
+}
+
+// needsSamples reports whether the load comes from the process driver.
+func (l *loadState) needsSamples() bool {
+	return l.settings.Driver == DriverProcess || l.settings.Driver == DriverAuto && l.called.report.Permille() < 0
+}
+
+// combine derives the status from the readings. named says that the node's configuration names the engine's process.
+func (l *loadState) combine(named bool) {
+	l.report, l.err, l.hint = l.called.report, "", ""
+	if l.called.err != nil {
+		l.err = l.called.err.Error()
+	}
+	switch s := l.sampled; {
+	case !l.needsSamples():
+	case s.report != nil && l.report != nil: // keep the documents from the load call
+		r := *s.report
+		r.Sessions, r.Documents = l.report.Sessions, append([]DocumentReport{}, l.report.Documents...)
+		l.report = &r
+	case s.report != nil:
+		l.report = s.report
+	case s.err == nil:
+	case l.settings.Driver == DriverProcess || named:
+		l.err = s.err.Error()
+	case !errors.Is(s.err, errNotLocal):
+		l.hint = s.err.Error()
+	}
+}
+
+// updateLoad applies a change under the lock and publishes the result.
+func (e *Engine) updateLoad(change func(*loadState)) {
+	e.mu.Lock()
+	before := e.load
+	change(&e.load)
+	e.load.combine(e.cfg.Process != "")
+	after := e.load
+	e.mu.Unlock()
+	if !after.report.equivalent(before.report) || after.err != before.err {
+		signal(e.changed)
+	}
+	if after.err != "" && before.err == "" {
+		e.log.Warn().Str(fieldError, after.err).Msg("engine gives no usable load report")
+	}
+}
+
+const (
+	loadTimeConstant = 10 * time.Second
+	saturatedFrom    = 950 // permille; a moving average never quite reaches full load
+)
+
+// average is the moving average of a measured load.
+type average struct {
+	share float64
+	at    time.Time
+}
+
+// add includes a share from 0 to 1 that applied since the previous call, and returns the load in permille.
+func (a *average) add(now time.Time, share float64) *int {
+	weight := 1.0
+	if !a.at.IsZero() {
+		weight = 1 - math.Exp(-max(now.Sub(a.at), 0).Seconds()/loadTimeConstant.Seconds())
+	}
+	a.share, a.at = a.share+weight*(share-a.share), now
+	load := permille(a.share)
+	if load >= saturatedFrom {
+		load = 1000
+	}
+	return &load
+}

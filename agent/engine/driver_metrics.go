@@ -1,0 +1,177 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const maxMetricsPage = 4 << 20
+
+// metricsDriver reads the load from a Prometheus page on the engine. It reloads through the engine API.
+type metricsDriver struct {
+	usherDriver
+	path      string
+	metric    LoadMetric
+	documents DocumentsMetric // its name is empty if there is none
+	invalid   error           // why the settings cannot be used
+
+	counters  map[string]float64 // of the previous page, by series
+	countedAt time.Time
+	load      average
+}
+
+func newMetricsDriver(e *Engine, s DriverSettings) *metricsDriver {
+	d := &metricsDriver{usherDriver: usherDriver{e}, path: cmp.Or(s.MetricsPath, "/metrics")}
+	var badLoad, badDocuments error
+	if d.metric, badLoad = ParseLoadMetric(s.LoadMetric); s.LoadMetric == "" {
+		badLoad = errors.New("engine.driver is metrics, but engine.load_metric is empty; set it, such as to requests_in_flight / 200")
+	}
+	if s.DocumentsMetric != "" {
+		d.documents, badDocuments = ParseDocumentsMetric(s.DocumentsMetric)
+	}
+	d.invalid = cmp.Or(badLoad, badDocuments, CheckMetricsPath(d.path))
+	return d
+}
+
+func (d *metricsDriver) Load(ctx context.Context) (*Report, error) {
+	if d.invalid != nil {
+		return nil, d.invalid
+	}
+	// The engine API's secret is not sent, because a cluster setting could direct it to any handler of the engine.
+	res, err := d.engine.roundTrip(ctx, request{method: http.MethodGet, target: d.path, accept: "text/plain;version=0.0.4", limit: maxMetricsPage})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("GET %s: %w", d.path, contextCause(ctx, err))
+	case res.status != http.StatusOK:
+		return nil, fmt.Errorf("GET %s returned status %d; set engine.metrics_path to a page that needs no sign-in and no redirect", d.path, res.status)
+	case res.truncated:
+		return nil, fmt.Errorf("the page %s is larger than %d MiB; set engine.metrics_path to a smaller one", d.path, maxMetricsPage>>20)
+	}
+	return d.report(strings.TrimPrefix(string(res.body), "\uFEFF"), d.engine.now())
+}
+
+// report evaluates a page. The first report of a counter has no load, because a rate needs two pages.
+func (d *metricsDriver) report(page string, now time.Time) (*Report, error) {
+	samples, kind, err := d.metric.find(page)
+	if err == nil && len(samples) == 0 {
+		err = fmt.Errorf("no series of %s matches", d.metric.name)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("page %s: %w; check engine.load_metric and engine.metrics_path", d.path, err)
+	}
+	r := &Report{Version: 1, Driver: DriverMetrics}
+	if value, ok := d.value(samples, kind == kindCounter, now); ok {
+		r.LoadPermille = d.load.add(now, min(max(value/d.metric.full, 0), 1))
+	}
+	if d.documents.name != "" {
+		if r.Documents, err = d.documents.list(page); err != nil {
+			err = fmt.Errorf("page %s: %w; check engine.documents_metric", d.path, err)
+		}
+	}
+	return r, err
+}
+
+// value returns the sum of gauges, or the sum of the rates of counters.
+func (d *metricsDriver) value(samples []sample, counter bool, now time.Time) (sum float64, ok bool) {
+	before, elapsed := d.counters, now.Sub(d.countedAt).Seconds()
+	d.counters, d.countedAt = map[string]float64{}, now
+	for _, s := range samples {
+		if !counter {
+			sum, ok = sum+s.value, true
+			continue
+		}
+		key := fmt.Sprint(s.labels)
+		d.counters[key] = s.value
+		// A series that is new or has been reset has no rate until the next page.
+		if last, known := before[key]; known && s.value >= last && elapsed > 0 {
+			sum, ok = sum+(s.value-last)/elapsed, true
+		}
+	}
+	return sum, ok
+}
+
+// list returns the documents whose value is positive, sorted by key. If there are too many, it keeps the largest.
+func (m DocumentsMetric) list(page string) ([]DocumentReport, error) {
+	samples, kind, err := m.find(page)
+	if err != nil {
+		return nil, err
+	}
+	if len(samples) == 0 && kind == "" { // a declared metric without series means that no document is loaded
+		return nil, fmt.Errorf("no series of %s matches", m.name)
+	}
+	sizes := map[string]float64{}
+	for _, s := range samples {
+		if key := labelValue(s.labels, m.label); key == "" {
+			return nil, fmt.Errorf("a series of %s has no label %s", m.name, m.label)
+		} else if s.value > 0 && checkKey(key) == nil {
+			sizes[strings.Clone(key)] += s.value // the report must not keep the page in memory
+		}
+	}
+	keys := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
+	keys = keys[:min(len(keys), MaxReportDocuments)]
+	slices.Sort(keys)
+	documents := make([]DocumentReport, len(keys))
+	for i, key := range keys {
+		documents[i] = DocumentReport{key, int64(min(sizes[key], 1<<62))}
+	}
+	return documents, nil
+}
+
+type sample struct {
+	labels []label
+	value  float64
+}
+
+const kindCounter = "counter"
+
+// find returns the selected samples of a page in Prometheus's text format or in OpenMetrics, and the metric's type if
+// it is known. Unlike Prometheus's own parser it skips the lines of other metrics, so that their mistakes do no harm.
+func (s selector) find(page string) (samples []sample, kind string, err error) {
+	family := s.name // the name that a histogram, a summary or an OpenMetrics counter is declared with
+	for _, suffix := range []string{"_total", "_count", "_sum", "_bucket"} {
+		if base, ok := strings.CutSuffix(s.name, suffix); ok {
+			family = base
+		}
+	}
+	for line := range strings.Lines(page) {
+		line = strings.TrimSpace(line)
+		if declaration, ok := strings.CutPrefix(line, "# TYPE "); ok {
+			switch words := strings.Fields(declaration); {
+			case len(words) != 2 || words[1] == "untyped" || words[1] == "unknown":
+			case words[0] == s.name:
+				kind = words[1]
+			case words[0] == family && kind == "" && words[1] != "gauge":
+				kind = kindCounter
+			}
+		}
+		if !strings.HasPrefix(line, s.name) || metricName.FindString(line) != s.name {
+			continue
+		}
+		_, labels, rest, err := cutSeries(line)
+		if err != nil {
+			return nil, "", fmt.Errorf("a line of %s is malformed: %w", s.name, err)
+		}
+		if !s.matches(labels) {
+			continue
+		}
+		number, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " ") // a timestamp or an exemplar may follow
+		value, err := strconv.ParseFloat(number, 64)
+		if err != nil || math.IsNaN(value) || math.IsInf(value, 0) {
+			return nil, "", fmt.Errorf("a series of %s has the value %.32q, which is not a finite number", s.name, number)
+		}
+		samples = append(samples, sample{labels, value})
+	}
+	if kind == "" && len(samples) > 0 && strings.HasSuffix(s.name, "_total") {
+		kind = kindCounter
+	}
+	return samples, kind, nil
+}

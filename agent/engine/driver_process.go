@@ -1,0 +1,122 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/ushercluster/usher/agent/engine/process"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	sampleEvery   = 2 * time.Second
+	sampleTimeout = 10 * time.Second // a sample may include a search
+)
+
+var errNotLocal = errors.New("the engine does not run on this machine; set engine.driver to auto or metrics")
+
+// processDriver measures the CPU time of the engine's processes. It reloads through the engine API.
+type processDriver struct {
+	usherDriver
+	meter process.Meter
+	load  average
+}
+
+func (d *processDriver) Load(ctx context.Context) (*Report, error) {
+	e := d.engine
+	e.mu.Lock()
+	addr, connected, cores := e.localAddr, !e.state.accepted.IsZero(), e.load.settings.Cores
+	e.mu.Unlock()
+	switch {
+	case !connected:
+		return nil, nil //nolint:nilnil // the engine's address is not known yet
+	case d.meter.System == nil || !addr.IsValid() && d.meter.Name == "":
+		return nil, errNotLocal
+	}
+	now := e.now()
+	share, err := d.meter.Sample(ctx, now, addr, cores)
+	if err != nil {
+		d.load = average{}
+		return nil, fmt.Errorf("%w; name the engine's systemd unit or process in engine.processes in this node's configuration, such as %s=app.service",
+			err, e.cfg.Name)
+	}
+	return &Report{Version: 1, Driver: DriverProcess, LoadPermille: d.load.add(now, share)}, nil
+}
+
+// sampleProcesses runs the process driver whenever it is needed, until ctx ends. It is independent of the probes,
+// because an engine that is too busy to respond is the one that most needs measuring.
+func (e *Engine) sampleProcesses(ctx context.Context) {
+	ticker := time.NewTicker(sampleEvery)
+	defer ticker.Stop()
+	var d Driver
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		e.mu.Lock()
+		needed := e.load.needsSamples() && e.state.health != peer.Dead
+		e.mu.Unlock()
+		var got reading
+		if !needed {
+			d = nil // an engine that returns is searched for at once
+		} else {
+			if d == nil {
+				d = &processDriver{usherDriver: usherDriver{e}, meter: process.Meter{System: e.processes, Name: e.cfg.Process}}
+			}
+			got = e.read(ctx, d, sampleTimeout)
+		}
+		if ctx.Err() == nil {
+			e.updateLoad(func(l *loadState) { l.sampled = got })
+		}
+	}
+}
+
+// addrIfLocal returns the remote address of a connection that stays on this machine, and otherwise the zero value. Unlike
+// the engine's URL, a connection reveals this for host names and for all of the machine's addresses.
+func addrIfLocal(conn net.Conn) netip.AddrPort {
+	local, _ := conn.LocalAddr().(*net.TCPAddr)
+	remote, _ := conn.RemoteAddr().(*net.TCPAddr)
+	if local == nil || remote == nil || !remote.IP.IsLoopback() && !remote.IP.Equal(local.IP) {
+		return netip.AddrPort{}
+	}
+	addr := remote.AddrPort()
+	return netip.AddrPortFrom(addr.Addr().Unmap().WithZone(""), addr.Port())
+}
+
+// ParseProcesses reads which processes or systemd units belong to engines: "PROCESS" applies to all engines, and
+// "NAME=PROCESS" to one. It returns Config.Process by the names of the engines.
+func ParseProcesses(all []string, engines []string) (map[string]string, error) {
+	out, common := map[string]string{}, ""
+	for _, s := range all {
+		name, target, named := strings.Cut(s, "=")
+		if !named {
+			target = s
+		}
+		name, target = strings.TrimSpace(name), strings.TrimSpace(target)
+		switch {
+		case named && !slices.Contains(engines, name):
+			return nil, fmt.Errorf("process %.64q: this node has no engine %.64q, only %s", s, name, strings.Join(engines, ", "))
+		case target == "" || len(target) > 255 || strings.Contains(target, "/") || strings.Contains(target, `:\`) || strings.ContainsFunc(target, unicode.IsControl):
+			return nil, fmt.Errorf("process %.64q: give the name of a program or a systemd unit, without a path", s)
+		case named:
+			out[name] = target
+		default:
+			common = target
+		}
+	}
+	for _, name := range engines {
+		if out[name] == "" {
+			out[name] = common
+		}
+	}
+	return out, nil
+}

@@ -11,10 +11,16 @@ applications.sh: two people at the built-in engine, Jupyter and Shiny, each at a
 
 Usage:
   applications.sh
+  applications.sh --only placement
 
 Three agents and a provider run on loopback. Ada signs in once with Chromium, runs a cell of a notebook and clicks in
 Shiny, whose page's door and agent are restarted meanwhile. Ben tries to open what only Ada may, and Ada claims to be
 somebody else. Then she signs out at one host, and everything that she has open must end at all of them.
+
+--only placement runs another trial, which is not part of the default run and needs only Shiny. Of three Shiny
+processes, one computes and one has a machine that is short of memory. At least 90 % of 40 new users must go to the
+third, and a warning must name the engine that is short of memory. When the third computes too, new users must still
+be admitted, and no longer all go there. It takes a little over a minute and keeps up to two cores busy.
 
 Programs are those on PATH: chromium, jupyter-lab and shiny (for Python). If one of the last two is missing, and
 micromamba is there, both are installed from conda-forge into the cache, in the versions that
@@ -24,10 +30,15 @@ Exit codes: 0 all is as it should be, 1 it is not, 2 usage.
 TEXT
 }
 
+trial=()
 case "${1:-} $#" in
   "-h "* | "--help "*) help && exit ;;
   " 0") ;;
-  *) printf 'applications.sh: wrong arguments: %s\nnext: see applications.sh --help\n' "$*" >&2 && exit 2 ;;
+  *)
+    [ "$*" = "--only placement" ] ||
+      { printf 'applications.sh: wrong arguments: %s\nnext: see applications.sh --help\n' "$*" >&2 && exit 2; }
+    trial=(--placement)
+    ;;
 esac
 [ "$(uname -s)" = Linux ] || { printf 'SKIPPED: applications.sh needs Linux\n' && exit; }
 
@@ -54,7 +65,7 @@ build_usher -tags ''
 CGO_ENABLED=0 go build -trimpath -o "$work/applications" ./scripts/applications
 find_applications
 mkdir "$work/run"
-"$work/applications" --binary "$binary" --dir "$work/run" &
+"$work/applications" --binary "$binary" --dir "$work/run" "${trial[@]}" &
 program=$!
 trap 'kill "$program" 2>/dev/null || true' INT TERM # it ends what it has started, and then we end
 while code=0 && { wait "$program" || code=$?; } && kill -0 "$program" 2>/dev/null; do :; done

@@ -37,10 +37,14 @@ func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("applications", flag.ContinueOnError)
 	binary := flags.String("binary", "", "usher")
 	dir := flags.String("dir", "", "for all files")
+	onlyPlacement := flags.Bool("placement", false, "run the placement trial instead")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	t := &trial{dir: *dir}
+	if *onlyPlacement {
+		return t.runPlacement(ctx, *binary)
+	}
 	return t.run(ctx, *binary)
 }
 

@@ -36,6 +36,11 @@ Usage:
   bench.sh door --signed-in --work get-1k --rounds 10
       in the same way what it adds that users are signed in, that grants say who may open what, and that engines hear
       who it is; the same build without all that is beside it
+  bench.sh placement [--seeds N] [--time DURATION] [--warm-up DURATION] [--only NAME,...] [--rate N]
+      how long identical users wait behind usher and behind HAProxy's leastconn and roundrobin, with four engines and
+      three doors; fourteen minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
+      a second (1,000 for each core). A run on a machine that was too busy fails without a verdict
+      scenarios: equal, slow, reload, workers, websocket
   bench.sh abuse [--only 'slow-*,ping'] [--for DURATION] [--count N]
       what HTTP/2's floods and bombs and slow clients do to honest users and to the agent's memory; half an hour
   bench.sh console [--nodes N] [--tasks N] [--late N] [--pages N] [--time DURATION] [--profile FILE]
@@ -136,6 +141,7 @@ measure() {
       fi
       if find_debian syncthing syncthing; then with+=(--syncthing "$found"); fi
       ;;
+    placement) if find_haproxy; then with=(--haproxy "$found" --libraries "$libraries"); fi ;;
     door)
       if [[ " $* " != *" --against"* && " $* " != *" --signed-in"* ]]; then
         if find_haproxy; then with+=(--haproxy "$found"); fi

@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/scripts/bench/abuse"
 	"github.com/ushercluster/usher/scripts/bench/console"
 	"github.com/ushercluster/usher/scripts/bench/door"
+	"github.com/ushercluster/usher/scripts/bench/placement"
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/report"
 )
@@ -41,7 +42,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	if len(args) > 0 {
 		measure := map[string]func(ctx context.Context, args []string, out, progress io.Writer) error{
 			"footprint": footprint, "control": control, "failover": failover, "seats": seats, "scheduler": scheduler, "files": files,
-			"idle": idleCluster, "door": door.Run, "abuse": abuse.Run, "console": console.Run,
+			"idle": idleCluster, "door": door.Run, "abuse": abuse.Run, "console": console.Run, "placement": placement.Run,
 		}[args[0]]
 		if measure != nil {
 			return measure(ctx, args[1:], out, progress)

@@ -1,0 +1,151 @@
+//go:build linux
+
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/scripts/cluster"
+)
+
+// The balancers, in the order of the table's columns.
+const (
+	usher = iota
+	leastconn
+	leastconnSingle
+	roundrobin
+	balancerCount
+)
+
+var balancerNames = [balancerCount]string{"usher", "leastconn, 3 proxies", "leastconn, 1 proxy", "roundrobin, 3 proxies"}
+
+// haproxyConfig takes the address and the algorithm. Its health checks are usher's default probes, and "option persist"
+// keeps existing sessions on an engine that fails them, as usher does.
+const haproxyConfig = `global
+    maxconn 2000
+    nbthread 1
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 5m
+    timeout server 5m
+    timeout check 2s
+    http-reuse always
+listen door
+    bind %s
+    balance %s
+    cookie engine insert indirect nocache
+    option persist
+    option httpchk GET /
+    http-check expect status 100-499
+    default-server check inter 2s fall 3 rise 2
+`
+
+// site is one balancer with its own engines, for one trial.
+type site struct {
+	trial
+	balancer  int
+	doors     []string
+	engines   []*engine
+	processes []*cluster.Process
+}
+
+// open starts the engines and the balancer, with their files in dir. The caller must close the site even after an error.
+func (b *bench) open(ctx context.Context, s *site, dir string, late *durations) error {
+	for i := range engineCount {
+		// The slow engine changes with the seed, so that no balancer gains from the order of its engines or doors.
+		speed, slow := 1.0, i == s.seed%engineCount
+		if slow {
+			speed = s.speed
+		}
+		e, err := startEngine(ctx, speed, s.workers, slow && s.reports, late)
+		if err != nil {
+			return err
+		}
+		s.engines = append(s.engines, e)
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	switch s.balancer {
+	case usher:
+		return b.startUsher(ctx, s, dir)
+	case leastconn:
+		return b.startHAProxy(ctx, s, dir, "leastconn", doorCount)
+	case leastconnSingle:
+		return b.startHAProxy(ctx, s, dir, "leastconn", 1)
+	}
+	return b.startHAProxy(ctx, s, dir, "roundrobin", doorCount)
+}
+
+func (b *bench) startUsher(ctx context.Context, s *site, dir string) error {
+	cfg := cluster.Config{Binary: b.Binary, Dir: dir, Nodes: engineCount}
+	for _, e := range s.engines {
+		cfg.Engines = append(cfg.Engines, "bench=http://"+e.address)
+	}
+	c, err := cluster.Open(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	for _, a := range c.Agents {
+		defer a.Client.Close()
+		s.processes, s.doors = append(s.processes, a.Process), append(s.doors, a.Door)
+	}
+	s.doors = s.doors[:doorCount]
+
+	// All engines share this process, so its CPU use says nothing about any of them. Older builds have no drivers.
+	const driver = "engine.driver"
+	client := c.Agents[0].Client
+	settings, err := client.Settings(ctx)
+	if err == nil && slices.ContainsFunc(settings.Items, func(s api.Setting) bool { return s.Key == driver }) {
+		_, err = client.SetSetting(ctx, driver, "usher")
+		b.driverSet.Store(true)
+	}
+	if err != nil {
+		return fmt.Errorf("set %s: %w", driver, err)
+	}
+	return nil
+}
+
+func (b *bench) startHAProxy(ctx context.Context, s *site, dir, algorithm string, proxies int) (err error) {
+	if s.doors, err = cluster.FreePorts(ctx, proxies); err != nil {
+		return err
+	}
+	for i, door := range s.doors {
+		config := fmt.Appendf(nil, haproxyConfig, door, algorithm)
+		for n, e := range s.engines {
+			config = fmt.Appendf(config, "    server e%d %s cookie e%[1]d\n", n, e.address)
+		}
+		file := filepath.Join(dir, fmt.Sprintf("haproxy%d.cfg", i))
+		if err := os.WriteFile(file, config, 0o600); err != nil {
+			return err
+		}
+		p := &cluster.Process{Name: "haproxy", Args: []string{b.haproxy, "-db", "-f", file}, Log: file + ".log",
+			Env: []string{"LD_LIBRARY_PATH=" + b.libraries}}
+		if err := p.StartAt(ctx, door); err != nil {
+			return err
+		}
+		s.processes = append(s.processes, p)
+	}
+	return nil
+}
+
+func (s *site) close() (err error) {
+	for _, p := range s.processes {
+		err = errors.Join(err, p.Kill(context.Background()))
+	}
+	for _, e := range s.engines {
+		err = errors.Join(err, e.server.Close())
+	}
+	return err
+}
+
+func (s *site) String() string {
+	return fmt.Sprintf("%s, seed %d, %s", s.name, s.seed, balancerNames[s.balancer])
+}

@@ -63,6 +63,8 @@ type Options struct {
 	ReloadDelay func(document string) time.Duration
 	// NoDetection is consensus.Config.NoDetection, for the laboratory.
 	NoDetection bool
+	// LogBudget is consensus.Config.LogBudget, for the laboratory.
+	LogBudget int64
 }
 
 func (o *Options) defaults() {

@@ -66,7 +66,7 @@ func (p *program) agentRun(c *cli.Context) error {
 		}
 		o := agent.Options{
 			Now: p.now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: d.stdout, LogDrops: &d.drops,
-			NoDetection: noDetection(p.env), ReloadDelay: reloadDelay(p.env),
+			NoDetection: noDetection(p.env), ReloadDelay: reloadDelay(p.env), LogBudget: logBudget,
 			Interrupted: func() bool { return len(p.signals) > 0 }, // the signal stays queued for serve
 		}
 		return watch.open(ctx, func() (runningAgent, error) { return p.machine.Open(cfg, o) })

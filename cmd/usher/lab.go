@@ -107,3 +107,6 @@ func noDetection(env func(string) (string, bool)) bool {
 	text, _ := env(labDetectionVariable)
 	return text == "off"
 }
+
+// logBudget is small, so that the laboratory does not spend minutes on filling the log before a snapshot.
+const logBudget = 8 << 20

@@ -14,3 +14,6 @@ func reloadDelay(func(string) (string, bool)) func(document string) time.Duratio
 // noDetection is false: crashed leaders are detected. In a build with the tag lab that can be
 // turned off.
 func noDetection(func(string) (string, bool)) bool { return false }
+
+// logBudget selects the default size of the Raft log. A build with the tag lab has a smaller one.
+const logBudget = 0

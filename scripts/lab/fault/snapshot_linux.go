@@ -95,9 +95,9 @@ func (f *snapshotTransfer) Bites(context.Context) error {
 	return nil
 }
 
-// mostTrailing is more entries than a quarter of the budget holds when each is as large as
-// ours: the log before a snapshot is no longer.
-const mostTrailing = 3000
+// mostTrailing is more of our entries than the log budget of a lab build holds. A snapshot that is so far ahead is the second
+// one, and the log that stays before it is too short for the victim.
+const mostTrailing = 2500
 
 // newest is the last entry of a node's newest snapshot, and when it was made. Snapshots are
 // in directories called TERM-INDEX-MILLISECONDS.

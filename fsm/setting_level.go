@@ -79,6 +79,7 @@ var laterSpecs = map[uint32][]Spec{
 		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics"}, "source of an engine's load: usher's load call, the CPU time of its processes, or its Prometheus page; auto: the load call if it reports a load, otherwise the processes of a local engine"},
 		{"engine.load_metric", TypeText, "", 0, 512, nil, "with engine.driver metrics: a selector and its value at full load, such as requests_in_flight / 200; counters are converted to rates per second"},
 		{"engine.metrics_path", TypeText, "/metrics", 1, 512, nil, "with engine.driver metrics: the path of the Prometheus page on the engine"},
+		{"placement.memory_reserve", TypeInt, "10", 0, 100, nil, "percent of a machine's memory that should stay free; below it, its engines are saturated and get new sessions only if no other engine takes them; 0: no reserve"},
 		{SettingClosed, TypeList, "", 0, 2 * kib, nil, "patterns of engines that no user reaches until an application claims them; usher adds those that a protected application loses"},
 	},
 }

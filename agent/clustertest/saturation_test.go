@@ -39,7 +39,7 @@ func TestSaturation(t *testing.T) {
 			if got := b.engine(n).Usage; got != want[b.ids[n.Name]] {
 				t.Errorf("the engine of %s: %+v", n.Name, got)
 			}
-			if got := b.metric(n, "usher_engine_saturated"); (got == 1) != (n != healthy) {
+			if got := b.metric(n, `usher_engine_saturated{engine="lab"}`); (got == 1) != (n != healthy) {
 				t.Errorf("usher_engine_saturated of %s: %v", n.Name, got)
 			}
 			for i, e := range b.explained(n, "") {

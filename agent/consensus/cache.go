@@ -36,8 +36,17 @@ func CachedView(path string, log zerolog.Logger) (fsm.View, bool) {
 	return fsm.View{}, false
 }
 
-// HadCache reports whether the store found a usable state.cache when it was opened.
-func (s *Store) HadCache() bool { return s.cached != nil }
+// HadCache reports whether the store found a state.cache from a time when this node had caught up. A cache that records no
+// start of this node was written while the node replayed history, and is good only for finding the other nodes.
+func (s *Store) HadCache() bool { return s.cached != nil && s.bootIn(*s.cached) > 0 }
+
+// bootIn returns the number of this node's latest start in v, or 0.
+func (s *Store) bootIn(v fsm.View) uint64 {
+	if self := v.Node(s.cfg.Self); self != nil {
+		return self.Boot
+	}
+	return 0
+}
 
 // readCache returns the cached view, or nil. A damaged cache is no fault: it is set
 // aside for whoever wants to look, and the live state will come.
@@ -110,6 +119,9 @@ func (s *Store) keepCache() {
 		v := s.cfg.FSM.View()
 		now := doorRowsOf(v)
 		old := s.cached != nil && v.Revision() < s.cached.Revision()
+		if boot := s.bootIn(v); !s.HadCache() && boot > 0 && boot < s.cfg.Pulse.Boot {
+			old = true // the next start would take this replayed state for current
+		}
 		if v.Cluster() != nil && !old && v.Revision() != written && (ended || now != known || time.Since(at) >= cacheInterval) {
 			at = time.Now()
 			if err := writeCache(s.cfg.Cache, v); err != nil {

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -75,6 +76,29 @@ func TestCacheServesBeforeThereIsALeader(t *testing.T) {
 		}
 		if c.nodes[c.ids[2]].store.View().Cached() {
 			t.Fatal("the cache hides the live state")
+		}
+	})
+}
+
+// A node that is restarted while it replays history must not take the cache of that history for current.
+func TestCacheFromAReplayIsNotCurrent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		m := c.nodes[c.ids[0]]
+		for i, step := range []struct{ report, lose, want bool }{{}, {report: true, want: true}, {want: true}, {lose: true}, {}, {report: true, want: true}} {
+			if l := c.leader(""); step.report {
+				if _, err := l.store.Apply(t.Context(), fsm.Proposal{Command: &fsm.ReportNode{ID: m.id, Boot: m.boot, FeatureLevel: 2}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(2 * cacheInterval)
+			if c.stop(m.id); step.lose {
+				_ = os.Remove(filepath.Join(m.dir, "state.cache"))
+			}
+			if c.start(m.id); m.store.HadCache() != step.want {
+				t.Errorf("after step %d, HadCache is %v", i, !step.want)
+			}
 		}
 	})
 }

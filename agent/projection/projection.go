@@ -96,7 +96,7 @@ type Projection struct {
 	portals portalLists
 
 	awaitBoot uint64
-	current   atomic.Bool   // directory and settings are no longer from the past
+	current   atomic.Bool   // the directory and settings are up to date
 	opened    chan struct{} // closed when current is set
 
 	inputs inputs // Run's own, from the first refresh on

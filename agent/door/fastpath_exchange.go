@@ -123,9 +123,9 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn) (*http1.Response, error) 
 	if x.r.ContentLength > 0 { // the client may have been slow to send the body
 		began = x.d.cfg.Now()
 	}
-	x.engine.work.begin(began.UnixNano())
+	x.engine.work.Begin(began.UnixNano())
 	resp, err := x.readHead(w)
-	x.engine.work.end(x.d.cfg.Now().UnixNano())
+	x.engine.work.End(x.d.cfg.Now().UnixNano())
 	return resp, err
 }
 

@@ -83,7 +83,7 @@ func (e *ownedEngine) expireReservations(now int64) {
 // opened and ended keep the count of rows; the table calls them.
 func (e *ownedEngine) opened(r *row, now int64) {
 	if !r.choice.export().Adopted { // an adopted session is already part of the engine's load
-		e.work.opened()
+		e.work.Opened()
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -132,7 +132,8 @@ func (e *ownedEngine) pruneFresh(now int64) {
 // door's own ones it holds those that were decided up to since: that door counts the
 // later ones itself, each exactly once whether it is open yet or not. Places that are
 // kept do not count, only towards the limit: a door keeps two for each session, and
-// how the questions of others will end cannot be told. recent is the number of open sessions that are left out.
+// how the questions of others will end cannot be told.
+// recent is the number of open sessions that are left out.
 func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, recent int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -150,7 +151,7 @@ func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, re
 // sessions.
 func (e *ownedEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l := peer.EngineLoad{Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1}
-	l.Usage.Work = e.work.read(now)
+	l.Usage.Work = e.work.Read(now)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l.Sessions = e.sessions

@@ -316,7 +316,7 @@ func (o *owner) offer(id SessionID, name string, known placement.Load, by asking
 			break
 		}
 		settled, recent := e.settled(by.door, by.since, now)
-		a.Load.Sessions, a.Load.Usage.Work = settled, e.work.read(now)
+		a.Load.Sessions, a.Load.Usage.Work = settled, e.work.Read(now)
 		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
 		if a.OK = e.reserve(id, o.limit(e), now); !a.OK {
 			a.Reason = placement.Full

@@ -209,9 +209,9 @@ func TestOfferTellsAverages(t *testing.T) {
 		engines: map[string]*ownedEngine{"app": e}, table: newTable(nil), settings: DefaultSettings,
 		choose: noChoice, state: func(peer.EngineID) peer.State { return peer.StateActive }, now: func() time.Time { return now },
 	}
-	e.work.read(now.UnixNano())
+	e.work.Read(now.UnixNano())
 	for range 40 {
-		e.work.begin(now.UnixNano())
+		e.work.Begin(now.UnixNano())
 	}
 	if a := o.offer(SessionID{1}, "app", placement.Load{CPUPermille: 7}, asking{}); !a.OK || a.Load.Usage.Busy != 0 || a.Load.CPUPermille != 7 {
 		t.Errorf("at once: %+v", a)

@@ -173,7 +173,7 @@ func (r *row) notePass(by passMark) {
 
 func (r *row) enter(now int64) {
 	r.inFlight++
-	r.engine.work.resumed(time.Duration(now - r.seen))
+	r.engine.work.Resumed(time.Duration(now - r.seen))
 	r.seen = max(r.seen, now)
 	r.engine.inFlight.Add(1)
 }

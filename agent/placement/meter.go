@@ -2,6 +2,7 @@ package placement
 
 import (
 	"math"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -13,14 +14,19 @@ const (
 	costWindow = 30 * time.Second // for SessionCost, which is a property of the engine and of its users
 )
 
+// LongestWait is the most that one call of Waited counts. The wait enters the averages all at once, so one that took minutes
+// would keep users away for minutes from an engine that is idle again.
+const LongestWait = 5 * time.Second
+
 // priorSessions are counted as if they were active at no cost, so that one demanding user does not make an engine look slow.
 const priorSessions = 3
 
 // Meter measures the work of one engine from the requests that pass its agent. Only Read computes averages, so the calls on
 // a request's path are a few additions. Call Read about once a second or more often.
 //
-// Times are nanoseconds on any one clock. The zero value is ready to use. A Meter is not safe for concurrent use.
+// Times are nanoseconds on any one clock. The zero value is ready to use. A Meter is safe for concurrent use.
 type Meter struct {
+	mu       sync.Mutex
 	waiting  int64 // requests in progress
 	at       int64 // up to when the sums include them
 	lastBusy int64 // the latest time at which a request was waiting
@@ -37,20 +43,26 @@ type Meter struct {
 
 // Begin records that a request starts to wait for its response.
 func (m *Meter) Begin(now int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.advance(now)
 	m.waiting++
 }
 
 // End records that the response to such a request has begun, or that the request has failed.
 func (m *Meter) End(now int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.advance(now)
 	m.waiting--
 }
 
 // Waited records a wait that has just ended, for callers that cannot know in advance whether a response will come.
 func (m *Meter) Waited(since, now int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.advance(now)
-	if since >= now {
+	if since = max(since, now-int64(LongestWait)); since >= now {
 		return
 	}
 	alone := max(0, now-max(since, m.lastBusy))
@@ -62,11 +74,17 @@ func (m *Meter) Waited(since, now int64) {
 // Resumed records that a session is in use again after a pause. The pauses add up to the number of active sessions, which the
 // session table cannot tell, because it keeps the sessions of users who have left until they expire.
 func (m *Meter) Resumed(pause time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.activeSum += int64(min(max(pause, 0), costWindow))
 }
 
 // Opened records a new session.
-func (m *Meter) Opened() { m.opened++ }
+func (m *Meter) Opened() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.opened++
+}
 
 // advance ignores times in the past, because concurrent callers read the clock before they take their lock.
 func (m *Meter) advance(now int64) {
@@ -83,6 +101,8 @@ func (m *Meter) advance(now int64) {
 
 // Read returns the averages as of now.
 func (m *Meter) Read(now int64) peer.Work {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.advance(now)
 	switch elapsed := float64(now - m.read); {
 	case elapsed > 0:

@@ -68,6 +68,11 @@ func TestMeterForgets(t *testing.T) {
 	if got := m.Read(at(-time.Minute + 20*time.Second)); got.Fresh != 0 || got.Busy != 0 {
 		t.Errorf("after the clock was set back: %+v", got)
 	}
+	m.Read(at(10 * time.Minute))
+	m.Waited(at(0), at(10*time.Minute+time.Second))
+	if got := m.Read(at(10*time.Minute + time.Second)); got.SessionCost > 1000/priorSessions {
+		t.Errorf("one long wait costs more than being busy all the time: %+v", got)
+	}
 }
 
 func TestGauge(t *testing.T) {

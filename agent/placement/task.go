@@ -182,7 +182,8 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 		}
 	}
 	slices.SortStableFunc(able, func(a, b peer.EngineLoad) int {
-		return cmp.Or(compareBools(hasDocument(&b, n.Document), hasDocument(&a, n.Document)), cmp.Compare(a.Usage.Permille(), b.Usage.Permille()))
+		return cmp.Or(compareBools(hasDocument(&b, n.Document), hasDocument(&a, n.Document)),
+			compareBools(a.Usage.Saturated, b.Usage.Saturated), cmp.Compare(a.Usage.Permille(), b.Usage.Permille()))
 	})
 	for _, e := range able {
 		names = append(names, e.Name)

@@ -29,6 +29,9 @@ func TestPickPlace(t *testing.T) {
 		{"running before load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[1].Running, ws[2].Running = 999, 1, 1 }, "a/e1"},
 		{"the engine's load", TaskNeeds{Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Busy, ws[1].Load.CPUPermille = 700, 300 }, "c/e1"},
 		{"the less loaded engine of a node", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Pressure = 700 }, "a/e2"},
+		{"a busy engine before a saturated one", TaskNeeds{Only: "a"}, func(ws []Worker) {
+			ws[0].Load.Engines[0].Usage.Saturated, ws[0].Load.Engines[1].Usage.Busy = true, 1000
+		}, "a/e2"},
 		{"saturation before running", TaskNeeds{Engine: "e1"}, func(ws []Worker) {
 			ws[0].Load.Engines[0].Usage.Saturated, ws[1].Running, ws[2].Running = true, 2, 1
 		}, "c/e1"},

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -42,11 +43,18 @@ func setVerdicts(r *api.Route, v fsm.View, held peer.EngineID) {
 
 // verdictText is the result as a sentence.
 func verdictText(r *api.Route, held peer.EngineID, best int) string {
-	in := 0
+	in, unsaturated := 0, 0
 	for i := range r.Engines {
-		if r.Engines[i].Eligible {
+		if e := &r.Engines[i]; e.Eligible {
 			in++
+			if !e.Usage.Saturated {
+				unsaturated++
+			}
 		}
+	}
+	eligible := in
+	if s, err := placement.ParseStrategy(r.Strategy); err == nil && s.Needs().Usage {
+		in = cmp.Or(unsaturated, in)
 	}
 	switch {
 	case held != "" && best < 0:
@@ -57,6 +65,8 @@ func verdictText(r *api.Route, held peer.EngineID, best int) string {
 		return fmt.Sprintf("the session stays on %s on node %s: rules and load only affect new sessions", held.Name(), r.Engines[best].Node.Name)
 	case in == 0:
 		return "refused: " + noEngineText(r)
+	case in == 1 && eligible > 1:
+		return fmt.Sprintf("a new session goes to %s on node %s, because all other engines are saturated", r.Engines[best].Engine.Name(), r.Engines[best].Node.Name)
 	case in == 1:
 		return fmt.Sprintf("a new session goes to %s on node %s, the only engine that may take it", r.Engines[best].Engine.Name(), r.Engines[best].Node.Name)
 	}

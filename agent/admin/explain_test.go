@@ -27,6 +27,8 @@ func testRoute(t *testing.T) {
 	out := func(node peer.ID, reason, rule string) api.RouteEngine {
 		return api.RouteEngine{Engine: peer.MakeEngineID(node, "builtin"), Reason: reason, Rule: rule}
 	}
+	saturated := in(n2)
+	saturated.Usage.Saturated = true
 	r.node[n2].b.sessions = []api.Session{testSession("0123456789abcdef0123456789abcdef", n2, "sales")}
 	r.node[n2].b.sessions[0].Moved = &api.Move{From: peer.MakeEngineID(n1, "builtin"), Reason: "engine-dead"}
 	for _, k := range []struct {
@@ -37,6 +39,9 @@ func testRoute(t *testing.T) {
 	}{
 		{"two", "", view(in(n2), in(n1)), "chosen in", "one of 2 engines"},
 		{"one", "", view(in(n1), out(n2, "engine-full", "")), "chosen out", "the only engine"},
+		{"saturated", "", view(in(n1), saturated), "chosen in", "alpha, because all other engines are saturated"},
+		{"all saturated", "", view(saturated, saturated), "chosen in", "one of 2 engines"},
+		{"round-robin", "", api.RouteView{Strategy: "round-robin", Rules: []string{"a"}, Engines: []api.RouteEngine{in(n1), saturated}}, "chosen in", "one of 2 engines"},
 		{"rule", "", view(out(n2, "engine-dead", ""), out(n1, "rule", "a")), "out out", "refused: rule a leaves no engine"},
 		{"full", "", view(out(n1, "engine-full", ""), out(n2, "engine-full", "")), "out out", "2 of 2: engine-full"},
 		{"none", "", view(), "", "no node has an engine"},

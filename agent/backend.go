@@ -284,7 +284,7 @@ func (b *backend) Explain(host string, q api.RouteQuery) (api.RouteView, bool) {
 	for _, l := range e.Engines {
 		out.Engines = append(out.Engines, api.RouteEngine{
 			Engine: l.Engine, Eligible: l.Eligible, Reason: string(l.Reason), Rule: l.Rule,
-			Sessions: l.Sessions, Weight: l.Weight, Spare: 1000 - l.Usage.Permille(), Score: l.Score, Loaded: l.Loaded, Usage: api.UsageOf(l.Usage),
+			Sessions: l.Sessions, Weight: l.Weight, Spare: l.Spare, Score: l.Score, Loaded: l.Loaded, Usage: api.UsageOf(l.Usage),
 		})
 	}
 	return out, true

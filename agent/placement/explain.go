@@ -16,6 +16,7 @@ type Explanation struct {
 	Sessions int    // including those that this door opened since the report
 	Weight   int
 	Usage    peer.Usage
+	Spare    int   // 1000 minus the load
 	Score    int64 // lower is better
 	Loaded   bool  // has the document in memory, and memory to spare
 }
@@ -48,5 +49,6 @@ func explanation(s Strategy, c *Candidate, reason Reason) Explanation {
 	return Explanation{
 		Engine: c.Engine, NodeName: c.NodeName, Eligible: reason == "", Reason: reason, Sessions: c.Load.Sessions + c.Unreported,
 		Weight: int(weightOf(c.Weight)), Usage: c.Load.Usage, Score: Score(s, c), Loaded: c.Loaded,
+		Spare: 1000 - max(c.Load.Usage.Permille(), c.Load.CPUPermille, c.Load.Permille), // older agents report no usage
 	}
 }

@@ -392,7 +392,7 @@ func TestExplain(t *testing.T) {
 	cs[5].Load.Usage = peer.Usage{Signal: peer.SignalMemory, Saturated: true}
 	ruledOut := func(c *Candidate) Reason { return map[peer.EngineID]Reason{"g/x": "rule"}[c.Engine] }
 	cs[2].Health = peer.Dead
-	cs[3].State = peer.StateDraining
+	cs[3].State, cs[3].Load.Usage, cs[3].Load.CPUPermille = peer.StateDraining, peer.Usage{}, 980 // an older agent
 	cs[4].Load.Sessions, cs[4].Weight = 12, 400
 	var b bytes.Buffer
 	if err := writeTable(&b, Explain(LeastLoaded{}, cs, ruledOut)); err != nil {
@@ -411,7 +411,7 @@ func writeTable(w io.Writer, lines []Explanation) error {
 			takes = "no: " + string(l.Reason)
 		}
 		fmt.Fprintf(tw, "%s\t%s\t%d\t%d\t%d %s\t%d\t%s\n",
-			l.Engine, l.NodeName, l.Sessions, l.Weight, l.Usage.Permille(), l.Usage.Signal, l.Score, takes)
+			l.Engine, l.NodeName, l.Sessions, l.Weight, 1000-l.Spare, l.Usage.Signal, l.Score, takes)
 	}
 	return tw.Flush()
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -53,7 +54,7 @@ func (c *call) routeExplain() error {
 		for _, e := range r.Engines {
 			rows = append(rows, routeRow(e))
 		}
-		o.table([]string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "LOAD", "SCORE", "LOADED"}, rows)
+		o.table([]string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "SPARE", "SCORE", "LOADED", "LOAD"}, rows)
 	})
 }
 
@@ -63,11 +64,11 @@ func routeRow(e api.RouteEngine) []string {
 		why = "rule " + e.Rule
 	}
 	if e.Engine == "" {
-		return []string{nodeName(e.Node), "", e.Verdict, why, "", "", "", "", ""}
+		return []string{nodeName(e.Node), "", e.Verdict, why, "", "", "", "", "", ""}
 	}
 	return []string{
 		nodeName(e.Node), e.Engine.Name(), e.Verdict, why, strconv.Itoa(e.Sessions), strconv.Itoa(e.Weight),
-		usageText(e.Usage), strconv.FormatInt(e.Score, 10), yesNo(e.Loaded),
+		fmt.Sprintf("%d.%d%%", e.Spare/10, e.Spare%10), strconv.FormatInt(e.Score, 10), yesNo(e.Loaded), usageText(e.Usage),
 	}
 }
 

@@ -78,39 +78,20 @@ type offer struct {
 	MemFree     uint64 `json:"memory_free_bytes"`
 	MemTotal    uint64 `json:"memory_total_bytes"`
 
-	Usage offeredUsage `json:"usage,omitzero"` // older agents send none
-}
-
-// offeredUsage is a peer.Usage on the wire.
-type offeredUsage struct {
-	Busy        int         `json:"busy"`
-	Queue       int         `json:"queue"`
-	SessionCost int         `json:"session_cost"`
-	Fresh       int         `json:"fresh"`
-	Pressure    int         `json:"pressure"`
-	Signal      peer.Signal `json:"signal"`
-	Saturated   bool        `json:"saturated"`
+	Usage peer.Usage `json:"usage,omitzero"` // older agents send none
 }
 
 func offerOf(name string, a placement.Answer) offer {
 	l, u := a.Load, a.Load.Usage
-	return offer{
-		name, a.OK, string(a.Reason), l.Sessions, (u.Busy + u.Queue + 500) / 1000, l.Permille, l.CPUPermille, l.MemFreeBytes, l.MemTotalBytes,
-		offeredUsage{u.Busy, u.Queue, u.SessionCost, u.Fresh, u.Pressure, u.Signal, u.Saturated},
-	}
+	return offer{name, a.OK, string(a.Reason), l.Sessions, (u.Busy + u.Queue + 500) / 1000, l.Permille, l.CPUPermille, l.MemFreeBytes, l.MemTotalBytes, u}
 }
 
 func (o offer) answer(node peer.ID) placement.Answer {
-	u := o.Usage
 	return placement.Answer{
 		Engine: peer.MakeEngineID(node, o.Name), OK: o.OK, Reason: placement.Reason(o.Reason),
 		Load: placement.Load{
 			Sessions: o.Sessions, Permille: o.Permille, CPUPermille: o.CPUPermille,
-			MemFreeBytes: o.MemFree, MemTotalBytes: o.MemTotal,
-			Usage: peer.Usage{
-				Work:     peer.Work{Busy: u.Busy, Queue: u.Queue, SessionCost: u.SessionCost, Fresh: u.Fresh},
-				Pressure: u.Pressure, Signal: u.Signal, Saturated: u.Saturated,
-			},
+			MemFreeBytes: o.MemFree, MemTotalBytes: o.MemTotal, Usage: o.Usage,
 		},
 	}
 }

@@ -103,21 +103,13 @@ func BaselineOf(cs []Candidate) Baseline {
 // Tiers splits cs into the groups that a door tries one after the other, and sets the baseline in each. For strategies that use
 // load, saturated engines come last. No group is empty.
 func Tiers(s Strategy, cs []Candidate) [][]Candidate {
-	var preferred, saturated []Candidate
-	for _, c := range cs {
-		if avoids(s, c.Load) {
-			saturated = append(saturated, c)
-		} else {
-			preferred = append(preferred, c)
-		}
-	}
 	var tiers [][]Candidate
-	for _, tier := range [][]Candidate{preferred, saturated} {
-		baseline := BaselineOf(tier)
-		for i := range tier {
-			tier[i].Load.Baseline = baseline
-		}
-		if len(tier) > 0 {
+	for _, avoided := range []bool{false, true} {
+		if tier := slices.DeleteFunc(slices.Clone(cs), func(c Candidate) bool { return avoids(s, c.Load) != avoided }); len(tier) > 0 {
+			baseline := BaselineOf(tier)
+			for i := range tier {
+				tier[i].Load.Baseline = baseline
+			}
 			tiers = append(tiers, tier)
 		}
 	}

@@ -70,15 +70,10 @@ func (s LoadedDocument) Better(a, b Answer) bool {
 
 // Compare implements Strategy.
 func (s LoadedDocument) Compare(a, b *Candidate) int {
-	switch {
-	case a.Loaded != b.Loaded && a.Loaded:
-		return -1
-	case a.Loaded != b.Loaded:
-		return 1
-	case !a.Loaded:
-		return compareMemory(a, b)
+	if a.Loaded && b.Loaded {
+		return byScore(s, a, b)
 	}
-	return byScore(s, a, b)
+	return cmp.Or(compareBools(b.Loaded, a.Loaded), compareMemory(a, b))
 }
 
 // Loaded reports whether an engine has the document in memory and its machine has more than reserve percent

@@ -37,16 +37,7 @@ func powerOfTwo(s Strategy, cs []Candidate, rng *rand.Rand) int {
 
 // compareScores ranks two candidates; among equals, one that has the document in memory comes first.
 func compareScores(s Strategy, a, b *Candidate) int {
-	if d := cmp.Compare(Score(s, a), Score(s, b)); d != 0 {
-		return d
-	}
-	switch {
-	case a.HoldsDocument && !b.HoldsDocument:
-		return -1
-	case b.HoldsDocument && !a.HoldsDocument:
-		return 1
-	}
-	return 0
+	return cmp.Or(cmp.Compare(Score(s, a), Score(s, b)), compareBools(b.HoldsDocument, a.HoldsDocument))
 }
 
 // betterScore reports whether b's answer has the lower score.

@@ -254,6 +254,7 @@ func FuzzRequest(f *testing.F) {
 			f.Add(head + "\r\n\r\n")
 		}
 	}
+	f.Add("GET / HTTP/1.1\r\nHost: app\r\nCookie: theirs=1 ;usher=x\r\n\r\n")
 	f.Fuzz(func(t *testing.T, head string) {
 		for _, remote := range []string{"192.0.2.1", "10.0.0.1"} { // the second is a proxy
 			q := parse(head)

@@ -132,7 +132,7 @@ func (r *request) readCookies(field int) fieldAction {
 // appendOthers appends what remains of a Cookie field without ours: every other cookie byte for
 // byte, in order.
 func (r *request) appendOthers(dst []byte, field int) []byte {
-	line, at, first := r.Value(field), 0, true
+	line, at, first, start := r.Value(field), 0, true, len(dst)
 	add := func(pairs []byte) {
 		if first {
 			pairs = bytes.TrimLeft(pairs, " \t")
@@ -154,7 +154,7 @@ func (r *request) appendOthers(dst []byte, field int) []byte {
 	if at <= len(line) {
 		add(line[at:])
 	}
-	return dst
+	return dst[:start+len(bytes.TrimRight(dst[start:], " \t"))] // HTTP/2 forbids a value that ends in white space
 }
 
 // otherCookies are the Cookie fields that go on.

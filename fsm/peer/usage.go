@@ -1,6 +1,7 @@
 package peer
 
 // Usage is the load of an engine as the agent beside it measures it. It is zero if that agent is too old to measure it.
+// Agents exchange it as JSON, so the names of its fields must not change.
 type Usage struct {
 	Work
 	// Pressure is the highest load that a signal other than SignalRequests shows, from 0 to 1000.

@@ -72,7 +72,7 @@ func (o *Options) defaults() {
 		o.Network = transport.System{}
 	}
 	if _, system := o.Network.(transport.System); system && o.Processes == nil {
-		o.Processes = process.Local()
+		o.Processes = process.Local
 	}
 	if o.Now == nil {
 		o.Now = time.Now

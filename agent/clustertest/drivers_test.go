@@ -1,7 +1,9 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net/netip"
 	"strings"
 	"testing"
@@ -11,21 +13,20 @@ import (
 	"github.com/ushercluster/usher/agent/engine/process"
 )
 
-// busyUnit is a machine that hides all processes, and whose every systemd unit keeps one of four cores busy.
-type busyUnit struct {
-	process.System
-	since time.Time
-}
+// busyUnit is the meter of a machine that hides all processes, and whose every systemd unit keeps one of four cores busy.
+type busyUnit string
 
-func (busyUnit) PIDs(context.Context) ([]int, error)                             { return nil, nil }
-func (busyUnit) Listeners(context.Context, uint16) (map[netip.Addr][]int, error) { return nil, nil }
-func (busyUnit) FindUnit(name string) (string, error)                            { return name, nil }
-func (u busyUnit) Cgroup(string) (time.Duration, float64, error)                 { return time.Since(u.since), 4, nil }
+func (name busyUnit) Sample(_ context.Context, _ time.Time, _ netip.AddrPort, cores int) (float64, error) {
+	if name == "" {
+		return 0, errors.New("the process is not visible")
+	}
+	return 1 / float64(cmp.Or(cores, 4)), nil
+}
 
 func TestEngineDrivers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 1, func(n *Node) { n.Processes = busyUnit{since: time.Now()} })
+		b := newBench(t, 1, func(n *Node) { n.Processes = func(name string) process.Meter { return busyUnit(name) } })
 		n := b.Node(1)
 		expect := func(want string) {
 			t.Helper()

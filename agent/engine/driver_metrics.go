@@ -9,7 +9,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -70,7 +69,7 @@ func (d *metricsDriver) report(page string, now time.Time) (*Report, error) {
 	}
 	r := &Report{Version: 1, Driver: DriverMetrics}
 	if value, ok := d.value(samples, kind == kindCounter, now); ok {
-		r.LoadPermille = d.load.add(now, min(max(value/d.metric.full, 0), 1))
+		r.LoadPermille = d.load.add(now, min(max(value/d.metric.value, 0), 1))
 	}
 	if d.documents.name != "" {
 		if r.Documents, err = d.documents.list(page); err != nil {
@@ -81,7 +80,7 @@ func (d *metricsDriver) report(page string, now time.Time) (*Report, error) {
 }
 
 // value returns the sum of gauges, or the sum of the rates of counters.
-func (d *metricsDriver) value(samples []sample, counter bool, now time.Time) (sum float64, ok bool) {
+func (d *metricsDriver) value(samples []series, counter bool, now time.Time) (sum float64, ok bool) {
 	before, elapsed := d.counters, now.Sub(d.countedAt).Seconds()
 	d.counters, d.countedAt = map[string]float64{}, now
 	for _, s := range samples {
@@ -110,10 +109,10 @@ func (m DocumentsMetric) list(page string) ([]DocumentReport, error) {
 	}
 	sizes := map[string]float64{}
 	for _, s := range samples {
-		if key := labelValue(s.labels, m.label); key == "" {
+		if key := s.labels[m.label]; key == "" {
 			return nil, fmt.Errorf("a series of %s has no label %s", m.name, m.label)
 		} else if s.value > 0 && checkKey(key) == nil {
-			sizes[strings.Clone(key)] += s.value // the report must not keep the page in memory
+			sizes[key] += s.value
 		}
 	}
 	keys := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
@@ -126,52 +125,36 @@ func (m DocumentsMetric) list(page string) ([]DocumentReport, error) {
 	return documents, nil
 }
 
-type sample struct {
-	labels []label
-	value  float64
-}
-
 const kindCounter = "counter"
 
-// find returns the selected samples of a page in Prometheus's text format or in OpenMetrics, and the metric's type if
-// it is known. Unlike Prometheus's own parser it skips the lines of other metrics, so that their mistakes do no harm.
-func (s selector) find(page string) (samples []sample, kind string, err error) {
-	family := s.name // the name that a histogram, a summary or an OpenMetrics counter is declared with
-	for _, suffix := range []string{"_total", "_count", "_sum", "_bucket"} {
-		if base, ok := strings.CutSuffix(s.name, suffix); ok {
-			family = base
-		}
-	}
+// find returns the series of a page that s selects, and the metric's type if it is known. The parser gets only the lines
+// of this metric, because it would reject the whole page for a mistake in any other.
+func (s series) find(page string) (found []series, kind string, err error) {
+	var lines strings.Builder
+	types := map[string]string{}
 	for line := range strings.Lines(page) {
 		line = strings.TrimSpace(line)
 		if declaration, ok := strings.CutPrefix(line, "# TYPE "); ok {
-			switch words := strings.Fields(declaration); {
-			case len(words) != 2 || words[1] == "untyped" || words[1] == "unknown":
-			case words[0] == s.name:
-				kind = words[1]
-			case words[0] == family && kind == "" && words[1] != "gauge":
-				kind = kindCounter
-			}
+			name, declared, _ := strings.Cut(declaration, " ")
+			types[name] = declared
+		} else if strings.HasPrefix(line, s.name) && metricName.FindString(line) == s.name {
+			line, _, _ = strings.Cut(line, " # {") // an exemplar of OpenMetrics
+			lines.WriteString(line + "\n")
 		}
-		if !strings.HasPrefix(line, s.name) || metricName.FindString(line) != s.name {
-			continue
-		}
-		_, labels, rest, err := cutSeries(line)
-		if err != nil {
-			return nil, "", fmt.Errorf("a line of %s is malformed: %w", s.name, err)
-		}
-		if !s.matches(labels) {
-			continue
-		}
-		number, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " ") // a timestamp or an exemplar may follow
-		value, err := strconv.ParseFloat(number, 64)
-		if err != nil || math.IsNaN(value) || math.IsInf(value, 0) {
-			return nil, "", fmt.Errorf("a series of %s has the value %.32q, which is not a finite number", s.name, number)
-		}
-		samples = append(samples, sample{labels, value})
 	}
-	if kind == "" && len(samples) > 0 && strings.HasSuffix(s.name, "_total") {
+	all, err := parseSeries(lines.String())
+	if err != nil {
+		return nil, "", fmt.Errorf("a line of %s is malformed: %w", s.name, err)
+	}
+	found = slices.DeleteFunc(all, func(other series) bool { return !s.selects(other) })
+	if slices.ContainsFunc(found, func(f series) bool { return math.IsNaN(f.value) || math.IsInf(f.value, 0) }) {
+		return nil, "", fmt.Errorf("a value of %s is not a finite number", s.name)
+	}
+	kind = types[s.name]
+	family := types[s.name[:max(strings.LastIndexByte(s.name, '_'), 0)]] // NAME_sum and NAME_count are declared as NAME
+	part := strings.HasSuffix(s.name, "_sum") || strings.HasSuffix(s.name, "_count") || strings.HasSuffix(s.name, "_bucket")
+	if kind != "gauge" && len(found) > 0 && (strings.HasSuffix(s.name, "_total") || part && (family == "histogram" || family == "summary")) {
 		kind = kindCounter
 	}
-	return samples, kind, nil
+	return found, kind, nil
 }

@@ -19,15 +19,16 @@ func TestLoadFromPages(t *testing.T) {
 		want   int
 		err    string
 	}{
-		"sum of matches": {`busy{job="a", kind!="x"} / 10`, []string{"busy{job=\"a\"} 1\nbusy{kind=\"y\",job=\"a\",} 2 1700000000\n" +
+		"sum of matches": {`busy{job="a", kind=""} / 10`, []string{"busy{job=\"a\"} 1\nbusy{other=\"y\",job=\"a\",} 2 1700000000\n" +
 			"busy{job=\"a\",kind=\"x\"} 4\nbusy{job=\"ab\"} 4\nbusy_too{job=\"a\"} 4\n"}, 300, ""},
-		"regular expression": {`busy{code=~"2..",path!~"/h.*"}/10`, []string{"busy{code=\"200\"} 1\nbusy{code=\"1200\"} 2\nbusy{code=\"200\",path=\"/hz\"} 4"}, 100, ""},
 		"escapes":            {`busy{a="}/\"\\"} / 0.5`, []string{`busy{a="}/\"\\"} 2.5e-1`}, 500, ""},
 		"mistakes elsewhere": {"busy / 10", []string{"{A}0\r\n# HELP x a\r\n# HELP x b\r\n# TYPE busy gauge\r\n# TYPE busy gauge\r\nbusy\t4 \r\n# EOF"}, 400, ""},
 		"above full load":    {"busy / 10", []string{"busy 1e308\nbusy{a=\"b\"} 1e308"}, 1000, ""},
 		"negative":           {"busy / 10", []string{"busy -1"}, 0, ""},
 		"smoothed":           {"busy / 10", []string{"busy 0", "busy 1000"}, 632, ""},
 		"gauge named total":  {"busy_total / 10", []string{"# TYPE busy_total gauge\nbusy_total 5"}, 500, ""},
+
+		"untyped count": {"busy_count / 10", []string{"busy_count 5"}, 500, ""},
 
 		"counter at first":  {"n_total / 10", []string{"n_total 5000"}, -1, ""},
 		"counter":           {"n / 10", []string{"# TYPE n counter\nn 5000", "# TYPE n counter\nn 5020"}, 200, ""},
@@ -103,10 +104,30 @@ func TestMetricsPage(t *testing.T) {
 	})
 }
 
+func TestDeadEngineLosesItsMetrics(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeEngine(t)
+		f.serve(body("text/plain", "busy 4\n"))
+		e := f.engine(nil)
+		e.SetDriver(DriverSettings{Driver: DriverMetrics, LoadMetric: "busy / 4"})
+		defer run(t, e)()
+		time.Sleep(5 * time.Second)
+		if load := e.Status().Report.Permille(); load != 1000 {
+			t.Errorf("load %d", load)
+		}
+		f.stop()
+		time.Sleep(time.Minute)
+		if r := e.Status().Report; r != nil {
+			t.Errorf("a dead engine still has the load %d", r.Permille())
+		}
+	})
+}
+
 func TestInvalidMetricSettings(t *testing.T) {
 	for _, s := range []string{
 		"", "busy", "busy 2", "busy / 0", "busy / -1", "busy / NaN", "busy / Inf", "busy / 1,5", "busy / other", "sum(busy) / 2", "busy[1m] / 2",
 		"busy{a=b} / 2", "busy{a='b'} / 2", `busy{a="b" / 2`, `busy{a=~"("} / 2`, `busy{a="\q"} / 2`, `{a="b"} / 2`,
+		`busy{a!="b"} / 2`, `busy{a=~"b"} / 2`, "busy 1\n{A} / 2",
 	} {
 		if _, err := ParseLoadMetric(s); err == nil || !strings.Contains(err.Error(), "such as") {
 			t.Errorf("load metric %q: %v", s, err)
@@ -125,8 +146,8 @@ func TestInvalidMetricSettings(t *testing.T) {
 }
 
 func FuzzSelector(f *testing.F) {
-	f.Add(`busy{job="a",b!~"x|y"} / 200`, "doc by name", "# TYPE busy counter\nbusy{job=\"a\"} 1\ndoc{name=\"a\"} 5")
-	f.Add(`busy/1e-300`, `doc{a!="\""} by (name)`, "busy 1e308\ndoc{name=\"a\",} 1e300")
+	f.Add(`busy{job="a",b=""} / 200`, "doc by name", "# TYPE busy counter\nbusy{job=\"a\"} 1\ndoc{name=\"a\"} 5")
+	f.Add(`busy/1e-300`, `doc{a="\""} by (name)`, "busy 1e308\ndoc{name=\"a\",} 1e300")
 	f.Fuzz(func(t *testing.T, load, documents, page string) {
 		d := newMetricsDriver(nil, DriverSettings{LoadMetric: load, DocumentsMetric: documents})
 		for i := 0; i < 2 && d.invalid == nil; i++ {

@@ -37,8 +37,10 @@ func (d *processDriver) Load(ctx context.Context) (*Report, error) {
 	switch {
 	case !connected:
 		return nil, nil //nolint:nilnil // the engine's address is not known yet
-	case d.meter.System == nil || !addr.IsValid() && d.meter.Name == "":
+	case e.processes == nil || !addr.IsValid() && e.cfg.Process == "":
 		return nil, errNotLocal
+	case d.meter == nil:
+		d.meter = e.processes(e.cfg.Process)
 	}
 	now := e.now()
 	share, err := d.meter.Sample(ctx, now, addr, cores)
@@ -63,20 +65,27 @@ func (e *Engine) sampleProcesses(ctx context.Context) {
 		case <-ticker.C:
 		}
 		e.mu.Lock()
-		needed := e.load.needsSamples() && e.state.health != peer.Dead
+		dead := e.state.health == peer.Dead
+		needed := e.load.needsSamples() && !dead
 		e.mu.Unlock()
 		var got reading
 		if !needed {
 			d = nil // an engine that returns is searched for at once
 		} else {
 			if d == nil {
-				d = &processDriver{usherDriver: usherDriver{e}, meter: process.Meter{System: e.processes, Name: e.cfg.Process}}
+				d = &processDriver{usherDriver: usherDriver{e}}
 			}
 			got = e.read(ctx, d, sampleTimeout)
 		}
-		if ctx.Err() == nil {
-			e.updateLoad(func(l *loadState) { l.sampled = got })
+		if ctx.Err() != nil {
+			return
 		}
+		e.updateLoad(func(l *loadState) {
+			l.sampled = got
+			if dead && l.settings.Driver == DriverMetrics { // no probe succeeds, so nothing else would replace the last page
+				l.called, l.nextCallAt = reading{}, time.Time{}
+			}
+		})
 	}
 }
 

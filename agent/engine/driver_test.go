@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"net/netip"
@@ -17,28 +18,27 @@ import (
 
 // oneProcess is a machine on which a single R process listens.
 type oneProcess struct {
-	process.System
 	hidden   bool
 	busyFrom atomic.Int64 // as a time.Duration since start; 0 is never
 	busyFor  time.Duration
+	name     string // that the meter searches for
 }
 
-func (p *oneProcess) PIDs(context.Context) ([]int, error) { return []int{7}, nil }
-func (p *oneProcess) Names(context.Context, int) []string { return []string{"R"} }
-func (p *oneProcess) Cores(int) float64                   { return 4 }
-
-func (p *oneProcess) Listeners(context.Context, uint16) (map[netip.Addr][]int, error) {
-	if p.hidden {
-		return nil, nil
-	}
-	return map[netip.Addr][]int{netip.IPv4Unspecified(): {7}}, nil
+func (p *oneProcess) meter(name string) process.Meter {
+	p.name = name
+	return p
 }
 
-func (p *oneProcess) Times(context.Context, int) (process.Times, bool) {
-	if from := p.busyFrom.Load(); from != 0 {
-		return process.Times{Own: min(time.Since(start)-time.Duration(from), p.busyFor)}, true
+func (p *oneProcess) Sample(_ context.Context, now time.Time, _ netip.AddrPort, _ int) (float64, error) {
+	switch from := time.Duration(p.busyFrom.Load()); {
+	case p.hidden:
+		return 0, errors.New("the process is not visible")
+	case p.name != "" && p.name != "R":
+		return 0, errors.New("no process named " + p.name)
+	case from != 0 && now.Sub(start) <= from+p.busyFor:
+		return 1, nil
 	}
-	return process.Times{}, true
+	return 0, nil
 }
 
 func TestChoiceOfDriver(t *testing.T) {
@@ -86,7 +86,7 @@ func TestChoiceOfDriver(t *testing.T) {
 						c.URL.Host = "10.0.0.2:3838"
 					}
 				})
-				e.processes = &oneProcess{hidden: tc.hidden}
+				e.processes = (&oneProcess{hidden: tc.hidden}).meter
 				e.SetDriver(DriverSettings{Driver: tc.setting})
 				defer run(t, e)()
 				time.Sleep(5 * time.Second)
@@ -124,7 +124,7 @@ func TestProcessLoadIsSmoothed(t *testing.T) {
 				f.serve(status(404))
 				defer f.stop()
 				e, machine := f.engine(nil), &oneProcess{busyFor: tc.busyFor}
-				e.processes = machine
+				e.processes = machine.meter
 				defer run(t, e)()
 				time.Sleep(4 * time.Second)
 				synctest.Wait()
@@ -153,7 +153,7 @@ func TestProcessIsSampledWhileProbesTimeOut(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 		e, machine := f.engine(nil), &oneProcess{busyFor: time.Hour}
-		e.processes = machine
+		e.processes = machine.meter
 		machine.busyFrom.Store(1)
 		defer run(t, e)()
 		time.Sleep(time.Minute)

@@ -2,109 +2,76 @@ package process
 
 import (
 	"context"
-	"slices"
-	"time"
+	"errors"
+	"runtime"
+
+	"github.com/shirou/gopsutil/v4/process"
 )
 
-// tree is the processes that listen for an engine, with their descendants.
-type tree struct {
-	system       System
-	members      []member     // parents come before the children that they were found through
-	seen         map[int]bool // the processes of the machine that have been examined
-	cores        float64
-	singleThread bool
-
-	// exited is the CPU time of the members that the previous sample found gone, as far as it had not yet appeared in
-	// a parent's Reaped. It has been counted already.
-	exited time.Duration
-}
-
-type member struct {
-	pid      int
-	listener bool
-	Times
-}
-
-func openTree(ctx context.Context, s System, listeners []int) (source, error) {
-	t := &tree{system: s}
-	for _, pid := range slices.Compact(slices.Sorted(slices.Values(listeners))) {
-		if times, ok := s.Times(ctx, pid); ok {
-			t.members = append(t.members, member{pid, true, times})
-			t.cores = max(t.cores, s.Cores(pid))
-			t.singleThread = t.singleThread || slices.ContainsFunc(s.Names(ctx, pid), isInterpreter)
+// openTree returns the source of the processes roots and their descendants.
+func (m *meter) openTree(ctx context.Context, roots []int32) (source, error) {
+	before := m.family.times(ctx, roots)
+	if len(before) == 0 {
+		return nil, errors.New("the agent cannot read the CPU time of the engine's process")
+	}
+	cores, interpreter := m.machine.cores(roots[0]), isInterpreter(ctx, roots[0])
+	return func(ctx context.Context) (usage, bool) {
+		u, now := usage{cores: cores}, m.family.times(ctx, roots)
+		for pid, seconds := range now {
+			u.total += max(seconds-before[pid], 0) // a new process counts in full
 		}
-	}
-	if len(t.members) == 0 {
-		return nil, errUnreadable
-	}
-	t.adopt(ctx)
-	return t, nil
-}
-
-// adopt adds the descendants that have started since the previous call, and returns them.
-func (t *tree) adopt(ctx context.Context) []member {
-	pids, err := t.system.PIDs(ctx)
-	if err != nil {
-		return nil // the next sample finds them
-	}
-	seen, children := make(map[int]bool, len(pids)), map[int][]int{}
-	for _, m := range t.members {
-		seen[m.pid] = true
-	}
-	for _, pid := range pids {
-		if !seen[pid] && !t.seen[pid] {
-			parent := t.system.Parent(ctx, pid)
-			children[parent] = append(children[parent], pid)
-		}
-		seen[pid] = true
-	}
-	t.seen = seen
-	known := len(t.members)
-	for i := 0; i < len(t.members); i++ { // the list grows
-		for _, pid := range children[t.members[i].pid] {
-			// On Windows an orphan keeps the ID of its parent, which a younger process may have now.
-			if times, ok := t.system.Times(ctx, pid); ok && times.Started >= t.members[i].Started {
-				t.members = append(t.members, member{pid, false, times})
+		for _, pid := range roots {
+			if was, known := before[pid]; known && now[pid] < was || len(now) == 0 {
+				return usage{}, false // it has exited, and another process may have replaced it
+			}
+			if interpreter {
+				u.serial += (now[pid] - before[pid]) / float64(len(roots))
 			}
 		}
-	}
-	return t.members[known:]
+		before = now
+		return u, true
+	}, nil
 }
 
-func (t *tree) usage(ctx context.Context) (usage, bool) {
-	u := usage{cores: t.cores}
-	var listeners int
-	var listening, reaped, exited time.Duration
-	alive := t.members[:0]
-	for _, m := range t.members {
-		now, ok := t.system.Times(ctx, m.pid)
-		if !ok || now.Started != m.Started {
-			exited, u.changed = exited+m.Own+m.Reaped, true
-			delete(t.seen, m.pid)
-			continue
+// family remembers the parent of each process of the machine, so that only new processes have to be read.
+type family struct{ parents map[int32]int32 }
+
+// children returns the IDs of the machine's processes by the IDs of their parents.
+func (f *family) children(ctx context.Context) map[int32][]int32 {
+	pids, _ := process.PidsWithContext(ctx) // after a failure, this sample includes no children
+	parents, children := make(map[int32]int32, len(pids)), map[int32][]int32{}
+	for _, pid := range pids {
+		parent, known := f.parents[pid]
+		if !known && isOther(pid) {
+			parent, _ = handle(pid).PpidWithContext(ctx) // a process that cannot be read has no valid parent
 		}
-		now.Own, now.Reaped = max(now.Own, m.Own), max(now.Reaped, m.Reaped)
-		u.total += now.Own - m.Own
-		reaped += now.Reaped - m.Reaped
-		if m.listener {
-			listeners, listening = listeners+1, listening+now.Own-m.Own
+		parents[pid], children[parent] = parent, append(children[parent], pid)
+	}
+	f.parents = parents
+	return children
+}
+
+// times returns the CPU seconds of those of the roots and their descendants that can be read.
+func (f *family) times(ctx context.Context, roots []int32) map[int32]float64 {
+	seconds, children := map[int32]float64{}, f.children(ctx)
+	var add func(pid int32, notBefore int64)
+	add = func(pid int32, notBefore int64) {
+		if _, added := seconds[pid]; added {
+			return
 		}
-		alive = append(alive, member{m.pid, m.listener, now})
+		// An orphan keeps the ID of its parent, which a younger process may have now.
+		started, _ := handle(pid).CreateTimeWithContext(ctx)
+		t, err := handle(pid).TimesWithContext(ctx)
+		if err != nil || started < notBefore || t.User+t.System == 0 && runtime.GOOS == "darwin" { // macOS has zeros for other users
+			return
+		}
+		seconds[pid] = t.User + t.System
+		for _, child := range children[pid] {
+			add(child, started-1000) // in milliseconds; the boot time that Linux's start times depend on varies by a second
+		}
 	}
-	t.members = alive
-	if listeners == 0 {
-		return usage{}, false
+	for _, pid := range roots {
+		add(pid, 0)
 	}
-	if t.singleThread {
-		u.perThread = listening / time.Duration(listeners)
-	}
-	// Reaped covers children that lived only between two samples. But it also jumps by the whole CPU time of a
-	// member that exits, in this sample or the next.
-	reaped = max(reaped-t.exited, 0)
-	u.total += max(reaped-exited, 0)
-	t.exited = max(exited-reaped, 0)
-	for _, m := range t.adopt(ctx) {
-		u.total, u.changed = u.total+m.Own+m.Reaped, true
-	}
-	return u, true
+	return seconds
 }

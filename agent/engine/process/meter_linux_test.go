@@ -291,6 +291,9 @@ func TestProcessByName(t *testing.T) {
 	m.want("at first", 0)
 	parent.own, child.own = 200, 200
 	m.want("each is counted once", 0.5)
+	m.exit(11)
+	parent.own += 200
+	m.want("one of them exits", 0.25)
 }
 
 func TestUnit(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 
 	"github.com/shirou/gopsutil/v4/process"
 )
@@ -20,16 +21,17 @@ func (m *meter) openTree(ctx context.Context, roots []int32) (source, error) {
 		for pid, seconds := range now {
 			u.total += max(seconds-before[pid], 0) // a new process counts in full
 		}
+		roots = slices.DeleteFunc(roots, func(pid int32) bool {
+			seconds, alive := now[pid]
+			return !alive || seconds < before[pid] // if its time has decreased, another process has its ID
+		})
 		for _, pid := range roots {
-			if was, known := before[pid]; known && now[pid] < was || len(now) == 0 {
-				return usage{}, false // it has exited, and another process may have replaced it
-			}
 			if interpreter {
 				u.serial += (now[pid] - before[pid]) / float64(len(roots))
 			}
 		}
 		before = now
-		return u, true
+		return u, len(roots) > 0
 	}, nil
 }
 

@@ -38,8 +38,8 @@ Usage:
       who it is; the same build without all that is beside it
   bench.sh placement [--seeds N] [--time DURATION] [--warm-up DURATION] [--only NAME,...] [--rate N]
       how long identical users wait behind usher and behind HAProxy's leastconn and roundrobin, with four engines and
-      three doors; fourteen minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
-      a second (1,000 for each core). A run on a machine that was too busy fails without a verdict
+      three doors; twenty minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
+      a second (500 for each core). A run on a machine that was too busy fails without a verdict
       scenarios: equal, slow, reload, workers, websocket
   bench.sh abuse [--only 'slow-*,ping'] [--for DURATION] [--count N]
       what HTTP/2's floods and bombs and slow clients do to honest users and to the agent's memory; half an hour

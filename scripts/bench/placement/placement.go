@@ -29,8 +29,8 @@ import (
 )
 
 // ratePerCore limits the nominal requests per second, of all sites together, that run at once. A request takes
-// up to 0.7 ms of processor time in all processes together, and the machine must stay partly idle.
-const ratePerCore = 1000
+// about 0.9 ms of processor time in all processes together, and timers become late unless the machine is more than half idle.
+const ratePerCore = 500
 
 type bench struct {
 	*report.Run
@@ -50,7 +50,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		f.StringVar(&b.haproxy, "haproxy", "", "the HAProxy binary")
 		f.StringVar(&b.libraries, "libraries", "", "LD_LIBRARY_PATH for HAProxy")
 		f.IntVar(&seeds, "seeds", 5, "number of seeds whose samples are pooled")
-		f.DurationVar(&b.length, "time", 2*time.Minute, "measured time")
+		f.DurationVar(&b.length, "time", 75*time.Second, "measured time")
 		f.DurationVar(&b.warmUp, "warm-up", 30*time.Second, "time before the measurement; the default covers placement.slow_start")
 		f.StringVar(&only, "only", "", "scenarios, separated by commas")
 		f.IntVar(&rate, "rate", ratePerCore*runtime.NumCPU(), "requests per second that the machine may be given")

@@ -199,11 +199,11 @@ func (p *Port) carryOut(ctx context.Context, k dialKey, u urgency) (c *Conn, res
 	if err != nil {
 		return nil, "refused", err
 	}
-	connected, err := p.order.await(ctx, u, k.to.Addr)
+	connecting, err := p.order.await(ctx, u, k.to.Addr)
 	if err != nil {
 		return nil, "late", fmt.Errorf("%w: %w", errOwnDelay, err)
 	}
-	defer connected()
+	defer p.order.end(connecting)
 	if err := p.addresses.refusal(k.to, u, time.Now()); err != nil { // found out by the one before
 		return nil, "spared", err
 	}
@@ -211,12 +211,15 @@ func (p *Port) carryOut(ctx context.Context, k dialKey, u urgency) (c *Conn, res
 	if err != nil {
 		return nil, "unreachable", err
 	}
-	done, err := p.order.await(ctx, u, "")
-	if err != nil {
-		raw.Close()
-		return nil, "late", fmt.Errorf("%w: %w", errOwnDelay, err)
+	// Urgent dials to a node that hangs pile up. If they all took turns, no other node could be reached.
+	if !connecting.extra {
+		handshake, err := p.order.await(ctx, u, "")
+		if err != nil {
+			raw.Close()
+			return nil, "late", fmt.Errorf("%w: %w", errOwnDelay, err)
+		}
+		defer p.order.end(handshake)
 	}
-	defer done()
 	tc := tls.Client(rawio.NewConn(raw), cfg)
 	if err := tc.HandshakeContext(ctx); err != nil {
 		raw.Close()

@@ -112,6 +112,30 @@ func TestSilentNodesHoldUpNoElection(t *testing.T) {
 	})
 }
 
+// Raft's dials to a voter are not limited, and they pile up while that voter hangs.
+func TestHangingVoterHoldsUpNoOtherNode(t *testing.T) {
+	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
+		a.PreferVoters(func(id peer.ID) bool { return id != targetB.ID })
+		ln, err := w.net.Host("hung", "10.0.1.1").Listen(t.Context(), "tcp", ":14747")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer ln.Close()
+		for range 20 {
+			go func() {
+				_, _ = a.Dial(t.Context(), transport.Target{ID: nodeID('s'), Addr: "10.0.1.1:14747"}, transport.ProtoRaft)
+			}()
+		}
+		synctest.Wait()
+		began := time.Now()
+		c, err := a.Dial(t.Context(), targetB, transport.ProtoPulse)
+		if err != nil || time.Since(began) > 0 {
+			t.Fatalf("a healthy node was reached after %v: %v", time.Since(began), err)
+		}
+		c.Close()
+	})
+}
+
 // TestWrongNodeIsMetOnce: whoever is missed is looked for at other addresses too, and each such try would cost a handshake.
 func TestWrongNodeIsMetOnce(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {

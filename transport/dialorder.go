@@ -45,6 +45,7 @@ type turn struct {
 	since   time.Time
 	addr    string
 	begin   chan struct{} // closed when it may begin
+	extra   bool          // it began although its address had maxSameAddress dials, which only an urgent one does
 }
 
 // underWay are the steps that are being taken.
@@ -96,8 +97,8 @@ type dialOrder struct {
 	now     underWay
 }
 
-// await waits for a turn. Whoever gets one calls done after the step.
-func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (done func(), err error) {
+// await waits for a turn. The caller must pass it to end after the step.
+func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (*turn, error) {
 	t := &turn{urgency: u, since: time.Now(), addr: addr, begin: make(chan struct{})}
 	o.mu.Lock()
 	o.waiting = append(o.waiting, t)
@@ -105,7 +106,7 @@ func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (done fun
 	o.mu.Unlock()
 	select {
 	case <-t.begin:
-		return func() { o.end(t) }, nil
+		return t, nil
 	case <-ctx.Done():
 	}
 	o.end(t)
@@ -133,6 +134,7 @@ func (o *dialOrder) advance() {
 	for i := nextTurn(o.waiting, o.now); i >= 0; i = nextTurn(o.waiting, o.now) {
 		t := o.waiting[i]
 		o.waiting = slices.Delete(o.waiting, i, i+1)
+		t.extra = o.now.dials[t.addr] >= maxSameAddress
 		close(t.begin)
 		if t.addr == "" {
 			o.now.handshakes++

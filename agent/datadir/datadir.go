@@ -60,7 +60,7 @@ func Entries() []Entry {
 		{Name: SealKey, Holds: "the key that opens the cluster's sealed secrets on this node", Lost: replace, Secret: true},
 		{Name: Raft, Holds: "log, snapshots, vote", Lost: replace},
 		{Name: Pending, Holds: "a join in progress", Lost: "create another join token", Secret: true},
-		{Name: Cache, Holds: "what the door serves from until there is a leader", Lost: "nothing; it is written again"},
+		{Name: Cache, Holds: "what the door serves from until there is a leader", Lost: "the door responds with 503 until the node has caught up; it is written again"},
 		{Name: Archive, Holds: "rows that left the bounded history, one JSON object a line", Lost: "those rows are gone"},
 		{Name: Access, Holds: "who [signed in, opened documents or was refused](access.md#who-opened-what) at this node, a file a day", Lost: "that part of the record is gone"},
 		{Name: Outputs, Holds: "what task runs printed", Lost: "that output is gone"},

@@ -45,7 +45,7 @@ linters:
       rules:
         - name: exported
           arguments:
-            - disableStutteringCheck # identity.Identity is what it is
+            - disableStutteringCheck # names such as pass.Pass are intended
         - name: package-comments
         - name: receiver-naming
         - name: error-naming
@@ -58,18 +58,18 @@ linters:
     rules:
       - path: _test\.go
         linters: [bodyclose, errcheck, errorlint, gosec, revive, unparam]
-      - path: agent/door/|agent/engine/client\.go
+      - path: agent/door/|agent/wire/|agent/engine/client\.go
         linters: [bodyclose] # answers are handed on, and closed by whoever reads them
-      - path: agent/locale/german
+      - path: agent/base/locale/german
         linters: [gosec]
         text: G101 # texts speak of passwords
-      - path: agent/identity/joinclient\.go
+      - path: agent/node/pki/joinclient\.go
         linters: [gosec]
         text: G402 # joining verifies the chain by itself, against the CA that the token names; clusters that compare licenses prove who they are
-      - path: agent/identity/dir\.go
+      - path: agent/node/pki/dir\.go
         linters: [gosec]
         text: G302 # it is a directory
-      - path: agent/config/merge\.go
+      - path: agent/node/config/merge\.go
         linters: [revive]
         text: comment on exported const Off
       - path: scripts/

@@ -3,20 +3,20 @@ package agent
 import (
 	"path/filepath"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
 // accessConfig is how a node keeps who opened what.
-func accessConfig(n *node.Node, dataDir string) access.Config {
+func accessConfig(n *node.Node, dataDir string) audit.Config {
 	const about = "who opened what"
-	return access.Config{
+	return audit.Config{
 		Dir: filepath.Join(dataDir, datadir.Access),
-		Limits: func() access.Limits {
+		Limits: func() audit.Limits {
 			v := n.View()
-			return access.Limits{Keep: v.Duration("audit.access_keep"), Size: v.Int("audit.access_size")}
+			return audit.Limits{Keep: v.Duration("audit.access_keep"), Size: v.Int("audit.access_size")}
 		},
 		Now: n.Now, Log: logs.For(n.Log, "access record"),
 		Notice: func(text string) {

@@ -16,20 +16,20 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/admin"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/engine/process"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/internal/certs"
-	"github.com/ushercluster/usher/agent/internal/egress"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/scheduler/run"
-	"github.com/ushercluster/usher/agent/setup"
-	"github.com/ushercluster/usher/agent/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -93,7 +93,7 @@ type Agent struct {
 	node     *node.Node
 
 	// What New opened.
-	own         identity.Node // as it was at the start: see certificate
+	own         pki.Node // as it was at the start: see certificate
 	vault       *vault.Vault
 	guard       *rollbackGuard // has the stores
 	archive     *archive
@@ -151,7 +151,7 @@ func (a *Agent) open(ctx context.Context) error {
 	cfg, o := a.cfg, a.opts
 
 	// Who we are.
-	dir, err := identity.OpenDir(cfg.DataDir)
+	dir, err := pki.OpenDir(cfg.DataDir)
 	if err != nil {
 		return config.Permanent(err)
 	}
@@ -163,7 +163,7 @@ func (a *Agent) open(ctx context.Context) error {
 	if err := datadir.RemoveUnfinished(cfg.DataDir); err != nil {
 		o.Log.Warn().Err(err).Msg("what a crash left in the data directory cannot be removed")
 	}
-	if a.own, err = dir.Load(); errors.Is(err, identity.ErrNoIdentity) {
+	if a.own, err = dir.Load(); errors.Is(err, pki.ErrNoIdentity) {
 		err = fmt.Errorf("%w in %s: make a cluster with usher init, or join one with usher agent --join ADDRESS", err, cfg.DataDir)
 	}
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/durable"
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
 )
 

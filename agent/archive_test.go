@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -3,11 +3,9 @@ package agent_test
 import (
 	"encoding/json"
 	"errors"
-	"flag"
 	"io"
 	"os"
 	"os/exec"
-	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -15,70 +13,60 @@ import (
 
 const module = "github.com/ushercluster/usher/"
 
-// layers is who may import whom: a package imports packages of lower layers only,
-// with the exceptions of within. Siblings never import each other. This file is the only
-// place that says so.
+// layers states which folder may import which. A package may import packages of its own folder and of lower layers.
+// For example, the door cannot import the cluster, so it keeps serving users without a quorum.
 var layers = [][]string{
-	0: { // vocabulary, and what could serve any program
-		"fsm/peer", "agent/datadir", "agent/logs", "transport/rawio", "agent/door/proxyproto", "agent/backup", "agent/scrub", "agent/durable", "agent/internal/egress", "agent/internal/cadence", "agent/internal/deadline", "agent/scheduler/output", "agent/charset", "agent/content",
-		"agent/internal/clientaddr", "agent/door/corpus", "agent/testtier", "fsm/seatoracle", "agent/oidc/oidctest", "agent/locale", "agent/ldap/ldaptest", "agent/kerberos/kerberostest", "agent/account", "agent/saml/samltest",
-		"agent/engine/process",
-	},
-	1: {"fsm", "transport", "transport/memnet", "agent/api", "agent/door/http1", "agent/yamlfile", "agent/keypair", "agent/internal/inquiry", "agent/library/folder", "agent/library/archive", "agent/door/cookie", "agent/door/trunk"},
-	2: { // parts that do not know each other
-		"agent/placement", "agent/document", "agent/rules", "agent/grant", "agent/user", "agent/assertion", "agent/branding", "agent/membership", "agent/identity", "agent/config", "agent/license",
-		"agent/engine", "agent/engine/builtin", "agent/internal/certs", "agent/qlikview", "agent/qliksense", "agent/taskspec", "agent/node",
-		"agent/consensus", "agent/consensus/pulse", "agent/consensus/disk", "agent/consensus/crash",
-		"agent/door/pass", "agent/oidc", "agent/ldap", "agent/kerberos", "agent/saml", "agent/forwardauth", "agent/password", "agent/door/upstream", "agent/door/tunnel", "agent/door/serve", "agent/door/h2", "agent/door/circuit",
-		"agent/doctor", "agent/doctor/probe", "agent/figures", "agent/portal", "agent/access",
-	},
-	3: {"agent/vault", "agent/door", "agent/scheduler", "agent/rpc", "agent/license/seats", "agent/console", "agent/library"},
-	4: {"agent/admin", "agent/autopilot", "agent/projection", "agent/scheduler/run", "agent/snapshot"},
-	5: {"agent/setup"},
-	6: {"agent/examiner"},
-	7: {"agent"},
-	8: {"cmd/usher", "agent/clustertest", "agent/clustertest/sim"},
+	{"fsm", "agent/base"},
+	{"transport", "agent/api"},
+	{"agent/auth", "agent/license", "agent/placement", "agent/wire"},
+	{"agent/node"},
+	{"agent/door", "agent/engine", "agent/library"},
+	{"agent/scheduler"},
+	{"agent/cluster", "agent/projection"},
+	{"agent/admin"},
+	{"agent"},
+	{"cmd", "agent/clustertest"},
+	{"scripts"},
 }
 
-// within are the arrows inside a layer: from a package to one that stands in it, or the reverse.
-var within = map[string][]string{
-	"transport/memnet":      {"transport"},
-	"agent/engine/builtin":  {"agent/engine"},
-	"agent/portal":          {"agent/branding"},
-	"agent/consensus":       {"agent/consensus/pulse", "agent/consensus/disk", "agent/consensus/crash"},
-	"agent/consensus/crash": {"agent/consensus/disk"},
-	"agent/doctor/probe":    {"agent/doctor"},
+// folderOf returns the entry of layers that a package belongs to.
+func folderOf(name string) string {
+	parts := strings.Split(name, "/")
+	if parts[0] == "agent" && len(parts) > 1 {
+		return "agent/" + parts[1]
+	}
+	return parts[0]
 }
 
 // plain import the standard library alone, and of ours what lies below them.
 var plain = []string{
-	"agent/api", "fsm/peer", "fsm/seatoracle", "agent/door/http1", "agent/door/proxyproto", "agent/door/corpus", "agent/backup",
-	"agent/durable", "agent/internal/egress", "agent/scheduler/output", "agent/qlikview", "agent/qliksense", "agent/content",
+	"agent/api", "fsm/peer", "fsm/internal/seatoracle", "agent/wire/http1", "agent/wire/proxyproto", "agent/wire/wiretest", "agent/cluster/backup",
+	"agent/base/durable", "agent/base/egress", "agent/scheduler/output", "cmd/usher/internal/migrate/qlikview", "cmd/usher/internal/migrate/qliksense", "agent/library/content",
 }
 
 // forTests are packages that only tests import, and who else may.
 var forTests = map[string][]string{
-	"transport/memnet": {"agent/clustertest"}, "agent/door/corpus": nil, "agent/testtier": nil, "fsm/seatoracle": nil, "agent/oidc/oidctest": {"cmd/usher"}, "agent/ldap/ldaptest": nil, "agent/kerberos/kerberostest": nil, "agent/saml/samltest": nil,
+	"transport/memnet": {"agent/clustertest"}, "agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil, "agent/auth/oidc/oidctest": {"cmd"}, "agent/auth/ldap/ldaptest": nil, "agent/auth/kerberos/kerberostest": nil, "agent/auth/saml/samltest": nil,
 }
 
 // confined are libraries that one package alone may import.
 var confined = map[string][]string{
-	"github.com/hashicorp/memberlist":           {"agent/membership"},
-	"github.com/hashicorp/raft":                 {"agent/consensus", "agent/consensus/disk", "fsm"},
-	"github.com/hashicorp/raft-boltdb/v2":       {"agent/consensus/disk"},
-	"github.com/hashicorp/raft-wal":             {"agent/consensus/disk"},
-	"github.com/urfave/cli/v2":                  {"cmd/usher"},
-	"github.com/expr-lang/expr":                 {"agent/rules"},
-	"github.com/coreos/go-oidc/v3/oidc":         {"agent/oidc"},
-	"golang.org/x/oauth2":                       {"agent/oidc"},
-	"github.com/go-jose/go-jose/v4":             {"agent/user"},
-	"github.com/go-ldap/ldap/v3":                {"agent/ldap", "agent/ldap/ldaptest"},
-	"github.com/jcmturner/gokrb5/v8/iana/flags": {"agent/kerberos", "agent/kerberos/kerberostest"},
-	"github.com/jcmturner/gokrb5/v8/keytab":     {"agent/kerberos/kerberostest"},
-	"github.com/jcmturner/gokrb5/v8/messages":   {"agent/kerberos", "agent/kerberos/kerberostest"},
-	"github.com/jcmturner/gokrb5/v8/types":      {"agent/kerberos", "agent/kerberos/kerberostest"},
-	"github.com/crewjam/saml":                   {"agent/saml"},
-	"github.com/russellhaering/goxmldsig":       {"agent/saml", "agent/saml/samltest"},
+	"github.com/hashicorp/memberlist":           {"agent/cluster/membership"},
+	"github.com/hashicorp/raft":                 {"agent/cluster/consensus", "agent/cluster/consensus/disk", "fsm"},
+	"github.com/hashicorp/raft-boltdb/v2":       {"agent/cluster/consensus/disk"},
+	"github.com/hashicorp/raft-wal":             {"agent/cluster/consensus/disk"},
+	"github.com/urfave/cli/v2":                  {"cmd"},
+	"github.com/expr-lang/expr":                 {"agent/placement/rules"},
+	"github.com/coreos/go-oidc/v3/oidc":         {"agent/auth/oidc"},
+	"golang.org/x/oauth2":                       {"agent/auth/oidc"},
+	"github.com/go-jose/go-jose/v4":             {"agent/auth/user"},
+	"github.com/go-ldap/ldap/v3":                {"agent/auth/ldap", "agent/auth/ldap/ldaptest"},
+	"github.com/jcmturner/gokrb5/v8/iana/flags": {"agent/auth/kerberos", "agent/auth/kerberos/kerberostest"},
+	"github.com/jcmturner/gokrb5/v8/keytab":     {"agent/auth/kerberos/kerberostest"},
+	"github.com/jcmturner/gokrb5/v8/messages":   {"agent/auth/kerberos", "agent/auth/kerberos/kerberostest"},
+	"github.com/jcmturner/gokrb5/v8/types":      {"agent/auth/kerberos", "agent/auth/kerberos/kerberostest"},
+	"github.com/crewjam/saml":                   {"agent/auth/saml"},
+	"github.com/russellhaering/goxmldsig":       {"agent/auth/saml", "agent/auth/saml/samltest"},
 }
 
 // unseen is what replicated code must not see: every server has to come to the same state.
@@ -94,16 +82,16 @@ func TestImportArrows(t *testing.T) {
 	there := map[string]bool{}
 	for _, p := range list(t) {
 		name := strings.TrimPrefix(p.ImportPath, module)
-		own, ok := layer[name]
+		folder := folderOf(name)
+		own, ok := layer[folder]
 		if !ok {
-			if !strings.HasPrefix(name, "scripts/") {
-				t.Errorf("%s has no layer: give it one here", name)
-			}
+			t.Errorf("%s has no layer; add it to layers", folder)
+		}
+		if there[folder] = true; !ok || folder == "scripts" {
 			continue
 		}
-		there[name] = true
 		for _, imp := range p.Imports {
-			if users, ok := confined[imp]; ok && !slices.Contains(users, name) {
+			if users, ok := confined[imp]; ok && !slices.Contains(users, name) && !slices.Contains(users, folder) {
 				t.Errorf("%s imports %s, which belongs to %v alone", name, imp, users)
 			}
 			if (name == "fsm" || name == "fsm/peer") && slices.Contains(unseen, imp) {
@@ -116,10 +104,10 @@ func TestImportArrows(t *testing.T) {
 				}
 				continue
 			}
-			if layer[to] >= own && !slices.Contains(within[name], to) {
-				t.Errorf("%s (layer %d) imports %s (layer %d): arrows point down", name, own, to, layer[to])
+			if other := folderOf(to); other != folder && layer[other] >= own {
+				t.Errorf("%s (layer %d) imports %s (layer %d): arrows point down", name, own, to, layer[other])
 			}
-			if users, ok := forTests[to]; ok && !slices.Contains(users, name) {
+			if users, ok := forTests[to]; ok && !slices.Contains(users, name) && !slices.Contains(users, folder) {
 				t.Errorf("%s imports %s, which is for tests", name, to)
 			}
 		}
@@ -131,42 +119,15 @@ func TestImportArrows(t *testing.T) {
 	}
 }
 
-// TestPackagesInTheManual holds the table of packages in docs/architecture.md to their own comments.
-func TestPackagesInTheManual(t *testing.T) {
-	const page, begin, end = "../docs/architecture.md", "<!-- packages: go test ./agent -run TestPackagesInTheManual -update -->\n", "<!-- end of packages -->"
-	docs := map[string]string{}
-	for _, p := range list(t) {
-		docs[strings.TrimPrefix(p.ImportPath, module)] = p.Doc
-	}
-	var want strings.Builder
-	want.WriteString("| package | |\n|---|---|\n")
-	for _, names := range slices.Backward(layers) {
-		for _, name := range names {
-			text := docs[name]
-			for _, begin := range []string{"Package " + path.Base(name) + " ", "Command " + path.Base(name) + " "} {
-				text = strings.TrimPrefix(text, begin)
-			}
-			if text == "" {
-				t.Errorf("package %s has no comment", name)
-			}
-			want.WriteString("| `" + name + "` | " + text + " |\n")
-		}
-	}
-	b, err := os.ReadFile(page)
+func TestArchitectureDescribesEveryFolder(t *testing.T) {
+	page, err := os.ReadFile("../docs/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, rest, ok := strings.Cut(string(b), begin)
-	got, after, ended := strings.Cut(rest, end)
-	switch {
-	case !ok || !ended:
-		t.Fatalf("%s has no place for the table", page)
-	case flag.Lookup("update").Value.String() == "true":
-		if err := os.WriteFile(page, []byte(before+begin+want.String()+end+after), 0o644); err != nil {
-			t.Fatal(err)
+	for _, folder := range slices.Concat(layers...) {
+		if !strings.Contains(string(page), "| `"+folder+"` |") {
+			t.Errorf("the table of folders in docs/architecture.md lacks %s", folder)
 		}
-	case got != want.String():
-		t.Errorf("%s: go test ./agent -run TestPackagesInTheManual -update writes the table anew", page)
 	}
 }
 
@@ -213,13 +174,12 @@ func TestRequiredLibrariesAreLinked(t *testing.T) {
 
 type pkg struct {
 	ImportPath string
-	Doc        string
 	Imports    []string
 }
 
 func list(t *testing.T) []pkg {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-json=ImportPath,Doc,Imports", "./...")
+	cmd := exec.Command("go", "list", "-json=ImportPath,Imports", "./...")
 	cmd.Dir = ".." // A pattern of import paths would make go load, and possibly download, the whole module graph.
 	cmd.Stderr = t.Output()
 	out, err := cmd.Output()

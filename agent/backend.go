@@ -11,20 +11,20 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/autopilot"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/autopilot"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/internal/certs"
-	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/membership"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/projection"
-	"github.com/ushercluster/usher/agent/rpc"
-	"github.com/ushercluster/usher/agent/snapshot"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -228,15 +228,15 @@ func (b *backend) RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (f
 
 // Admit answers for a node that passed a join request on. The joiner's own address
 // is not known here; the one that it advertises is dialled all the same.
-func (b *backend) Admit(ctx context.Context, r identity.JoinRequest, via peer.ID) (identity.JoinAnswer, *identity.JoinError) {
+func (b *backend) Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
 	if !b.store.Status().IsLeader {
-		return identity.JoinAnswer{}, joinError(consensus.ErrNotLeader)
+		return pki.JoinAnswer{}, joinError(consensus.ErrNotLeader)
 	}
 	return b.joins.admit(ctx, r, viaAddr(via))
 }
 
 func (b *backend) DialBack(ctx context.Context, addr string, nonce []byte) error {
-	return identity.CheckDialBack(ctx, b.joins.network, addr, nonce)
+	return pki.CheckDialBack(ctx, b.joins.network, addr, nonce)
 }
 
 // viaAddr stands for the address of a joiner that another node spoke to.

@@ -22,10 +22,10 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/saml/samltest"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/scripts/browser"
 	"github.com/ushercluster/usher/scripts/devtools"
 )

@@ -13,9 +13,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport"
 )
@@ -35,18 +35,18 @@ const (
 // them. It belongs to one goroutine.
 type nodeCertificate struct {
 	*node.Node
-	dir   *identity.Dir
+	dir   *pki.Dir
 	vault *vault.Vault
 	creds *transport.Credentials
 	ready <-chan struct{} // from then on the state is at least as new as the certificate
 
-	own          identity.Node
-	renewalPoint float64      // see identity.RenewalDue
+	own          pki.Node
+	renewalPoint float64      // see pki.RenewalDue
 	ends         atomic.Int64 // of the certificate, in seconds of Unix time; read by anybody
 }
 
 // apply makes new connections use a node's certificate.
-func (c *nodeCertificate) apply(n identity.Node) error {
+func (c *nodeCertificate) apply(n pki.Node) error {
 	if err := c.creds.Set(n.TLSCertificate(), n.Roots); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (c *nodeCertificate) due(v fsm.View) (bool, error) {
 		return false, err
 	}
 	now := c.Now()
-	return !now.Before(v.At().Add(-time.Hour)) && identity.RenewalDue(leaf, c.renewalPoint, now), nil
+	return !now.Before(v.At().Add(-time.Hour)) && pki.RenewalDue(leaf, c.renewalPoint, now), nil
 }
 
 // renew signs a new certificate, saves it and uses it for connections from now on. Those that

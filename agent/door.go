@@ -5,13 +5,13 @@ import (
 	"math"
 	"net"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/doctor/probe"
+	"github.com/ushercluster/usher/agent/admin/doctor/probe"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/license/seats"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/projection"
-	"github.com/ushercluster/usher/agent/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -22,7 +22,7 @@ type doorParts struct {
 	tls                  *doorTLS
 	projected            *projection.Projection
 	cookieKeys, passKeys *vault.Ring
-	accesses             *access.Log
+	accesses             *audit.Log
 	seats                *seats.Allocator
 }
 

@@ -11,12 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/internal/certs"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 )
 
 // openDoorCertificates reads the certificates of the door; nil where it has none.
@@ -102,7 +102,7 @@ func (d *doorTLS) issue(pub *ecdsa.PublicKey) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	leaf, err := ca.IssueDoor(pub, identity.DoorSubject{Node: d.Name(), Addresses: d.addresses()}, d.Now(), ownCertLife)
+	leaf, err := ca.IssueDoor(pub, pki.DoorSubject{Node: d.Name(), Addresses: d.addresses()}, d.Now(), ownCertLife)
 	if err != nil {
 		return nil, err
 	}

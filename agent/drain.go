@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/internal/cadence"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"

@@ -12,20 +12,20 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/internal/egress"
+	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/license"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport"
 )
 
 // A license is for one cluster. The central node asks the clusters that license.peers names whether
 // they have the same one, and every agent asks where it was told to join, if another cluster is there.
-// Both sides prove it (see identity.CompareLicenses); whoever has seen a proof tells its cluster.
+// Both sides prove it (see pki.CompareLicenses); whoever has seen a proof tells its cluster.
 
 const (
 	compareEvery   = 45 * time.Second // between rounds, and up to compareSpread more, so that clusters do not ask in step
@@ -102,10 +102,10 @@ func (d *duplicateLicense) addressesToAsk(view fsm.View, peers []string) []strin
 	return out
 }
 
-func (d *duplicateLicense) ask(ctx context.Context, addr string, ours identity.License) {
+func (d *duplicateLicense) ask(ctx context.Context, addr string, ours pki.License) {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
-	other, verdict, err := identity.CompareLicenses(ctx, func(ctx context.Context, addr string) (net.Conn, error) {
+	other, verdict, err := pki.CompareLicenses(ctx, func(ctx context.Context, addr string) (net.Conn, error) {
 		return d.egress.DialContext(ctx, "tcp", addr)
 	}, addr, ours)
 	if err != nil {
@@ -117,16 +117,16 @@ func (d *duplicateLicense) ask(ctx context.Context, addr string, ours identity.L
 
 // ownLicense is what this node can say of the cluster's license. An error means that it cannot tell: a node that
 // hears of no central node may have an old license.
-func (d *duplicateLicense) ownLicense() (identity.License, error) {
+func (d *duplicateLicense) ownLicense() (pki.License, error) {
 	view, now := d.View(), d.Now()
 	cluster := view.Cluster()
 	if cluster == nil {
-		return identity.License{}, fsm.ErrNoState
+		return pki.License{}, fsm.ErrNoState
 	}
 	if d.store.Status().Leader == "" {
-		return identity.License{}, errors.New("no central node is known")
+		return pki.License{}, errors.New("no central node is known")
 	}
-	out := identity.License{
+	out := pki.License{
 		Cluster: cluster.UUID, Name: cluster.Name, Created: int64(cluster.Born), Certificate: d.creds.Certificate(), Now: now,
 		KnownAuthority: func(cluster string) []byte {
 			if twin := duplicateOf(view, cluster, now); twin != nil {
@@ -141,11 +141,11 @@ func (d *duplicateLicense) ownLicense() (identity.License, error) {
 	}
 	plain, err := d.vault.Secret(view, fsm.LicenseSecret)
 	if err != nil {
-		return identity.License{}, err
+		return pki.License{}, err
 	}
 	var sealed license.Sealed
 	if err := json.Unmarshal(plain, &sealed); err != nil || len(sealed.Key) != license.ProofKeyBytes {
-		return identity.License{}, fmt.Errorf("the secret of license %d has no key: apply the license again", l.Number)
+		return pki.License{}, fmt.Errorf("the secret of license %d has no key: apply the license again", l.Number)
 	}
 	out.Number, out.Key = l.Number, sealed.Key
 	return out, nil
@@ -160,10 +160,10 @@ func duplicateOf(view fsm.View, cluster string, now time.Time) *fsm.LicenseTwin 
 }
 
 // recordResult tells the cluster what another has proved, if that is new.
-func (d *duplicateLicense) recordResult(ctx context.Context, ours identity.License, other identity.ClusterClaim, v identity.Verdict) {
+func (d *duplicateLicense) recordResult(ctx context.Context, ours pki.License, other pki.ClusterClaim, v pki.Verdict) {
 	now := d.Now()
 	log := d.Log.With().Str("cluster", other.Cluster).Str("cluster_name", other.Name).Logger()
-	if v == identity.LicenseUnproved {
+	if v == pki.LicenseUnproved {
 		if d.claims.shouldLog(other.Cluster, now) {
 			log.Info().Msg("another cluster has not proved that it has the same license")
 		}
@@ -207,13 +207,13 @@ const (
 )
 
 // duplicateReport is what to report of another cluster; nil: nothing new. known is what the state has of it.
-func duplicateReport(known *fsm.LicenseTwin, other identity.ClusterClaim, v identity.Verdict, now time.Time) *fsm.ReportTwin {
+func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdict, now time.Time) *fsm.ReportTwin {
 	r := &fsm.ReportTwin{Cluster: other.Cluster, Name: other.Name, Born: fsm.Stamp(other.Created), Authority: other.Authority}
 	switch {
-	case v == identity.LicenseGone && known != nil:
+	case v == pki.LicenseGone && known != nil:
 		r.Gone = true
 		return r
-	case v != identity.LicenseProved:
+	case v != pki.LicenseProved:
 		return nil
 	case known != nil && fsm.StampOf(now) < known.Last.Add(proofRepeat) && known.Name == other.Name && bytes.Equal(known.Authority, other.Authority):
 		return nil

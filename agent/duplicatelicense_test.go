@@ -7,13 +7,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
 func TestTwinReport(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	rome := identity.ClusterClaim{Cluster: "c", Name: "rome", Created: 7, Authority: []byte{1}}
+	rome := pki.ClusterClaim{Cluster: "c", Name: "rome", Created: 7, Authority: []byte{1}}
 	seen := func(ago time.Duration) *fsm.LicenseTwin {
 		return &fsm.LicenseTwin{Cluster: "c", Name: "rome", Born: 7, Authority: []byte{1}, Last: fsm.StampOf(now.Add(-ago))}
 	}
@@ -24,18 +24,18 @@ func TestTwinReport(t *testing.T) {
 	gone.Gone = true
 	for name, c := range map[string]struct {
 		known *fsm.LicenseTwin
-		v     identity.Verdict
+		v     pki.Verdict
 		want  *fsm.ReportTwin
 	}{
-		"for the first time":      {nil, identity.LicenseProved, told},
-		"again":                   {seen(proofRepeat - 1), identity.LicenseProved, nil},
-		"again after a while":     {seen(proofRepeat), identity.LicenseProved, told},
-		"under a new name":        {renamed, identity.LicenseProved, told},
-		"with a new CA":           {otherCA, identity.LicenseProved, told},
-		"gone":                    {seen(0), identity.LicenseGone, &gone},
-		"gone already":            {nil, identity.LicenseGone, nil},
-		"not proved":              {nil, identity.LicenseUnproved, nil},
-		"not proved where it was": {seen(proofRepeat), identity.LicenseUnproved, nil},
+		"for the first time":      {nil, pki.LicenseProved, told},
+		"again":                   {seen(proofRepeat - 1), pki.LicenseProved, nil},
+		"again after a while":     {seen(proofRepeat), pki.LicenseProved, told},
+		"under a new name":        {renamed, pki.LicenseProved, told},
+		"with a new CA":           {otherCA, pki.LicenseProved, told},
+		"gone":                    {seen(0), pki.LicenseGone, &gone},
+		"gone already":            {nil, pki.LicenseGone, nil},
+		"not proved":              {nil, pki.LicenseUnproved, nil},
+		"not proved where it was": {seen(proofRepeat), pki.LicenseUnproved, nil},
 	} {
 		if diff := cmp.Diff(c.want, duplicateReport(c.known, rome, c.v, now)); diff != "" {
 			t.Errorf("%s: %s", name, diff)

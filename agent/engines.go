@@ -16,12 +16,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/engine/process"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/rawio"
 )

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/figures"
-	"github.com/ushercluster/usher/agent/membership"
+	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -20,8 +20,8 @@ const (
 )
 
 // keepFigures makes the keeper of this node's figures.
-func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *figures.Keeper {
-	return figures.NewKeeper(figures.Config{
+func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
+	return stats.NewKeeper(stats.Config{
 		Self: n.Self, Now: n.Now, Peers: gossip.Peers,
 		Members: func() (out []api.Ref) {
 			for _, row := range n.View().Nodes() {
@@ -29,7 +29,7 @@ func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client)
 			}
 			return out
 		},
-		Runs: func(on peer.ID, began time.Time) figures.Runs { return countRuns(n.View(), on, began) },
+		Runs: func(on peer.ID, began time.Time) stats.Runs { return countRuns(n.View(), on, began) },
 		Others: func(ctx context.Context) []api.Figures {
 			var out []api.Figures
 			for _, p := range gossip.Peers() {
@@ -48,11 +48,11 @@ func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client)
 }
 
 // countRuns counts the runs of tasks on a node, or on all for "", and the tasks whose last run failed in the minute that began then.
-func countRuns(v fsm.View, on peer.ID, began time.Time) figures.Runs {
+func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
 	if v.Cached() { // it has no tasks
-		return figures.Runs{Running: api.Unknown, Failed: api.Unknown}
+		return stats.Runs{Running: api.Unknown, Failed: api.Unknown}
 	}
-	var out figures.Runs
+	var out stats.Runs
 	for _, o := range v.OpenOccurrences() {
 		if o.State != fsm.OccurrencePending && (on == "" || o.Node == on) {
 			out.Running++

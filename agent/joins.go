@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/autopilot"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/autopilot"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/rpc"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -37,26 +37,26 @@ type joinHandler struct {
 // admit decides on a join request, at the central node; every other server passes
 // the request on to it. Everything that can be refused is refused before the token
 // is used, and the certificate is signed after the commit.
-func (j *joinHandler) admit(ctx context.Context, r identity.JoinRequest, remote net.Addr) (identity.JoinAnswer, *identity.JoinError) {
+func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.Addr) (pki.JoinAnswer, *pki.JoinError) {
 	if !j.store.Status().IsLeader {
 		return j.forward(ctx, r)
 	}
 	view, err := j.store.ReadHere(ctx)
 	if err != nil {
-		return identity.JoinAnswer{}, joinError(err)
+		return pki.JoinAnswer{}, joinError(err)
 	}
 	if refused := j.checkJoin(view, r, j.store.Now()); refused != nil {
 		j.Log.Warn().Str(logs.Addr, remote.String()).Str("token", r.TokenID).Str("code", string(refused.Code)).Msg("join refused")
-		return identity.JoinAnswer{}, refused
+		return pki.JoinAnswer{}, refused
 	}
 	asked := r.Name
 	if replaced := view.JoinToken(r.TokenID).Replace; replaced != "" {
 		r.Name = strings.ToLower(replaced) // the state replaces a node only by one of the same name
 	}
-	warning := identity.CheckDialBack(ctx, j.network, r.Advertise, r.Nonce)
+	warning := pki.CheckDialBack(ctx, j.network, r.Advertise, r.Nonce)
 	answer, err := j.letIn(ctx, view, r)
 	if err != nil {
-		return identity.JoinAnswer{}, joinError(err)
+		return pki.JoinAnswer{}, joinError(err)
 	}
 	if r.Name != asked {
 		answer.Warnings = append(answer.Warnings, fmt.Sprintf("the join token replaces %s, so this node has that name instead of %s", r.Name, asked))
@@ -69,31 +69,31 @@ func (j *joinHandler) admit(ctx context.Context, r identity.JoinRequest, remote 
 }
 
 // checkJoin refuses what no commit is needed for. now is the cluster's time, whatever this node's clock shows.
-func (j *joinHandler) checkJoin(view fsm.View, r identity.JoinRequest, now time.Time) *identity.JoinError {
+func (j *joinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time) *pki.JoinError {
 	tok := view.JoinToken(r.TokenID)
 	if tok == nil || !r.MatchHash(tok.Hash) {
-		return &identity.JoinError{Code: identity.JoinBadToken, Message: "the join token is not known to this cluster", Next: "make a new one with: usher join-token create"}
+		return &pki.JoinError{Code: pki.JoinBadToken, Message: "the join token is not known to this cluster", Next: "make a new one with: usher join-token create"}
 	}
 	hash, err := r.KeyHash()
 	if err != nil {
-		return &identity.JoinError{Code: identity.JoinBadRequest, Message: err.Error()}
+		return &pki.JoinError{Code: pki.JoinBadRequest, Message: err.Error()}
 	}
 	if n := view.Node(r.NodeID); n != nil && !bytes.Equal(n.SealKey, r.SealKey) { // the request's signature does not cover it
-		return &identity.JoinError{Code: identity.JoinNameTaken, Message: fmt.Sprintf("node ID %s is taken by another key", r.NodeID), Next: "delete this machine's data directory and join again"}
+		return &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("node ID %s is taken by another key", r.NodeID), Next: "delete this machine's data directory and join again"}
 	}
 	if err := view.CheckJoinToken(r.TokenID, r.NodeID, hash[:], fsm.StampOf(now)); err != nil {
 		return joinError(err)
 	}
 	if off := now.Sub(r.Time).Abs(); off > maxClockSkew {
-		return &identity.JoinError{
-			Code:    identity.JoinClockSkew,
+		return &pki.JoinError{
+			Code:    pki.JoinClockSkew,
 			Message: fmt.Sprintf("this machine's clock is %s off the cluster's (at most %s is allowed)", off.Round(time.Second), maxClockSkew),
 			Next:    "set the clock, best by NTP, and join again",
 		}
 	}
 	if level := view.Cluster().FeatureLevel; r.FeatureLevel < level {
-		return &identity.JoinError{
-			Code:    identity.JoinUpgrade,
+		return &pki.JoinError{
+			Code:    pki.JoinUpgrade,
 			Message: fmt.Sprintf("the cluster is at feature level %d, this usher knows %d", level, r.FeatureLevel),
 			Next:    "install the cluster's version of usher on this machine",
 		}
@@ -102,20 +102,20 @@ func (j *joinHandler) checkJoin(view fsm.View, r identity.JoinRequest, now time.
 }
 
 // letIn commits the node and signs its certificate.
-func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r identity.JoinRequest) (identity.JoinAnswer, error) {
+func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r pki.JoinRequest) (pki.JoinAnswer, error) {
 	hash, err := r.KeyHash()
 	if err != nil {
-		return identity.JoinAnswer{}, err
+		return pki.JoinAnswer{}, err
 	}
 	var wraps []fsm.KeyWrap // an edge stands where it can be attacked, and opens no secrets
 	if r.Class == peer.ClassServer {
 		if wraps, err = j.vault.WrapsFor(view, r.NodeID, r.SealKey); err != nil {
-			return identity.JoinAnswer{}, err
+			return pki.JoinAnswer{}, err
 		}
 	}
 	ca, err := j.vault.CA(view)
 	if err != nil {
-		return identity.JoinAnswer{}, err
+		return pki.JoinAnswer{}, err
 	}
 	cmd := &fsm.AdmitNode{
 		TokenID: r.TokenID, Wraps: wraps,
@@ -125,10 +125,10 @@ func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r identity.JoinR
 		},
 	}
 	if why := j.central.WhyNeeded(ctx, consensus.RemovedBy(view, cmd)); why != "" {
-		return identity.JoinAnswer{}, &identity.JoinError{Code: identity.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why), Next: "join under another name, by a token without --replace, and remove the old node then"}
+		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why), Next: "join under another name, by a token without --replace, and remove the old node then"}
 	}
 	if _, err = j.Propose(ctx, cmd); err != nil {
-		return identity.JoinAnswer{}, err
+		return pki.JoinAnswer{}, err
 	}
 	if r.Class == peer.ClassServer {
 		if err := j.store.AddNonvoter(ctx, r.NodeID); err != nil {
@@ -137,17 +137,17 @@ func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r identity.JoinR
 		}
 	}
 	id := transport.Identity{Cluster: view.Cluster().UUID, Class: r.Class, ID: r.NodeID}
-	leaf, err := ca.Issue(r.CSR, id, j.store.Now(), identity.CertificateLife)
+	leaf, err := ca.Issue(r.CSR, id, j.store.Now(), pki.CertificateLife)
 	if err != nil {
-		return identity.JoinAnswer{}, err
+		return pki.JoinAnswer{}, err
 	}
 	return j.joinAnswer(r, leaf, ca.CertDER()), nil
 }
 
-func (j *joinHandler) joinAnswer(r identity.JoinRequest, leaf, ca []byte) identity.JoinAnswer {
+func (j *joinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAnswer {
 	view := j.store.View()
 	c := view.Cluster()
-	out := identity.JoinAnswer{
+	out := pki.JoinAnswer{
 		ClusterID: c.UUID, ClusterName: c.Name, Chain: [][]byte{leaf, ca}, Roots: c.Roots, NodeName: r.Name,
 	}
 	for _, n := range view.Nodes() {
@@ -159,48 +159,48 @@ func (j *joinHandler) joinAnswer(r identity.JoinRequest, leaf, ca []byte) identi
 }
 
 // forward passes a join request to the central node.
-func (j *joinHandler) forward(ctx context.Context, r identity.JoinRequest) (identity.JoinAnswer, *identity.JoinError) {
+func (j *joinHandler) forward(ctx context.Context, r pki.JoinRequest) (pki.JoinAnswer, *pki.JoinError) {
 	leader := j.store.Status().Leader
 	if leader == "" || leader == j.Self {
-		return identity.JoinAnswer{}, joinError(consensus.ErrNoQuorum)
+		return pki.JoinAnswer{}, joinError(consensus.ErrNoQuorum)
 	}
 	answer, err := j.calls.Join(ctx, leader, r)
-	var refused *identity.JoinError
+	var refused *pki.JoinError
 	switch {
 	case errors.As(err, &refused):
-		return identity.JoinAnswer{}, refused
+		return pki.JoinAnswer{}, refused
 	case err != nil:
-		return identity.JoinAnswer{}, joinError(err)
+		return pki.JoinAnswer{}, joinError(err)
 	}
 	return answer, nil
 }
 
 // joinError turns an error into what the joining machine is told.
-func joinError(err error) *identity.JoinError {
-	var refused *identity.JoinError
-	code := identity.JoinInternal
+func joinError(err error) *pki.JoinError {
+	var refused *pki.JoinError
+	code := pki.JoinInternal
 	switch {
 	case errors.As(err, &refused):
 		return refused
 	case errors.Is(err, consensus.ErrDenied): // an agent's own command that came to another one
-		return &identity.JoinError{Code: identity.JoinNoQuorum, Message: "the central role has just moved", Next: "it is tried again by itself"}
+		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the central role has just moved", Next: "it is tried again by itself"}
 	case fsm.IsCode(err, fsm.CodeExpired):
-		code = identity.JoinExpired
+		code = pki.JoinExpired
 	case fsm.IsCode(err, fsm.CodeExhausted):
-		code = identity.JoinUsedUp
+		code = pki.JoinUsedUp
 	case fsm.IsCode(err, fsm.CodeRevoked):
-		code = identity.JoinRevoked
+		code = pki.JoinRevoked
 	case fsm.IsCode(err, fsm.CodeExists):
-		code = identity.JoinNameTaken
+		code = pki.JoinNameTaken
 	case fsm.IsCode(err, fsm.CodeRemoved):
-		code = identity.JoinRemoved
+		code = pki.JoinRemoved
 	case fsm.IsCode(err, fsm.CodeInvalid):
-		code = identity.JoinBadRequest
+		code = pki.JoinBadRequest
 	case fsm.IsCode(err, fsm.CodeNotFound):
-		code = identity.JoinBadToken
+		code = pki.JoinBadToken
 	case errors.Is(err, consensus.ErrNoQuorum), errors.Is(err, consensus.ErrUnknown),
 		errors.Is(err, consensus.ErrNotLeader), errors.Is(err, context.DeadlineExceeded):
-		return &identity.JoinError{Code: identity.JoinNoQuorum, Message: "the cluster has no quorum now: " + err.Error(), Next: "it is tried again by itself"}
+		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the cluster has no quorum now: " + err.Error(), Next: "it is tried again by itself"}
 	}
-	return &identity.JoinError{Code: code, Message: err.Error()}
+	return &pki.JoinError{Code: code, Message: err.Error()}
 }

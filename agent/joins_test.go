@@ -11,8 +11,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -21,7 +21,7 @@ import (
 func TestCheckJoin(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	drawn := bytes.Repeat([]byte{7}, 64) // where the token takes its ID and its secret from
-	token, err := identity.NewJoinToken(bytes.NewReader(drawn), [32]byte{})
+	token, err := pki.NewJoinToken(bytes.NewReader(drawn), [32]byte{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,29 +38,29 @@ func TestCheckJoin(t *testing.T) {
 		}
 		return der
 	}
-	good := identity.JoinRequest{TokenID: token.ID(), Secret: drawn[:20], CSR: csr(), Time: now, FeatureLevel: fsm.FeatureLevel}
+	good := pki.JoinRequest{TokenID: token.ID(), Secret: drawn[:20], CSR: csr(), Time: now, FeatureLevel: fsm.FeatureLevel}
 	for _, c := range []struct {
 		name   string
-		change func(*identity.JoinRequest)
+		change func(*pki.JoinRequest)
 		at     time.Time
-		code   identity.JoinCode // "": it may join
+		code   pki.JoinCode // "": it may join
 	}{
-		{"as it should be", func(*identity.JoinRequest) {}, now, ""},
-		{"another secret", func(r *identity.JoinRequest) { r.Secret = make([]byte, 20) }, now, identity.JoinBadToken},
-		{"no secret", func(r *identity.JoinRequest) { r.Secret = nil }, now, identity.JoinBadToken},
-		{"another token", func(r *identity.JoinRequest) { r.TokenID = "kkkk" }, now, identity.JoinBadToken},
-		{"no key", func(r *identity.JoinRequest) { r.CSR = nil }, now, identity.JoinBadRequest},
-		{"an old token", func(r *identity.JoinRequest) { r.Time = now.Add(time.Hour) }, now.Add(time.Hour), identity.JoinExpired},
-		{"a clock that is ahead", func(r *identity.JoinRequest) { r.Time = now.Add(maxClockSkew + time.Second) }, now, identity.JoinClockSkew},
-		{"a clock that is behind", func(r *identity.JoinRequest) { r.Time = now.Add(-maxClockSkew - time.Second) }, now, identity.JoinClockSkew},
-		{"a clock that is nearly right", func(r *identity.JoinRequest) { r.Time = now.Add(maxClockSkew) }, now, ""},
-		{"an older usher", func(r *identity.JoinRequest) { r.FeatureLevel = fsm.FeatureLevel - 1 }, now, identity.JoinUpgrade},
+		{"as it should be", func(*pki.JoinRequest) {}, now, ""},
+		{"another secret", func(r *pki.JoinRequest) { r.Secret = make([]byte, 20) }, now, pki.JoinBadToken},
+		{"no secret", func(r *pki.JoinRequest) { r.Secret = nil }, now, pki.JoinBadToken},
+		{"another token", func(r *pki.JoinRequest) { r.TokenID = "kkkk" }, now, pki.JoinBadToken},
+		{"no key", func(r *pki.JoinRequest) { r.CSR = nil }, now, pki.JoinBadRequest},
+		{"an old token", func(r *pki.JoinRequest) { r.Time = now.Add(time.Hour) }, now.Add(time.Hour), pki.JoinExpired},
+		{"a clock that is ahead", func(r *pki.JoinRequest) { r.Time = now.Add(maxClockSkew + time.Second) }, now, pki.JoinClockSkew},
+		{"a clock that is behind", func(r *pki.JoinRequest) { r.Time = now.Add(-maxClockSkew - time.Second) }, now, pki.JoinClockSkew},
+		{"a clock that is nearly right", func(r *pki.JoinRequest) { r.Time = now.Add(maxClockSkew) }, now, ""},
+		{"an older usher", func(r *pki.JoinRequest) { r.FeatureLevel = fsm.FeatureLevel - 1 }, now, pki.JoinUpgrade},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := good
 			c.change(&r)
 			j := &joinHandler{Node: node.New(selfID, view, time.Now, zerolog.Nop())}
-			var code identity.JoinCode
+			var code pki.JoinCode
 			if refused := j.checkJoin(view, r, c.at); refused != nil {
 				code = refused.Code
 			}

@@ -13,13 +13,13 @@ import (
 	"github.com/shirou/gopsutil/v4/cpu"
 	"github.com/shirou/gopsutil/v4/mem"
 
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/figures"
-	"github.com/ushercluster/usher/agent/internal/certs"
-	"github.com/ushercluster/usher/agent/membership"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -35,7 +35,7 @@ type loadReporter struct {
 	refused func() string // why the door lets no new user in
 	view    func() fsm.View
 	now     func() time.Time
-	minute  figures.Meter
+	minute  stats.Meter
 	gauges  []placement.Gauge // one for each of engines
 
 	unreachable func() []peer.ID // see consensus.Store.Unreachable

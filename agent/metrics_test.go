@@ -22,9 +22,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/engine/builtin"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport/memnet"
 )

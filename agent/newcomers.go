@@ -3,9 +3,9 @@ package agent
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/internal/certs"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 )

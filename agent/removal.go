@@ -6,11 +6,11 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/ushercluster/usher/agent/autopilot"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/autopilot"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -120,7 +120,7 @@ func (r *removal) ask(ctx context.Context, addr string) (bool, error) {
 		return false, err
 	}
 	defer conn.Close()
-	return identity.AskRemoved(ctx, conn, r.Self)
+	return pki.AskRemoved(ctx, conn, r.Self)
 }
 
 // closeConnections closes this node's connections with removed nodes; new ones are refused in the

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ushercluster/usher/agent/consensus"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 )

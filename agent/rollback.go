@@ -10,14 +10,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/consensus/disk"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/durable"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/rpc"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

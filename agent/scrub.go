@@ -4,9 +4,9 @@ import (
 	"io"
 	"os"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/scrub"
+	"github.com/ushercluster/usher/agent/base/scrub"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
 )
 

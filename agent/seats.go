@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ushercluster/usher/agent/document"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/license/seats"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -58,7 +58,7 @@ func (a *Agent) chooseAdvertised(w *addressWaiter) (addr string, err error) {
 // directory may be about to end. And if a node has run before, a missing file or folder of its configuration may be on a
 // file system that is not mounted yet, or may be written by another service.
 func retryable(err error, ranBefore bool) error {
-	_, locked := errors.AsType[*identity.LockedError](err)
+	_, locked := errors.AsType[*pki.LockedError](err)
 	if locked || ranBefore && errors.Is(err, fs.ErrNotExist) {
 		return config.NotPermanent(err)
 	}

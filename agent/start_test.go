@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport/memnet"
 )

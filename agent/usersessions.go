@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/rpc"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

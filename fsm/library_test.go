@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"unicode"
 
 	"github.com/google/go-cmp/cmp"

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/ushercluster/usher/fsm/seatoracle"
+	"github.com/ushercluster/usher/fsm/internal/seatoracle"
 )
 
 // drawn is the history of a seed.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/go-memdb"
 
-	"github.com/ushercluster/usher/agent/testtier"
-	"github.com/ushercluster/usher/fsm/seatoracle"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/fsm/internal/seatoracle"
 )
 
 var (

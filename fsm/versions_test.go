@@ -17,7 +17,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/released"
 )
 

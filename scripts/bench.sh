@@ -166,7 +166,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 case $1 in
   goals | state) "$@" ;;
-  pulse) benchmark ./agent/consensus/pulse BenchmarkGoalIdleCost idle 30s 'idle nodes' "${@:2}" ;;
+  pulse) benchmark ./agent/cluster/consensus/pulse BenchmarkGoalIdleCost idle 30s 'idle nodes' "${@:2}" ;;
   waiters) benchmark ./agent/admin BenchmarkGoalManyWaiters waiters 10000 'B/waiter' "${@:2}" ;;
   *) measure "$@" ;;
 esac

@@ -5,7 +5,7 @@
 #   ./scripts/fuzz.sh                              requests, chunks and answers: a minute together
 #   ./scripts/fuzz.sh --for 8h                     for as long as that together
 #   ./scripts/fuzz.sh --all --for 2h               every target that there is
-#   ./scripts/fuzz.sh --for 10m agent/door/http1 FuzzRequest
+#   ./scripts/fuzz.sh --for 10m agent/wire/http1 FuzzRequest
 #
 # It looks for what nobody knows yet, so it is run by hand: a finding must not stop a change that
 # has nothing to do with it. An input that fails is kept below the package's testdata/fuzz, where the
@@ -27,10 +27,10 @@ seconds() {
 # shellcheck disable=SC2317 # called by way of $targets, as is one
 differential() {
   cat <<'TARGETS'
-agent/door/http1 FuzzRequest
-agent/door/http1 FuzzChunked
-agent/door/http1 FuzzResponse
-agent/door/upstream FuzzAnswer
+agent/wire/http1 FuzzRequest
+agent/wire/http1 FuzzChunked
+agent/wire/http1 FuzzResponse
+agent/wire/upstream FuzzAnswer
 TARGETS
 }
 
@@ -46,7 +46,7 @@ while [ $# -gt 0 ]; do
     --all) targets=every; shift ;;
     -*) die "there is no $1" ;;
     *)
-      [ $# -eq 2 ] || die "a target is a package's directory and a function: agent/door/http1 FuzzRequest"
+      [ $# -eq 2 ] || die "a target is a package's directory and a function: agent/wire/http1 FuzzRequest"
       pair="$1 $2"
       every | grep -qxF "$pair" || die "there is no target $pair"
       targets=one; shift 2 ;;

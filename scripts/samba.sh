@@ -11,7 +11,7 @@ Usage:
   samba.sh            as root on Debian
 
 Installs Samba over a copy of this machine's files, which ends with the script, makes a domain in a network of its
-own, and runs TestSamba of agent/ldap there. A minute on two idle cores. USHER_DEBS names a directory in which
+own, and runs TestSamba of agent/auth/ldap there. A minute on two idle cores. USHER_DEBS names a directory in which
 the packages stay for the next time.
 
 Exit codes: 0 all is well, 1 not, 2 the command line is wrong.
@@ -32,7 +32,7 @@ outside() {
   mkdir -p "$debs/partial"
   apt-get install -qq -y --no-install-recommends --download-only -o "Dir::Cache::archives=$debs" \
     samba-ad-dc samba samba-ad-provision winbind >/dev/null
-  CGO_ENABLED=0 go test -c -o "$work/ldap.test" ./agent/ldap
+  CGO_ENABLED=0 go test -c -o "$work/ldap.test" ./agent/auth/ldap
   unshare --net --mount --pid --fork --kill-child "$0" --inside "$work" "$debs"
 }
 

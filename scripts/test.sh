@@ -116,7 +116,10 @@ step_vet() {
   GOOS=darwin GOARCH=arm64 go vet ./...
 }
 
-core=(./agent/consensus/... ./agent/door/... ./agent/library/... ./agent/membership/... ./agent/rpc/... ./agent/scheduler/... ./transport/...)
+core=(
+  ./agent/cluster/consensus/... ./agent/cluster/membership/... ./agent/cluster/rpc/... ./agent/door/... ./agent/library/...
+  ./agent/scheduler/... ./agent/wire/... ./transport/...
+)
 
 race_detector() { gotest -race "$@"; }
 

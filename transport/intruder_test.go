@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -95,8 +95,8 @@ func strangerID(c byte) transport.Identity {
 	return transport.Identity{Cluster: clusterB, Class: peer.ClassServer, ID: nodeID(c)}
 }
 
-func newCA(t *testing.T, cluster string) *identity.CA {
-	ca, err := identity.NewCA(cluster, "a", time.Now())
+func newCA(t *testing.T, cluster string) *pki.CA {
+	ca, err := pki.NewCA(cluster, "a", time.Now())
 	if err != nil {
 		t.Error(err)
 	}
@@ -112,7 +112,7 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 }
 
 // issue has a CA sign at a moment for an hour, as for a node.
-func (w *world) issue(ca *identity.CA, id transport.Identity, at time.Time) *tls.Certificate {
+func (w *world) issue(ca *pki.CA, id transport.Identity, at time.Time) *tls.Certificate {
 	key := newKey(w.t)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
@@ -127,7 +127,7 @@ func (w *world) issue(ca *identity.CA, id transport.Identity, at time.Time) *tls
 
 // sign makes a server's certificate as Issue does, but for one use only. Without a CA it
 // signs itself.
-func (w *world) sign(ca *identity.CA, use x509.ExtKeyUsage) *tls.Certificate {
+func (w *world) sign(ca *pki.CA, use x509.ExtKeyUsage) *tls.Certificate {
 	key, id := newKey(w.t), serverID('c')
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
@@ -153,7 +153,7 @@ func (w *world) sign(ca *identity.CA, use x509.ExtKeyUsage) *tls.Certificate {
 // door is what a door serves its users with: by our CA, and of no node.
 func (w *world) door() *tls.Certificate {
 	key := newKey(w.t)
-	leaf, err := w.ours.IssueDoor(&key.PublicKey, identity.DoorSubject{Node: "c"}, time.Now(), time.Hour)
+	leaf, err := w.ours.IssueDoor(&key.PublicKey, pki.DoorSubject{Node: "c"}, time.Now(), time.Hour)
 	if err != nil {
 		w.t.Error(err)
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Keys of log lines, as agent/logs has them.
+// Keys of log lines, as agent/base/logs has them.
 const (
 	logAddr  = "addr"
 	logProto = "proto"

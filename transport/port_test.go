@@ -18,7 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -28,8 +28,8 @@ import (
 type world struct {
 	t    *testing.T
 	net  *memnet.Net
-	ours *identity.CA
-	them *identity.CA
+	ours *pki.CA
+	them *pki.CA
 }
 
 const (
@@ -40,8 +40,8 @@ const (
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, net: memnet.New()}
 	var err, err2 error
-	w.ours, err = identity.NewCA(clusterA, "a", time.Now())
-	w.them, err2 = identity.NewCA(clusterB, "b", time.Now())
+	w.ours, err = pki.NewCA(clusterA, "a", time.Now())
+	w.them, err2 = pki.NewCA(clusterB, "b", time.Now())
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func newWorld(t *testing.T) *world {
 func nodeID(c byte) peer.ID { return peer.ID(strings.Repeat(string(c), 16)) }
 
 // cert issues a certificate and the roots that go with it.
-func (w *world) cert(ca *identity.CA, id transport.Identity) (tls.Certificate, []*x509.Certificate) {
+func (w *world) cert(ca *pki.CA, id transport.Identity) (tls.Certificate, []*x509.Certificate) {
 	w.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -73,7 +73,7 @@ func (w *world) cert(ca *identity.CA, id transport.Identity) (tls.Certificate, [
 }
 
 // port opens and runs a port; closing it is the caller's.
-func (w *world) port(host *memnet.Host, ca *identity.CA, id transport.Identity, removed func(peer.ID) bool) (*transport.Port, func()) {
+func (w *world) port(host *memnet.Host, ca *pki.CA, id transport.Identity, removed func(peer.ID) bool) (*transport.Port, func()) {
 	w.t.Helper()
 	creds := transport.NewCredentials(removed, nil)
 	if err := creds.Set(w.cert(ca, id)); err != nil {
@@ -143,14 +143,14 @@ func TestPortConnectsNodesOfOneCluster(t *testing.T) {
 func TestPortRefuses(t *testing.T) {
 	cases := []struct {
 		name  string
-		ca    func(w *world) *identity.CA
+		ca    func(w *world) *pki.CA
 		id    transport.Identity
 		proto transport.Proto
 		to    transport.Target
 	}{
-		{"another cluster", func(w *world) *identity.CA { return w.them }, transport.Identity{Cluster: clusterB, Class: peer.ClassServer, ID: nodeID('c')}, transport.ProtoAPI, transport.Target{}},
-		{"a protocol that nobody listens for", func(w *world) *identity.CA { return w.ours }, serverID('c'), transport.ProtoPulse, transport.Target{}},
-		{"another node than was meant", func(w *world) *identity.CA { return w.ours }, serverID('c'), transport.ProtoAPI, transport.Target{ID: nodeID('x')}},
+		{"another cluster", func(w *world) *pki.CA { return w.them }, transport.Identity{Cluster: clusterB, Class: peer.ClassServer, ID: nodeID('c')}, transport.ProtoAPI, transport.Target{}},
+		{"a protocol that nobody listens for", func(w *world) *pki.CA { return w.ours }, serverID('c'), transport.ProtoPulse, transport.Target{}},
+		{"another node than was meant", func(w *world) *pki.CA { return w.ours }, serverID('c'), transport.ProtoAPI, transport.Target{ID: nodeID('x')}},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {

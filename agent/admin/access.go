@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	record "github.com/ushercluster/usher/agent/access"
 	"github.com/ushercluster/usher/agent/api"
+	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/internal/clientaddr"
+	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -162,7 +162,7 @@ func (k *tokenCache) check(v fsm.View, text string, now time.Time) (who caller, 
 	if ok {
 		return p.check(v, text, now)
 	}
-	t, err := identity.ParseAPIToken(text)
+	t, err := pki.ParseAPIToken(text)
 	if err != nil {
 		return caller{}, invalidToken
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	record "github.com/ushercluster/usher/agent/access"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/figures"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/rpc"
+	record "github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -77,7 +77,7 @@ type Backend interface {
 	// p, whose command is a *fsm.RemoveNode.
 	RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (fsm.Result, error)
 	// Admit answers a machine that wants to join, for a node that is not the leader.
-	Admit(ctx context.Context, r identity.JoinRequest, via peer.ID) (identity.JoinAnswer, *identity.JoinError)
+	Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError)
 	// Forget removes the vote and the Raft membership of a node whose data directory was rolled
 	// back, wherever the leader is.
 	Forget(ctx context.Context, id peer.ID) error
@@ -163,7 +163,7 @@ type Config struct {
 	HostProblems func(fsm.View, *fsm.Application) []string
 
 	// Figures are the last day's. Nil: this agent keeps none.
-	Figures *figures.Keeper
+	Figures *stats.Keeper
 
 	// Files are this node's copies of libraries. Nil: it has none.
 	Files Files

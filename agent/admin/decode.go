@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 )
 
 // decode reads the request's body into a pointer. Only other agents may send fields that this

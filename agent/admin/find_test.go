@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/figures"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -199,8 +199,8 @@ func testFiguresAnswer(t *testing.T) {
 		if c.Figures == nil {
 			return
 		}
-		for _, d := range []*figures.Day{c.Figures.Cluster, c.Figures.Own} {
-			d.Put(c.Now().Add(-time.Minute), figures.Values{int32(len(d.Figures(time.Time{}, c.Now(), 0).Nodes))})
+		for _, d := range []*stats.Day{c.Figures.Cluster, c.Figures.Own} {
+			d.Put(c.Now().Add(-time.Minute), stats.Values{int32(len(d.Figures(time.Time{}, c.Now(), 0).Nodes))})
 		}
 		c.Figures.Absences.Note([]api.Ref{{ID: n2}, {ID: "removed"}}, []peer.Peer{{ID: n2, Status: peer.StatusFailed, Since: c.Now()}, {ID: "removed", Status: peer.StatusLeft, Since: c.Now()}}, c.Now())
 	})

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/console"
+	"github.com/ushercluster/usher/agent/admin/console"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"

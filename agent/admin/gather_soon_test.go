@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	record "github.com/ushercluster/usher/agent/access"
 	"github.com/ushercluster/usher/agent/api"
+	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -27,10 +27,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/figures"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -195,7 +195,7 @@ func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster
 			Metrics:       http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "usher_up 1\n") }),
 		}
 		if id != n3 { // an older one keeps none
-			cfg.Figures = figures.NewKeeper(figures.Config{Self: id})
+			cfg.Figures = stats.NewKeeper(stats.Config{Self: id})
 		}
 		for _, c := range change {
 			c(id, &cfg)
@@ -274,7 +274,7 @@ type fakeBackend struct {
 	readWait  bool // reads hang until their context ends
 	onApply   func(fsm.Proposal) error
 	reads     atomic.Int64 // that a majority had to confirm
-	joinErr   *identity.JoinError
+	joinErr   *pki.JoinError
 	explained api.RouteQuery // what was asked last
 	tested    api.RuleTest
 	route     api.RouteView            // the answer
@@ -494,11 +494,11 @@ func (b *fakeBackend) RemoveNode(ctx context.Context, p fsm.Proposal, force bool
 	return b.Apply(ctx, p)
 }
 
-func (b *fakeBackend) Admit(_ context.Context, r identity.JoinRequest, via peer.ID) (identity.JoinAnswer, *identity.JoinError) {
+func (b *fakeBackend) Admit(_ context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
 	if b.joinErr != nil {
-		return identity.JoinAnswer{}, b.joinErr
+		return pki.JoinAnswer{}, b.joinErr
 	}
-	return identity.JoinAnswer{NodeName: r.Name, ClusterName: string(via)}, nil
+	return pki.JoinAnswer{NodeName: r.Name, ClusterName: string(via)}, nil
 }
 
 func (b *fakeBackend) Forget(_ context.Context, id peer.ID) error {
@@ -620,8 +620,8 @@ type tokens struct{ viewer, operator, admin, expired, revoked, unknown string }
 // seed makes the cluster, its tokens, a task, and a run of it.
 func (tr *sharedState) seed(t testing.TB) tokens {
 	t.Helper()
-	draw := func() (identity.APIToken, []byte) {
-		tok, err := identity.NewAPIToken(rand.Reader)
+	draw := func() (pki.APIToken, []byte) {
+		tok, err := pki.NewAPIToken(rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -629,7 +629,7 @@ func (tr *sharedState) seed(t testing.TB) tokens {
 		return tok, h[:]
 	}
 	admin, hash := draw()
-	join, err := identity.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
+	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -664,7 +664,7 @@ func (tr *sharedState) seed(t testing.TB) tokens {
 // token makes an API token of the test cluster, which may be limited.
 func (r *testCluster) token(role fsm.Role, documents, tags []string) string {
 	r.t.Helper()
-	tok, err := identity.NewAPIToken(rand.Reader)
+	tok, err := pki.NewAPIToken(rand.Reader)
 	if err != nil {
 		r.t.Fatal(err)
 	}

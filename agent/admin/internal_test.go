@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -208,17 +208,17 @@ func testOtherInternalCalls(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	f := r.node[n2].f
-	a, err := f.Join(ctx, n1, identity.JoinRequest{Name: "delta"})
+	a, err := f.Join(ctx, n1, pki.JoinRequest{Name: "delta"})
 	if err != nil || a.NodeName != "delta" || a.ClusterName != string(n2) {
 		t.Errorf("join: %+v, %v", a, err)
 	}
-	r.node[n1].b.joinErr = &identity.JoinError{Code: identity.JoinUsedUp, Message: "used up"}
-	var refused *identity.JoinError
-	if _, err := f.Join(ctx, n1, identity.JoinRequest{}); !errors.As(err, &refused) || refused.Code != identity.JoinUsedUp {
+	r.node[n1].b.joinErr = &pki.JoinError{Code: pki.JoinUsedUp, Message: "used up"}
+	var refused *pki.JoinError
+	if _, err := f.Join(ctx, n1, pki.JoinRequest{}); !errors.As(err, &refused) || refused.Code != pki.JoinUsedUp {
 		t.Errorf("join refused: %v", err)
 	}
 	var not *consensus.NotSentError
-	if _, err := f.Join(ctx, n3, identity.JoinRequest{}); err == nil || errors.As(err, &refused) && refused.Code == "" {
+	if _, err := f.Join(ctx, n3, pki.JoinRequest{}); err == nil || errors.As(err, &refused) && refused.Code == "" {
 		t.Errorf("join at an edge: %v", err)
 	}
 	if err := f.DialBack(ctx, n1, "192.0.2.1:1", []byte("right")); err != nil {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/account"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/kerberos"
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/kerberos"
+	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 )
 
 // nodeAttempt is the last response of a provider at one node.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/consensus"
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/user"
+	"github.com/ushercluster/usher/agent/auth/user"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // Limits for log lines about refused requests.
@@ -128,7 +128,7 @@ func refusalLevel(status int) zerolog.Level {
 // tokenID is the ID in the token's text, whether such a token exists or not; "" if there is none.
 func (c *call) tokenID() string {
 	text, _ := bearer(c.r.Header)
-	t, err := identity.ParseAPIToken(text)
+	t, err := pki.ParseAPIToken(text)
 	if err != nil {
 		return ""
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -171,7 +171,7 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 				r.tr.setLeader(n1) // a route may have moved it
 				q := r.sampleRequest(rt)
 				q.token, q.host, q.header = id.token, id.host, id.header
-				if tok, err := identity.ParseAPIToken(id.token); err == nil && rt.kind == fsm.KindSignOut {
+				if tok, err := pki.ParseAPIToken(id.token); err == nil && rt.kind == fsm.KindSignOut {
 					q.path = "/v1/tokens/" + tok.ID() + "/sign-out"
 				}
 				if rt.pattern == "/v1/debug/cpu" {

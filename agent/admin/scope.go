@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -29,7 +29,7 @@ import (
 // the oldest of all from its second answer on.
 func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bool) (client *rpc.Client, newest []string) {
 	t.Helper()
-	join, err := identity.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
+	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
 	if err != nil {
 		t.Fatal(err)
 	}

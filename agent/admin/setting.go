@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/figures"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -36,8 +36,8 @@ type clusterState struct {
 	local rpc.Local
 	now   fsm.Stamp
 
-	unreachable []peer.ID       // see peer.Unreachable
-	figures     *figures.Keeper // may be nil
+	unreachable []peer.ID     // see peer.Unreachable
+	figures     *stats.Keeper // may be nil
 
 	lists    *clusterLists // nil: they are made each time
 	taskRows *taskRows     // likewise

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -7,7 +7,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/ushercluster/usher/agent/charset"
+	"github.com/ushercluster/usher/agent/base/charset"
 )
 
 // utf8Body is a body of JSON in UTF-8, as encoding/json needs it: what that cannot read, it stores as

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -36,7 +36,7 @@ func createJoinToken(c *call, in api.JoinTokenSpec) (api.NewJoinToken, error) {
 	if cluster == nil || len(cluster.Roots) == 0 {
 		return api.NewJoinToken{}, fsm.ErrNoState
 	}
-	tok, err := identity.NewJoinToken(c.s.cfg.Rand, sha256.Sum256(cluster.Roots[0]))
+	tok, err := pki.NewJoinToken(c.s.cfg.Rand, sha256.Sum256(cluster.Roots[0]))
 	if err != nil {
 		return api.NewJoinToken{}, err
 	}
@@ -187,7 +187,7 @@ func (c *call) issueToken(cmd *fsm.IssueToken, ttl time.Duration) (api.NewToken,
 	if ttl > 0 {
 		cmd.Expires = fsm.StampOf(c.now().Add(ttl))
 	}
-	tok, err := identity.NewAPIToken(c.s.cfg.Rand)
+	tok, err := pki.NewAPIToken(c.s.cfg.Rand)
 	if err != nil {
 		return api.NewToken{}, err
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -52,7 +52,7 @@ func createUserToken(c *call, in api.UserTokenSpec) (api.NewUserToken, error) {
 	if ttl < 0 || ttl > maxUserTokenTTL {
 		return api.NewUserToken{}, invalid("the token of a user ends within 365 days", "leave ttl out for 90 days")
 	}
-	secret, id, hash, err := identity.NewUserToken(c.s.cfg.Rand)
+	secret, id, hash, err := pki.NewUserToken(c.s.cfg.Rand)
 	if err != nil {
 		return api.NewUserToken{}, err
 	}

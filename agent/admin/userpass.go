@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm"
 )
 

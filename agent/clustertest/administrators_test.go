@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 )
 
 // administrator is a browser at the consoles and doors of a cluster, all of them at localhost.

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // everything keeps what is written to it.
@@ -37,7 +37,7 @@ func (e *everything) Write(b []byte) (int, error) {
 // sealedSecrets opens what the state holds sealed, as the node itself does.
 func sealedSecrets(t *testing.T, n *Node) map[string][]byte {
 	t.Helper()
-	dir, err := identity.OpenDir(n.Config.DataDir)
+	dir, err := pki.OpenDir(n.Config.DataDir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,10 +18,10 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport"
 )
@@ -316,7 +316,7 @@ func TestARemovedNodeIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		gone := c.Node(3)
-		dir, err := identity.OpenDir(gone.Config.DataDir)
+		dir, err := pki.OpenDir(gone.Config.DataDir)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -33,13 +33,13 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/engine/process"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/membership"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -52,7 +52,7 @@ type Cluster struct {
 	User  *memnet.Host // where browsers and operators sit
 	Token string       // of the first administrator
 	// Recovery opens snapshots.
-	Recovery identity.RecoveryKey
+	Recovery pki.RecoveryKey
 
 	nodes   []*Node
 	join    string
@@ -183,7 +183,7 @@ func (c *Cluster) init(n *Node) {
 		c.T.Fatal(err)
 	}
 	c.Token, c.join = res.AdminToken, res.JoinToken
-	if c.Recovery, err = identity.ParseRecoveryKey(res.RecoveryKey); err != nil {
+	if c.Recovery, err = pki.ParseRecoveryKey(res.RecoveryKey); err != nil {
 		c.T.Fatal(err)
 	}
 	n.Start()

@@ -15,11 +15,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/doctor"
-	"github.com/ushercluster/usher/agent/examiner"
-	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // verdicts are those of the checks that do not depend on the machine that tests run on.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/internal/egress"
+	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/internal/egress"
+	"github.com/ushercluster/usher/agent/base/egress"
 )
 
 // authService runs on each machine, as loopback is. It takes a second, and believes whoever says "Authorization: NAME GROUPS".

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
 // TestGrants: what is granted on one node counts at every door, for the groups that the provider names, and for as long as the

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -42,8 +42,8 @@ func TestOneUseLetsOneIn(t *testing.T) {
 		if first != nil {
 			first, second = second, first
 		}
-		var refused *identity.JoinError
-		if first != nil || !errors.As(second, &refused) || refused.Code != identity.JoinUsedUp {
+		var refused *pki.JoinError
+		if first != nil || !errors.As(second, &refused) || refused.Code != pki.JoinUsedUp {
 			t.Errorf("one got %v, the other %v", first, second)
 		}
 		if n := len(c.Node(1).Agent.View().Nodes()); n != 4 {
@@ -59,11 +59,11 @@ func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
-		token, err := identity.ParseJoinToken(c.oneUse())
+		token, err := pki.ParseJoinToken(c.oneUse())
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir, err := identity.OpenDir(t.TempDir())
+		dir, err := pki.OpenDir(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,15 +75,15 @@ func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		captured := identity.JoinRequest{
-			Version: identity.JoinVersion, TokenID: token.ID(), Secret: secretOf(t, token), NodeID: victim.ID, Name: "victim", Class: peer.ClassServer,
+		captured := pki.JoinRequest{
+			Version: pki.JoinVersion, TokenID: token.ID(), Secret: secretOf(t, token), NodeID: victim.ID, Name: "victim", Class: peer.ClassServer,
 			CSR: csr, SealKey: victim.SealKey.Public(), Advertise: "10.0.0.9:14747", Nonce: []byte{1}, Time: time.Now(), FeatureLevel: fsm.FeatureLevel,
 		}
-		thief, err := identity.NewSealKey(bytes.NewReader(bytes.Repeat([]byte{5}, 64)))
+		thief, err := pki.NewSealKey(bytes.NewReader(bytes.Repeat([]byte{5}, 64)))
 		if err != nil {
 			t.Fatal(err)
 		}
-		ask := func(what string, want identity.JoinCode, change func(*identity.JoinRequest)) {
+		ask := func(what string, want pki.JoinCode, change func(*pki.JoinRequest)) {
 			t.Helper()
 			r := captured
 			change(&r)
@@ -98,13 +98,13 @@ func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
 				}
 			}
 		}
-		ask("the victim", "", func(*identity.JoinRequest) {})
+		ask("the victim", "", func(*pki.JoinRequest) {})
 		before := c.Node(1).Agent.View()
-		ask("the same bytes", "", func(*identity.JoinRequest) {})
-		ask("with a seal key of the thief's", identity.JoinNameTaken, func(r *identity.JoinRequest) { r.SealKey = thief.Public() })
-		ask("as another node", identity.JoinUsedUp, func(r *identity.JoinRequest) { r.NodeID = "zzzzzzzzzzzzzzzz" })
+		ask("the same bytes", "", func(*pki.JoinRequest) {})
+		ask("with a seal key of the thief's", pki.JoinNameTaken, func(r *pki.JoinRequest) { r.SealKey = thief.Public() })
+		ask("as another node", pki.JoinUsedUp, func(r *pki.JoinRequest) { r.NodeID = "zzzzzzzzzzzzzzzz" })
 		time.Sleep(time.Minute)
-		ask("a minute later", identity.JoinClockSkew, func(*identity.JoinRequest) {})
+		ask("a minute later", pki.JoinClockSkew, func(*pki.JoinRequest) {})
 		after := c.Node(1).Agent.View()
 		if len(after.Nodes()) != len(before.Nodes()) || !bytes.Equal(after.Node(victim.ID).SealKey, victim.SealKey.Public()) {
 			t.Error("the table of nodes has changed")
@@ -116,7 +116,7 @@ func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
 }
 
 // secretOf reads what a token's text begins with.
-func secretOf(t *testing.T, token identity.JoinToken) []byte {
+func secretOf(t *testing.T, token pki.JoinToken) []byte {
 	t.Helper()
 	text := token.Reveal()
 	b, err := base32.StdEncoding.WithPadding(base32.NoPadding).DecodeString(strings.ToUpper(text[strings.LastIndex(text, "_")+1:]))
@@ -136,7 +136,7 @@ func (c *Cluster) oneUse() string {
 }
 
 // ask sends a request to the first node as it is.
-func (c *Cluster) ask(r identity.JoinRequest) (*identity.JoinAnswer, identity.JoinCode) {
+func (c *Cluster) ask(r pki.JoinRequest) (*pki.JoinAnswer, pki.JoinCode) {
 	c.T.Helper()
 	raw, err := c.User.DialContext(c.T.Context(), "tcp", c.Node(1).Config.Cluster.Bind)
 	if err != nil {
@@ -153,8 +153,8 @@ func (c *Cluster) ask(r identity.JoinRequest) (*identity.JoinAnswer, identity.Jo
 	}
 	got, err := io.ReadAll(conn)
 	var reply struct {
-		Answer *identity.JoinAnswer
-		Error  *identity.JoinError
+		Answer *pki.JoinAnswer
+		Error  *pki.JoinError
 	}
 	if err != nil || len(got) < 4 || json.Unmarshal(got[4:], &reply) != nil {
 		c.T.Fatalf("answer %q, %v", got, err)

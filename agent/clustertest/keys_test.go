@@ -14,7 +14,7 @@ import (
 )
 
 // key is the number of the key that the browser's session cookie is sealed with: it stands
-// behind the version, see package agent/door/cookie.
+// behind the version, see package agent/auth/cookie.
 func (b *tab) key() uint64 {
 	b.t.Helper()
 	for _, k := range b.client.Jar.Cookies(nil) {

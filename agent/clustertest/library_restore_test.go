@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 )
 
 // TestLibraryAfterRestore restores a backup on new machines that get the old ones' folders, one after the other. What was

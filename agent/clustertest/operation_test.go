@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -86,7 +86,7 @@ func TestRotationRevokesJoinTokens(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := setup.Join(t.Context(), intruder.Config, setup.JoinOptions{Token: c.join, Network: intruder.Host})
-		if refused, ok := errors.AsType[*identity.JoinError](err); !ok || refused.Code != identity.JoinRevoked {
+		if refused, ok := errors.AsType[*pki.JoinError](err); !ok || refused.Code != pki.JoinRevoked {
 			t.Errorf("a join with the old token: %v", err)
 		}
 		tokens, err := client.JoinTokens(t.Context())

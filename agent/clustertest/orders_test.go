@@ -12,8 +12,8 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/setup"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 )
 
 // post sends the form that get has led to.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
 // page is what a browser in German gets at a door.

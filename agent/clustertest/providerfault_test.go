@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
 // TestProviderFaultIsKnownEverywhere checks that every node reports a bad ID token that one door has received.

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ushercluster/usher/agent"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -176,9 +176,9 @@ func (c *Cluster) meddle(m meddler, nodes []*Node) (hurt bool) {
 }
 
 // identity is what a machine has on its disk.
-func (c *Cluster) identity(n *Node) identity.Node {
+func (c *Cluster) identity(n *Node) pki.Node {
 	c.T.Helper()
-	dir, err := identity.OpenDir(n.Config.DataDir)
+	dir, err := pki.OpenDir(n.Config.DataDir)
 	if err != nil {
 		c.T.Fatal(err)
 	}
@@ -209,7 +209,7 @@ func (c *Cluster) certify(class peer.Class) tls.Certificate {
 }
 
 // authority opens the signing key as a member can.
-func (c *Cluster) authority() *identity.CA {
+func (c *Cluster) authority() *pki.CA {
 	c.T.Helper()
 	view, self := c.Node(1).Agent.View(), c.identity(c.Node(1))
 	secret := view.Secret("ca-key")
@@ -226,7 +226,7 @@ func (c *Cluster) authority() *identity.CA {
 			if err != nil {
 				c.T.Fatal(err)
 			}
-			ca, err := identity.ParseCA(view.Cluster().Roots[0], plain)
+			ca, err := pki.ParseCA(view.Cluster().Roots[0], plain)
 			if err != nil {
 				c.T.Fatal(err)
 			}

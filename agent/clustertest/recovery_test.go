@@ -15,13 +15,13 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/durable"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/setup"
-	"github.com/ushercluster/usher/agent/snapshot"
-	"github.com/ushercluster/usher/agent/testtier"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 )
 
 // TestAllDisksLost saves a snapshot through any node, loses every machine, and restores it
@@ -59,13 +59,13 @@ func TestAllDisksLost(t *testing.T) {
 			t.Error("the state stands in the clear")
 		}
 
-		wrong, err := identity.NewRecoveryKey(rand.Reader)
+		wrong, err := pki.NewRecoveryKey(rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
 		m := c.Add()
 		m.Config.API.Listen = m.Host.IP() + ":14748" // over its socket a token is not looked at
-		restore := func(key identity.RecoveryKey, b []byte) (setup.InitResult, error) {
+		restore := func(key pki.RecoveryKey, b []byte) (setup.InitResult, error) {
 			return setup.Restore(t.Context(), m.Config, setup.RestoreOptions{From: bytes.NewReader(b), Key: key, By: "root", Now: time.Now})
 		}
 		if _, err := restore(wrong, file.Bytes()); !errors.Is(err, snapshot.ErrRecoveryKey) {
@@ -78,7 +78,7 @@ func TestAllDisksLost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := restore(c.Recovery, file.Bytes()); !errors.Is(err, identity.ErrHasIdentity) {
+		if _, err := restore(c.Recovery, file.Bytes()); !errors.Is(err, pki.ErrHasIdentity) {
 			t.Fatalf("a second time: %v", err)
 		}
 		c.join = r.JoinToken
@@ -139,7 +139,7 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 			return setup.Recover(t.Context(), survivor.Config, setup.RecoverOptions{Network: survivor.Host, By: "root", Confirm: confirm})
 		}
 		yes := func(setup.Recovery) error { return nil }
-		var held *identity.LockedError
+		var held *pki.LockedError
 		if _, err := recover(yes); !errors.As(err, &held) {
 			t.Fatalf("while its agent runs: %v", err)
 		}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
 // TestSeatsOfMembers: with one named seat the first member of a group who signs in has it, also for sessions at other doors. The

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ushercluster/usher/agent/assertion"
+	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )

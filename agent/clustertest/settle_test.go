@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/vault"
 )
 
 // TestSettleWaitsForKeys signs in immediately after Settle, although the central node makes the key for

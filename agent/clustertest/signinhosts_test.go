@@ -17,12 +17,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/testtier"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 )
 
 const (
@@ -226,7 +226,7 @@ func TestConsoleAsksWhoSignedIn(t *testing.T) {
 			}
 		}
 		n := s.Node(2)
-		dir, err := identity.OpenDir(n.Config.DataDir)
+		dir, err := pki.OpenDir(n.Config.DataDir)
 		if err != nil {
 			t.Fatal(err)
 		}

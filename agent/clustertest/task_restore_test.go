@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/scheduler"
-	"github.com/ushercluster/usher/agent/setup"
 )
 
 // The old cluster runs two tasks after its snapshot: one by its schedule, and one that was waiting. The new cluster repeats

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/kerberos/kerberostest"
-	"github.com/ushercluster/usher/agent/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/auth/kerberos/kerberostest"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 )
 
 // TestUsersHaveTickets: users of a domain are signed in without a question. The directory says who they are, and has the last word.

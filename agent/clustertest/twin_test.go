@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -140,7 +140,7 @@ func TestRelayedLicenses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		stranger, err := identity.NewCA(other.Node(1).Agent.View().Cluster().UUID, "test", time.Now())
+		stranger, err := pki.NewCA(other.Node(1).Agent.View().Cluster().UUID, "test", time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,9 +159,9 @@ func TestRelayedLicenses(t *testing.T) {
 	})
 }
 
-func certificateBy(t *testing.T, ca *identity.CA) tls.Certificate {
+func certificateBy(t *testing.T, ca *pki.CA) tls.Certificate {
 	t.Helper()
-	dir, err := identity.OpenDir(t.TempDir())
+	dir, err := pki.OpenDir(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/ushercluster/usher/agent/door/upstream"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // admission is a WebSocket or an event stream of a user who is at this door. It ends when grants, the need to sign in or a sign-out

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // keepOpen has a browser open a WebSocket and an event stream of the document Sales, which its engine begins after a delay. over

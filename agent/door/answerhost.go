@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // startSignIn is the page at which users sign in: those of this host, or of another one that asks for them.

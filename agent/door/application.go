@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/branding"
+	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/upstream"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

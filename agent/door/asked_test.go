@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/placement/document"
 )
 
 // FuzzPlainPaths: a path that is taken as it is written would pass all rules for others, and mean the same.

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"net/url"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // signInAt sends the browser to where its user can sign in for a path of this host. known is a user who can go on without it.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // keepFromSharedCaches makes an answer one for this user: it sets a session cookie, and a cache that handed it to others

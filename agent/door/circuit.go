@@ -6,9 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/circuit"
-	"github.com/ushercluster/usher/agent/door/upstream"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

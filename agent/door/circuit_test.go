@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
-	"github.com/ushercluster/usher/agent/door/upstream"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

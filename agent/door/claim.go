@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

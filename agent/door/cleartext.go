@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // tlsHandshake is the first byte of everything that speaks TLS (RFC 8446 5.1).

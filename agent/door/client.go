@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // client is what the door believes about who is asking.

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // Where a site wants it, the door at which a user arrives compresses what engines send as it is. Requests that could get such an answer

@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -179,7 +179,7 @@ type Config struct {
 	// Member hears in which groups a user is. The user waits for it; nil: nobody hears it.
 	Member func(context.Context, Membership) error
 	// Record hears of users who sign in, open documents or are refused. It must not block; nil: nobody does.
-	Record  func(access.Record)
+	Record  func(audit.Record)
 	Portal  *PortalSource // needed where Settings.Portal is
 	Private []string      // path prefixes never forwarded, beside /.well-known/usher/
 

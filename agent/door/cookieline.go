@@ -3,7 +3,7 @@ package door
 import (
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
+	"github.com/ushercluster/usher/agent/auth/cookie"
 )
 
 // cookieLine is a Cookie field that has come over a connection, with what was made of it. Browsers send the same with each request:

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

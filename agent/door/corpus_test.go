@@ -14,14 +14,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"github.com/ushercluster/usher/agent/door/corpus"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/wire/wiretest"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // recorder is the corpus's engine beside a door.
 type recorder struct {
-	corpus.Engine
+	wiretest.Engine
 	l   net.Listener
 	net testNetwork
 }
@@ -54,10 +54,10 @@ func (r *recorder) MaxSessions() int                 { return 0 }
 func (r *recorder) HostHeader() string               { return "" }
 
 // collector returns what the engine has recorded of the requests since the last call.
-type collector func(*recorder) []corpus.Seen
+type collector func(*recorder) []wiretest.Seen
 
 // collectInBubble waits until all goroutines are blocked, so the engine has recorded everything that was sent to it.
-func collectInBubble(r *recorder) []corpus.Seen {
+func collectInBubble(r *recorder) []wiretest.Seen {
 	synctest.Wait()
 	return r.Take()
 }
@@ -65,17 +65,17 @@ func collectInBubble(r *recorder) []corpus.Seen {
 // collectOnSockets returns a collector for real time. The engine records a complete request before it responds, but an
 // incomplete one only when its connection ends, which can be any number of cases later. The collector therefore drops
 // the incomplete requests that some case permits. TestCorpus checks that each belongs to the right case.
-func collectOnSockets(all []corpus.Case) collector {
-	return func(r *recorder) []corpus.Seen {
-		return slices.DeleteFunc(r.Take(), func(s corpus.Seen) bool {
-			return slices.ContainsFunc(all, func(c corpus.Case) bool { return c.MayBegin(s) })
+func collectOnSockets(all []wiretest.Case) collector {
+	return func(r *recorder) []wiretest.Seen {
+		return slices.DeleteFunc(r.Take(), func(s wiretest.Seen) bool {
+			return slices.ContainsFunc(all, func(c wiretest.Case) bool { return c.MayBegin(s) })
 		})
 	}
 }
 
-func loadCorpus(t *testing.T) []corpus.Case {
+func loadCorpus(t *testing.T) []wiretest.Case {
 	t.Helper()
-	all, err := corpus.Load()
+	all, err := wiretest.Load()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestCorpusOnSockets(t *testing.T) {
 	t.Run("HTTP2", func(t *testing.T) { sendCorpusOverHTTP2(t, all, loopback(t), collectOnSockets(all)) })
 }
 
-func sendCorpus(t *testing.T, all []corpus.Case, nw testNetwork, collect collector) {
+func sendCorpus(t *testing.T, all []wiretest.Case, nw testNetwork, collect collector) {
 	engine := newRecorder(t, nw)
 	p := newPairOn(t, nw, engine, func(*Config) {})
 	for at, way := range []string{"by way of the owner", "at the owner"} {
@@ -114,14 +114,14 @@ func sendCorpus(t *testing.T, all []corpus.Case, nw testNetwork, collect collect
 		collect(engine)
 		for i := range all {
 			c := &all[i]
-			for _, run := range []corpus.Run{corpus.New, corpus.Bound} {
+			for _, run := range []wiretest.Run{wiretest.New, wiretest.Bound} {
 				if !c.In(run) {
 					continue
 				}
 				conn, with := p.dial(t, at), ""
-				if run == corpus.Bound {
+				if run == wiretest.Bound {
 					with = cookie
-					if _, err := corpus.Ask(conn, "/before", cookie); err != nil {
+					if _, err := wiretest.Ask(conn, "/before", cookie); err != nil {
 						t.Fatalf("the request before %s: %v", c.Name, err)
 					}
 					engine.Take()
@@ -135,7 +135,7 @@ func sendCorpus(t *testing.T, all []corpus.Case, nw testNetwork, collect collect
 	}
 }
 
-func sendCorpusOverHTTP2(t *testing.T, all []corpus.Case, nw testNetwork, collect collector) {
+func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, collect collector) {
 	engine := newRecorder(t, nw)
 	cert, pool := certificate(t)
 	p := newPairOn(t, nw, engine, func(c *Config) {
@@ -156,9 +156,9 @@ func sendCorpusOverHTTP2(t *testing.T, all []corpus.Case, nw testNetwork, collec
 		}
 		collect(engine)
 		said, before := 0, testutil.ToFloat64(p.doors[at].metrics.fastPath)
-		for _, run := range []corpus.Run{corpus.New, corpus.Bound} {
+		for _, run := range []wiretest.Run{wiretest.New, wiretest.Bound} {
 			with := ""
-			if run == corpus.Bound {
+			if run == wiretest.Bound {
 				with = cookie
 			}
 			var conn *streamConn
@@ -175,7 +175,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []corpus.Case, nw testNetwork, collec
 				for _, wrong := range c.Judge(answers, collect(engine)) {
 					t.Errorf("%s.txt:%d: %s, %s, %s: %s (%s)", c.Category, c.Line, c.Name, way, run, wrong, c.Rule)
 				}
-				if c.End != corpus.Stays {
+				if c.End != wiretest.Stays {
 					_ = conn.Close()
 					conn = nil
 				}
@@ -188,18 +188,18 @@ func sendCorpusOverHTTP2(t *testing.T, all []corpus.Case, nw testNetwork, collec
 }
 
 // try makes the request of a case, and the one behind it if the connection is to stay.
-func (c *streamConn) try(of *corpus.Case, s corpus.Stream) corpus.Answers {
-	a := corpus.Answers{Ended: true}
+func (c *streamConn) try(of *wiretest.Case, s wiretest.Stream) wiretest.Answers {
+	a := wiretest.Answers{Ended: true}
 	status, _, err := c.ask(s)
 	switch o := of.Outcomes[0]; {
-	case errors.Is(err, errRefused) && o.Kind == corpus.Deny:
+	case errors.Is(err, errRefused) && o.Kind == wiretest.Deny:
 		status = o.Status // HTTP/2 has no other word for it
 	case err != nil:
 		status = -1
 	}
 	a.Statuses = append(a.Statuses, status)
-	if of.End == corpus.Stays {
-		if status, _, err = c.ask(get(corpus.CanaryTarget)); err != nil {
+	if of.End == wiretest.Stays {
+		if status, _, err = c.ask(get(wiretest.CanaryTarget)); err != nil {
 			status = -1
 		}
 		a.Statuses = append(a.Statuses, status)

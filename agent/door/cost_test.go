@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // TestOptionsWithCurl: a client that is not Go's gets of each option what it is for, by TLS and HTTP/2, and not without it.

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/ushercluster/usher/agent/door/corpus"
+	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
 
 // Many clients send their whole upload before they read. They must still get the refusal.
@@ -134,12 +134,12 @@ func TestBadHeadsOverHTTP2(t *testing.T) {
 		defer conn.Close()
 		large := strings.Repeat("~", 40<<10)
 		for i, c := range []struct {
-			request corpus.Stream
+			request wiretest.Stream
 			want    int
 		}{
 			{get("/?q=ä"), 400},
-			{get("/", corpus.Field{Name: "a", Value: large + large}), 431},
-			{get("/", corpus.Field{Name: "a", Value: large}, corpus.Field{Name: "cookie", Value: large}), 431},
+			{get("/", wiretest.Field{Name: "a", Value: large + large}), 431},
+			{get("/", wiretest.Field{Name: "a", Value: large}, wiretest.Field{Name: "cookie", Value: large}), 431},
 			{get("/" + large + large), 414},
 			{get("/"), 200},
 		} {

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/door/h2"
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/serve"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -231,7 +231,7 @@ func (x *exchange) refuse(pr *problem) {
 		x.logDenied()
 	}
 	if pr.turnsAway() && x.d.turned.add(x.user, x.document, pr.Title, x.d.cfg.Now()) {
-		x.record(access.Refused, x.user, pr.Code)
+		x.record(audit.Refused, x.user, pr.Code)
 	}
 	if pr.retry > 0 && x.r.Method == http.MethodGet && accepts(x.r, "text/event-stream") {
 		x.reply.broken = true

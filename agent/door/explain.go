@@ -3,8 +3,8 @@ package door
 import (
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/http1"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/door/circuit"
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/serve"
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/serve"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -8,9 +8,9 @@ import (
 	"os"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/serve"
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // maxInterim bounds the interim answers to one request.

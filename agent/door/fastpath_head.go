@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // headToEngine writes the head for an engine beside this agent.

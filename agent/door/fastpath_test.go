@@ -18,8 +18,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // crossing is a request and its answer, as bytes.

@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/forwardauth"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/portal"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/forwardauth"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/portal"
 )
 
 // Where a service says who may come in, the door at which a user arrives asks it about each request. Reading a request waits for
@@ -197,7 +197,7 @@ func (x *exchange) passRefusal(no *forwardauth.Refusal) {
 		x.req.readDocument()
 		x.document = string(x.req.document)
 		if x.d.turned.add("", x.document, "The service in user.forward_url has refused it.", x.d.cfg.Now()) {
-			x.record(access.Refused, "", codeForwardAuth)
+			x.record(audit.Refused, "", codeForwardAuth)
 		}
 	}
 	h := x.reply.w.Header()

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/forwardauth"
-	"github.com/ushercluster/usher/agent/portal"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/forwardauth"
+	"github.com/ushercluster/usher/agent/door/portal"
 )
 
 // fakeService knows users by the cookie "who", which holds the name and the groups with dots between them. It lets anybody

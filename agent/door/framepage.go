@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/locale"
+	"github.com/ushercluster/usher/agent/base/locale"
 )
 
 var (

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // In a frame of another site's page browsers do not send the pass. There the user has a second one, which browsers keep for that site

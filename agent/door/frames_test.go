@@ -15,9 +15,9 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // Providers do not show their pages in frames, and nobody could tell there who asks for the password. So a frame has a window sign in:

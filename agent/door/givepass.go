@@ -6,11 +6,11 @@ import (
 	"errors"
 	"io"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // givePass lets the browser say who is signed in. asked is the host that wants to know, nil for this one.
@@ -70,7 +70,7 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 		x.tellGroups(former.pass.Name, nil)
 	}
 	if fresh {
-		x.record(access.SignedIn, p.Name, by)
+		x.record(audit.SignedIn, p.Name, by)
 	}
 	x.d.log.Info().Str(fieldLogUser, p.Name).Str("provider", p.Provider).Str("allowed_by", by).Int("groups", len(p.Groups)).Int("groups_left_out", left).Msg("user signed in")
 	return nil

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
 )
 
 // Where an application has grants, the door at which users arrive judges each request, whatever way it takes then. The agent

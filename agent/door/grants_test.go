@@ -13,12 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine/builtin"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm"
 )
 

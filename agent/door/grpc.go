@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // Status codes of gRPC.

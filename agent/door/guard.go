@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/internal/clientaddr"
+	"github.com/ushercluster/usher/agent/base/clientaddr"
 )
 
 // GuardSettings say what requests of users may go on to engines. Make one with NewGuard.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
+	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

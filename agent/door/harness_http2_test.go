@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/ushercluster/usher/agent/door/corpus"
+	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
 
 // streamConn is a client of HTTP/2 that says what others would not. It asks for one thing at a time.
@@ -48,7 +48,7 @@ func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn
 }
 
 // ask makes a request and returns its answer: the status, and the head. errRefused stands for all ways to say that it is malformed.
-func (c *streamConn) ask(s corpus.Stream) (int, *http2.MetaHeadersFrame, error) {
+func (c *streamConn) ask(s wiretest.Stream) (int, *http2.MetaHeadersFrame, error) {
 	if c.last++; c.last%2 == 0 {
 		c.last++
 	}
@@ -90,7 +90,7 @@ func (c *streamConn) ask(s corpus.Stream) (int, *http2.MetaHeadersFrame, error) 
 	}
 }
 
-func (c *streamConn) send(s corpus.Stream) error {
+func (c *streamConn) send(s wiretest.Stream) error {
 	c.block.Reset()
 	for _, f := range s.Head {
 		_ = c.fields.WriteField(hpack.HeaderField{Name: f.Name, Value: f.Value})
@@ -110,8 +110,8 @@ func (c *streamConn) send(s corpus.Stream) error {
 }
 
 // get is a request without a body.
-func get(target string, fields ...corpus.Field) corpus.Stream {
-	return corpus.Stream{Head: append([]corpus.Field{
+func get(target string, fields ...corpus.Field) wiretest.Stream {
+	return wiretest.Stream{Head: append([]wiretest.Field{
 		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":authority", Value: "app"}, {Name: ":path", Value: target},
 	}, fields...)}
 }

@@ -23,9 +23,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/serve"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/h2"
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/serve"
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
 // tlsConfig is what a caller gives, made fit for a door. Protocols that it names are accepted

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ushercluster/usher/agent/internal/clientaddr"
+	"github.com/ushercluster/usher/agent/base/clientaddr"
 )
 
 // What the provider is asked for people who may have no account there: each answer to a login costs it a request, whatever code

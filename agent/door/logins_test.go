@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // logins is an engine that logs in connections, as NTLM does in three steps (MS-NTHT 2.1):

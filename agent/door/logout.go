@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 const maxLogout = 32 << 10

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // logOut is the provider, which tells a door of a logout.

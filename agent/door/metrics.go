@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ushercluster/usher/agent/figures"
+	"github.com/ushercluster/usher/agent/node/stats"
 )
 
 // metrics are the door's counters. Labels are from closed lists, or names of rules and of
@@ -35,9 +35,9 @@ type metrics struct {
 // totals are the same counts once more, for Door.Counters: what Prometheus counts cannot be read
 // back.
 type totals struct {
-	answers    figures.Answers // requests, but for WebSockets
-	websockets atomic.Uint64   // that have ended
-	failures   atomic.Uint64   // requests with a status of 500 or more
+	answers    stats.Answers // requests, but for WebSockets
+	websockets atomic.Uint64 // that have ended
+	failures   atomic.Uint64 // requests with a status of 500 or more
 
 	moves, placements atomic.Uint64
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // initiator says what caused a request, as far as the browser tells.

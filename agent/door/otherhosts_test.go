@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // TestOverHTTP2 runs tests of sessions, applications, sign-ins, grants and headers once more, with browsers that speak HTTP/2. By its

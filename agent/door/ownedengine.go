@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -7,7 +7,7 @@ import (
 	"html/template"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/branding"
+	"github.com/ushercluster/usher/agent/door/branding"
 )
 
 //go:embed page.html

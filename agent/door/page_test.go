@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/branding"
+	"github.com/ushercluster/usher/agent/door/branding"
 )
 
 // pagesOf are all that a user may meet: the path, what is sent, and a word of the page.

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // Accounts check passwords that users type into the door's own form. It stands where a provider's page would: a login begins in
@@ -192,7 +192,7 @@ func (x *exchange) refusePassword(err error, user string, st *loginState, asked 
 	switch {
 	case why != "":
 		x.d.metrics.refuse("password")
-		x.record(access.Refused, x.user, "password")
+		x.record(audit.Refused, x.user, "password")
 		x.showForm(http.StatusForbidden, user, why)
 		return
 	case pr == problemNotAllowed:

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // Pattern says where a request names its document. The forms are

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/placement/document"
 )
 
 // documentOf is the document of a request, with these patterns.

@@ -6,8 +6,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/upstream"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

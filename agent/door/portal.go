@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/locale"
-	"github.com/ushercluster/usher/agent/logs"
-	"github.com/ushercluster/usher/agent/portal"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/locale"
-	"github.com/ushercluster/usher/agent/portal"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

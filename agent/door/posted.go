@@ -10,9 +10,9 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // A form of the provider's posts its answer here. It stands at another site, so that browsers send no cookie along (SameSite), and

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // An application can have a path of a host, such as /wiki/. Most engines can be told to live there, and get the path as it is. From

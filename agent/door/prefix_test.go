@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // TestPrefix: a path of a host leads to engines of its application alone, whichever door and way; they get the whole path, or where it

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // problem is an answer that the door makes itself. Code is stable and goes into

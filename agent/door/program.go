@@ -9,7 +9,7 @@ import (
 	"time"
 	"unique"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // Programs cannot sign in. They show a token in place of a pass, which engines never see:

@@ -5,7 +5,7 @@ import (
 	"context"
 	"net/url"
 
-	"github.com/ushercluster/usher/agent/account"
+	"github.com/ushercluster/usher/agent/auth/account"
 )
 
 // Provider signs users in at a page of its own. redirect is the address of the door to which it sends browsers back. An error says

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/oidc/oidctest"
-	"github.com/ushercluster/usher/agent/saml/samltest"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/saml/samltest"
 )
 
 // TestProviderFaultIsNamed checks that users read what is wrong with the provider, and no advice about cookies.

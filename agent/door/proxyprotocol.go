@@ -9,11 +9,11 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/ushercluster/usher/agent/door/proxyproto"
+	"github.com/ushercluster/usher/agent/wire/proxyproto"
 )
 
 // With Config.ProxyProtocol nobody reaches this door but through proxies, which pass
-// connections on as they are and say first whose (agent/door/proxyproto). Only trusted networks
+// connections on as they are and say first whose (agent/wire/proxyproto). Only trusted networks
 // may say so, and they have to: a header that may be there or not would let users write it
 // themselves. The header is read off the socket before TLS and HTTP see it, to its last
 // byte and no further, so that nothing is wrapped around the socket: from there on the

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/transport/memnet"
 	"github.com/ushercluster/usher/transport/rawio"
 )

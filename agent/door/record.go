@@ -5,16 +5,16 @@ import (
 	"net/http"
 	"net/netip"
 
-	"github.com/ushercluster/usher/agent/access"
+	"github.com/ushercluster/usher/agent/auth/audit"
 )
 
 // The door that signs a user in or refuses one tells Config.Record of it, and the owner of a session of documents that are
 // opened in it: the first time that its engine answers for one.
 
 // record tells what became of a user at this door.
-func (x *exchange) record(kind access.Kind, user, reason string) {
+func (x *exchange) record(kind audit.Kind, user, reason string) {
 	if x.d.cfg.Record != nil {
-		x.d.cfg.Record(access.Record{
+		x.d.cfg.Record(audit.Record{
 			Kind: kind, User: user, Document: x.document, Application: x.set.Application.Name, Client: string(x.req.client.addr.text), Reason: reason,
 		})
 	}
@@ -29,8 +29,8 @@ func (d *Door) recordOpening(r *row, document string) {
 	if !first || d.cfg.Record == nil {
 		return
 	}
-	a := access.Record{
-		Kind: access.Opened, User: user, Document: document, Application: d.settings().OfEngine(r.engine.Name()).Application.Name, Session: r.id.Short(),
+	a := audit.Record{
+		Kind: audit.Opened, User: user, Document: document, Application: d.settings().OfEngine(r.engine.Name()).Application.Name, Session: r.id.Short(),
 	}
 	if client.IsValid() {
 		a.Client = client.String()

@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/grant"
 )
 
 // records are what doors told.
@@ -23,10 +23,10 @@ type records struct {
 
 // at keeps what a node's door tells.
 func (l *records) at(nd *node, c *Config) {
-	c.Record = func(r access.Record) {
+	c.Record = func(r audit.Record) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if r.Client != "10.9.0.1" || (r.Session == "") != (r.Kind != access.Opened) {
+		if r.Client != "10.9.0.1" || (r.Session == "") != (r.Kind != audit.Opened) {
 			l.rows = append(l.rows, fmt.Sprintf("%+v", r))
 		}
 		l.rows = append(l.rows, strings.Join(strings.Fields(fmt.Sprint(nd.name, " ", r.Kind, " ", r.User, " ", r.Document, " ", r.Reason)), " "))

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/serve"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
 // redirectIdle is short: a browser asks here once.

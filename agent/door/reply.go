@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // reply is the way back to whoever asked: a user, or the door of another agent.

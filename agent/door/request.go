@@ -4,9 +4,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/portal"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // request is what the door understands of a request. It is read once, from the head that http1

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // Engines that do not know where their users are name their own address in redirects, and set cookies for their own host. The agent

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/saml"
-	"github.com/ushercluster/usher/agent/saml/samltest"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/auth/saml"
+	"github.com/ushercluster/usher/agent/auth/saml/samltest"
 )
 
 const samlPath = "/usher/sign-in/callback"

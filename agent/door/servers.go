@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/h2"
-	"github.com/ushercluster/usher/agent/door/http1"
-	"github.com/ushercluster/usher/agent/door/serve"
-	"github.com/ushercluster/usher/agent/door/trunk"
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
+	"github.com/ushercluster/usher/agent/wire/trunk"
 )
 
 // Limits of a request's head.

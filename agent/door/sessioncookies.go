@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
+	"github.com/ushercluster/usher/agent/auth/cookie"
 )
 
 // Names of our cookies: "usher" in cleartext. Over TLS there are two that say the same, with the prefix that

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/figures"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -130,8 +130,8 @@ type Counters struct {
 }
 
 // Answered is what users got since Open.
-func (d *Door) Answered() figures.Count {
-	return figures.Count{Answers: d.metrics.total.answers.Times(), Failures: d.metrics.total.failures.Load()}
+func (d *Door) Answered() stats.Count {
+	return stats.Count{Answers: d.metrics.total.answers.Times(), Failures: d.metrics.total.failures.Load()}
 }
 
 // Users counts the different users with sessions on engines beside this agent. Who is not known counts once for each session.

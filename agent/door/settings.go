@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ushercluster/usher/agent/branding"
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/circuit"
-	"github.com/ushercluster/usher/agent/grant"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/document"
 )
 
 // Scope says what a session is bound by.

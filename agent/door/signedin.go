@@ -3,7 +3,7 @@ package door
 import (
 	"slices"
 
-	"github.com/ushercluster/usher/agent/locale"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/placement"
 )
 

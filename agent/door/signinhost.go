@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // SignInSettings are in place of UserSettings where the door has its users sign in. Who is signed in, a sealed cookie says:

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
 // TestForwardedHostIsAHost: who is signed in is told to the host that a request is for, and some proxies pass on whatever users write

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/locale"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/locale"
 )
 
 var signOutPage = &page{Heading: "Sign out?", Text: "What you have not saved in the application is lost.", Button: "Sign out"}

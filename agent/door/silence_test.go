@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // An engine that thinks within its answer is waited for, whatever the answer is like; its user is

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/serve"
+	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
 // SetServing says whether the status page calls this door healthy, so that load

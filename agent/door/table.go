@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/access"
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/door/cookie"
-	"github.com/ushercluster/usher/agent/door/pass"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
 // Tickets sign users in by Kerberos, without a question: browsers in a domain have tickets.
@@ -160,7 +160,7 @@ func (x *exchange) ticketRefused(err error) {
 	if !errors.As(err, &e) || e.Kind == account.Unreachable {
 		return
 	}
-	x.record(access.Refused, e.User, problemTicket.Code)
+	x.record(audit.Refused, e.User, problemTicket.Code)
 	if e.Kind == account.NotAllowed {
 		x.tellNoGroups(e.User)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
+	"github.com/ushercluster/usher/agent/auth/account"
 )
 
 // fakeTickets takes "ada 1" for the first ticket of ada.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/branding"
+	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // Identify tells who is asking by the value of the field that Settings.User names, and

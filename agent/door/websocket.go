@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/tunnel"
-	"github.com/ushercluster/usher/agent/door/upstream"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/upstream"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // workMeter measures the work of one engine, in Unix nanoseconds. A request is work from when it has been sent until its response

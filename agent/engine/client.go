@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/charset"
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/rawio"
 )

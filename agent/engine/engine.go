@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine/process"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/http1"
+	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // Engines that speak HTTP/2 alone, such as gRPC servers, have the schemes h2c and h2. Whoever talks to one gets a connection in

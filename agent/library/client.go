@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm/peer"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ushercluster/usher/agent/durable"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"

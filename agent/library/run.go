@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/folder"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
 

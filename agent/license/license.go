@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/ushercluster/usher/agent/charset"
+	"github.com/ushercluster/usher/agent/base/charset"
 )
 
 // MaxBytes bounds a license file, both as it was read and in its canonical form.

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/account"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/kerberos"
+	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/kerberos"
-	"github.com/ushercluster/usher/agent/ldap"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ushercluster/usher/agent/account"
-	"github.com/ushercluster/usher/agent/ldap"
-	"github.com/ushercluster/usher/agent/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/assertion"
+	"github.com/ushercluster/usher/agent/auth/assertion"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 )
 

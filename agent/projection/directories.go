@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/ushercluster/usher/agent/internal/cadence"
-	"github.com/ushercluster/usher/agent/ldap"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/internal/egress"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/internal/egress"
+	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/transport"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/auth/forwardauth"
+	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/forwardauth"
-	"github.com/ushercluster/usher/agent/user"
 	"github.com/ushercluster/usher/fsm"
 )
 

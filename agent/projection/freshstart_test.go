@@ -25,15 +25,15 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/auth/kerberos"
+	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/internal/egress"
-	"github.com/ushercluster/usher/agent/kerberos"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/node"
-	"github.com/ushercluster/usher/agent/testtier"
-	"github.com/ushercluster/usher/agent/vault"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -48,10 +48,10 @@ type world struct {
 	rng       *rand.Rand
 	state     *fsm.FSM
 	now       time.Time
-	sealKey   identity.SealKey
-	dataKeys  []identity.DataKey // by ID minus one
-	withheld  bool               // the node has no usable copy of the newest data key yet
-	delay     time.Duration      // until a connection fails; only for tests in fake time
+	sealKey   pki.SealKey
+	dataKeys  []pki.DataKey // by ID minus one
+	withheld  bool          // the node has no usable copy of the newest data key yet
+	delay     time.Duration // until a connection fails; only for tests in fake time
 	probes    []string
 	serial    uint64
 	history   []string
@@ -60,13 +60,13 @@ type world struct {
 func newWorld(t *testing.T, seed uint64) *world {
 	t.Helper()
 	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 0)), state: fsm.New(fsm.Options{}), now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
-	w.sealKey = must(identity.NewSealKey(crand.Reader))
+	w.sealKey = must(pki.NewSealKey(crand.Reader))
 	w.probes = []string{"Ada", "shiny", "Bearer " + signedToken(0), signedToken(1)}
 	w.mustApply(&fsm.InitCluster{UUID: "1", Name: "test", Node: fsm.Node{
 		ID: testNode, Name: "n1", Class: peer.ClassServer, Weight: peer.DefaultWeight, Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel,
 		Engines: []string{"builtin", "shiny"},
 	}})
-	w.dataKeys = []identity.DataKey{must(identity.NewDataKey(crand.Reader))}
+	w.dataKeys = []pki.DataKey{must(pki.NewDataKey(crand.Reader))}
 	w.mustApply(w.wrapNewest())
 	return w
 }
@@ -369,7 +369,7 @@ func (w *world) userToken() fsm.Command {
 	if all := w.View().UserTokens(); len(all) > 0 && pick(w, true, false) {
 		return &fsm.RevokeUserToken{ID: pick(w, all...).ID}
 	}
-	_, id, hash, err := identity.NewUserToken(bytes.NewReader(bytes.Repeat(fmt.Append(nil, w.serial, "."), 64)))
+	_, id, hash, err := pki.NewUserToken(bytes.NewReader(bytes.Repeat(fmt.Append(nil, w.serial, "."), 64)))
 	must(0, err)
 	return &fsm.CreateUserToken{Token: fsm.UserToken{ID: id, Hash: hash[:], User: "Ada", Application: fsm.DefaultApplication, Expires: fsm.StampOf(w.now.Add(time.Hour))}}
 }
@@ -400,13 +400,13 @@ func (w *world) nextDataKey() fsm.Command {
 	if w.withheld = !w.withheld; !w.withheld {
 		return w.wrapNewest()
 	}
-	w.dataKeys = append(w.dataKeys, must(identity.NewDataKey(crand.Reader)))
+	w.dataKeys = append(w.dataKeys, must(pki.NewDataKey(crand.Reader)))
 	return &fsm.PutDataKey{KeyID: uint64(len(w.dataKeys)), Wraps: []fsm.Wrap{{Node: testNode, Sealed: []byte("not yet")}}}
 }
 
 func (w *world) wrapNewest() fsm.Command {
 	id := uint64(len(w.dataKeys))
-	return &fsm.PutDataKey{KeyID: id, Wraps: []fsm.Wrap{{Node: testNode, Sealed: must(identity.Wrap(w.sealKey.Public(), w.dataKeys[id-1], vault.WrapInfo(id)))}}}
+	return &fsm.PutDataKey{KeyID: id, Wraps: []fsm.Wrap{{Node: testNode, Sealed: must(pki.Wrap(w.sealKey.Public(), w.dataKeys[id-1], vault.WrapInfo(id)))}}}
 }
 
 func (w *world) seal(name string, plain []byte) (keyID uint64, sealed []byte) {

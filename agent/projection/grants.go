@@ -3,9 +3,9 @@ package projection
 import (
 	"slices"
 
-	"github.com/ushercluster/usher/agent/document"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/user"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/user"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -3,7 +3,7 @@ package projection
 import (
 	"testing"
 
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -11,12 +11,12 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/grant"
+	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/library/folder"
-	"github.com/ushercluster/usher/agent/portal"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"

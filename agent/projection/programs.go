@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/grant"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/user"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -52,7 +52,7 @@ func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
 
 // checkUserToken finds the row of a token that counts at an application.
 func checkUserToken(v fsm.View, token, application string, now time.Time) (*fsm.UserToken, error) {
-	id, hash, err := identity.ParseUserToken(token)
+	id, hash, err := pki.ParseUserToken(token)
 	if err != nil {
 		return nil, err
 	}

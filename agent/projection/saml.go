@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/saml"
+	"github.com/ushercluster/usher/agent/auth/saml"
 	"github.com/ushercluster/usher/fsm"
 )
 

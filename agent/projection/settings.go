@@ -10,16 +10,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/assertion"
-	"github.com/ushercluster/usher/agent/branding"
-	"github.com/ushercluster/usher/agent/document"
+	"github.com/ushercluster/usher/agent/auth/assertion"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/license"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/account"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/door/pass"
-	"github.com/ushercluster/usher/agent/ldap"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/user"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/user"
 	"github.com/ushercluster/usher/fsm"
 )
 

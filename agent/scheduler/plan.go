@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ushercluster/usher/agent/document"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )

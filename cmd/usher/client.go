@@ -14,9 +14,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // connect makes a client for the admin API that the command line selects.
@@ -129,13 +129,13 @@ func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, 
 	default:
 		where = file
 	}
-	text, err := identity.ReadSecret(c.String("token-file"), value, p.stdinReader(ctx))
-	if errors.Is(err, identity.ErrNoSecret) {
+	text, err := pki.ReadSecret(c.String("token-file"), value, p.stdinReader(ctx))
+	if errors.Is(err, pki.ErrNoSecret) {
 		if !own {
 			return "", nil
 		}
 		where = filepath.Join(p.ownConfig(c).DataDir, datadir.AdminToken)
-		text, err = identity.ReadSecret(where, "", nil)
+		text, err = pki.ReadSecret(where, "", nil)
 		if err != nil {
 			return "", nil // missing or not readable
 		}
@@ -143,7 +143,7 @@ func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, 
 	if err != nil {
 		return "", &failure{exitDenied, fmt.Errorf("API token: %w", err), "give the file of an API token with --token-file, or set USHER_TOKEN"}
 	}
-	if _, err := identity.ParseAPIToken(text); err != nil {
+	if _, err := pki.ParseAPIToken(text); err != nil {
 		return "", &failure{exitDenied, fmt.Errorf("API token in %s: %w", where, err), "copy the token again, or create one on a node with usher token create"}
 	}
 	return text, nil

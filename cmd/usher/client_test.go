@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
 // socketAt serves the API on a Unix socket.

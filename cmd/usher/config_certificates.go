@@ -6,8 +6,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/keypair"
+	"github.com/ushercluster/usher/agent/base/keypair"
+	"github.com/ushercluster/usher/agent/node/config"
 )
 
 // checkCertificates reads those that are on this machine: the configuration may be for another one.

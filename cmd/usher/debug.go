@@ -18,10 +18,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/examiner"
-	"github.com/ushercluster/usher/agent/scrub"
+	"github.com/ushercluster/usher/agent/base/scrub"
+	"github.com/ushercluster/usher/agent/node/config"
 )
 
 func (p *program) debugCommand() *cli.Command {

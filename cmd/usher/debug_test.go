@@ -18,9 +18,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/doctor"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // unpacked returns the files of a bundle.
@@ -235,9 +235,9 @@ func testDebugInterrupted(t *testing.T) {
 func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 	planted := map[string]string{}
 	random := bytes.NewReader(bytes.Repeat([]byte("0123456789abcdefghijklmnopqrstuvwxyz"), 100))
-	token, err1 := identity.NewAPIToken(random)
-	join, err2 := identity.NewJoinToken(random, [32]byte{1})
-	recovery, err3 := identity.NewRecoveryKey(random)
+	token, err1 := pki.NewAPIToken(random)
+	join, err2 := pki.NewJoinToken(random, [32]byte{1})
+	recovery, err3 := pki.NewRecoveryKey(random)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}

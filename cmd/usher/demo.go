@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/durable"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

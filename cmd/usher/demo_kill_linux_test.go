@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // These tests run the whole program, not stubs, and kill it at certain moments. Only Linux

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // goRunDemo is a demonstration that was started as go run starts one: from an executable in a work directory, by a

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/oidc"
-	"github.com/ushercluster/usher/agent/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 )
 
 // With --sign-in the process of the demonstration also has what a company has beside its cluster:

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
 // page is what a browser shows.

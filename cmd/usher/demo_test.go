@@ -24,9 +24,9 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -254,7 +254,7 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 }
 
 func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
-	locked := fmt.Errorf("open: %w", &identity.LockedError{})
+	locked := fmt.Errorf("open: %w", &pki.LockedError{})
 	for name, c := range map[string]struct {
 		dir     string
 		err     error

@@ -9,11 +9,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
+	"github.com/ushercluster/usher/agent/admin/doctor/probe"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/doctor"
-	"github.com/ushercluster/usher/agent/doctor/probe"
-	"github.com/ushercluster/usher/agent/examiner"
+	"github.com/ushercluster/usher/agent/node/config"
 )
 
 func (p *program) doctorCommand() *cli.Command {

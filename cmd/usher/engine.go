@@ -11,9 +11,9 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine/builtin"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/node/config"
 )
 
 func (p *program) engineCommand() *cli.Command {

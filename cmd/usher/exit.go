@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // Exit codes. They are part of the interface: see --help.
@@ -79,7 +79,7 @@ func (p *program) report(err error) int {
 func explain(err error) *failure {
 	var f *failure
 	var problem *api.Problem
-	var refused *identity.JoinError
+	var refused *pki.JoinError
 	var problems config.Problems
 	switch {
 	case errors.Is(err, errInterrupted):

@@ -20,9 +20,9 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
 

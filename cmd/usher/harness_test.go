@@ -22,9 +22,9 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -224,14 +224,14 @@ func (m *fakeMachine) Init(_ context.Context, cfg config.Config, name string, _ 
 	return r, m.err
 }
 
-func (m *fakeMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (identity.JoinAnswer, error) {
+func (m *fakeMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error) {
 	m.cfg = cfg
 	m.joined = append(m.joined, o)
 	o.Progress("asking 10.0.0.1:14747")
 	if m.joining != nil {
-		return identity.JoinAnswer{}, m.joining(ctx)
+		return pki.JoinAnswer{}, m.joining(ctx)
 	}
-	return identity.JoinAnswer{ClusterID: "c", ClusterName: "prod", NodeName: cfg.Node.Name, Contacts: []string{"10.0.0.1:14747"}}, m.err
+	return pki.JoinAnswer{ClusterID: "c", ClusterName: "prod", NodeName: cfg.Node.Name, Contacts: []string{"10.0.0.1:14747"}}, m.err
 }
 
 func (m *fakeMachine) Open(cfg config.Config, _ agent.Options) (runningAgent, error) {
@@ -263,7 +263,7 @@ func (m *fakeMachine) Purge(dir string) error {
 	defer m.mu.Unlock()
 	if m.held > 0 {
 		m.held--
-		return &identity.LockedError{Path: dir, PID: 7}
+		return &pki.LockedError{Path: dir, PID: 7}
 	}
 	m.purged = dir
 	return nil

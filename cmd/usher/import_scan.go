@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/charset"
-	"github.com/ushercluster/usher/agent/qlikview"
+	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qlikview"
 )
 
 // scripts are the kinds of files in which a directory is searched for names of shares: scripts of documents, what reloads

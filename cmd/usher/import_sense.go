@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/qliksense"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/rules"
+	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 

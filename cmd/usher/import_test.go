@@ -38,7 +38,7 @@ func TestImportGolden(t *testing.T) {
 		}},
 		{"shares", []string{"--config", "testdata/qlikview-shares.xml", "--scan", "testdata/scripts", "--dry-run"}, func(a *fakeAPI) { a.fillLibraries() }},
 		{"scan-absent", []string{"--config", "testdata/qlikview.xml", "--scan", "testdata/absent", "--dry-run"}, none},
-		{"header", []string{"--config", "../../agent/qlikview/testdata/header.xml", "--yes"}, func(a *fakeAPI) {
+		{"header", []string{"--config", "internal/migrate/qlikview/testdata/header.xml", "--yes"}, func(a *fakeAPI) {
 			a.on("GET /v1/settings/user.source", api.Setting{Key: "user.source", Value: "none"})
 			a.on("GET /v1/settings/user.header", api.Setting{Key: "user.header", Value: "X-Forwarded-User"})
 			a.on("PUT /v1/settings/user.source", api.Setting{Key: "user.source", Value: "header"})

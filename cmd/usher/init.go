@@ -13,11 +13,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler"
-	"github.com/ushercluster/usher/agent/setup"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -185,7 +185,7 @@ func initFailure(cfg config.Config, err error) error {
 		return failed("stop the agent, or name another directory with --data-dir", "%w", err)
 	case errors.Is(err, config.ErrAdvertise):
 		return permanent("give --advertise ADDRESS", "%w", err)
-	case isPermanent(err) && !errors.Is(err, identity.ErrHasIdentity):
+	case isPermanent(err) && !errors.Is(err, pki.ErrHasIdentity):
 		return permanent("correct that, or name another directory with --data-dir", "%w", err)
 	case isPermanent(err):
 		return permanent("start the existing node with usher agent, or name another directory with --data-dir", "%w", err)
@@ -205,7 +205,7 @@ func saveAdminToken(dataDir, token string) (string, error) {
 		return "", fmt.Errorf("save admin token: %w", err)
 	}
 	_, err = f.WriteString(token + "\n")
-	if err := errors.Join(err, f.Sync(), f.Close(), identity.ChownToOwner(dataDir)); err != nil {
+	if err := errors.Join(err, f.Sync(), f.Close(), pki.ChownToOwner(dataDir)); err != nil {
 		return "", fmt.Errorf("save admin token: %w", err)
 	}
 	return path, nil

@@ -13,15 +13,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func sampleToken(t *testing.T) string {
 	t.Helper()
-	token, err := identity.NewAPIToken(rand.Reader)
+	token, err := pki.NewAPIToken(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,17 +83,17 @@ func TestLocalFailures(t *testing.T) {
 		code int
 		want string // in stderr
 	}{
-		{"init twice", fmt.Errorf("%w: %w", config.ErrPermanent, identity.ErrHasIdentity), false, nil, []string{"init"}, exitPermanent, "next: start the existing node"},
+		{"init twice", fmt.Errorf("%w: %w", config.ErrPermanent, pki.ErrHasIdentity), false, nil, []string{"init"}, exitPermanent, "next: start the existing node"},
 		{"init, a directory that others may read", perm("mode 0777"), false, nil, []string{"init"}, exitPermanent, "next: correct that"},
 		{"init, full disk", fmt.Errorf("open raft log: %w", syscall.ENOSPC), false, nil, []string{"init"}, exitFailed, "next: make room"},
 		{"init, bad name", nil, false, nil, []string{"init", "--cluster-name", "A B"}, exitUsage, "cannot be a cluster's name"},
 		{"init, ambiguous address", fmt.Errorf("%w: two", config.ErrAdvertise), false, nil, []string{"init"}, exitPermanent, "next: give --advertise"},
-		{"init, agent runs", &identity.LockedError{Path: "x", PID: 1}, false, nil, []string{"init"}, exitFailed, "next: stop the agent"},
+		{"init, agent runs", &pki.LockedError{Path: "x", PID: 1}, false, nil, []string{"init"}, exitFailed, "next: stop the agent"},
 		{"init, bad flag value", nil, false, nil, []string{"init", "--bind", "14747"}, exitPermanent, "--bind: cluster.bind: \"14747\" is not a valid address\nnext: "},
 		{"join, node there", nil, true, nil, []string{"join", "10.0.0.1"}, exitPermanent, "there is already a node"},
 		{"join, no token", nil, false, nil, []string{"join", "10.0.0.1"}, exitPermanent, "next: create one on a node"},
-		{"join, refused", &identity.JoinError{Code: identity.JoinExpired, Message: "expired", Next: "make a new one"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitFailed, "next: make a new one"},
-		{"join, no quorum", &identity.JoinError{Code: identity.JoinNoQuorum, Message: "no quorum"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitNoQuorum, "no quorum"},
+		{"join, refused", &pki.JoinError{Code: pki.JoinExpired, Message: "expired", Next: "make a new one"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitFailed, "next: make a new one"},
+		{"join, no quorum", &pki.JoinError{Code: pki.JoinNoQuorum, Message: "no quorum"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitNoQuorum, "no quorum"},
 		{"join, bad contact", nil, false, nil, []string{"join", "http://x"}, exitPermanent, "is not a valid address"},
 		{"agent, no node", nil, false, nil, []string{"agent"}, exitPermanent, "next: make a cluster with usher init"},
 		{"agent, no token", nil, false, nil, []string{"agent", "--join", "10.0.0.1"}, exitPermanent, "there is no join token"},

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/doctor"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // installed writes the configuration of an installation, whose node is in dir.
@@ -26,7 +26,7 @@ func (f *fixture) installed(t *testing.T, more string) (dir string) {
 
 // What an operator types in an emergency works on the node that the service runs.
 func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
-	key, err := identity.NewRecoveryKey(rand.Reader)
+	key, err := pki.NewRecoveryKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}

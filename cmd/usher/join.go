@@ -6,9 +6,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func (p *program) joinCommand() *cli.Command {
@@ -69,12 +69,12 @@ func (p *program) joinRun(c *cli.Context) error {
 }
 
 // join finds the token and joins.
-func (p *program) join(ctx context.Context, cfg config.Config, say func(string)) (identity.JoinAnswer, error) {
+func (p *program) join(ctx context.Context, cfg config.Config, say func(string)) (pki.JoinAnswer, error) {
 	ctx, cancel := p.untilSignal(ctx)
 	defer cancel()
 	token, err := p.joinToken(ctx, cfg)
 	if err != nil {
-		return identity.JoinAnswer{}, err
+		return pki.JoinAnswer{}, err
 	}
 	return p.machine.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: p.now, Progress: say})
 }
@@ -82,8 +82,8 @@ func (p *program) join(ctx context.Context, cfg config.Config, say func(string))
 func (p *program) joinToken(ctx context.Context, cfg config.Config) (string, error) {
 	const next = "create one on a node of the cluster with usher join-token create, and set USHER_JOIN_TOKEN or --join-token-file"
 	value, _ := p.env("USHER_JOIN_TOKEN")
-	token, err := identity.ReadSecret(cfg.Cluster.JoinTokenFile, value, p.stdinReader(ctx))
-	if errors.Is(err, identity.ErrNoSecret) {
+	token, err := pki.ReadSecret(cfg.Cluster.JoinTokenFile, value, p.stdinReader(ctx))
+	if errors.Is(err, pki.ErrNoSecret) {
 		return "", permanent(next, "there is no join token")
 	}
 	if err != nil {
@@ -93,10 +93,10 @@ func (p *program) joinToken(ctx context.Context, cfg config.Config) (string, err
 }
 
 // joinFailure finds the exit code and next step for a refused join.
-func joinFailure(err error, refused *identity.JoinError) *failure {
+func joinFailure(err error, refused *pki.JoinError) *failure {
 	f := &failure{exitFailed, err, refused.Next}
 	switch {
-	case refused.Code == identity.JoinNoQuorum:
+	case refused.Code == pki.JoinNoQuorum:
 		f.code = exitNoQuorum
 	case isPermanent(err):
 		f.code = exitPermanent

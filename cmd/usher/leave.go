@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/node/config"
 )
 
 func (p *program) leaveCommand() *cli.Command {

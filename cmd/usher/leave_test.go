@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func TestLeave(t *testing.T) {
@@ -65,7 +65,7 @@ func TestLeave(t *testing.T) {
 // people keep, and no others.
 func TestPurgeLeavesOtherFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	d, err := identity.OpenDir(dir)
+	d, err := pki.OpenDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

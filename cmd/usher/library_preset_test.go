@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/rules"
 )
 
 func TestPresetLibraries(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/license"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // licenseCommands are those about the license as a whole.
@@ -75,7 +75,7 @@ func (c *call) licenseSpec() (api.LicenseSpec, error) {
 			return s, usage("leave one of them out", "--control-file, --control and FILE cannot all be read")
 		}
 		var err error
-		if s.Control, err = identity.ReadSecret(file, "", c.stdinReader(c.ctx)); err != nil {
+		if s.Control, err = pki.ReadSecret(file, "", c.stdinReader(c.ctx)); err != nil {
 			return s, failed("name the file that holds the control number", "control number: %w", err)
 		}
 	}

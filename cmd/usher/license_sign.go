@@ -5,8 +5,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/identity"
 	"github.com/ushercluster/usher/agent/license"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func (p *program) licenseKeygenCommand() *cli.Command {
@@ -120,7 +120,7 @@ func (p *program) licenseKey(c *cli.Context) (string, error) {
 	}
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
-	private, err := identity.ReadSecret(file, "", p.stdinReader(ctx))
+	private, err := pki.ReadSecret(file, "", p.stdinReader(ctx))
 	if err == nil {
 		_, err = license.PublicOf(private)
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/doctor"
 )
 
 func TestJoinTokenOnAnInstalledMachine(t *testing.T) {

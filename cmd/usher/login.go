@@ -20,7 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/durable"
+	"github.com/ushercluster/usher/agent/base/durable"
 )
 
 // login is what usher login has left for the commands that follow: where they go, and by which token.

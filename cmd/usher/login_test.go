@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func TestLogin(t *testing.T) {
@@ -123,7 +123,7 @@ func TestBrokenLogin(t *testing.T) {
 	if code, _, said := f.do("status", "--address", "unix:"+socket); code != 0 {
 		t.Errorf("by the socket: %d %s", code, said)
 	}
-	token, err := identity.NewAPIToken(rand.Reader)
+	token, err := pki.NewAPIToken(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}

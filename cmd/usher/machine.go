@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -23,7 +23,7 @@ import (
 type machine interface {
 	HasIdentity(dataDir string) (bool, error)
 	Init(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error)
-	Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (identity.JoinAnswer, error)
+	Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error)
 	Open(cfg config.Config, o agent.Options) (runningAgent, error)
 	Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error)
 	Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error)
@@ -47,12 +47,12 @@ type systemMachine struct{ version string }
 
 // givingFiles does work on a data directory as root may do it for another user.
 func givingFiles[T any](dataDir string, work func() (T, error)) (T, error) {
-	if err := identity.CreateAsOwner(dataDir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	if err := pki.CreateAsOwner(dataDir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		var none T
 		return none, err
 	}
 	v, err := work()
-	return v, errors.Join(err, identity.ChownToOwner(dataDir)) // what root made there before
+	return v, errors.Join(err, pki.ChownToOwner(dataDir)) // what root made there before
 }
 
 func (systemMachine) HasIdentity(dataDir string) (bool, error) { return setup.HasIdentity(dataDir) }
@@ -61,9 +61,9 @@ func (systemMachine) Init(ctx context.Context, cfg config.Config, clusterName st
 	return givingFiles(cfg.DataDir, func() (setup.InitResult, error) { return setup.Init(ctx, cfg, clusterName, now) })
 }
 
-func (m systemMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (identity.JoinAnswer, error) {
+func (m systemMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error) {
 	o.Version = m.version
-	return givingFiles(cfg.DataDir, func() (identity.JoinAnswer, error) { return setup.Join(ctx, cfg, o) })
+	return givingFiles(cfg.DataDir, func() (pki.JoinAnswer, error) { return setup.Join(ctx, cfg, o) })
 }
 
 func (m systemMachine) Open(cfg config.Config, o agent.Options) (runningAgent, error) {
@@ -86,7 +86,7 @@ func (systemMachine) Recover(ctx context.Context, cfg config.Config, o setup.Rec
 }
 
 func (systemMachine) NodeID(dataDir string) (peer.ID, error) {
-	dir, err := identity.OpenDir(dataDir)
+	dir, err := pki.OpenDir(dataDir)
 	if err != nil {
 		return "", err
 	}
@@ -100,7 +100,7 @@ func (systemMachine) Purge(dataDir string) error {
 	if _, err := os.Stat(dataDir); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	dir, err := identity.OpenDir(dataDir)
+	dir, err := pki.OpenDir(dataDir)
 	if err != nil {
 		return err
 	}
@@ -155,6 +155,6 @@ func portForbidden(err error) bool {
 
 // isLocked reports whether an agent is running on the data directory.
 func isLocked(err error) bool {
-	var locked *identity.LockedError
+	var locked *pki.LockedError
 	return errors.As(err, &locked)
 }

@@ -25,8 +25,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
 func main() {

@@ -5,8 +5,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/charset"
-	"github.com/ushercluster/usher/agent/yamlfile"
+	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
 )
 
 // otherFile is the error for a file that is no configuration, but one that another command reads and checks;

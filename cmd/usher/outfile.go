@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/durable"
+	"github.com/ushercluster/usher/agent/base/durable"
 )
 
 // progressWriter reports how many bytes were written.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/datadir"
+	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
 // The last file that root's init writes also belongs to the agent's user.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/branding"
+	"github.com/ushercluster/usher/agent/door/branding"
 )
 
 // maxPictureFile is more than any picture may have: whoever names a larger one hears what is possible.

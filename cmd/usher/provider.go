@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 // Kinds of providers beside OpenID Connect. With ldap and local, the door takes passwords.
@@ -131,7 +131,7 @@ func (c *call) providerChange(s *api.ProviderChange) error {
 	s.KeytabRC4, s.NoKeytab = c.cli.Bool("keytab-rc4"), c.cli.IsSet("keytab") && c.cli.String("keytab") == ""
 	if file := c.cli.String("secret-file"); file != "" {
 		var err error
-		s.Secret, err = identity.ReadSecret(file, "", c.stdinReader(c.ctx))
+		s.Secret, err = pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 		return err
 	}
 	return nil

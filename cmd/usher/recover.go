@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func (p *program) recoverCommand() *cli.Command {
@@ -141,7 +141,7 @@ func yesNo(b bool) string {
 
 func (p *program) recoverFailure(dir string, r setup.Recovery, err error) error {
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && r.Node == "", errors.Is(err, identity.ErrNoIdentity):
+	case errors.Is(err, fs.ErrNotExist) && r.Node == "", errors.Is(err, pki.ErrNoIdentity):
 		return permanent("name the agent's own directory with --data-dir, or its configuration with --config", "%s: %w", dir, err)
 	case isLocked(err):
 		return failed("stop the agent on this machine first", "%w", err)

@@ -17,8 +17,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine/builtin"
-	"github.com/ushercluster/usher/agent/testtier"
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func (p *program) secretCommand() *cli.Command {
@@ -35,7 +35,7 @@ func (c *call) secretSet() error {
 	if file == "" {
 		return usage("write the value to a file, and use --file FILE", "--file is missing: everybody on this machine could see a value on the command line")
 	}
-	value, err := identity.ReadSecret(file, "", c.stdinReader(c.ctx))
+	value, err := pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 	if err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/yamlfile"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -116,7 +116,7 @@ func (c *call) settingFile(file string) (string, error) {
 	if s, err := c.api.Setting(c.ctx, c.arg(0), api.Stale()); err == nil && s.Type == string(fsm.TypePicture) {
 		return c.readLogo(file)
 	}
-	return identity.ReadSecret(file, "", c.stdinReader(c.ctx))
+	return pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 }
 
 func (c *call) settingUnset() error {

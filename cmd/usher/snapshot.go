@@ -16,9 +16,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/backup"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/snapshot"
+	"github.com/ushercluster/usher/agent/cluster/backup"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func (p *program) snapshotCommand() *cli.Command {
@@ -53,14 +53,14 @@ func recoveryKeyFlag() cli.Flag {
 	return stringFlag("recovery-key-file", "FILE", "file that holds the recovery key, - for standard input [$USHER_RECOVERY_KEY holds the key itself]")
 }
 
-// recoveryKey finds the key; identity.ErrNoSecret if none was given.
-func (p *program) recoveryKey(ctx context.Context, c *cli.Context) (identity.RecoveryKey, error) {
+// recoveryKey finds the key; pki.ErrNoSecret if none was given.
+func (p *program) recoveryKey(ctx context.Context, c *cli.Context) (pki.RecoveryKey, error) {
 	value, _ := p.env("USHER_RECOVERY_KEY")
-	text, err := identity.ReadSecret(c.String("recovery-key-file"), value, p.stdinReader(ctx))
-	if errors.Is(err, identity.ErrNoSecret) {
-		return identity.RecoveryKey{}, err
+	text, err := pki.ReadSecret(c.String("recovery-key-file"), value, p.stdinReader(ctx))
+	if errors.Is(err, pki.ErrNoSecret) {
+		return pki.RecoveryKey{}, err
 	} else if err != nil {
-		return identity.RecoveryKey{}, failed("name the file that holds what usher init printed, and that you may read", "%w", err)
+		return pki.RecoveryKey{}, failed("name the file that holds what usher init printed, and that you may read", "%w", err)
 	}
 	if strings.HasPrefix(text, "{") { // the whole output of usher init --output json
 		var printed initAnswer
@@ -68,16 +68,16 @@ func (p *program) recoveryKey(ctx context.Context, c *cli.Context) (identity.Rec
 			text = printed.RecoveryKey
 		}
 	}
-	key, err := identity.ParseRecoveryKey(text)
+	key, err := pki.ParseRecoveryKey(text)
 	if err != nil {
 		return key, failed("type it as usher init printed it: 12 groups of 5 characters", "%w", err)
 	}
 	return key, nil
 }
 
-func (p *program) mustRecoveryKey(ctx context.Context, c *cli.Context) (identity.RecoveryKey, error) {
+func (p *program) mustRecoveryKey(ctx context.Context, c *cli.Context) (pki.RecoveryKey, error) {
 	key, err := p.recoveryKey(ctx, c)
-	if errors.Is(err, identity.ErrNoSecret) {
+	if errors.Is(err, pki.ErrNoSecret) {
 		return key, usage("name its file with --recovery-key-file, - for standard input, or set USHER_RECOVERY_KEY",
 			"this needs the recovery key that usher init printed")
 	}
@@ -197,7 +197,7 @@ func (p *program) snapshotInspect(c *cli.Context) error {
 	defer cancel()
 	key, err := p.recoveryKey(ctx, c)
 	with := &key
-	if errors.Is(err, identity.ErrNoSecret) {
+	if errors.Is(err, pki.ErrNoSecret) {
 		with, err = nil, nil
 	}
 	if err != nil {
@@ -219,7 +219,7 @@ func (p *program) snapshotInspect(c *cli.Context) error {
 }
 
 // inspect verifies a file; with a key it decrypts all of it.
-func (p *program) inspect(path string, key *identity.RecoveryKey) (snapshotAnswer, error) {
+func (p *program) inspect(path string, key *pki.RecoveryKey) (snapshotAnswer, error) {
 	f, err := openSnapshotFile(path)
 	if err != nil {
 		return snapshotAnswer{}, err

@@ -11,10 +11,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/setup"
-	"github.com/ushercluster/usher/agent/snapshot"
-	"github.com/ushercluster/usher/agent/taskspec"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -14,18 +14,18 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/backup"
-	"github.com/ushercluster/usher/agent/config"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/setup"
+	"github.com/ushercluster/usher/agent/cluster/backup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // saved is a snapshot as an agent sends it, and its recovery key.
-func saved(t *testing.T) ([]byte, identity.RecoveryKey) {
+func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	t.Helper()
-	key, err := identity.NewRecoveryKey(rand.Reader)
+	key, err := pki.NewRecoveryKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func saved(t *testing.T) ([]byte, identity.RecoveryKey) {
 		Version: "v0.1.0", FeatureLevel: 1, Rows: state.View().Rows(),
 	}
 	var b bytes.Buffer
-	w, err := backup.NewWriter(&b, h, rand.Reader, func(k []byte) ([]byte, error) { return identity.SealTo(key.Public(), "snapshot", k) })
+	w, err := backup.NewWriter(&b, h, rand.Reader, func(k []byte) ([]byte, error) { return pki.SealTo(key.Public(), "snapshot", k) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func saved(t *testing.T) ([]byte, identity.RecoveryKey) {
 // TestSnapshotGolden saves, inspects and restores a snapshot, in that order.
 func TestSnapshotGolden(t *testing.T) {
 	whole, key := saved(t)
-	other, err := identity.NewRecoveryKey(rand.Reader)
+	other, err := pki.NewRecoveryKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,9 +176,9 @@ func TestRecoverGolden(t *testing.T) {
 		{[]string{"recover", "--yes", "--ignore", "bi-9"}, func(m *fakeMachine) { m.err = fmt.Errorf("%w: bi-9: %w", config.ErrPermanent, setup.ErrNoOther) }},
 		{[]string{"recover", "--yes"}, func(m *fakeMachine) { m.err = setup.ErrNewerSurvivor }},
 		{[]string{"recover", "--yes"}, func(m *fakeMachine) { m.err = setup.ErrDisowned }},
-		{[]string{"recover", "--yes", "--data-dir", "/data"}, func(m *fakeMachine) { m.err, m.recovery.Recovery = identity.ErrNoIdentity, setup.Recovery{} }},
+		{[]string{"recover", "--yes", "--data-dir", "/data"}, func(m *fakeMachine) { m.err, m.recovery.Recovery = pki.ErrNoIdentity, setup.Recovery{} }},
 		{[]string{"recover", "--yes", "--data-dir", "/data"}, func(m *fakeMachine) { m.err, m.recovery.Recovery = fs.ErrNotExist, setup.Recovery{} }},
-		{[]string{"recover", "--yes"}, func(m *fakeMachine) { m.err = &identity.LockedError{Path: "/data", PID: 7} }},
+		{[]string{"recover", "--yes"}, func(m *fakeMachine) { m.err = &pki.LockedError{Path: "/data", PID: 7} }},
 		{[]string{"recover", "--yes"}, func(m *fakeMachine) { m.err = setup.ErrDamaged }},
 		{[]string{"recover", "--yes"}, func(m *fakeMachine) { m.recovery.Voters, m.recovery.Others = 1, nil }},
 		{[]string{"recover", "bi-1"}, func(*fakeMachine) {}},

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // TestLicenseOfProcesses runs three agents as processes on a license for two, kills one that is

@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/agent/scheduler/run"
-	"github.com/ushercluster/usher/agent/taskspec"
-	"github.com/ushercluster/usher/agent/yamlfile"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
 func (c *call) taskExport() error {

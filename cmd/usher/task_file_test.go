@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/taskspec"
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 )
 

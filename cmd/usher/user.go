@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
+	"github.com/ushercluster/usher/agent/node/pki"
 )
 
 func (p *program) userCommand() *cli.Command {
@@ -48,7 +48,7 @@ func (p *program) userCommand() *cli.Command {
 // newPassword is from a file, or typed twice.
 func (c *call) newPassword() (string, error) {
 	if file := c.cli.String("password-file"); file != "" {
-		return identity.ReadSecret(file, "", c.stdinReader(c.ctx))
+		return pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 	}
 	if !c.program.terminal.in {
 		return "", usage("name a file with --password-file, or - for standard input", "there is no terminal to ask for the password")

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/rules"
+	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // TestSteps runs a copy of test.sh in a tree whose scripts are stubs.

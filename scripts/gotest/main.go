@@ -3,7 +3,7 @@
 //	gotest [-run REGEXP] [-race | -shake N] [PACKAGE...]
 //
 // A skipped test is printed as SKIPPED with its reason, unless it belongs to a tier that was not selected (see
-// agent/testtier) or is only run manually, which it states with t.Skip("by hand: ...").
+// agent/base/testtier) or is only run manually, which it states with t.Skip("by hand: ...").
 //
 // With -race the tests run under the race detector, and a package is repeated if the detector itself crashes. Skipped
 // tests are not reported then, because the run without the detector accounts for them.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // TestShake: one run in eight or so fails, so that all of 1,000 pass once in 10^50 times.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func TestParseHead(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/testtier"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // verdict is what became of a bug, or of a test without one.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/ushercluster/usher/agent/consensus/disk"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 )
 
 // memoryDisk is one machine's, in memory: Raft's log, its term and vote, its snapshots. A write

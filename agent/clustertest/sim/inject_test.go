@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/consensus"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 

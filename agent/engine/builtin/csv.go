@@ -13,7 +13,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/ushercluster/usher/agent/charset"
+	"github.com/ushercluster/usher/agent/base/charset"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/logs"
 )
 
 const maxAPIBody = 64 << 10

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/base/logs"
 )
 
 //go:embed web

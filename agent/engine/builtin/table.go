@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/charset"
+	"github.com/ushercluster/usher/agent/base/charset"
 )
 
 // Table is a document in memory: columns of equal length. It is immutable.

@@ -21,7 +21,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 const (

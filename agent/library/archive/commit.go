@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/durable"
+	"github.com/ushercluster/usher/agent/base/durable"
 )
 
 // coarse is how exactly the worst file systems keep times.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 // MaxPut is how many versions Put takes at once.

@@ -9,7 +9,7 @@ import (
 	"math"
 	"os"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 // A run of a task writes files in place. Until it is over, runs/FENCE says which:

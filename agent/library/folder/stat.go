@@ -8,7 +8,7 @@ import (
 	"path"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 // Stat is the metadata that shows whether a file may have changed. Programs such as tar and rsync preserve a file's size

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 // Sweep removes past versions and promised bytes that nobody needs any more. needed is asked about all contents at once

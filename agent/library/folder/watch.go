@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 // People may write to the folder of some libraries. What they do is found by looking at it, because events get lost, and

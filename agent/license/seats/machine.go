@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/ushercluster/usher/agent/internal/clientaddr"
+	"github.com/ushercluster/usher/agent/base/clientaddr"
 	"github.com/ushercluster/usher/fsm"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/internal/cadence"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )

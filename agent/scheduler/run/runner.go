@@ -25,13 +25,13 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/config"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/logs"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/agent/scheduler/output"
-	"github.com/ushercluster/usher/agent/vault"
 	"github.com/ushercluster/usher/fsm"
 )
 

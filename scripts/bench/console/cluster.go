@@ -15,8 +15,8 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/identity"
-	"github.com/ushercluster/usher/agent/rpc"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -49,11 +49,11 @@ func newLarge(nodes, tasks int) (*large, error) {
 	for i := range nodes {
 		c.ids = append(c.ids, nodeID(i))
 	}
-	admin, err := identity.NewAPIToken(rand.Reader)
+	admin, err := pki.NewAPIToken(rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	join, err := identity.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
+	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
 	if err != nil {
 		return nil, err
 	}

@@ -23,11 +23,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/admin"
-	"github.com/ushercluster/usher/agent/console"
-	"github.com/ushercluster/usher/agent/figures"
-	"github.com/ushercluster/usher/agent/logs"
+	"github.com/ushercluster/usher/agent/admin/console"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/scrub"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/agent/scheduler"
-	"github.com/ushercluster/usher/agent/scrub"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/scripts/browser"
 	"github.com/ushercluster/usher/scripts/report"
@@ -74,7 +74,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	defer func() { err = errors.Join(err, mocks.Stop(context.WithoutCancel(ctx))) }()
 	peers := clientOf(address, c.View)
 	defer peers.Close()
-	day := figures.NewKeeper(figures.Config{Self: c.ids[0]})
+	day := stats.NewKeeper(stats.Config{Self: c.ids[0]})
 	for t := time.Now().Add(-24 * time.Hour); t.Before(time.Now()); t = t.Add(time.Minute) {
 		day.Cluster.Put(t, busyMinute(t, o.nodes))
 	}
@@ -106,8 +106,8 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 }
 
 // busyMinute are figures that differ from step to step, so that home has all its lanes at their full size.
-func busyMinute(t time.Time, nodes int) figures.Values {
-	var out figures.Values
+func busyMinute(t time.Time, nodes int) stats.Values {
+	var out stats.Values
 	for i := range out {
 		out[i] = int32(1 + (t.Unix()/600*int64(7919+i))%int64(nodes*rowsOfNode)) //nolint:gosec // below the number of sessions
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/door/cookie"
+	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 

@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 )
 
 // fakeFile is the present version of a file.

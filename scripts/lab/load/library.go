@@ -20,7 +20,7 @@ import (
 	"syscall"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/content"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 

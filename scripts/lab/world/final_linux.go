@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
-	raftdisk "github.com/ushercluster/usher/agent/consensus/disk"
+	raftdisk "github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 )
 

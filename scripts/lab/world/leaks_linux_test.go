@@ -47,9 +47,9 @@ func TestCountDescriptors(t *testing.T) {
 }
 
 func TestCountGoroutines(t *testing.T) {
-	const worker = "usher/agent/door/serve.(*workers).run(0x1)\n\tworkers.go:34\n"
+	const worker = "usher/agent/wire/serve.(*workers).run(0x1)\n\tworkers.go:34\n"
 	idle := "goroutine 1 [select]:\n" + worker
-	busy := "goroutine 2 [IO wait]:\nusher/agent/door/serve.(*Conn).run(0x2)\n\tconn.go:90\n" + worker
+	busy := "goroutine 2 [IO wait]:\nusher/agent/wire/serve.(*Conn).run(0x2)\n\tconn.go:90\n" + worker
 	other := "goroutine 3 [running]:\nmain.main()\n\tmain.go:1\n"
 	if got := countGoroutines(idle + "\n" + busy + "\n" + other); got != 2 {
 		t.Errorf("%d goroutines, want 2", got)

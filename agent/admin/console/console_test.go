@@ -1,0 +1,290 @@
+package console
+
+import (
+	"flag"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/html"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// noQuorum is the cluster when two of its servers are away from the others.
+func noQuorum() fakeAPI {
+	f := testCluster()
+	s := f["GET /v1/status"].(api.Status)
+	s.Quorum, s.Stale, s.Age, s.Central, s.Servers.Reachable = false, true, api.Duration(3*60e9), nil, 2
+	f["GET /v1/status"] = s
+	nodes := f["GET /v1/nodes"].(api.List[api.Node])
+	for i := range nodes.Items[1:4] {
+		n := &nodes.Items[i+1]
+		n.Status = peer.StatusFailed
+		f["GET /v1/nodes/"+n.Name] = *n
+	}
+	return f
+}
+
+// partOnly is who may see the documents sales alone.
+func partOnly() fakeAPI {
+	f := testCluster()
+	f["GET /v1/whoami"] = api.Whoami{Kind: "token", ID: "abcdefgh", Name: "sales-only", Role: "runner", Documents: []string{"sales"}}
+	for _, path := range []string{"status", "warnings", "license", "audit", "settings"} {
+		delete(f, "GET /v1/"+path)
+	}
+	return f
+}
+
+// viewer may change nothing.
+func viewer() fakeAPI {
+	f := testCluster()
+	f["GET /v1/whoami"] = api.Whoami{Kind: "token", ID: "abcdefgh", Role: "viewer"}
+	return f
+}
+
+// noGrants is a cluster where everybody may open everything.
+func noGrants() fakeAPI { return testCluster().with(fakeAPI{"GET /v1/grants": api.List[api.Grant]{}}) }
+
+func mayOpen() fakeAPI {
+	return testCluster().with(fakeAPI{"GET /v1/route": api.Route{Application: "default", Grant: "finance"}})
+}
+
+func mayNotOpen() fakeAPI {
+	return testCluster().with(fakeAPI{"GET /v1/route": api.Route{Application: "grafana", Refused: "this needs a grant of the document Finance1, to user:ben, to a group of theirs, or to signed-in"}})
+}
+
+// manyNodes has too many for a row each.
+func manyNodes() fakeAPI {
+	f := testCluster()
+	s := f["GET /v1/status"].(api.Status)
+	s.Counts.Nodes, s.NodesByCPU = 1000, []int{12, 80, 310, 402, 150, 40, 0, 0, 1, 3}
+	return f.with(fakeAPI{"GET /v1/status": s})
+}
+
+// changedTwice has a setting whose value before was not its default.
+func changedTwice() fakeAPI {
+	return testCluster().with(fakeAPI{"GET /v1/settings/session.idle_timeout/history": api.List[api.Audit]{Items: []api.Audit{
+		{At: ago(time.Hour), Actor: "none", Action: "setting.set", Target: "session.idle_timeout", Changes: []api.AuditChange{{Before: "20m", After: "45m"}}},
+	}}})
+}
+
+// asking is a cluster whose second node takes its time.
+func asking() fakeAPI {
+	late := []api.Ref{ref("bi2")}
+	return testCluster().with(fakeAPI{
+		"GET /v1/audit/access": api.List[api.Access]{Gathering: true, Missing: late},
+		"GET /v1/turned-away":  api.List[api.TurnedAway]{Gathering: true, Missing: late},
+		"GET /v1/snapshots":    api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Node: ref("bi1"), Name: "daily", At: ago(time.Hour), Size: 9000}}, Missing: late},
+	})
+}
+
+var refused = &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "it drains already", Next: "wait until it has no session"}
+
+// views are pages in their states.
+var views = []struct {
+	name, method, address, form string
+	api                         func() fakeAPI
+	status                      int
+}{
+	{"home", "GET", "/console/", "", testCluster, 200},
+	{"home-no-majority", "GET", "/console/", "", noQuorum, 200},
+	{"home-many", "GET", "/console/", "", manyNodes, 200},
+	{"nodes", "GET", "/console/nodes", "", testCluster, 200},
+	{"nodes-searched", "GET", "/console/nodes?search=bi&sort=-cpu&state=active", "", viewer, 200},
+	{"nodes-no-majority", "GET", "/console/nodes", "", noQuorum, 200},
+	{"node", "GET", "/console/nodes/bi2", "", testCluster, 200},
+	{"node-away", "GET", "/console/nodes/bi2", "", noQuorum, 200},
+	{"ask-drain-engine", "GET", "/console/nodes/bi2/engines/qvs/drain", "", testCluster, 200},
+	{"ask-weigh-engine-wrong", "POST", "/console/nodes/bi2/engines/qvs/weigh", "weight=heavy", testCluster, 422},
+	{"sessions", "GET", "/console/sessions?open=26085aa748002d16-user-17", "", testCluster, 200},
+	{"ask-move", "GET", "/console/sessions/26085aa748002d16-user-17/move", "", testCluster, 200},
+	{"ask-move-refused", "POST", "/console/sessions/26085aa748002d16-user-17/move", "to=bi3%2Fqvs&from=id-of-bi2%2Fqvs&key=k", func() fakeAPI {
+		return testCluster().with(fakeAPI{"POST /v1/sessions/26085aa748002d16-user-17/move": &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "<b>bi3</b>/qvs is full", Next: "the session goes on where it is"}})
+	}, 409},
+	{"sessions-part", "GET", "/console/sessions", "", partOnly, 200},
+	{"documents", "GET", "/console/documents", "", testCluster, 200},
+	{"document", "GET", "/console/documents/sales", "", testCluster, 200},
+	{"tasks", "GET", "/console/tasks", "", testCluster, 200},
+	{"task", "GET", "/console/tasks/orders-daily", "", testCluster, 200},
+	{"task-running", "GET", "/console/tasks/stock", "", testCluster, 200},
+	{"task-held", "GET", "/console/tasks/report-orders", "", testCluster, 200},
+	{"ask-run", "GET", "/console/tasks/orders-daily/run", "", testCluster, 200},
+	{"tasks-part", "GET", "/console/tasks", "", partOnly, 200},
+	{"settings", "GET", "/console/settings?open=session.idle_timeout", "", testCluster, 200},
+	{"settings-changed-twice", "GET", "/console/settings?open=session.idle_timeout", "", changedTwice, 200},
+	{"accesses", "GET", "/console/audit/access?kind=refused", "", testCluster, 200},
+	{"accesses-asking", "GET", "/console/audit/access", "", asking, 200},
+	{"people-asking", "GET", "/console/people", "", asking, 200},
+	{"safety-unanswered", "GET", "/console/safety", "", asking, 200},
+	{"audit", "GET", "/console/audit", "", testCluster, 200},
+	{"alarms", "GET", "/console/alarms", "", testCluster, 200},
+	{"enter", "GET", "/console/enter?to=/console/nodes", "", testCluster, 200},
+	{"link", "GET", "/console/link/abc", "", testCluster, 200},
+	{"link-used", "GET", "/console/link/abcd", "", testCluster, 404},
+	{"ask-drain", "GET", "/console/nodes/bi1/drain", "", testCluster, 200},
+	{"ask-drain-refused", "POST", "/console/nodes/bi1/drain", "reason=%3Cb%3Eupdates&deadline=1h&key=k", func() fakeAPI { return testCluster().with(fakeAPI{"POST /v1/nodes/bi1/drain": refused}) }, 409},
+	{"ask-edit-wrong", "POST", "/console/nodes/bi1/edit", "weight=heavy&priority=1", testCluster, 422},
+	{"ask-set", "GET", "/console/settings/session.scope/set", "", testCluster, 200},
+	{"license", "GET", "/console/license", "", testCluster, 200},
+	{"license-sure", "POST", "/console/apply-license", "text=SEATS&serial=1", testCluster, 200},
+	{"people", "GET", "/console/people", "", testCluster, 200},
+	{"people-viewer", "GET", "/console/people?search=finance&state=default", "", viewer, 200},
+	{"grant", "GET", "/console/people/grants/finance", "", testCluster, 200},
+	{"grant-add", "GET", "/console/new-grant?document=sales&to=user:ada", "", testCluster, 200},
+	{"grant-edit", "GET", "/console/grants/finance/edit", "", testCluster, 200},
+	{"grant-wrong", "POST", "/console/new-grant", "document=a&path=/b&to=anyone", testCluster, 422},
+	{"grant-first", "POST", "/console/new-grant", "document=Finance*&to=group:finance%0D%0Auser:%3Cb%3Eada", noGrants, 200},
+	{"grant-remove", "GET", "/console/grants/finance/remove", "", testCluster, 200},
+	{"may-ask", "GET", "/console/people/may", "", testCluster, 200},
+	{"may", "GET", "/console/people/may?user=ada&groups=finance&document=Finance1", "", mayOpen, 200},
+	{"may-not", "GET", "/console/people/may?user=ben&document=Finance1&application=grafana", "", mayNotOpen, 200},
+	{"provider-add", "GET", "/console/new-provider", "", testCluster, 200},
+	{"provider-edit", "GET", "/console/providers/corp/edit", "", testCluster, 200},
+	{"provider-directory", "GET", "/console/providers/staff/edit", "", testCluster, 200},
+	{"provider-tested", "POST", "/console/providers/corp/test", "", testCluster, 200},
+	{"alarm-silence", "GET", "/console/alarms/license/silence", "", testCluster, 200},
+	{"alarms-tested", "POST", "/console/test-alarms", "", testCluster, 200},
+	{"library", "GET", "/console/libraries/documents?folder=2030&deleted=yes", "", testCluster, 200},
+	{"library-viewer", "GET", "/console/libraries/documents?search=qvw", "", viewer, 200},
+	{"file", "GET", "/console/libraries/documents/files/2030%2Fsales%20&%20more.qvw", "", testCluster, 200},
+	{"file-restore", "GET", "/console/libraries/documents/files/2030%2Fsales%20&%20more.qvw/7/restore", "", testCluster, 200},
+	{"license-remove", "GET", "/console/remove-license", "", testCluster, 200},
+	{"applications", "GET", "/console/applications", "", testCluster, 200},
+	{"application-edit", "GET", "/console/applications/grafana/edit", "", testCluster, 200},
+	{"portal", "GET", "/console/portal", "", testCluster, 200},
+	{"portal-edit", "GET", "/console/portal/sales/edit", "", testCluster, 200},
+	{"libraries", "GET", "/console/libraries", "", testCluster, 200},
+	{"rules", "GET", "/console/rules", "", testCluster, 200},
+	{"rule-tried", "POST", "/console/rules/finance/edit", "try=yes&condition=true&etag=2&resource=Fin*&priority=100", testCluster, 200},
+	{"route", "GET", "/console/route?document=sales", "", testCluster, 200},
+	{"access", "GET", "/console/access", "", testCluster, 200},
+	{"token-made", "POST", "/console/new-token", "name=prometheus&role=viewer&ttl=24h", testCluster, 200},
+	{"user-token-new", "GET", "/console/new-user-token", "", testCluster, 200},
+	{"user-token-made", "POST", "/console/new-user-token", "user=ada&groups=finance&application=default&ttl=720h", testCluster, 200},
+	{"user-token-revoke", "GET", "/console/user-tokens/k7qm2xwa/revoke", "", testCluster, 200},
+	{"safety", "GET", "/console/safety", "", testCluster, 200},
+	{"examined", "POST", "/console/nodes/bi2/examine", "", testCluster, 200},
+	{"log", "GET", "/console/nodes/bi2/log", "", testCluster, 200},
+	{"figures", "GET", "/console/figures?node=bi2", "", testCluster, 200},
+	{"find", "GET", "/console/find?search=sales", "", testCluster, 200},
+	{"task-previewed", "POST", "/console/new-task", "try=yes&name=x&does=reload&what=sales&cron=0+3+*+*+*", testCluster, 200},
+	{"task-new-times", "POST", "/console/tasks/orders-daily/edit", "etag=9&does=reload&what=orders&cron=0+5+*+*+*&zone=Europe/Berlin&attempts=2&priority=5&not_while=0+22+*+*+sat+for+6h", testCluster, 200},
+	{"task-wrong-field", "POST", "/console/tasks/orders-daily/edit", "etag=9&does=reload&what=orders&catch_up=soon&priority=5&not_while=", testCluster, 422},
+	{"tasks-file", "POST", "/console/import-tasks", "file=tasks:+{orders-daily:+{document:+orders,+every:+1h},+new:+{document:+new,+every:+2h}}", testCluster, 200},
+	{"tasks-file-refused", "POST", "/console/import-tasks", "file=tasks:+{new:+{document:+new}}&remove=yes", testCluster, 200},
+	{"tasks-file-wrong", "POST", "/console/import-tasks", "file=%3Cb%3E", testCluster, 422},
+	{"task-edit", "GET", "/console/tasks/orders-daily/edit", "", testCluster, 200},
+	{"not-there", "GET", "/console/nodes/bi9", "", testCluster, 404},
+	{"no-page", "GET", "/console/nope", "", testCluster, 404},
+}
+
+// version is that of the style sheet and the script, which change without the pages.
+var version = regexp.MustCompile(`(console\.(?:css|js))\?[0-9a-f]{8}`)
+
+func TestPages(t *testing.T) {
+	browser := newVisitor()
+	for _, v := range views {
+		t.Run(v.name, func(t *testing.T) {
+			got := browser.visit(t, asDescribed(t, v.api()), v.method, v.address, v.form)
+			if got.Code != v.status {
+				t.Fatalf("status %d, want %d: %s %s", got.Code, v.status, got.Header().Get("Location"), got.Body)
+			}
+			checkPage(t, v.name, got.Body.String())
+		})
+	}
+}
+
+// TestGerman: a browser that prefers German gets it. What the API says stays English.
+func TestGerman(t *testing.T) {
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/", nil)
+	r.Header.Set("Accept-Language", "de-AT,de;q=0.9,en;q=0.5")
+	r.AddCookie(&http.Cookie{Name: locale.ZoneCookie, Value: "Europe/Vienna"})
+	w := httptest.NewRecorder()
+	New(Config{API: testCluster(), Now: func() time.Time { return now }, Rand: zeros{}}).ServeHTTP(w, r)
+	checkPage(t, "home-german", w.Body.String())
+}
+
+// checkPage compares a page with its golden file.
+func checkPage(t *testing.T, name, page string) {
+	t.Helper()
+	checkMarkup(t, page)
+	page = version.ReplaceAllString(page, "$1")
+	file := filepath.Join("testdata", name+".html")
+	if *update {
+		if err := os.WriteFile(file, []byte(page), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if page != string(want) {
+		t.Errorf("%s has changed: -update writes it anew, and git diff shows how", file)
+	}
+}
+
+// checkMarkup finds what is wrong with any page: what the policy forbids, and what those who do not see it miss.
+func checkMarkup(t *testing.T, page string) {
+	t.Helper()
+	doc, err := html.Parse(strings.NewReader(page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ids, labels, level := map[string]bool{}, map[string]bool{}, 0
+	var fields []string
+	for n := range doc.Descendants() {
+		if n.Type != html.ElementNode {
+			continue
+		}
+		at := map[string]string{}
+		for _, a := range n.Attr {
+			at[a.Key] = a.Val
+			if a.Key == "style" || strings.HasPrefix(a.Key, "on") {
+				t.Errorf("<%s> has the attribute %s, which the policy forbids", n.Data, a.Key)
+			}
+		}
+		if id := at["id"]; id != "" {
+			if ids[id] {
+				t.Errorf("two elements have the id %s", id)
+			}
+			ids[id] = true
+		}
+		for _, key := range []string{"href", "action"} {
+			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") {
+				t.Errorf("<%s %s=%q> leads elsewhere", n.Data, key, to)
+			}
+		}
+		switch n.Data {
+		case "h1", "h2", "h3":
+			if next := int(n.Data[1] - '0'); next > level+1 {
+				t.Errorf("a heading %s follows one of level %d", n.Data, level)
+			}
+			level = int(n.Data[1] - '0')
+		case "label":
+			labels[at["for"]] = true
+		case "input", "select", "textarea":
+			if at["type"] != "hidden" && at["type"] != "checkbox" && at["aria-label"] == "" && at["hidden"] == "" && at["autocomplete"] != "username" {
+				fields = append(fields, at["id"])
+			}
+		}
+	}
+	for _, id := range fields {
+		if !labels[id] {
+			t.Errorf("the field %q has no label", id)
+		}
+	}
+	if !strings.Contains(page, "<h1") {
+		t.Error("there is no title")
+	}
+}

@@ -1,0 +1,298 @@
+package console
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// grants says who may open what.
+func (v *visit) grants() ([]table, error) {
+	all, f, err := find(v, v.api.Grants, "name", v.T("Group, user or document"))
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range f.names() {
+		f.state(name, name, false)
+	}
+	if len(f.States) < 3 {
+		f.States = nil // there is one application
+	}
+	t := table{
+		Title: v.T("Who may open what"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("To"), v.T("Application")}, Finder: f,
+		None: v.T("There is no grant: whoever may come to an application can open all of it. The first one closes it to everybody else."),
+		Acts: v.acts(act{Name: v.T("Try somebody out"), Href: at("people", "may"), Page: true}, act{Name: v.T("Grant something"), Href: at("new-grant"), Needs: "admin", Colour: "main"}),
+	}
+	if v.Query("search")+v.Query("state") != "" {
+		t.None = v.T("No grant is like that.")
+	}
+	for _, g := range all {
+		t.Rows = append(t.Rows, row{
+			Name: g.Name, Href: at("people", "grants", g.Name), Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}}, Acts: v.grantActs(g, "quiet"),
+		})
+	}
+	return []table{t}, nil
+}
+
+func (v *visit) grantActs(g api.Grant, colour string) []act {
+	return v.acts(
+		act{Name: v.T("Edit"), Href: at("grants", g.Name, "edit"), Needs: "admin", Colour: colour},
+		act{Name: v.T("Remove"), Href: at("grants", g.Name, "remove"), Needs: "admin", Colour: colour},
+	)
+}
+
+// grantPage is one grant, with what it does not do although one may think so.
+type grantPage struct {
+	*visit
+	Notes []string
+}
+
+func showGrant(v *visit) (*sheet, error) {
+	g, err := v.api.Grant(v.ctx(), v.r.PathValue("grant"))
+	if err != nil {
+		return nil, err
+	}
+	return &sheet{
+		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: v.T("In the application %s. By %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
+		Up: &link{v.T("People"), at("people")}, Acts: v.grantActs(g, ""),
+		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
+	}, nil
+}
+
+func askGrant(v *visit) (*question, error) {
+	q := &question{
+		Title: v.T("Grant something"), Text: []string{v.T("Any grant that fits lets somebody in. There is none that forbids.")}, Do: v.T("Grant it"), Back: at("people"),
+		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
+		Fields: []field{
+			{Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Help: v.T("A pattern of their names with * and ?.") + " " + v.T("Enter * for the whole application.")},
+			{Name: "path", Label: v.T("or paths"), Value: v.Query("path"), Hint: "/reports/*", Code: true, Help: v.T("For what pages load from addresses that name no document.")},
+			{Name: "to", Label: v.T("To whom"), Kind: "area", Rows: 3, Value: v.Query("to"), Help: v.T("One a line: group:NAME, user:NAME, signed-in for all who are known, or anyone for everybody.")},
+			{Name: "name", Label: v.T("Name of the grant"), Help: v.T("Empty: it is named after its documents.")},
+		},
+	}
+	if name := v.r.PathValue("grant"); name != "" {
+		g, err := v.api.Grant(v.ctx(), name)
+		if err != nil {
+			return nil, err
+		}
+		q.Title, q.Do, q.Command = v.T("Edit the grant %s", name), v.T("Save"), command("usher", "grant", "set", name, "--to", "WHO")
+		q.Text = []string{v.T("What users have open and may open no longer ends within two seconds.")}
+		q.Fields[0].Value, q.Fields[1].Value, q.Fields[2].Value = g.Document, g.Path, strings.Join(g.To, "\n")
+		q.Fields[3] = field{Name: "etag", Kind: "hidden", Value: g.Etag}
+		return q, nil
+	}
+	applications, err := v.applicationOptions()
+	if err != nil {
+		return nil, err
+	}
+	if len(applications) > 1 {
+		q.Fields = append(q.Fields, field{Name: "application", Label: v.T("Application"), Kind: "select", Value: cmp.Or(v.Query("application"), fsm.DefaultApplication), Options: applications})
+	}
+	return q, nil
+}
+
+// applicationOptions are all applications to choose from, the default one first.
+func (v *visit) applicationOptions() ([]option, error) {
+	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
+	out := []option{{fsm.DefaultApplication, fsm.DefaultApplication}}
+	for _, a := range all.Items {
+		out = append(out, option{a.Name, a.Name})
+	}
+	return out, err
+}
+
+func putGrant(v *visit, form url.Values) (*sheet, error) {
+	spec := api.GrantSpec{
+		Application: cmp.Or(form.Get("application"), fsm.DefaultApplication), Document: strings.TrimSpace(form.Get("document")), Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
+	}
+	switch {
+	case (spec.Document == "") == (spec.Path == ""):
+		return nil, &fieldError{"document", v.T("Name either documents or paths.")}
+	case len(spec.To) == 0:
+		return nil, &fieldError{"to", v.T("Say who may open it.")}
+	}
+	if name := v.r.PathValue("grant"); name != "" {
+		g, err := v.api.Grant(v.ctx(), name)
+		if err != nil {
+			return nil, err
+		}
+		spec.Application = g.Application
+		_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfMatch(form.Get("etag")))
+		return goTo(at("people", "grants", name)), err
+	}
+	all, err := api.All(v.ctx(), v.api.Grants)
+	if err != nil {
+		return nil, err
+	}
+	if form.Get("sure") == "" && !slices.ContainsFunc(all.Items, func(g api.Grant) bool { return g.Application == spec.Application }) {
+		return v.firstGrant(spec, form)
+	}
+	name := strings.TrimSpace(form.Get("name"))
+	if name == "" {
+		names := peer.NamesAfter(spec.Document+spec.Path, spec.Application)
+		free := func(name string) bool {
+			return !slices.ContainsFunc(all.Items, func(g api.Grant) bool { return g.Name == name })
+		}
+		name = names[max(0, slices.IndexFunc(names, free))]
+	}
+	_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfAbsent())
+	return goTo(at("people", "grants", name)), err
+}
+
+// firstGrant asks before an application is closed, and says to what.
+func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) {
+	documents, err := api.All(v.ctx(), v.api.Documents)
+	if err != nil {
+		return nil, err
+	}
+	applications, err := v.applicationOptions()
+	if err != nil {
+		return nil, err
+	}
+	var keys, names []string
+	for _, d := range documents.Items {
+		keys = append(keys, d.Key)
+	}
+	for _, a := range applications[1:] {
+		names = append(names, a.Value)
+	}
+	q := &question{
+		Title: v.T("Close the application %s to everybody else?", spec.Application), Do: v.T("Grant it, and close the rest"), Leave: v.T("Leave it open"), Danger: true, Back: at("people"),
+		Text:    []string{v.T("This is its first grant. From then on only those get in whom a grant names: now %s.", strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
+		Command: command(grantCommand(spec)...),
+		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
+	}
+	for _, name := range []string{"document", "path", "to", "name", "application"} {
+		q.Fields = append(q.Fields, field{Name: name, Kind: "hidden", Value: form.Get(name)})
+	}
+	return v.questionSheet(q), nil
+}
+
+// closes says what nobody can open any more.
+func (v *visit) closes(documents []string) string {
+	const most = 10
+	switch more := len(documents) - most; {
+	case len(documents) == 0:
+		return v.T("Until you grant more, nobody can open anything else there. What is open ends once.")
+	case more > 0:
+		return v.T("Until you grant more, nobody can open these documents: %s, and %s more. What is open ends once.", strings.Join(documents[:most], ", "), v.Number(more))
+	}
+	return v.T("Until you grant more, nobody can open these documents: %s. What is open ends once.", strings.Join(documents, ", "))
+}
+
+func grantCommand(spec api.GrantSpec) []string {
+	out := []string{"usher", "grant", "add"}
+	if spec.Application == fsm.DefaultApplication {
+		spec.Application = ""
+	}
+	for _, f := range [][2]string{{"--document", spec.Document}, {"--path", spec.Path}, {"--application", spec.Application}} {
+		if f[1] != "" {
+			out = append(out, f[0], f[1])
+		}
+	}
+	for _, to := range spec.To {
+		out = append(out, "--to", to)
+	}
+	return out
+}
+
+func askRemoveGrant(v *visit) (*question, error) {
+	g, err := v.api.Grant(v.ctx(), v.r.PathValue("grant"))
+	if err != nil {
+		return nil, err
+	}
+	return &question{
+		Title: v.T("Take back %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
+		Text: []string{
+			v.T("What they have open because of it ends within two seconds, unless another grant lets them in."),
+			v.T("The application %s stays closed to everybody whom no grant names. The setting sign_in.access opens it.", g.Application),
+		},
+		Fields:  []field{{Name: "etag", Kind: "hidden", Value: g.Etag}},
+		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Take it back"), Leave: v.T("Leave it"), Danger: true, Back: at("people"),
+	}, nil
+}
+
+func removeGrant(v *visit, form url.Values) (*sheet, error) {
+	return goTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
+}
+
+// mayPage tries out what somebody may open.
+type mayPage struct {
+	*visit
+	Applications []option
+}
+
+func may(v *visit) (*sheet, error) {
+	p := &mayPage{visit: v}
+	s := &sheet{
+		Title: v.T("What may somebody open?"), Lead: v.T("Name a user, groups and a document, and see which grant decides."), Up: &link{v.T("People"), at("people")}, Parts: []string{"may"}, Data: p,
+	}
+	var err error
+	if p.Applications, err = v.applicationOptions(); err != nil {
+		return nil, err
+	}
+	document, path := strings.TrimSpace(v.Query("document")), strings.TrimSpace(v.Query("path"))
+	if document+path == "" {
+		return s, nil
+	}
+	host, err := v.hostOf(v.Query("application"))
+	if err != nil {
+		return nil, err
+	}
+	user := strings.TrimSpace(v.Query("user"))
+	r, err := v.api.ExplainRoute(v.ctx(), api.RouteQuery{Document: document, Path: path, User: user}, "", api.AtHost(host), api.InGroups(lines(v.Query("groups"))...))
+	if err != nil {
+		return nil, err
+	}
+	who, what := cmp.Or(user, v.T("Somebody who is not signed in")), cmp.Or(document, path)
+	switch {
+	case r.Refused != "":
+		s.Title, s.Lead = v.T("%s may not open %s", who, what), sentence(r.Refused)
+		to := fsm.ToAnyone
+		if user != "" {
+			to = fsm.ToUser + user
+		}
+		s.Acts = v.acts(act{Name: v.T("Grant it"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Colour: "main"})
+	case r.Grant != "":
+		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("By the grant %s.", r.Grant)
+		s.Acts = v.acts(act{Name: v.T("See the grant"), Href: at("people", "grants", r.Grant), Page: true})
+	default:
+		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("No grant decides: whoever may come to the application %s can open all of it.", r.Application)
+	}
+	return s, nil
+}
+
+// hostOf is a host that leads to an application; "" for the default one.
+func (v *visit) hostOf(application string) (string, error) {
+	if application == "" || application == fsm.DefaultApplication {
+		return "", nil
+	}
+	a, err := v.api.Application(v.ctx(), application)
+	if err != nil || len(a.Hosts) == 0 {
+		return "", err
+	}
+	return strings.Replace(a.Hosts[0], "*", "any", 1), nil
+}
+
+// widenField is the check box with which the user agrees that a change widens access.
+const widenField = "widen"
+
+// askToWiden adds that check box to a form whose change was refused because it widens access.
+func (v *visit) askToWiden(q *question, form url.Values) {
+	if q.Problem.Code != api.CodeWidensAccess {
+		return
+	}
+	q.Danger, q.Problem.Next = true, ""
+	for i, f := range q.Fields {
+		if f.Kind == "file" { // a browser would make the user choose it again
+			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
+		}
+	}
+	q.Fields = append(q.Fields, field{Name: widenField, Kind: "check", Label: v.T("Make this change although it widens access")})
+}

@@ -1,0 +1,160 @@
+package console
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
+)
+
+// exportTasks has the browser save all tasks, as usher task export prints them.
+func exportTasks(v *visit) (*sheet, error) {
+	all, err := api.All(v.ctx(), v.api.Tasks)
+	if err != nil {
+		return nil, err
+	}
+	f := taskspec.File{Tasks: map[string]api.TaskSpec{}}
+	for _, t := range all.Items {
+		f.Tasks[t.Name] = t.TaskSpec
+	}
+	text, err := f.YAML()
+	return &sheet{File: "tasks.yaml", Data: text}, err
+}
+
+func askImportTasks(v *visit) (*question, error) {
+	return &question{
+		Title: v.T("Take over a file of tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("See what changes"), Back: at("tasks"),
+		Fields: fileOfTasks(v),
+	}, nil
+}
+
+func fileOfTasks(v *visit) []field {
+	return []field{
+		{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("As the page of tasks lets you download it. You see what it changes before anything is changed.")},
+		{Name: "remove", Label: v.T("Delete the tasks that it does not name"), Kind: "check"},
+	}
+}
+
+const (
+	shownChanges = 50  // of a file
+	mostChanges  = 500 // that a browser waits for: they are made one by one
+)
+
+// importTasks shows what a file changes, and changes it when somebody has seen that.
+func importTasks(v *visit, form url.Values) (*sheet, error) {
+	text := form.Get("file")
+	f, err := taskspec.ParseFile([]byte(text))
+	if err != nil {
+		return nil, &fieldError{"file", sentence(err.Error())}
+	}
+	now, err := api.All(v.ctx(), v.api.Tasks)
+	if err != nil {
+		return nil, err
+	}
+	all := f.Changes(now.Items, form.Get("remove") != "")
+	refused := f.Refuse(all, now.Items, v.console.cfg.ValidateTask)
+	var changes []taskspec.Change
+	for _, c := range all {
+		if c.Does != "keep" {
+			changes = append(changes, c)
+		}
+	}
+	seen := digest(changes)
+	switch {
+	case len(changes) == 0:
+		return nil, &fieldError{"file", v.T("It changes nothing: all its tasks are as it has them.")}
+	case len(changes) > mostChanges:
+		return nil, &fieldError{"file", v.T("It changes %s tasks, and a page can change %s. Use the command below.", v.Number(len(changes)), v.Number(mostChanges))}
+	case refused > 0 || form.Get("seen") != seen:
+		return v.showChanges(changes, refused, form, seen), nil
+	}
+	return goTo(at("tasks")), v.changeTasks(changes, f)
+}
+
+// changeTasks makes the changes one by one. If one fails, it says how many were made.
+func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
+	key := v.calls.key
+	for i, c := range changes {
+		if key != "" {
+			v.calls.key = key + "-" + strconv.Itoa(i) // each is a change of its own
+		}
+		err := v.changeTask(c, f.Tasks[c.Task])
+		var p *api.Problem
+		if errors.As(err, &p) && i > 0 {
+			part := *p
+			part.Detail = sentence(c.Task+": "+p.Error()) + " " + v.T("Before that %s of %s tasks were changed. Choose the file again to go on.", v.Number(i), v.Number(len(changes)))
+			err = &part
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
+	only := api.IfAbsent()
+	if c.Etag != "" {
+		only = api.IfMatch(c.Etag)
+	}
+	if c.Does == "remove" {
+		return v.api.RemoveTask(v.ctx(), c.Task, only)
+	}
+	_, err := v.api.PutTask(v.ctx(), c.Task, spec, only)
+	return err
+}
+
+// showChanges asks once more, with what would change; or for another file, with what is wrong with this one.
+func (v *visit) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *sheet {
+	q := &question{
+		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Take it over"), Leave: v.T("Leave them as they are"), Back: at("tasks"),
+		Fields: []field{{Name: "file", Kind: "hidden", Value: form.Get("file")}, {Name: "remove", Kind: "hidden", Value: form.Get("remove")}, {Name: "seen", Kind: "hidden", Value: seen}},
+	}
+	if refused > 0 {
+		q.Title, q.Do = v.Count(refused, "1 task cannot be taken over", "%s tasks cannot be taken over"), v.T("See what changes")
+		q.Text, q.Fields = []string{v.T("Nothing was changed. Correct the file and choose it again.")}, fileOfTasks(v)
+		q.refill(form)
+		changes = slices.DeleteFunc(slices.Clone(changes), func(c taskspec.Change) bool { return c.Does != "refuse" })
+	}
+	for _, c := range changes[:min(len(changes), shownChanges)] {
+		q.Tried = append(q.Tried, v.changeSaid(c))
+	}
+	if more := len(changes) - shownChanges; more > 0 {
+		q.Tried = append(q.Tried, v.T("and %s more", v.Number(more)))
+	}
+	return v.questionSheet(q)
+}
+
+func (v *visit) changeSaid(c taskspec.Change) string {
+	switch c.Does {
+	case "make":
+		return v.T("%s is new", c.Task)
+	case "remove":
+		return v.T("%s is deleted", c.Task)
+	case "refuse":
+		return v.T("%s cannot be: %s", c.Task, c.Fields)
+	}
+	fields := make([]string, len(c.Differences))
+	for i, d := range c.Differences {
+		fields[i] = v.T("%s %s, now %s", strings.ReplaceAll(d.Field, "_", " "), cmp.Or(d.Was, v.T("none")), cmp.Or(d.Is, v.T("none")))
+	}
+	return v.T("%s changes: %s", c.Task, strings.Join(fields, "; "))
+}
+
+// digest is different for different values, so that nothing else is done than what somebody has seen.
+func digest(seen any) string {
+	text, err := json.Marshal(seen)
+	if err != nil {
+		panic(err) // they are texts
+	}
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
+}

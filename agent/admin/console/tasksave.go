@@ -1,0 +1,94 @@
+package console
+
+import (
+	"cmp"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
+)
+
+func putTask(v *visit, form url.Values) (*sheet, error) {
+	t, err := v.taskSpec(form)
+	if err != nil {
+		return nil, err
+	}
+	name, only := v.r.PathValue("task"), api.IfMatch(form.Get("etag"))
+	unseen := false
+	if name == "" {
+		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	} else {
+		was, err := v.api.Task(v.ctx(), name)
+		if err != nil {
+			return nil, err
+		}
+		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // first the form is merged: a preview would be of what it had
+			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Somebody else has changed it meanwhile. Look at it again.")}
+		}
+		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
+	}
+	if try := form.Get("try") != ""; try || unseen {
+		return v.previewTask(t, form, !try)
+	}
+	_, err = v.api.PutTask(v.ctx(), name, t, only)
+	return goTo(at("tasks", name)), err
+}
+
+// timing is different for tasks that run at different times.
+func timing(t api.TaskSpec) string {
+	t = taskspec.WithDefaults(t)
+	return digest([]any{t.Cron, t.Zone, t.Every, append([]string{}, t.Triggers...), append([]string{}, t.NotWhile...)}) // none is none, nil or not
+}
+
+// previewTask says when a task would run and where, and saves nothing. asked: somebody wanted to save a change of its times.
+func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet, error) {
+	would, err := v.api.PreviewTask(v.ctx(), t, api.NextTimes(taskTimes))
+	if err != nil {
+		return nil, err
+	}
+	q, err := askTask(v)
+	if err != nil {
+		return nil, err
+	}
+	q.refill(form)
+	if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == "seen" }); i >= 0 {
+		q.Fields[i].Value = timing(t)
+	}
+	saved := v.r.PathValue("task") // "": it is new
+	q.Command = taskCommand(cmp.Or(saved, strings.TrimSpace(form.Get("name")), "NAME"), t, saved != "")
+	if asked {
+		q.Text = append(q.Text, v.T("It is not saved yet: this changes when the task runs. See the times below the form."))
+	}
+	if saved != "" {
+		if was, err := v.api.Task(v.ctx(), saved, api.NextTimes(taskTimes)); err == nil && !slices.EqualFunc(was.Next, would.Next, time.Time.Equal) {
+			q.Tried = append(q.Tried, v.T("Until now: %s.", v.times(was.Next)))
+		}
+	}
+	q.Tried = append(q.Tried, v.T("With this: %s.", v.times(would.Next)))
+	var nodes []string
+	for _, n := range would.Nodes {
+		nodes = append(nodes, n.Name)
+	}
+	if len(nodes) == 0 {
+		q.Tried = append(q.Tried, v.T("No node could run it now."))
+	} else {
+		q.Tried = append(q.Tried, v.T("Could run it now: %s.", v.Some(nodes)))
+	}
+	return v.questionSheet(q), nil
+}
+
+// times are when a task is due, in words.
+func (v *visit) times(all []time.Time) string {
+	if len(all) == 0 {
+		return v.T("no times of its own")
+	}
+	out := make([]string, len(all))
+	for i, t := range all {
+		out[i] = v.When(t)
+	}
+	return strings.Join(out, ", ")
+}

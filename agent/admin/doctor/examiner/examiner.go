@@ -1,0 +1,320 @@
+package examiner
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/url"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/admin/doctor/probe"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// Time limits. A dead node costs only the limit of Nodes.CheckReachable; that and askBound together stay
+// below the whole.
+const (
+	examineBound = 8 * time.Second
+	askBound     = 4 * time.Second // of what that node is asked then
+	localBound   = 4 * time.Second // of what is looked at on this machine
+)
+
+// Nodes is the way to other nodes.
+type Nodes interface {
+	Addresses(peer.ID) []string
+	Reachable(peer.ID) bool
+	// CheckReachable makes a connection that proves who is there, and ends it. where is the address that led there.
+	CheckReachable(ctx context.Context, id peer.ID) (where string, err error)
+}
+
+// Config is what an Examiner looks at, beside the machine.
+type Config struct {
+	Node      *node.Node
+	Config    config.Config
+	Identity  pki.Node
+	Network   transport.Network
+	Advertise string
+	Cluster   string // the cluster port, as it is bound
+	Door      string // the door, likewise
+	Store     *consensus.Store
+	Engines   []*engine.Engine
+	Nodes     Nodes
+	Calls     *rpc.Client
+	License   func(fsm.View, time.Time) *doctor.License // nil where there is none and none is needed
+}
+
+// Examiner examines a node whose agent runs. One examination runs at a time.
+type Examiner struct {
+	Config
+	machine *probe.Machine
+	running chan struct{}
+}
+
+// New returns the examiner of a running agent.
+func New(c Config) *Examiner {
+	return &Examiner{Config: c, machine: &probe.Machine{Dir: c.Config.DataDir}, running: make(chan struct{}, 1)}
+}
+
+// Examine examines the node. It fails only when ctx ends before it is its turn.
+func (e *Examiner) Examine(ctx context.Context) ([]api.Line, error) {
+	ctx, cancel := context.WithTimeout(ctx, examineBound)
+	defer cancel()
+	select {
+	case e.running <- struct{}{}:
+		defer func() { <-e.running }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	return doctor.Judge(e.facts(ctx)), nil
+}
+
+// facts collects all facts at the same time.
+func (e *Examiner) facts(ctx context.Context) doctor.Facts {
+	f := doctor.Facts{Now: e.Node.Now(), Files: probe.Files(), Identity: identityFacts(e.Identity, nil)}
+	local, cancel := context.WithTimeout(ctx, localBound)
+	defer cancel()
+	var all sync.WaitGroup
+	all.Go(func() { f.Certificates = e.machine.Certificates(local, certificateFiles(e.Config.Config)) })
+	all.Go(func() { f.Disk = e.machine.Space(local) })
+	all.Go(func() { f.Sync = e.machine.Sync(local) })
+	all.Go(func() { f.Dir = e.machine.Directory(local) })
+	all.Go(func() { f.Memory = probe.Memory(local, os.Getpid()) })
+	all.Go(func() { f.Names = resolveNames(local, e.Network, e.Config.Config) })
+	all.Go(func() { f.Ports = e.ownPorts(local) })
+	v := e.Node.View()
+	f.Address = addressFacts(e.Advertise, nil)
+	f.Engines, f.Versions, f.License = e.engineFacts(), versionsOf(v), e.License(v, f.Now)
+	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.carried(v)) })
+	for _, w := range projection.UserWarnings(v) {
+		f.Users = append(f.Users, doctor.Advice(w))
+	}
+	others := make([]*fsm.Node, 0, len(v.Nodes()))
+	for _, n := range v.Nodes() {
+		if n.ID != e.Node.Self {
+			others = append(others, n)
+		}
+	}
+	slices.SortFunc(others, func(a, b *fsm.Node) int { return cmp.Compare(a.Name, b.Name) })
+	f.Peers = make([]doctor.Peer, len(others))
+	for i, n := range others {
+		all.Go(func() { f.Peers[i] = e.peerFacts(ctx, n) })
+	}
+	all.Wait()
+	if !slices.ContainsFunc(e.Engines, func(o *engine.Engine) bool { return !o.Config().Builtin }) {
+		for i := range f.Libraries {
+			f.Libraries[i].Closed = "" // the agent itself is who reads them
+		}
+	}
+	f.Raft = e.raftFacts(v) // now: the dials have told who is away
+	f.WrongClocks = e.wrongClocks(v)
+	return f
+}
+
+// peerFacts tries the way to another node, and asks that node about the way back.
+func (e *Examiner) peerFacts(ctx context.Context, n *fsm.Node) doctor.Peer {
+	out := doctor.Peer{Name: n.Name, Addrs: e.Nodes.Addresses(n.ID)}
+	where, err := e.Nodes.CheckReachable(ctx, n.ID)
+	if err != nil {
+		out.Err = err
+		return out
+	}
+	out.Addrs, out.Asked = []string{where}, true
+	ctx, cancel := context.WithTimeout(ctx, askBound)
+	defer cancel()
+	out.BackErr, out.AskErr = e.Calls.Reach(ctx, n.ID)
+	if off, within, err := e.Calls.Clock(ctx, n.ID, e.Node.Now); err == nil {
+		out.Timed, out.Offset, out.Within = true, off, within
+	}
+	return out
+}
+
+// ownPorts connects to this node's own listeners, on loopback where they listen on all
+// addresses.
+func (e *Examiner) ownPorts(ctx context.Context) []doctor.Port {
+	out := []doctor.Port{{Name: "cluster port", Addr: e.Cluster, Flag: "--bind"}, {Name: "door", Addr: e.Door, Flag: "--door"}}
+	for i := range out {
+		out[i].Err = tryPort(ctx, e.Network, out[i].Addr)
+	}
+	return out
+}
+
+// tryPort opens a connection to an address and closes it.
+func tryPort(ctx context.Context, nw transport.Network, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	c, err := nw.DialContext(ctx, "tcp", dialable(addr))
+	if err != nil {
+		return err
+	}
+	return c.Close()
+}
+
+// dialable is a listener's address as this machine reaches it.
+func dialable(addr string) string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr
+	}
+	switch ip := net.ParseIP(host); {
+	case host == "", ip != nil && ip.IsUnspecified() && ip.To4() != nil:
+		host = "127.0.0.1"
+	case ip != nil && ip.IsUnspecified():
+		host = "localhost"
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// addressFacts finds out whether the advertised address is on one of the machine's interfaces.
+func addressFacts(addr string, err error) *doctor.Address {
+	out := &doctor.Address{Addr: addr, Err: err}
+	host, _, splitErr := net.SplitHostPort(addr)
+	if err != nil || splitErr != nil {
+		return out
+	}
+	ifaces, err := config.Interfaces()
+	if err != nil {
+		return out
+	}
+	for _, i := range ifaces {
+		for _, p := range i.Addrs {
+			out.Here = out.Here || p.Addr().String() == host
+		}
+	}
+	return out
+}
+
+// resolveNames resolves every host name that the configuration makes this node dial.
+func resolveNames(ctx context.Context, nw transport.Network, cfg config.Config) []doctor.Name {
+	out := []doctor.Name{}
+	add := func(key, host string) {
+		known := func(n doctor.Name) bool { return n.Host == host }
+		if host != "" && net.ParseIP(host) == nil && !slices.ContainsFunc(out, known) {
+			out = append(out, doctor.Name{Key: key, Host: host})
+		}
+	}
+	for _, c := range cfg.Cluster.Join {
+		host, _, err := net.SplitHostPort(transport.WithPort(c))
+		if err == nil {
+			add("cluster.join", host)
+		}
+	}
+	for _, text := range cfg.Engines {
+		if e, err := engine.ParseFlag(text); err == nil && e.URL != nil && !e.Builtin {
+			add("engines", e.URL.Hostname())
+		}
+	}
+	var all sync.WaitGroup
+	for i := range out {
+		all.Go(func() { _, out[i].Err = nw.LookupHost(ctx, out[i].Host) })
+	}
+	all.Wait()
+	return out
+}
+
+func (e *Examiner) raftFacts(v fsm.View) *doctor.Raft {
+	st := e.Store.Status()
+	out := &doctor.Raft{State: st.State, Quorum: st.Quorum(), LastContact: st.LastContact, Voter: slices.Contains(st.Voters, e.Node.Self)}
+	if st.Leader != "" {
+		out.Central = nameOf(v, st.Leader)
+	}
+	for _, d := range e.Store.Differing() {
+		out.Differing = append(out.Differing, nameOf(v, d.Node))
+	}
+	for _, id := range st.Voters {
+		name := nameOf(v, id)
+		out.Voters = append(out.Voters, name)
+		if id != e.Node.Self && !e.Nodes.Reachable(id) {
+			out.Away = append(out.Away, name)
+		}
+	}
+	return out
+}
+
+func (e *Examiner) wrongClocks(v fsm.View) []doctor.Clock {
+	var out []doctor.Clock
+	for id, ahead := range e.Store.WrongClocks() {
+		c := doctor.Clock{Name: nameOf(v, id), Ahead: ahead}
+		if id == e.Node.Self {
+			c.Name = ""
+		}
+		out = append(out, c)
+	}
+	slices.SortFunc(out, func(a, b doctor.Clock) int { return cmp.Compare(a.Name, b.Name) })
+	return out
+}
+
+func nameOf(v fsm.View, id peer.ID) string {
+	if n := v.Node(id); n != nil {
+		return n.Name
+	}
+	return id.Short()
+}
+
+func versionsOf(v fsm.View) []doctor.Version {
+	out := []doctor.Version{}
+	for _, n := range v.Nodes() {
+		out = append(out, doctor.Version{Node: n.Name, Version: n.Version, Feature: n.FeatureLevel})
+	}
+	return out
+}
+
+func (e *Examiner) engineFacts() []doctor.Engine {
+	out := []doctor.Engine{}
+	for _, engine := range e.Engines {
+		st := engine.Status()
+		url := publicURL(engine.Config().URL)
+		facts := doctor.Engine{Name: engine.Name(), URL: url, Health: st.Health, Since: st.Since, Err: st.Err, Ask: engine.Probe().Command(url)}
+		facts.LoadErr = cmp.Or(st.ReportErr, st.LoadHint)
+		if load := st.Report.Permille(); load >= 0 && !engine.Config().Builtin {
+			facts.Driver, facts.Permille = st.Report.Driver, load
+		}
+		out = append(out, facts)
+	}
+	return out
+}
+
+// carried are the libraries that this node has a copy of, as the cluster knows them.
+func (e *Examiner) carried(v fsm.View) []doctor.Library {
+	var out []doctor.Library
+	for _, l := range v.Libraries() {
+		if c := v.Carrier(l.ID(), e.Node.Self); c != nil {
+			out = append(out, doctor.Library{Name: l.Name, Folder: c.Folder, Problem: c.Stopped(), Bytes: l.Bytes, Quota: l.Quota, Past: pastBytes(v, l)})
+		}
+	}
+	return out
+}
+
+// pastBytes is what a library's past versions take, each content once.
+func pastBytes(v fsm.View, l *fsm.Library) (bytes uint64) {
+	seen := map[fsm.Content]bool{}
+	for f := range v.FilesSince(l.ID(), 0) {
+		for i, version := range f.Versions() {
+			if i > 0 && !version.Deleted && !seen[version.Content] {
+				bytes += uint64(version.Size) //nolint:gosec // not negative
+			}
+			seen[version.Content] = true
+		}
+	}
+	return bytes
+}
+
+// publicURL is an engine's URL without what may be secret in it.
+func publicURL(u *url.URL) string {
+	clean := *u
+	clean.User, clean.RawQuery, clean.Fragment = nil, "", ""
+	return clean.String()
+}

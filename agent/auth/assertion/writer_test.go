@@ -1,0 +1,259 @@
+package assertion
+
+import (
+	"crypto"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"math/big"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+)
+
+// testKeys are two that engines read, and the certificates 1 and 2.
+var testKeys = sync.OnceValue(func() *Keys {
+	k := &Keys{Certificates: map[uint64]*Key{}}
+	for n := uint64(1); n <= 2; n++ {
+		der, err := NewKey()
+		if err != nil {
+			panic(err)
+		}
+		key, err := ParseKey(der)
+		if err != nil {
+			panic(err)
+		}
+		k.Ring = append(k.Ring, key)
+		if k.Certificates[n], err = ParseCertified(der, n); err != nil {
+			panic(err)
+		}
+	}
+	return k
+})
+
+// writer is for a product whose settings are its own.
+func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
+	t.Helper()
+	p := products()[kind]
+	if template == "" {
+		template = p.naming
+	}
+	naming, err := ParseNaming(template, []string{"corp.example=CORP"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return NewWriter(Config{Headers: p.headers, product: p, naming: naming, audience: "bi", certificate: 1}, testKeys, now)
+}
+
+// TestGroups: the same user may come with other groups, by another browser or a program.
+func TestGroups(t *testing.T) {
+	now := func() time.Time { return time.Unix(1_800_000_000, 0) }
+	shiny := writer(t, "shiny", "", now)
+	for groups, want := range map[string]string{"": `[]`, "finance\n": `["finance"]`, "a\"b\nzoë\n": `["a\"b","zo\u00eb"]`} {
+		if got := string(shiny.Value([]byte("ada"), groups)); got != `{"user":"ada","groups":`+want+`}` {
+			t.Errorf("%q: %s", groups, got)
+		}
+	}
+	if got := claimsOf(t, string(writer(t, "grafana-jwt", "", now).Value([]byte("ada"), "finance\n"))); !strings.Contains(got, `"groups":["finance"]`) {
+		t.Errorf("a token says %s", got)
+	}
+}
+
+// TestProducts has the very bytes that each product reads, but for signatures.
+func TestProducts(t *testing.T) {
+	at := time.Unix(1_800_000_000, 0)
+	for _, c := range []struct{ kind, template, user, header, want string }{
+		{"grafana", "", "ada@corp.example", "X-WEBAUTH-USER", "ada@corp.example"},
+		{"grafana", `{domain}\{name}`, "ada@corp.example", "X-WEBAUTH-USER", `CORP\ada`},
+		{"grafana", `{domain}\{name}`, "ada", "X-WEBAUTH-USER", ""},
+		{"headers", "{name}", "zoë@corp.example", "", "zoë"},
+		{"qlikview", "", `CORP\ada`, "QVUSER", `CORP\ada`},
+		{"shiny", "", "ada", "Shiny-Server-Credentials", `{"user":"ada","groups":[]}`},
+		{"shiny", `{domain}\{name}`, `Zoë "😀"@corp.example`, "Shiny-Server-Credentials", `{"user":"CORP\\Zo\u00eb \"\ud83d\ude00\"","groups":[]}`},
+		{"grafana-jwt", "", "ada", "X-JWT-Assertion", `{"aud":"bi","exp":1800000360,"iat":1800000000,"iss":"usher","sub":"ada"}`},
+		{"qliksense", "", "ada@corp.example", "Authorization", `{"aud":"bi","exp":1800000360,"iat":1800000000,"iss":"usher","userDirectory":"CORP","userId":"ada"}`},
+		{"qliksense", "", "ada", "Authorization", ""},
+	} {
+		w := writer(t, c.kind, c.template, func() time.Time { return at })
+		if got := strings.Join(w.cfg.Headers, ","); got != c.header {
+			t.Errorf("%s reads %s, want %s", c.kind, got, c.header)
+		}
+		got := string(w.Value([]byte(c.user), ""))
+		token, bearer := strings.CutPrefix(got, "Bearer ")
+		if w.cfg.product.token != nil && got != "" {
+			if bearer != (c.kind == "qliksense") {
+				t.Errorf("%s: %q", c.kind, got)
+			}
+			got = claimsOf(t, token)
+		}
+		if got != c.want {
+			t.Errorf("%s, %s: %s, want %s", c.kind, c.user, got, c.want)
+		}
+	}
+}
+
+// claimsOf are those of a token, sorted.
+func claimsOf(t *testing.T, token string) string {
+	t.Helper()
+	parts := strings.Split(token, ".")
+	if len(parts) != 3 {
+		t.Fatalf("%q is no token", token)
+	}
+	var all map[string]any
+	if err := json.Unmarshal(decode(t, parts[1]), &all); err != nil {
+		t.Fatal(err)
+	}
+	for name, v := range all {
+		if f, ok := v.(float64); ok {
+			all[name] = int64(f)
+		}
+	}
+	b, err := json.Marshal(all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// TestTokens checks them as engines do, with the keys that they can have; one serves for five minutes and then ends.
+func TestTokens(t *testing.T) {
+	for _, kind := range []string{"grafana-jwt", "qliksense"} {
+		synctest.Test(t, func(t *testing.T) {
+			w := writer(t, kind, "", time.Now)
+			_, text := w.PublicKeys()
+			keys := publicKeys(t, kind, text)
+			ada := func() string { return strings.TrimPrefix(string(w.Value([]byte("ada@corp.example"), "")), "Bearer ") }
+			first := ada()
+			if !signedBy(t, first, keys[0]) || signedBy(t, first, keys[1]) {
+				t.Errorf("%s: the first key does not sign", kind)
+			}
+			if other := w.Value([]byte("eve@corp.example"), ""); strings.HasSuffix(string(other), first) {
+				t.Error("two users have one token")
+			}
+			time.Sleep(renewAfter - time.Second)
+			if ada() != first {
+				t.Error("a token is made anew within five minutes")
+			}
+			time.Sleep(time.Second)
+			if ada() == first {
+				t.Error("a token is older than five minutes")
+			}
+			var c claims
+			if err := json.Unmarshal(decode(t, strings.Split(first, ".")[1]), &c); err != nil {
+				t.Fatal(err)
+			}
+			if left := time.Until(time.Unix(c.Expiry, 0)); left <= 0 || left > time.Minute {
+				t.Errorf("when it is not used any more it is good for %s", left)
+			}
+		})
+	}
+}
+
+func decode(t *testing.T, s string) []byte {
+	t.Helper()
+	b, err := base64.RawURLEncoding.DecodeString(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// publicKeys are what engines make of what they are given.
+func publicKeys(t *testing.T, kind string, text []byte) []*rsa.PublicKey {
+	t.Helper()
+	var keys []*rsa.PublicKey
+	if kind == "grafana-jwt" {
+		var set struct{ Keys []map[string]string }
+		if err := json.Unmarshal(text, &set); err != nil {
+			t.Fatal(err)
+		}
+		for _, k := range set.Keys {
+			n, e := new(big.Int).SetBytes(decode(t, k["n"])), new(big.Int).SetBytes(decode(t, k["e"]))
+			keys = append(keys, &rsa.PublicKey{N: n, E: int(e.Int64())})
+		}
+	}
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys = append(keys, cert.PublicKey.(*rsa.PublicKey))
+	}
+	if len(keys) != 2 {
+		t.Fatalf("%d keys in %s", len(keys), text)
+	}
+	return keys
+}
+
+func signedBy(t *testing.T, token string, key *rsa.PublicKey) bool {
+	t.Helper()
+	at := strings.LastIndexByte(token, '.')
+	sum := sha256.Sum256([]byte(token[:at]))
+	return rsa.VerifyPKCS1v15(key, crypto.SHA256, sum[:], decode(t, token[at+1:])) == nil
+}
+
+func TestNoKeyYet(t *testing.T) {
+	for _, keys := range []*Keys{nil, {}} {
+		for _, kind := range []string{"grafana-jwt", "qliksense"} {
+			w := writer(t, kind, "", time.Now)
+			w.keys = func() *Keys { return keys }
+			if v := w.Value([]byte("ada@corp.example"), ""); len(v) > 0 {
+				t.Errorf("%s: %q", kind, v)
+			}
+			if _, text := w.PublicKeys(); text != nil {
+				t.Errorf("%s: keys %q", kind, text)
+			}
+			w.keys = testKeys
+			if v := w.Value([]byte("ada@corp.example"), ""); len(v) == 0 {
+				t.Errorf("%s: nothing when the key is there", kind)
+			}
+		}
+	}
+}
+
+// TestEveryNodeHasTheSameCertificate: an engine gets it from any door.
+func TestEveryNodeHasTheSameCertificate(t *testing.T) {
+	der, err := NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, errA := ParseCertified(der, 7)
+	b, errB := ParseCertified(der, 7)
+	if errA != nil || errB != nil {
+		t.Fatal(errA, errB)
+	}
+	if diff := cmp.Diff(string(a.certificate), string(b.certificate)); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestKnownUsersCostNothing(t *testing.T) {
+	testtier.SkipUnderRace(t, "the race detector allocates")
+	for kind := range products() {
+		w := writer(t, kind, "", time.Now)
+		name := []byte("ada@corp.example")
+		w.Value(name, "")
+		if n := testing.AllocsPerRun(100, func() { w.Value(name, "") }); n > 0 {
+			t.Errorf("%s: %v allocations", kind, n)
+		}
+	}
+}
+
+func TestUsersAreBounded(t *testing.T) {
+	w := writer(t, "grafana", "", time.Now)
+	for i := range 2*maxUsers + 1 {
+		w.Value([]byte{byte('a' + i%26), byte('a' + i/26%26), byte('a' + i/676%26), byte('a' + i/17576)}, "")
+	}
+	if len(w.written) > maxUsers {
+		t.Errorf("%d users are remembered", len(w.written))
+	}
+}

@@ -1,0 +1,284 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/rs/zerolog"
+)
+
+// lab is a log that runs in a bubble.
+type lab struct {
+	*Log
+	t      *testing.T
+	limits atomic.Pointer[Limits]
+	notice atomic.Pointer[string]
+	ahead  atomic.Int64 // how far the clock is off
+	stop   func()
+}
+
+func start(t *testing.T, dir string) *lab {
+	t.Helper()
+	l := &lab{t: t}
+	l.limit(90, 1<<20)
+	l.Log = New(Config{
+		Dir: dir, Limits: func() Limits { return *l.limits.Load() }, Now: func() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) },
+		Log: zerolog.Nop(), Notice: func(text string) { l.notice.Store(&text) },
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := l.Run(ctx); err != nil {
+			t.Error(err)
+		}
+	}()
+	l.stop = func() { cancel(); <-done }
+	synctest.Wait()
+	return l
+}
+
+func (l *lab) limit(days int, size int64) {
+	l.limits.Store(&Limits{Keep: time.Duration(days) * 24 * time.Hour, Size: size})
+}
+
+// open adds openings, and waits until they are written.
+func (l *lab) open(user string, documents ...string) {
+	for _, d := range documents {
+		l.Add(Record{Kind: Opened, User: user, Document: d})
+	}
+	time.Sleep(2 * writeEvery)
+}
+
+// found are users and documents, the newest first.
+func (l *lab) found(q Query) []string {
+	l.t.Helper()
+	q.Most = max(q.Most, 1)
+	var out []string
+	for {
+		f, err := l.Find(q)
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		for _, r := range f.Records {
+			out = append(out, strings.TrimSpace(fmt.Sprint(r.User, " ", r.Document, r.Reason, r.Session)))
+		}
+		if f.Reached.IsZero() {
+			return out
+		}
+		q.Before = f.Reached
+	}
+}
+
+func (l *lab) wants(want []string, q Query) {
+	l.t.Helper()
+	if diff := cmp.Diff(want, l.found(q)); diff != "" {
+		l.t.Errorf("%+v: %s", q, diff)
+	}
+}
+
+func TestFind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := start(t, filepath.Join(t.TempDir(), "access"))
+		defer l.stop()
+		l.wants(nil, Query{})
+		l.open("ada", "sales", "finance-2030")
+		begin := time.Now()
+		time.Sleep(50 * time.Hour)
+		l.open("ben", "finance-2031", `"user":"ada"`)
+		l.Add(Record{Kind: Refused, User: "ada", Document: "people", Reason: "not_granted"})
+		time.Sleep(2 * writeEvery)
+
+		all := []string{"ada peoplenot_granted", `ben "user":"ada"`, "ben finance-2031", "ada finance-2030", "ada sales"}
+		l.wants(all, Query{})
+		l.wants(all, Query{Most: 2})
+		l.wants(all, Query{Most: 100})
+		l.wants(all[:3], Query{Since: begin})
+		l.wants(all[3:], Query{Before: begin})
+		l.wants([]string{all[0], all[3], all[4]}, Query{User: "ada"})
+		l.wants([]string{all[2], all[3]}, Query{Document: "finance-*"})
+		l.wants([]string{all[2]}, Query{Document: "finance-2031"})
+		l.wants([]string{all[0]}, Query{Kind: Refused})
+		l.wants(nil, Query{User: "ad"})
+	})
+}
+
+// TestFindInLargeFile: pages of a file that is larger than what is read at a time, each from where the last one ended.
+func TestFindInLargeFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := start(t, t.TempDir())
+		defer l.stop()
+		l.limit(90, 1<<30)
+		long := strings.Repeat("x", maxText)
+		var want []string
+		for i := range 6 {
+			for n := range 1000 {
+				l.Add(Record{Kind: Opened, Session: fmt.Sprint(i*1000 + n), Client: long})
+				want = append(want, fmt.Sprint(i*1000+n))
+			}
+			time.Sleep(2 * writeEvery)
+		}
+		slices.Reverse(want)
+		got := l.found(Query{Most: 999})
+		if !slices.Equal(got, want) {
+			t.Errorf("%d records, want %d", len(got), len(want))
+		}
+	})
+}
+
+// TestPowerCut: what stands behind the last whole line goes, and the records before it stay.
+func TestPowerCut(t *testing.T) {
+	for name, torn := range map[string]string{
+		"whole": "", "half a line": `{"at":"2030-01-02T00:00:00.0000`, "zeros": strings.Repeat("\x00", 200_000), "a broken line": "{\"at\":\n",
+		"no end": `{"at":"2000-01-01T00:00:05.000000000Z","kind":"opened","user":"eve"}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dir := t.TempDir()
+				l := start(t, dir)
+				l.open("ada", "sales")
+				l.stop()
+				path := filepath.Join(dir, dayOf(time.Now())+ending)
+				f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if _, err := f.WriteString(torn); err != nil {
+					t.Fatal(err)
+				}
+				f.Close()
+				l = start(t, dir)
+				defer l.stop()
+				l.open("ben", "sales")
+				l.wants([]string{"ben sales", "ada sales"}, Query{})
+				if b, err := os.ReadFile(path); err != nil || strings.Count(string(b), "\n") != 2 || strings.ContainsRune(string(b), 0) {
+					t.Errorf("%q, %v", b, err)
+				}
+			})
+		})
+	}
+}
+
+// TestClockSetBack: the order stays, and nothing is missed by who reads page by page.
+func TestClockSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := start(t, t.TempDir())
+		defer l.stop()
+		time.Sleep(12 * time.Hour)
+		l.open("ada", "1", "2")
+		l.ahead.Store(-int64(time.Hour))
+		l.open("ada", "3", "4")
+		l.wants([]string{"ada 4", "ada 3", "ada 2", "ada 1"}, Query{})
+	})
+}
+
+func TestLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 8 * 1000
+		l := start(t, t.TempDir())
+		defer l.stop()
+		l.limit(3, size)
+		flood := make([]string, 100)
+		for i := range flood {
+			flood[i] = fmt.Sprintf("%060d", i)
+		}
+		l.open("ada", "sales")
+		time.Sleep(24 * time.Hour)
+		l.open("eve", flood...)
+		if *l.notice.Load() == "" {
+			t.Error("nobody is told that a day is full")
+		}
+		if n := len(l.found(Query{User: "eve"})); n < 3 || n > 10 {
+			t.Errorf("%d records in 1000 bytes", n)
+		}
+		l.wants([]string{"ada sales"}, Query{User: "ada"}) // is not pushed out
+		kept := len(l.found(Query{User: "eve"}))
+		time.Sleep(24 * time.Hour)
+		l.wants([]string{fmt.Sprint(" ", len(flood)-kept)[1:]}, Query{Kind: Lost})
+		if *l.notice.Load() != "" {
+			t.Error(*l.notice.Load())
+		}
+		time.Sleep(48 * time.Hour)
+		l.wants(nil, Query{User: "ada"}) // three days are over
+		for range 10 {
+			time.Sleep(24 * time.Hour)
+			l.limit(90, size)
+			l.open("eve", flood...)
+		}
+		files, err := l.files()
+		all := int64(0)
+		for _, f := range files {
+			all += f.size
+		}
+		if err != nil || all > size || len(files) < 7 {
+			t.Errorf("%d bytes in %d files, %v", all, len(files), err)
+		}
+		l.limit(0, size)
+		l.open("eve", "sales")
+		time.Sleep(time.Hour)
+		l.wants(nil, Query{})
+	})
+}
+
+// TestNobodyElseReads: neither other users of the machine, nor secrets in names.
+func TestNobodyElseReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "access")
+		l := start(t, dir)
+		defer l.stop()
+		l.open("ada\xff", "sales?access_token=abcdef123", strings.Repeat("x", 5000))
+		l.wants([]string{"ada " + strings.Repeat("x", maxText), "ada sales?access_token=(secret)"}, Query{})
+		path := filepath.Join(dir, dayOf(time.Now())+ending)
+		for name, want := range map[string]os.FileMode{dir: 0o700, path: 0o600} {
+			if st, err := os.Stat(name); err != nil || runtime.GOOS != "windows" && st.Mode().Perm() != want {
+				t.Errorf("%s: %v, %v", name, st.Mode(), err)
+			}
+		}
+	})
+}
+
+// TestDiskRefuses: the node goes on, tells it, and says later how much is missing.
+func TestDiskRefuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "access")
+		if err := os.WriteFile(dir, nil, 0o600); err != nil { // in place of the directory
+			t.Fatal(err)
+		}
+		l := start(t, dir)
+		defer l.stop()
+		l.open("ada", "1", "2", "3")
+		if *l.notice.Load() == "" {
+			t.Error("nobody is told")
+		}
+		if err := os.Remove(dir); err != nil {
+			t.Fatal(err)
+		}
+		l.open("ada", "4")
+		l.wants([]string{"ada 4", "3"}, Query{})
+		if *l.notice.Load() != "" {
+			t.Error(*l.notice.Load())
+		}
+	})
+}
+
+func TestQueueIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Config{Dir: t.TempDir(), Now: time.Now})
+		for range maxQueue + 5 {
+			l.Add(Record{Kind: Opened})
+		}
+		if len(l.queue) != maxQueue || l.lost != 5 {
+			t.Errorf("%d wait, %d are lost", len(l.queue), l.lost)
+		}
+	})
+}

@@ -1,0 +1,229 @@
+package grant
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/placement/rules"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func names(ignoreCase bool) Names {
+	return Names{Document: document.Names{IgnoreCase: ignoreCase}.Key, User: strings.ToLower}
+}
+
+func grantsOf(lines ...string) []*fsm.Grant {
+	var out []*fsm.Grant
+	for _, line := range lines {
+		f := strings.Fields(line)
+		g := &fsm.Grant{Name: f[0], Application: fsm.DefaultApplication, To: f[2:]}
+		if g.Document = f[1]; f[1][0] == '/' {
+			g.Document, g.Path = "", f[1]
+		}
+		out = append(out, g)
+	}
+	return out
+}
+
+func in(groups ...string) func(string) bool {
+	return func(group string) bool { return slices.Contains(groups, group) }
+}
+
+func TestJudge(t *testing.T) {
+	company := grantsOf("finance Finance* group:/Finance user:Ada", "public Public* anyone", "all Wiki signed-in", "hook /hook anyone", "reports /reports/* group:audit")
+	for _, c := range []struct {
+		name            string
+		grants          []*fsm.Grant
+		user, groups    string
+		path, documents string
+		want            string // the deciding grant, "-" for a path that was not granted, or the document
+	}{
+		{"a document of a group", company, "eve", "finance", "/doc/Finance2", "Finance2", "finance"},
+		{"a document of a user", company, "ada", "", "/doc/Finance2", "Finance2", "finance"},
+		{"of somebody else", company, "eve", "", "/doc/Finance2", "Finance2", "Finance2"},
+		{"case counts", company, "ada", "", "/doc/finance", "finance", "finance?"},
+		{"no pattern fits", company, "ada", "finance", "/doc/x", "x", "x"},
+		{"of all who are signed in", company, "eve", "", "/", "Wiki", "all"},
+		{"nobody is not signed in", company, "", "", "/", "Wiki", "Wiki"},
+		{"a group without a user is none", company, "", "finance", "/", "Finance", "Finance"},
+		{"of anyone", company, "", "", "/", "Public", "public"},
+		{"all documents must be granted", company, "eve", "", "/", "Public Finance", "Finance"},
+		{"in any order", company, "eve", "", "/", "Finance Public", "Finance"},
+		{"and are", company, "ada", "", "/", "Finance Public", "public"},
+		{"no document", company, "eve", "", "/style.css", "", "public"},
+		{"a path that anyone may ask", company, "", "", "/hook", "", "hook"},
+		{"a path of a group", company, "eve", "audit", "/reports/1", "", "reports"},
+		{"of others", company, "ada", "finance", "/reports/1", "", "-"},
+		{"where it begins", company, "ada", "", "/reports", "", "-"},
+		{"in capitals", company, "ada", "audit", "/REPORTS/1", "", "-"},
+		{"a document does not open a path", company, "ada", "", "/reports/1", "Public", "-"},
+		{"a path does not open a document", company, "eve", "audit", "/reports/1", "Finance", "Finance"},
+		{"both are granted", company, "eve", "audit", "/reports/1", "Public", "public"},
+		{"anyone's path opens nothing else", grantsOf("hook /hook anyone"), "eve", "", "/", "", ""},
+		{"a path of all who are signed in does", grantsOf("hook /hook signed-in"), "eve", "", "/", "", "hook"},
+		{"but not for nobody", grantsOf("hook /hook signed-in"), "", "", "/", "", ""},
+		{"an address with a slash at its end", grantsOf("admin /admin group:audit", "all * signed-in"), "eve", "", "/admin/", "", "-"},
+		{"which the group may ask", grantsOf("admin /admin group:audit", "all * signed-in"), "eve", "audit", "/admin/", "", "admin"},
+		{"or without the one of the grant", grantsOf("admin /admin/ group:audit", "all * signed-in"), "eve", "", "/admin", "", "-"},
+		{"all addresses", grantsOf("start /* group:audit", "all * signed-in"), "eve", "", "/", "", "-"},
+		{"the first address", grantsOf("start / group:audit", "all * signed-in"), "eve", "", "/", "", "-"},
+		{"not the others", grantsOf("start / group:audit", "all * signed-in"), "eve", "", "/x", "", "all"},
+		{"other letters in capitals", grantsOf("check /prüfung/* group:audit", "all * signed-in"), "eve", "", "/PRÜFUNG/1", "", "-"},
+		{"a slash after a document", grantsOf("folder Finance/* anyone"), "eve", "", "/", "Finance/", "Finance/"},
+		{"or before it", grantsOf("folder */Finance anyone"), "eve", "", "/", "/Finance", "/Finance"},
+		{"which may be there", grantsOf("a Finance anyone"), "eve", "", "/", "/Finance/", "a"},
+		{"without grants", nil, "ada", "finance", "/", "", ""},
+		{"of another application", []*fsm.Grant{{Name: "a", Application: "wiki", Document: "*", To: []string{"anyone"}}}, "ada", "", "/", "", ""},
+	} {
+		set := New(c.grants, fsm.DefaultApplication, names(false))
+		q := &Request{Path: []byte(c.path)}
+		for _, d := range strings.Fields(c.documents) {
+			q.Documents = append(q.Documents, []byte(d))
+		}
+		who := set.Holder(c.user, in(strings.Fields(c.groups)...))
+		a := who.Judge(q)
+		if many := who.ForMany().Judge(q); (many.By == "") != (a.By == "") || many.Path != a.Path || string(many.Document) != string(a.Document) {
+			t.Errorf("%s: among many it is %+v, alone %+v", c.name, many, a)
+		}
+		got := a.By
+		switch {
+		case a.Path:
+			got = "-"
+		case got == "" && a.Document != nil:
+			got = string(a.Document)
+		}
+		if c.want == "finance?" { // refused, for a document whose name is that of a grant
+			if a.By != "" || string(a.Document) != "finance" {
+				t.Errorf("%s: %+v", c.name, a)
+			}
+			continue
+		}
+		if got != c.want || (a.By != "") != (a.By == c.want && c.want != "") {
+			t.Errorf("%s: %+v, want %q", c.name, a, c.want)
+		}
+	}
+}
+
+func TestCaseOfDocuments(t *testing.T) {
+	h := New(grantsOf(`f Finance\Über* user:ada`), fsm.DefaultApplication, names(true)).Holder("ada", nil)
+	if a := h.Judge(&Request{Documents: [][]byte{[]byte("finance/übersicht")}}); a.By != "f" {
+		t.Errorf("%+v", a)
+	}
+}
+
+func TestGroup(t *testing.T) {
+	for _, same := range [][]string{
+		{"finance", "Finance", "/finance", " FINANCE "},
+		{"CN=Finance,OU=Groups,DC=corp,DC=example", "cn=finance, ou=groups, dc=corp, dc=example", "cn = finance,ou=groups,DC=corp,dc=example"},
+		{"CN=Finance,OU=Others,DC=corp,DC=example"},
+		{"europe/finance", "/Europe/Finance"},
+		{"a, b"}, {"a,b"}, {"Café", "Cafe\u0301"}, {"//finance"},
+	} {
+		for _, name := range same {
+			if Group(name) != Group(same[0]) {
+				t.Errorf("%q and %q are two groups", name, same[0])
+			}
+		}
+		if same[0] != "finance" && Group(same[0]) == Group("finance") {
+			t.Errorf("%q is finance", same[0])
+		}
+	}
+}
+
+// TestGroupsAreAskedOnce: each costs a hash.
+func TestGroupsAreAskedOnce(t *testing.T) {
+	n := 0
+	New(grantsOf("a a group:x group:y", "b b group:y", "c c group:X"), fsm.DefaultApplication, names(false)).Holder("ada", func(string) bool { n++; return false })
+	if n != 2 {
+		t.Errorf("%d questions", n)
+	}
+}
+
+func FuzzFits(f *testing.F) {
+	for _, s := range [][2]string{{"Fin*ce?", "Finance/Über"}, {"*ü?", "aüü"}, {"?*?", "ä"}, {"**", ""}} {
+		f.Add(s[0], s[1])
+	}
+	f.Fuzz(func(t *testing.T, pattern, name string) {
+		if !utf8.ValidString(pattern) || !utf8.ValidString(name) {
+			return
+		}
+		if got, want := fits(pattern, []byte(name), false), rules.Matches(pattern, name); got != want {
+			t.Errorf("%q fits %q: %v, and for rules %v", name, pattern, got, want)
+		}
+	})
+}
+
+// TestIndex: by how they begin, the same patterns are found as by trying each.
+func TestIndex(t *testing.T) {
+	var patterns, names []string
+	for _, a := range []string{"", "a", "Ü", "/", "*", "?"} {
+		for _, b := range []string{"", "A", "ü", "*", "?"} {
+			for _, c := range []string{"", "a", "Ü", "*"} {
+				patterns = append(patterns, a+b+c)
+				names = append(names, strings.NewReplacer("*", "ü", "?", "A").Replace(a+b+c))
+			}
+		}
+	}
+	for _, anyCase := range []bool{false, true} {
+		for _, pattern := range patterns {
+			x := index{anyCase: anyCase}
+			x.add("b*", &grant{name: "other"})
+			x.add(pattern, &grant{name: "this"})
+			for _, name := range names {
+				if got, want := x.find([]byte(name)) != "", pattern != "" && fits(pattern, []byte(name), anyCase); got != want {
+					t.Errorf("%q finds %q, any case %v: %v, want %v", pattern, name, anyCase, got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestJudgeAllocatesNothing(t *testing.T) {
+	testtier.SkipUnderRace(t, "the race detector allocates")
+	h := New(grantsOf("a Finance* user:ada", "r /reports/* user:ada"), fsm.DefaultApplication, names(false)).Holder("ada", nil)
+	q := &Request{Documents: [][]byte{[]byte("Finance 2026")}, Path: []byte("/reports/2026/Finance")}
+	if n := testing.AllocsPerRun(100, func() { h.Judge(q) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestClosed(t *testing.T) {
+	keys := []string{"sales", "Finance2030", "wiki:start", "old:sales"}
+	for _, c := range []struct {
+		application, pattern string
+		want                 []string
+	}{
+		{fsm.DefaultApplication, "Finance*", []string{"sales", "old:sales"}}, {fsm.DefaultApplication, "", []string{"sales", "Finance2030", "old:sales"}},
+		{fsm.DefaultApplication, "*", nil}, {"wiki", "a*", []string{"start"}},
+	} {
+		if got := Closed(c.application, c.pattern, keys, []string{"wiki"}); !slices.Equal(got, c.want) {
+			t.Errorf("%s %q closes %v, want %v", c.application, c.pattern, got, c.want)
+		}
+	}
+}
+
+// TestManyGrants: it does not matter how many others there are.
+func TestManyGrants(t *testing.T) {
+	var lines []string
+	for i := range 200 {
+		lines = append(lines, fmt.Sprintf("g%d doc%d user:%c", i, i, 'a'+rune(i%3)))
+	}
+	set := New(grantsOf(lines...), fsm.DefaultApplication, names(false))
+	for who, user := range []string{"a", "b", "c"} {
+		h := set.Holder(user, nil)
+		for i := range 200 {
+			want := ""
+			if i%3 == who {
+				want = fmt.Sprintf("g%d", i)
+			}
+			if got := h.Judge(&Request{Documents: [][]byte{fmt.Appendf(nil, "doc%d", i)}}); got.By != want {
+				t.Errorf("%s gets document %d by %q, want %q", user, i, got.By, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,273 @@
+package ldap
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	wire "github.com/go-ldap/ldap/v3"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+)
+
+const (
+	connectTime = 4 * time.Second // for each step until a server has accepted the service account
+	answerTime  = 6 * time.Second // for each later request; servers are asked to end a search after five seconds
+	totalTime   = 12 * time.Second
+	maxAnswers  = 8 << 20 // bytes from a server in one connection
+)
+
+// Config describes a directory.
+type Config struct {
+	URLs         []string // ldaps://dc1.corp.example, or ldap:// with StartTLS; tried in this order
+	BindName     string   // of the service account, as the directory takes it; "" searches without one
+	BindPassword string
+	Base         string   // where users and groups are; "": the directory says so itself
+	Filter       string   // finds a user, with {name} for what they typed; "": by the usual attributes
+	NameClaim    string   // the attribute that names users; "": sAMAccountName or uid
+	Allow        []string // see CheckAllow
+	CA           string   // PEM of who signs the servers' certificates; "": whom this machine trusts
+	Dial         func(ctx context.Context, network, address string) (net.Conn, error)
+	Now          func() time.Time
+}
+
+// Directory signs users in. It is safe for concurrent use.
+type Directory struct {
+	cfg   Config
+	roots *x509.CertPool
+
+	first   atomic.Int32 // index of the URL that is tried first
+	failing atomic.Bool  // the last lookup has failed
+	down    atomic.Bool  // Watch has confirmed that
+	service serviceAccount
+}
+
+// New makes a Directory. It asks nobody yet.
+func New(cfg Config) (*Directory, error) {
+	d := &Directory{cfg: cfg}
+	for range cfg.URLs {
+		d.service.turns = append(d.service.turns, make(chan struct{}, 1))
+	}
+	if cfg.CA != "" {
+		d.roots = x509.NewCertPool()
+		if !d.roots.AppendCertsFromPEM([]byte(cfg.CA)) {
+			return nil, errors.New("the directory's CA is no certificate in PEM")
+		}
+	}
+	return d, Check(cfg)
+}
+
+// Check checks what a directory is described by.
+func Check(cfg Config) error {
+	var errs []error
+	if len(cfg.URLs) == 0 {
+		errs = append(errs, errors.New("a directory needs an address, such as ldaps://dc1.corp.example"))
+	}
+	for _, address := range cfg.URLs {
+		if _, err := parse(address); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if cfg.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(cfg.CA)) {
+		errs = append(errs, errors.New("the CA of a directory is a file of certificates in PEM"))
+	}
+	if cfg.Base != "" {
+		if _, err := wire.ParseDN(cfg.Base); err != nil {
+			errs = append(errs, fmt.Errorf("%.128q is no distinguished name: write the base as the directory does, such as dc=corp,dc=example", cfg.Base))
+		}
+	}
+	if cfg.Filter != "" {
+		if _, err := wire.CompileFilter(insert(cfg.Filter, "a")); err != nil || !strings.Contains(cfg.Filter, nameMark) {
+			errs = append(errs, fmt.Errorf("%.128q finds nobody: a filter is such as (mail=%s), where %[2]s is what the user types", cfg.Filter, nameMark))
+		}
+	}
+	for _, allow := range cfg.Allow {
+		errs = append(errs, CheckAllow(allow))
+	}
+	return errors.Join(errs...)
+}
+
+// CheckAllow checks who may come in: everybody or group:NAME. A directory has one domain, so that there is nothing to choose.
+func CheckAllow(text string) error {
+	if strings.HasPrefix(text, "domain:") {
+		return fmt.Errorf("%.128q: of a directory let in group:NAME, or everybody who has an account there", text)
+	}
+	return account.CheckAllow(text)
+}
+
+// server is one address.
+type server struct {
+	text, host, address string
+	tls, clear          bool // from the first byte; never
+}
+
+func parse(text string) (server, error) {
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "ldaps" && u.Scheme != "ldap" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
+		return server{}, fmt.Errorf("%.128q is no address of a directory: write ldaps://dc1.corp.example, or ldap:// for a server that knows StartTLS", text)
+	}
+	a, err := netip.ParseAddr(u.Hostname())
+	loopback := u.Hostname() == "localhost" || err == nil && a.IsLoopback()
+	port := "389"
+	if u.Scheme == "ldaps" {
+		port = "636"
+	}
+	return server{text, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)), u.Scheme == "ldaps", u.Scheme == "ldap" && loopback}, nil
+}
+
+// look runs f in a session with the first server that answers. tell receives each step.
+func (d *Directory) look(ctx context.Context, tell func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
+	ctx, cancel := context.WithTimeout(ctx, totalTime)
+	defer cancel()
+	u, err := d.askServers(ctx, tell, f)
+	if d.failing.Store(isUnreachable(err)); !isUnreachable(err) {
+		d.down.Store(false)
+	}
+	return u, err
+}
+
+// Watch checks the directory if the last lookup has failed. The check involves no user, so that neither what a visitor types nor
+// a single broken account causes a Fault. Call it at least once a minute: it also retries a refused service account.
+func (d *Directory) Watch(ctx context.Context) {
+	if d.failing.Load() {
+		d.down.Store(d.Try(ctx, "", "", func(string, ...any) {}) != nil)
+	}
+}
+
+// Fault says why nobody can sign in, as a clause that anonymous users may read. It returns "" if no such fault is known.
+func (d *Directory) Fault() string {
+	if !d.down.Load() {
+		return ""
+	}
+	return "the directory does not respond, or refuses the service account"
+}
+
+func isUnreachable(err error) bool {
+	var e *account.Error
+	return errors.As(err, &e) && e.Kind == account.Unreachable
+}
+
+// askServers starts f again with the next server whenever one fails, at any step. A server that has failed goes to the end of the
+// line even if no time is left for the next one, so that the next lookup gets past it.
+func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
+	if err := d.service.refusal(d.cfg.Now()); err != nil {
+		return nil, err
+	}
+	var failed []string
+	first, n := int(d.first.Load()), len(d.cfg.URLs)
+	for i := 0; i < n && (i == 0 || ctx.Err() == nil); i++ {
+		at, patience := (first+i)%n, connectTime
+		if until, _ := ctx.Deadline(); i < n-1 {
+			patience = min(patience, time.Until(until)/2)
+		}
+		s, err := d.connect(ctx, at, patience, tell)
+		if err == nil {
+			var u *account.User
+			u, err = f(s)
+			if s.close(); !isUnreachable(err) {
+				return u, err
+			}
+		}
+		if refused := d.service.refusal(d.cfg.Now()); refused != nil { // the other servers know the same password
+			return nil, refused
+		}
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			d.first.CompareAndSwap(int32(at), int32((at+1)%n)) //nolint:gosec // there are few
+		}
+		tell("%s: %s", d.cfg.URLs[at], explain(err))
+		failed = append(failed, d.cfg.URLs[at]+": "+explain(err))
+	}
+	return nil, account.Fail(account.Unreachable, "no server of the directory can be used: %.1024s", strings.Join(failed, "; "))
+}
+
+// connect opens a session with one server, and binds as the service account. patience limits each step.
+func (d *Directory) connect(ctx context.Context, at int, patience time.Duration, tell func(string, ...any)) (*session, error) {
+	s, err := d.open(ctx, d.cfg.URLs[at], patience)
+	if err != nil {
+		return nil, err
+	}
+	s.tell = tell
+	tell("%s answers%s", d.cfg.URLs[at], s.secured)
+	if err = s.firstBind(ctx, at, patience); err == nil {
+		err = s.begin()
+	}
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	s.raw.patience.Store(int64(answerTime))
+	return s, nil
+}
+
+// open connects to one server, with TLS unless it is on this machine.
+func (d *Directory) open(ctx context.Context, address string, patience time.Duration) (*session, error) {
+	to, err := parse(address)
+	if err != nil {
+		return nil, err
+	}
+	dialling, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	nc, err := d.cfg.Dial(dialling, "tcp", to.address)
+	if err != nil {
+		return nil, err
+	}
+	raw := &limited{Conn: nc, left: maxAnswers}
+	raw.patience.Store(int64(patience))
+	nc = raw
+	config := &tls.Config{ServerName: to.host, RootCAs: d.roots, MinVersion: tls.VersionTLS12, Time: d.cfg.Now}
+	if to.tls {
+		c := tls.Client(nc, config)
+		if err := c.HandshakeContext(dialling); err != nil {
+			_ = raw.Close()
+			return nil, fmt.Errorf("no TLS: %w", err)
+		}
+		nc = c
+	}
+	s := &session{d: d, raw: raw, conn: wire.NewConn(nc, to.tls), secured: ", by TLS"}
+	s.stop = context.AfterFunc(ctx, func() { _ = raw.Close() })
+	s.conn.Start()
+	switch {
+	case to.clear:
+		s.secured = " in the clear, on this machine"
+	case !to.tls:
+		if err := s.conn.StartTLS(config); err != nil {
+			s.close()
+			return nil, fmt.Errorf("no StartTLS, and passwords do not go in the clear: %w", err)
+		}
+		s.secured = ", by StartTLS"
+	}
+	return s, nil
+}
+
+// limited ends a connection whose server sends too much, or takes too long to respond.
+type limited struct {
+	net.Conn
+	left     int
+	patience atomic.Int64 // a time.Duration, counted from the last request
+}
+
+func (l *limited) Write(p []byte) (int, error) {
+	_ = l.SetDeadline(time.Now().Add(time.Duration(l.patience.Load()))) // a connection that takes none ends with the context
+	return l.Conn.Write(p)
+}
+
+var errTooMuch = errors.New("the directory sends more than 8 MiB")
+
+func (l *limited) Read(p []byte) (int, error) {
+	if l.left <= 0 {
+		_ = l.Close() // or TLS would take its time to say goodbye
+		return 0, errTooMuch
+	}
+	n, err := l.Conn.Read(p[:min(len(p), l.left)])
+	l.left -= n
+	return n, err
+}

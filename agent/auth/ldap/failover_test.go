@@ -1,0 +1,179 @@
+package ldap_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+)
+
+const firstServer = "dc1.corp.example:636"
+
+func twoServers(c *ldap.Config) { c.URLs = append(c.URLs, "ldaps://dc2.corp.example") }
+
+// failures returns the ways in which the first server can fail.
+func failures() map[string]func(*server) {
+	all := map[string]func(*server){
+		"stopped":      func(s *server) { s.Down[firstServer] = true },
+		"switched off": func(s *server) { s.Dropped = map[string]bool{firstServer: true} },
+		"busy":         func(s *server) { s.Busy = map[string]bool{firstServer: true} },
+	}
+	for request := 1; request <= 7; request++ {
+		all[fmt.Sprint("hangs at request ", request)] = func(s *server) { s.Hangs = map[string]int{firstServer: request} }
+	}
+	return all
+}
+
+// TestFailover: however the first server fails, the second signs the user in, and is asked first from then on.
+func TestFailover(t *testing.T) {
+	for name, fail := range failures() {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openDirectory(t)
+				fail(s)
+				d := s.directory(twoServers)
+				for attempt := range 2 {
+					began, counted := time.Now(), 0
+					s.Lock(func() { s.Binds = nil })
+					u, err := d.SignIn(t.Context(), "ada", "ada pass", func(string) error { counted++; return nil })
+					if err != nil || len(groupNames(u)) != 3 || attempt > 0 && time.Since(began) > 0 {
+						t.Fatalf("attempt %d after %v: %+v, %v", attempt, time.Since(began), u, err)
+					}
+					s.Lock(func() {
+						if sent := slices.DeleteFunc(s.Binds, func(dn string) bool { return dn == ldaptest.ServiceName }); len(sent) > counted {
+							t.Errorf("%d passwords were sent, and %d counted", len(sent), counted)
+						}
+					})
+				}
+			})
+		})
+	}
+}
+
+// TestFailoverOfARecheck: two seconds are enough to get past a dead server. One that hangs later costs a single recheck.
+func TestFailoverOfARecheck(t *testing.T) {
+	for name, fail := range failures() {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openDirectory(t)
+				fail(s)
+				d := s.directory(twoServers)
+				recheck := func() error {
+					ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+					defer cancel()
+					_, err := d.Again(ctx, "uuid:id of ada")
+					return err
+				}
+				err := recheck()
+				if s.Hangs[firstServer] > 2 {
+					err = recheck()
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// TestServiceAccountInARush: sign-ins that arrive together send a wrong password of the service account only once.
+func TestServiceAccountInARush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openDirectory(t)
+		d := s.directory(func(c *ldap.Config) {
+			c.BindPassword = "old"
+			c.Dial = slowly(c.Dial)
+		})
+		var all sync.WaitGroup
+		for range 12 {
+			all.Go(func() { _, _ = d.SignIn(t.Context(), "ada", "ada pass", anyTry) })
+		}
+		all.Wait()
+		s.Lock(func() {
+			if len(s.Binds) != 1 {
+				t.Errorf("%d binds", len(s.Binds))
+			}
+		})
+	})
+}
+
+// slowly makes each connection take a moment, so that concurrent sign-ins overlap.
+func slowly[Conn any](dial func(context.Context, string, string) (Conn, error)) func(context.Context, string, string) (Conn, error) {
+	return func(ctx context.Context, network, address string) (Conn, error) {
+		time.Sleep(time.Millisecond)
+		return dial(ctx, network, address)
+	}
+}
+
+// TestWatch: failures are reported, and so is the recovery, although nobody signs in.
+func TestWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openDirectory(t)
+		d := s.directory(func(c *ldap.Config) { c.URLs, c.BindPassword = []string{"ldap://localhost"}, "new" })
+		s.Entries = append(s.Entries, &ldaptest.Entry{DN: "dc=corp,dc=example"})
+		time.Sleep(40 * time.Minute)
+		_, _ = d.SignIn(t.Context(), "ada", "ada pass", anyTry)
+		if d.Watch(t.Context()); d.Fault() == "" {
+			t.Fatal("the refusal is not reported")
+		}
+		s.Lock(func() { s.Entries[len(s.Entries)-2].Password = "new" })
+		for ; d.Fault() != "" && time.Now().UTC().Hour() < 3; d.Watch(t.Context()) {
+			time.Sleep(time.Minute)
+		}
+		if at := time.Now().UTC().Format("15:04"); at != "02:00" {
+			t.Errorf("recovered at %s, want the first full hour after the lockout window: %s", at, d.Fault())
+		}
+	})
+}
+
+// TestOneLookupIsNoFault: a lookup that fails is not the directory's fault as long as the directory works without that user.
+func TestOneLookupIsNoFault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openDirectory(t)
+		s.Entries = append(s.Entries, &ldaptest.Entry{DN: "dc=corp,dc=example"})
+		s.Hangs = map[string]int{firstServer: 4} // the user's bind
+		d := s.directory(func(*ldap.Config) {})
+		if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); err == nil || d.Fault() != "" {
+			t.Errorf("the fault is %q after %v", d.Fault(), err)
+		}
+		if d.Watch(t.Context()); d.Fault() != "" {
+			t.Errorf("the fault is %q after the check", d.Fault())
+		}
+	})
+}
+
+// TestServiceAccountOfACluster: nodes that find the password wrong at different times never add up to a lockout, although users
+// keep signing in. The directory resets its counter 30 minutes after the last wrong password.
+func TestServiceAccountOfACluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openDirectory(t)
+		var nodes []*ldap.Directory
+		for range 5 {
+			nodes = append(nodes, s.directory(func(c *ldap.Config) { c.URLs, c.BindPassword = []string{"ldap://localhost"}, "old" }))
+		}
+		count, last := 0, time.Now()
+		for minute := range 8 * 60 {
+			for _, d := range nodes[:min(len(nodes), 1+minute/13)] {
+				_, _ = d.SignIn(t.Context(), "ada", "ada pass", anyTry)
+			}
+			s.Lock(func() {
+				if len(s.Binds) > 0 {
+					if time.Since(last) > 30*time.Minute {
+						count = 0
+					}
+					count, last, s.Binds = count+len(s.Binds), time.Now(), nil
+				}
+			})
+			if count >= 10 {
+				t.Fatalf("the service account is locked after %d minutes", minute)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}

@@ -1,0 +1,405 @@
+package ldap_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+)
+
+const (
+	people = ",ou=people,dc=corp,dc=example"
+	groups = ",ou=groups,dc=corp,dc=example"
+)
+
+// server is a directory on connections in memory.
+type server struct {
+	*ldaptest.Server
+	t *testing.T
+}
+
+func newServer(t *testing.T, entries ...*ldaptest.Entry) *server {
+	return &server{ldaptest.New(t, entries...), t}
+}
+
+func person(uid string, more map[string][]string) *ldaptest.Entry {
+	e := &ldaptest.Entry{DN: "uid=" + uid + people, Password: uid + " pass", Attrs: map[string][]string{"uid": {uid}, "entryuuid": {"id of " + uid}, "cn": {uid}}}
+	for name, values := range more {
+		e.Attrs[name] = values
+	}
+	return e
+}
+
+func groupOf(name string, members ...string) *ldaptest.Entry {
+	return &ldaptest.Entry{DN: "cn=" + name + groups, Attrs: map[string][]string{"cn": {name}, "member": members}}
+}
+
+// openDirectory has the usual attributes (RFC 4519), and groups in a group.
+func openDirectory(t *testing.T) *server {
+	return newServer(t,
+		&ldaptest.Entry{Attrs: map[string][]string{"namingContexts": {"dc=corp,dc=example"}}},
+		person("ada", map[string][]string{"mail": {"ada@corp.example"}}), person("ben", nil),
+		person("eve", map[string][]string{"nsaccountlock": {"TRUE"}}), person("twin", nil), &ldaptest.Entry{DN: "uid=twin,ou=old,dc=corp,dc=example", Attrs: map[string][]string{"uid": {"twin"}}},
+		groupOf("finance", "uid=ada"+people), groupOf("analysts", "cn=finance"+groups), groupOf("all", "cn=analysts"+groups, "cn=all"+groups),
+	)
+}
+
+// activeDirectory is one of Windows.
+func activeDirectory(t *testing.T) *server {
+	user := func(name, control string, more map[string][]string) *ldaptest.Entry {
+		e := person(name, map[string][]string{
+			"samaccountname": {name}, "userprincipalname": {name + "@corp.example"}, "objectguid": {"\x00\xff" + name}, "objectcategory": {"person"}, "objectclass": {"user"},
+			"useraccountcontrol": {control}, "accountexpires": {"9223372036854775807"},
+		})
+		for name, values := range more {
+			e.Attrs[name] = values
+		}
+		return e
+	}
+	refused := func(e *ldaptest.Entry, code string) *ldaptest.Entry {
+		e.Refused = "80090308: LdapErr: DSID-0C09044E, comment: AcceptSecurityContext error, data " + code + ", v2580"
+		return e
+	}
+	finance, analysts := groupOf("Finance Berlin", "uid=ada"+people), groupOf("analysts", "cn=Finance Berlin"+groups)
+	finance.Attrs["samaccountname"], analysts.Attrs["samaccountname"] = []string{"finance"}, []string{"analysts"}
+	finance.Attrs["objectcategory"], analysts.Attrs["objectcategory"] = []string{"group"}, []string{"group"}
+	return newServer(t,
+		&ldaptest.Entry{Attrs: map[string][]string{"defaultNamingContext": {"dc=corp,dc=example"}, "namingContexts": {"dc=corp,dc=example", "cn=configuration,dc=corp,dc=example"}, "supportedCapabilities": {"1.2.840.113556.1.4.800"}}},
+		user("ada", "512", nil), user("off", "514", nil), user("gone", "512", map[string][]string{"accountexpires": {"122756256000000000"}}),
+		refused(user("locked", "512", nil), "775"), refused(user("expired", "512", nil), "532"), refused(user("new", "512", nil), "773"), refused(user("closed", "512", nil), "533"),
+		refused(user("left", "512", nil), "701"), refused(user("wrong", "512", nil), "52e"), finance, analysts,
+	)
+}
+
+func (s *server) directory(change func(*ldap.Config)) *ldap.Directory {
+	s.t.Helper()
+	c := ldap.Config{
+		URLs: []string{"ldaps://dc1.corp.example"}, BindName: ldaptest.ServiceName, BindPassword: ldaptest.ServicePassword, Allow: []string{account.Everybody}, CA: s.CA, Dial: s.Dial, Now: time.Now,
+	}
+	if change != nil {
+		change(&c)
+	}
+	d, err := ldap.New(c)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return d
+}
+
+func anyTry(string) error { return nil }
+
+func kindOf(t *testing.T, err error) account.Kind {
+	t.Helper()
+	var e *account.Error
+	if !errors.As(err, &e) {
+		t.Fatalf("%v", err)
+	}
+	return e.Kind
+}
+
+// TestSignIn: who it is, with groups in groups, from directories that are told apart by what they say of themselves.
+func TestSignIn(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		of     func(*testing.T) *server
+		typed  []string
+		change func(*server)
+		want   *account.User
+	}{
+		{"a directory", openDirectory, []string{"ada", " Ada "}, nil, &account.User{
+			Subject: "uuid:id of ada", Name: "ada", By: "everybody", Claims: map[string]string{"email": "ada@corp.example", "name": "ada", "preferred_username": "ada"},
+			Groups: []string{"finance", "cn=finance" + groups, "analysts", "cn=analysts" + groups, "all", "cn=all" + groups},
+		}},
+		{"with memberOf", openDirectory, []string{"ada"}, func(s *server) {
+			s.Entries[1].Attrs["memberof"] = []string{"cn=analysts" + groups}
+		}, &account.User{
+			Subject: "uuid:id of ada", Name: "ada", By: "everybody", Claims: map[string]string{"email": "ada@corp.example", "name": "ada", "preferred_username": "ada"},
+			Groups: []string{"analysts", "cn=analysts" + groups, "finance", "cn=finance" + groups, "all", "cn=all" + groups},
+		}},
+		{"Active Directory", activeDirectory, []string{"ada", `CORP\ada`, "ada@corp.example"}, nil, &account.User{
+			Subject: "guid:00ff616461", Name: "ada", By: "everybody", Claims: map[string]string{"name": "ada", "preferred_username": "ada@corp.example"},
+			Groups: []string{"finance", "cn=Finance Berlin" + groups, "analysts", "cn=analysts" + groups},
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := c.of(t)
+				if c.change != nil {
+					c.change(s)
+				}
+				d := s.directory(nil)
+				for _, typed := range c.typed {
+					tried := ""
+					u, err := d.SignIn(t.Context(), typed, "ada pass", func(subject string) error { tried = subject; return nil })
+					if err != nil {
+						t.Fatal(err)
+					}
+					if diff := cmp.Diff(c.want, u); diff != "" || tried != u.Subject {
+						t.Errorf("%s, tried as %q: %s", typed, tried, diff)
+					}
+				}
+				u, err := d.Again(t.Context(), c.want.Subject)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if diff := cmp.Diff(c.want, u); diff != "" {
+					t.Errorf("without a Password: %s", diff)
+				}
+			})
+		})
+	}
+}
+
+// TestRefused: each reason has its words, and no error tells a password.
+func TestRefused(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		of             func(*testing.T) *server
+		typed, pass    string
+		change         func(*ldap.Config)
+		kind           account.Kind
+		want           string
+		passwordIsSent bool
+	}{
+		{"wrong password", openDirectory, "ada", "secret", nil, account.Wrong, "wrong", true},
+		{"no password", openDirectory, "ada", "", nil, account.Wrong, "no password", false},
+		{"nobody", openDirectory, "zoe", "secret", nil, account.Wrong, "no such user", false},
+		{"a pattern", openDirectory, "a*", "secret", nil, account.Wrong, "no such user", false},
+		{"a filter", openDirectory, "x)(uid=ada", "secret", nil, account.Wrong, "no such user", false},
+		{"two of one name", openDirectory, "twin", "twin pass", nil, account.NotAllowed, "more than one", false},
+		{"a closed account", openDirectory, "eve", "eve pass", nil, account.Disabled, "disabled", true},
+		{"who may not come in", openDirectory, "ben", "ben pass", func(c *ldap.Config) { c.Allow = []string{"group:finance"} }, account.NotAllowed, "no group", true},
+		{"Windows: disabled", activeDirectory, "off", "off pass", nil, account.Disabled, "disabled", true},
+		{"Windows: disabled, as it says itself", activeDirectory, "closed", "secret", nil, account.Disabled, "disabled", true},
+		{"Windows: expired", activeDirectory, "gone", "gone pass", nil, account.Disabled, "expired", true},
+		{"Windows: expired, as it says itself", activeDirectory, "left", "secret", nil, account.Disabled, "expired", true},
+		{"Windows: locked", activeDirectory, "locked", "secret", nil, account.Locked, "locked", true},
+		{"Windows: old password", activeDirectory, "expired", "secret", nil, account.OldPassword, "expired", true},
+		{"Windows: first password", activeDirectory, "new", "secret", nil, account.OldPassword, "changed", true},
+		{"Windows: wrong password", activeDirectory, "wrong", "secret", nil, account.Wrong, "wrong", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := c.of(t)
+				_, err := s.directory(c.change).SignIn(t.Context(), c.typed, c.pass, anyTry)
+				if kindOf(t, err) != c.kind || !strings.Contains(err.Error(), c.want) || c.pass != "" && strings.Contains(err.Error(), c.pass) {
+					t.Errorf("%v", err)
+				}
+				s.Lock(func() {
+					if slices.Contains(s.Binds, "") {
+						t.Error("the directory was asked without a password")
+					}
+				})
+			})
+		})
+	}
+}
+
+// TestAllow: groups are compared as directories do.
+func TestAllow(t *testing.T) { synctest.Test(t, testAllow) }
+
+func testAllow(t *testing.T) {
+	for allow, want := range map[string]bool{
+		"group:FINANCE": true, "group:all": true, "group:CN=finance, ou=groups,dc=corp,dc=example": true, "group:cn=finance,ou=other,dc=corp,dc=example": false, "group:fin": false,
+	} {
+		d := openDirectory(t).directory(func(c *ldap.Config) { c.Allow = []string{allow} })
+		if u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); (err == nil) != want || want && u.By != allow {
+			t.Errorf("%s: %v", allow, err)
+		}
+	}
+}
+
+// TestAgain: who may no longer come in is found out without a password.
+func TestAgain(t *testing.T) { synctest.Test(t, testAgain) }
+
+func testAgain(t *testing.T) {
+	s := openDirectory(t)
+	d := s.directory(func(c *ldap.Config) { c.Filter = "(&(uid={name})(cn=ada))" })
+	for _, c := range []struct {
+		subject string
+		kind    account.Kind
+	}{{"uuid:id of zoe", account.NotAllowed}, {"uuid:id of ben", account.NotAllowed}, {"dn:uid=ada,dc=other", account.NotAllowed}, {"dn:uid=zoe" + people, account.NotAllowed}, {"", account.NotAllowed}} {
+		if _, err := d.Again(t.Context(), c.subject); kindOf(t, err) != c.kind {
+			t.Errorf("%s: %v", c.subject, err)
+		}
+	}
+	if u, err := d.Again(t.Context(), "dn:uid=ada"+people); err != nil || u.Name != "ada" {
+		t.Errorf("%v, %v", u, err)
+	}
+	s.Lock(func() { s.Entries[1].Attrs["nsaccountlock"] = []string{"TRUE"} })
+	if _, err := d.Again(t.Context(), "uuid:id of ada"); kindOf(t, err) != account.Disabled {
+		t.Error(err)
+	}
+}
+
+// TestServers: the next server is asked where one is away, and first from then on; only the service account's wrong password
+// is not tried anywhere else.
+func TestServers(t *testing.T) { synctest.Test(t, testServers) }
+
+func testServers(t *testing.T) {
+	s := openDirectory(t)
+	s.Down["dc1.corp.example:636"] = true
+	d := s.directory(func(c *ldap.Config) { c.URLs = append(c.URLs, "ldap://dc2.corp.example") })
+	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); err != nil {
+		t.Fatal(err)
+	}
+	s.Lock(func() { s.Down["dc1.corp.example:636"], s.Down["dc2.corp.example:389"] = false, false })
+	said := ""
+	if err := d.Try(t.Context(), "ada", "ada pass", func(format string, args ...any) { said += fmt.Sprintf(format, args...) + "\n" }); err != nil {
+		t.Fatal(err)
+	}
+	if want := `ldap://dc2.corp.example answers, by StartTLS
+it takes the service account cn=usher,dc=corp,dc=example
+it is a directory, with users below dc=corp,dc=example
+ada is uid=ada,ou=people,dc=corp,dc=example
+the password is right
+groups: finance, analysts, all
+usher calls the user ada, who may come in by everybody
+`; said != want {
+		t.Error(cmp.Diff(want, said))
+	}
+	s.Lock(func() { s.Down["dc1.corp.example:636"], s.Down["dc2.corp.example:389"] = true, true })
+	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.Unreachable || !strings.Contains(err.Error(), "dc1") || !strings.Contains(err.Error(), "dc2") {
+		t.Error(err)
+	}
+}
+
+// TestServiceAccountIsNotLocked: its wrong password is tried once, however many users want to sign in.
+func TestServiceAccountIsNotLocked(t *testing.T) { synctest.Test(t, testServiceAccountIsNotLocked) }
+
+func testServiceAccountIsNotLocked(t *testing.T) {
+	s := openDirectory(t)
+	now := time.Now()
+	d := s.directory(func(c *ldap.Config) {
+		c.URLs, c.BindPassword, c.Now = append(c.URLs, "ldaps://dc2.corp.example"), "old", func() time.Time { return now }
+	})
+	for range 3 {
+		if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.Unreachable || !strings.Contains(err.Error(), "service account") {
+			t.Error(err)
+		}
+	}
+	s.Lock(func() {
+		if len(s.Binds) != 1 {
+			t.Errorf("binds: %q", s.Binds)
+		}
+		s.Entries[len(s.Entries)-1].Password = "old"
+	})
+	now = now.Add(time.Hour)
+	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestNeverInTheClear: a password goes by TLS, or to this machine.
+func TestNeverInTheClear(t *testing.T) { synctest.Test(t, testNeverInTheClear) }
+
+func testNeverInTheClear(t *testing.T) {
+	for _, c := range []struct {
+		url    string
+		change func(*server)
+		own    string // of the CA
+		want   string
+		clear  int
+	}{
+		{"ldap://dc1.corp.example", nil, "", "", 0},
+		{"ldap://dc1.corp.example", func(s *server) { s.NoTLS = true }, "", "no StartTLS", 0},
+		{"ldap://localhost", func(s *server) { s.NoTLS = true }, "", "", 3},
+		{"ldaps://dc1.corp.example", nil, "none", "the directory's CA", 0},
+		{"ldap://dc1.corp.example", nil, "none", "the directory's CA", 0},
+		{"ldaps://other.corp.example", nil, "", "other.corp.example", 0},
+	} {
+		s := openDirectory(t)
+		if c.change != nil {
+			c.change(s)
+		}
+		d := s.directory(func(l *ldap.Config) {
+			l.URLs = []string{c.url}
+			if c.own != "" {
+				l.CA = newServer(t).CA
+			}
+		})
+		_, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v", c.url, err)
+		}
+		s.Lock(func() {
+			if s.Clear != c.clear {
+				t.Errorf("%s: %d binds in the clear", c.url, s.Clear)
+			}
+		})
+	}
+}
+
+// TestOddServers: one that refers elsewhere, says nothing or too much does no harm.
+func TestOddServers(t *testing.T) {
+	for _, c := range []struct {
+		name, want string
+		change     func(*server)
+	}{
+		{"a referral", "another server", func(s *server) { s.Refer = true }},
+		{"too much", "more than 8 MiB", func(s *server) { s.Limit = 3 << 20 }},
+		{"silence", "", func(s *server) { s.Deaf = true }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openDirectory(t)
+				c.change(s)
+				began := time.Now()
+				_, err := s.directory(nil).SignIn(t.Context(), "ada", "ada pass", anyTry)
+				if kindOf(t, err) != account.Unreachable || !strings.Contains(err.Error(), c.want) || time.Since(began) > 15*time.Second {
+					t.Errorf("after %v: %v", time.Since(began), err)
+				}
+			})
+		})
+	}
+}
+
+// TestTryFirst: who counts guesses can keep a password from being tried, and does not learn who has an account.
+func TestTryFirst(t *testing.T) { synctest.Test(t, testTryFirst) }
+
+func testTryFirst(t *testing.T) {
+	s := openDirectory(t)
+	enough := errors.New("enough")
+	for _, name := range []string{"ada", "zoe"} {
+		if _, err := s.directory(nil).SignIn(t.Context(), name, "ada pass", func(string) error { return enough }); !errors.Is(err, enough) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	s.Lock(func() {
+		if slices.Contains(s.Binds, "uid=ada"+people) {
+			t.Error("the password was tried")
+		}
+	})
+}
+
+func TestCheck(t *testing.T) {
+	for _, c := range []struct {
+		change func(*ldap.Config)
+		want   string
+	}{
+		{func(*ldap.Config) {}, ""},
+		{func(c *ldap.Config) { c.URLs = nil }, "needs an address"},
+		{func(c *ldap.Config) { c.URLs = []string{"https://corp.example"} }, "no address of a directory"},
+		{func(c *ldap.Config) { c.URLs = []string{"ldaps://ada:pass@corp.example"} }, "no address of a directory"},
+		{func(c *ldap.Config) { c.CA = "x" }, "PEM"},
+		{func(c *ldap.Config) { c.Base = "corp.example" }, "distinguished name"},
+		{func(c *ldap.Config) { c.Filter = "(uid=ada)" }, "finds nobody"},
+		{func(c *ldap.Config) { c.Filter = "(uid={name}" }, "finds nobody"},
+		{func(c *ldap.Config) { c.Allow = []string{"domain:corp.example"} }, "group:NAME"},
+	} {
+		cfg := ldap.Config{URLs: []string{"ldaps://dc1.corp.example"}, Base: "dc=corp,dc=example", Filter: "(mail={name})", Allow: []string{"everybody"}}
+		c.change(&cfg)
+		if err := ldap.Check(cfg); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("want %q: %v", c.want, err)
+		}
+	}
+}

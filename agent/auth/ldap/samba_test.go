@@ -1,0 +1,162 @@
+package ldap_test
+
+import (
+	"encoding/base64"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/kerberos"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/base/testtier"
+)
+
+// TestSamba: what the tests above say of Active Directory is so at a domain controller of Samba's. scripts/samba.sh makes one with
+// these users, which locks accounts after ten wrong passwords.
+func TestSamba(t *testing.T) {
+	testtier.E2E(t, "needs the domain controller that scripts/samba.sh starts")
+	file := os.Getenv("USHER_TEST_CONTROLLER")
+	if file == "" {
+		t.Skip("by hand: scripts/samba.sh runs it beside a domain controller")
+	}
+	ca, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const password = "Passw0rd!y"
+	cfg := ldap.Config{
+		URLs: []string{"ldaps://127.0.0.1"}, BindName: "usher@corp.example", BindPassword: password, Allow: []string{"group:analysts"}, CA: string(ca),
+		Dial: new(net.Dialer).DialContext, Now: time.Now,
+	}
+	d, err := ldap.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, typed := range []string{"ada", `ACME\ADA`, `corp.example\ada`, "ada@corp.example"} {
+		u, err := d.SignIn(t.Context(), typed, password, anyTry)
+		if err != nil {
+			t.Fatal(typed, err)
+		}
+		if u.Name != "ada" || !strings.HasPrefix(u.Subject, "guid:") || !slices.Contains(u.Groups, "finance") || !slices.Contains(u.Groups, "analysts") {
+			t.Errorf("%s: %+v", typed, u)
+		}
+		if got := groupNames(u); !slices.Equal(got, []string{"Domain Users", "Users", "analysts", "finance"}) {
+			t.Errorf("%s is in %q, want the primary group and no distribution list", typed, got)
+		}
+		if again, err := d.Again(t.Context(), u.Subject); err != nil || again.Name != "ada" {
+			t.Errorf("%s, without a password: %+v, %v", typed, again, err)
+		}
+	}
+	if err := d.Try(t.Context(), "ada", "", t.Logf); err != nil {
+		t.Error(err)
+	}
+	knowsTickets(t, d)
+	type try struct {
+		name, pass string
+		want       account.Kind
+	}
+	tries := []try{
+		{"ben", password, account.NotAllowed}, {"eve (x)", password, account.NotAllowed}, {"eve (*)", password, account.Wrong}, {"a*", password, account.Wrong},
+		{"off", password, account.Disabled}, {"gone", password, account.Disabled}, {"new", password, account.OldPassword}, {"ada", "", account.Wrong},
+		{`CORP\ada`, password, account.Wrong}, {`OTHER\ada`, password, account.Wrong}, // the domain's short name is ACME
+	}
+	for range 9 { // more than doors let through
+		tries = append(tries, try{"ben", "wrong", account.Wrong})
+	}
+	tries = append(tries, try{"ben", password, account.NotAllowed})
+	for range 10 {
+		tries = append(tries, try{"ben", "wrong", account.Wrong})
+	}
+	for _, c := range append(tries, try{"ben", password, account.Locked}) {
+		if _, err := d.SignIn(t.Context(), c.name, c.pass, anyTry); kindOf(t, err) != c.want {
+			t.Errorf("%s, %s: %v", c.name, c.pass, err)
+		}
+	}
+	survivesAnOldPassword(t, cfg)
+}
+
+// survivesAnOldPassword: a rush of sign-ins at three nodes with a wrong password does not lock the service account.
+func survivesAnOldPassword(t *testing.T, cfg ldap.Config) {
+	t.Helper()
+	right := cfg.BindPassword
+	cfg.BindPassword = "old"
+	var all sync.WaitGroup
+	for range 3 {
+		d, err := ldap.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 10 {
+			all.Go(func() { _, _ = d.SignIn(t.Context(), "ada", right, anyTry) })
+		}
+	}
+	all.Wait()
+	cfg.BindPassword = right
+	d, err := ldap.New(cfg)
+	if err == nil {
+		_, err = d.SignIn(t.Context(), "ada", right, anyTry)
+	}
+	if err != nil {
+		t.Errorf("with the corrected password: %v", err)
+	}
+}
+
+// knowsTickets has curl sign ada in by Kerberos.
+func knowsTickets(t *testing.T, d *ldap.Directory) {
+	t.Helper()
+	const service = "HTTP/bi.corp.example"
+	file, err := os.ReadFile(os.Getenv("USHER_TEST_KEYTAB"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	keys, err := kerberos.ReadKeytab(file, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a, known, err := d.Service(t.Context(), service); err != nil || !known || a == nil || !keys.HaveVersion(a.Version) || a.Types != ldap.AES {
+		t.Errorf("%+v, %v, %v; the keytab has %v", a, known, err, keys)
+	}
+	var u *account.User
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		text, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Negotiate ")
+		if !ok {
+			w.Header().Set("WWW-Authenticate", "Negotiate")
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		token, err := base64.StdEncoding.DecodeString(text)
+		if err != nil {
+			t.Error(err)
+		}
+		ticket, err := kerberos.NewService(keys, time.Now).Open(token)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		if u, err = d.Known(r.Context(), ticket.User, ticket.Realm); err != nil {
+			t.Error(err)
+		}
+	}))
+	defer s.Close()
+	port := s.URL[strings.LastIndex(s.URL, ":"):]
+	if out, err := exec.Command("curl", "-sS", "--negotiate", "-u", ":", "--resolve", "bi.corp.example"+port+":127.0.0.1", "http://bi.corp.example"+port).CombinedOutput(); err != nil {
+		t.Fatalf("curl: %v\n%s", err, out)
+	}
+	if u == nil || u.Name != "ada" || !slices.Contains(u.Groups, "analysts") {
+		t.Errorf("by a ticket: %+v", u)
+	}
+	if _, err := d.Known(t.Context(), "ada", "OTHER.EXAMPLE"); kindOf(t, err) != account.NotAllowed {
+		t.Errorf("of another domain: %v", err)
+	}
+	if _, err := d.Known(t.Context(), "off", "CORP.EXAMPLE"); kindOf(t, err) != account.Disabled {
+		t.Errorf("a closed account: %v", err)
+	}
+}

@@ -1,0 +1,196 @@
+package ldap
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	wire "github.com/go-ldap/ldap/v3"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+)
+
+// activeDirectory is a capability that every domain controller names (MS-ADTS 3.1.1.3.4.3).
+const activeDirectory = "1.2.840.113556.1.4.800"
+
+// session is one connection.
+type session struct {
+	d       *Directory
+	raw     *limited
+	conn    *wire.Conn
+	stop    func() bool // it no longer ends with its context
+	secured string      // in words
+	tell    func(format string, args ...any)
+
+	active bool   // it is Active Directory
+	root   string // what the server has below it
+	base   string // where users are
+	config string // Active Directory's configuration partition
+}
+
+func (s *session) close() {
+	s.stop()
+	_ = s.raw.Close() // first: the library has no limit for its goodbye
+	_ = s.conn.Close()
+}
+
+// begin finds out what the directory is. The session is bound as the service account.
+func (s *session) begin() error {
+	if s.d.cfg.BindName != "" {
+		s.tell("it takes the service account %s", s.d.cfg.BindName)
+	}
+	about, err := s.conn.Search(wire.NewSearchRequest("", wire.ScopeBaseObject, wire.NeverDerefAliases, 1, 5, false, "(objectClass=*)",
+		[]string{"defaultNamingContext", "namingContexts", "supportedCapabilities", "configurationNamingContext"}, nil))
+	if isServerFailure(err) { // Active Directory must not be mistaken for a directory that hides what it is
+		return err
+	}
+	s.base = s.d.cfg.Base
+	if err == nil && len(about.Entries) == 1 {
+		e := about.Entries[0]
+		s.active = slices.Contains(e.GetEqualFoldAttributeValues("supportedCapabilities"), activeDirectory)
+		s.config = e.GetEqualFoldAttributeValue("configurationNamingContext")
+		contexts := slices.DeleteFunc(e.GetEqualFoldAttributeValues("namingContexts"), func(dn string) bool {
+			return !strings.Contains(dn, "=") || strings.HasPrefix(strings.ToLower(dn), "cn=")
+		})
+		if s.root = e.GetEqualFoldAttributeValue("defaultNamingContext"); s.root == "" && len(contexts) == 1 {
+			s.root = contexts[0]
+		}
+	}
+	if s.base == "" {
+		s.base = s.root
+	}
+	if s.root == "" || !contains(s.root, s.base) {
+		s.root = s.base
+	}
+	if s.base == "" {
+		return errors.New("it does not say where its users are: give the base DN, such as dc=corp,dc=example")
+	}
+	kind := "a directory"
+	if s.active {
+		kind = "Active Directory"
+	}
+	s.tell("it is %s, with users below %s", kind, s.base)
+	return nil
+}
+
+// isServerFailure reports whether a request failed because of the server or the network, and not because of what it asked for.
+func isServerFailure(err error) bool {
+	var said *wire.Error
+	return err != nil && (!errors.As(err, &said) ||
+		wire.IsErrorAnyOf(err, wire.ErrorNetwork, wire.LDAPResultBusy, wire.LDAPResultUnavailable, wire.LDAPResultTimeLimitExceeded))
+}
+
+// contains reports whether a distinguished name is another one, or below it.
+func contains(root, dn string) bool {
+	a, err := wire.ParseDN(root)
+	b, bad := wire.ParseDN(dn)
+	return err == nil && bad == nil && (a.EqualFold(b) || a.AncestorOfFold(b))
+}
+
+func (s *session) bindService() error {
+	if s.d.cfg.BindName == "" {
+		return s.conn.UnauthenticatedBind("")
+	}
+	return s.conn.Bind(s.d.cfg.BindName, s.d.cfg.BindPassword)
+}
+
+// subcode is how Active Directory says why it refuses a password.
+var subcode = regexp.MustCompile(`data ([0-9a-fA-F]+)`)
+
+// checkPassword binds as a user, and then as the service account again.
+func (s *session) checkPassword(dn, password string) error {
+	if password == "" { // the directory would take it for nobody, and say yes (RFC 4513 5.1.2)
+		return account.Fail(account.Wrong, "there is no password")
+	}
+	r, err := s.conn.SimpleBind(wire.NewSimpleBindRequest(dn, password, []wire.Control{wire.NewControlBeheraPasswordPolicy()}))
+	kind, why := refusal(r, err)
+	if why != "" {
+		return account.Fail(kind, "%.256q: %s", dn, why)
+	}
+	if err := s.bindService(); err != nil {
+		return account.Fail(account.Unreachable, "the directory does not take the service account a second time: %s", explain(err))
+	}
+	return nil
+}
+
+// refusal says why a password does not count; "" when it does.
+func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
+	if r != nil {
+		for _, c := range r.Controls {
+			if p, ok := c.(*wire.ControlBeheraPasswordPolicy); ok {
+				switch {
+				case p.Error == 1:
+					return account.Locked, "the account is locked"
+				case p.Error == 2, p.Error == 0 && err != nil:
+					return account.OldPassword, "the password has to be changed"
+				}
+			}
+		}
+	}
+	var said *wire.Error
+	switch {
+	case err == nil:
+		return 0, ""
+	case !errors.As(err, &said):
+		return account.Unreachable, explain(err)
+	}
+	switch said.ResultCode {
+	case wire.LDAPResultInvalidCredentials:
+		if code := subcode.FindStringSubmatch(said.Error()); code != nil {
+			return activeRefusal(code[1])
+		}
+		return account.Wrong, "the password is wrong"
+	case wire.LDAPResultInappropriateAuthentication, wire.LDAPResultNoSuchObject:
+		return account.Wrong, "the account has no password"
+	case wire.LDAPResultConstraintViolation:
+		return account.Locked, "the account is locked: " + explain(err)
+	case wire.LDAPResultUnwillingToPerform:
+		return account.Disabled, "the account may not be used: " + explain(err)
+	}
+	return account.Unreachable, explain(err)
+}
+
+// activeRefusal reads an error code of Windows (winerror.h).
+func activeRefusal(code string) (account.Kind, string) {
+	switch code {
+	case "530":
+		return account.Locked, "the account may not be used at this time"
+	case "531":
+		return account.Disabled, "the account may not be used from this machine"
+	case "532":
+		return account.OldPassword, "the password has expired"
+	case "533":
+		return account.Disabled, "the account is disabled"
+	case "701":
+		return account.Disabled, "the account has expired"
+	case "773":
+		return account.OldPassword, "the password has to be changed"
+	case "775":
+		return account.Locked, "the account is locked"
+	}
+	return account.Wrong, "the password is wrong"
+}
+
+// explain is an error in words that help. It holds nothing that was sent.
+func explain(err error) string {
+	var unknown x509.UnknownAuthorityError
+	var said *wire.Error
+	text := err.Error()
+	switch {
+	case errors.As(err, &unknown), strings.Contains(text, "unknown authority"): // StartTLS tells it by words alone
+		return "its certificate is signed by somebody whom this machine does not know: give the directory's CA"
+	case errors.Is(err, context.DeadlineExceeded), strings.Contains(text, "i/o timeout"):
+		return "it takes too long"
+	case strings.Contains(text, "response channel closed"), strings.Contains(text, "connection closed"):
+		return "it has closed the connection"
+	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultReferral:
+		return "it sends to another server, which is not asked: give the address of the one that has the users, or another base DN"
+	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultStrongAuthRequired:
+		return "it wants TLS"
+	}
+	return fmt.Sprintf("%.512s", text)
+}

@@ -1,0 +1,75 @@
+package oidc
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+)
+
+// faultLife is how long a failure is reported as the provider's present state unless a sign-in succeeds.
+const faultLife = 5 * time.Minute
+
+// attempt records how a sign-in ended. It is immutable once it is stored.
+type attempt struct {
+	at      time.Time
+	steps   []string
+	problem string // see account.Attempt
+	fault   string // see Provider.Fault
+	subject string // of the ID token, once that is verified
+	normal  bool   // the user canceled or is not allowed in, so there is nothing to fix
+}
+
+func (t *attempt) note(format string, args ...any) {
+	t.steps = append(t.steps, fmt.Sprintf(format, args...))
+}
+
+// record completes t with the result of the sign-in and stores it as the last attempt.
+func (p *Provider) record(t *attempt, u *User, err error) {
+	switch e := asError(err); {
+	case err == nil:
+		t.note("it named %.128q, in %d groups (%.512s), who may come in by %s", u.Name, len(u.Groups), strings.Join(u.Groups, ", "), u.By)
+		// Only sub has to stay, and to be one user's (OpenID Connect Core 5.7).
+		if slices.Contains([]string{"preferred_username", "nickname", "name", "email"}, p.cfg.NameClaim) {
+			t.note("make sure that users cannot change %s at the provider: whoever takes another's name gets what was granted to it", p.cfg.NameClaim)
+		}
+	case t.normal:
+		t.note("it signed nobody in: %s", err)
+	default:
+		t.problem, t.fault = err.Error(), e.Reason
+	}
+	t.at = p.cfg.Now()
+	p.last.Store(t)
+	// What follows a valid ID token may concern only one account, so it takes a second account to show that the provider is at fault.
+	// Other failures leave the fault as it is, because any visitor can cause them.
+	switch {
+	case t.fault != "":
+		if before := p.suspect.Swap(t); t.subject == "" || before != nil && before.subject != t.subject {
+			p.failed.Store(t)
+		}
+	case err == nil:
+		p.suspect.Store(nil)
+		p.failed.Store(nil)
+	}
+}
+
+// LastAttempt describes the last sign-in that ended at this node, or returns nil if there was none.
+func (p *Provider) LastAttempt() *account.Attempt {
+	t := p.last.Load()
+	if t == nil {
+		return nil
+	}
+	return &account.Attempt{Age: p.cfg.Now().Sub(t.at), Steps: t.steps, Problem: t.problem}
+}
+
+// Fault says what is wrong with the provider if it has just made a sign-in at this node fail. Otherwise it returns "".
+func (p *Provider) Fault() string {
+	for _, t := range []*attempt{p.down.Load(), p.failed.Load()} {
+		if t != nil && p.cfg.Now().Sub(t.at) < faultLife {
+			return t.fault
+		}
+	}
+	return ""
+}

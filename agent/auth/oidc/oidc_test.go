@@ -1,0 +1,337 @@
+package oidc_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+)
+
+const redirect = "https://bi.example/usher/sign-in/callback"
+
+// client is usher's side of a provider, with a browser that reaches the same provider.
+type client struct {
+	*oidc.Provider
+	browser *http.Client
+}
+
+// open makes a provider and its client. Requests are plain function calls, which no timeout interrupts.
+func open(t *testing.T, change func(*oidc.Config)) (*oidctest.Provider, client) {
+	t.Helper()
+	p := oidctest.New("https://login.corp.example", "usher", "secret", redirect)
+	direct := roundTrip(func(r *http.Request) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		p.ServeHTTP(w, r)
+		return w.Result(), nil
+	})
+	browser := &http.Client{Transport: direct, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	cfg := oidc.Config{
+		Issuer: p.Issuer, ClientID: "usher", Secret: "secret", Scopes: []string{"profile"}, NameClaim: "preferred_username", GroupsClaim: "groups",
+		Allow: []string{oidc.Everybody}, Client: &http.Client{Transport: direct}, Now: time.Now,
+	}
+	if change != nil {
+		change(&cfg)
+	}
+	return p, client{oidc.New(cfg), browser}
+}
+
+var begun = oidc.Login{State: "state", Nonce: "nonce", Verifier: strings.Repeat("v", 43)}
+
+// signIn goes to the provider and back as a browser does.
+func signIn(t *testing.T, p client, back oidc.Login) (*oidc.User, error) {
+	t.Helper()
+	to, err := p.Address(t.Context(), redirect, begun)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := p.browser.Get(to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	at, err := resp.Location()
+	if err != nil {
+		t.Fatalf("%s: %v", resp.Status, err)
+	}
+	if !strings.HasPrefix(at.String(), redirect) || at.Query().Get("state") != begun.State {
+		t.Fatalf("sent to %s", at)
+	}
+	return p.Finish(t.Context(), redirect, at.Query(), back)
+}
+
+func TestSignIn(t *testing.T) {
+	_, p := open(t, nil)
+	u, err := signIn(t, p, begun)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := &oidc.User{
+		Subject: "u1", Name: "ada", Groups: []string{"finance"}, By: oidc.Everybody,
+		Claims: map[string]string{"email": "ada@corp.example", "preferred_username": "ada"},
+	}
+	if diff := cmp.Diff(want, u); diff != "" {
+		t.Error(diff)
+	}
+	if err := p.Try(t.Context(), redirect); err != nil {
+		t.Errorf("tried without a user: %v", err)
+	}
+	if got := p.SignOutAddress(t.Context()); !strings.HasSuffix(got, "/end?client_id=usher") {
+		t.Errorf("signs out at %q", got)
+	}
+}
+
+// TestWhoMayComeIn: an account at the provider is not enough.
+func TestWhoMayComeIn(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		allow string
+		user  map[string]any
+		ok    bool
+	}{
+		{"everybody", "everybody", nil, true},
+		{"the group", "group:finance", nil, true},
+		{"another group", "group:Finance", nil, false},
+		{"the domain", "domain:Corp.example", nil, true},
+		{"another domain", "domain:example", nil, false},
+		{"an address that nobody has checked", "domain:corp.example", map[string]any{"email_verified": false}, false},
+		{"one of which nothing is said", "domain:corp.example", map[string]any{"email_verified": nil}, false},
+		{"a provider that writes true as text", "domain:corp.example", map[string]any{"email_verified": "true"}, true},
+		{"an address with two names", "domain:corp.example", map[string]any{"email": "x@corp.example@evil.example"}, false},
+		{"Google's word", "domain:corp.example", map[string]any{"email": "", "hd": "corp.example"}, true},
+		{"no name", "everybody", map[string]any{"preferred_username": ""}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			at, p := open(t, func(cfg *oidc.Config) { cfg.Allow = []string{c.allow} })
+			for name, value := range c.user {
+				at.User[name] = value
+			}
+			_, err := signIn(t, p, begun)
+			var e *oidc.Error
+			if (err == nil) != c.ok || err != nil && (!errors.As(err, &e) || e.Kind != oidc.NotAllowed) {
+				t.Errorf("%v", err)
+			}
+		})
+	}
+}
+
+// TestUserInfo: some ID tokens hold nothing but the subject.
+func TestUserInfo(t *testing.T) {
+	at, p := open(t, nil)
+	at.User, at.Info = map[string]any{"sub": "u1"}, map[string]any{"preferred_username": "ada", "groups": "finance"}
+	if u, err := signIn(t, p, begun); err != nil || u.Name != "ada" || len(u.Groups) != 1 {
+		t.Errorf("%+v, %v", u, err)
+	}
+	at.Info["sub"] = "u2"
+	if u, err := signIn(t, p, begun); err == nil {
+		t.Errorf("%+v is somebody else", u)
+	}
+}
+
+// TestCheckedAddress: that an e-mail address is checked may stand in userinfo alone. It counts for the address there.
+func TestCheckedAddress(t *testing.T) {
+	type all = map[string]any
+	for _, c := range []struct {
+		name        string
+		token, info all
+		want        string // the address that counts
+	}{
+		{"told by userinfo", all{"email": "ada@corp.example"}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
+		{"both in userinfo", all{}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
+		{"not checked", all{"email": "ada@corp.example"}, all{"email": "ada@corp.example", "email_verified": false}, ""},
+		{"another one is checked", all{"email": "ada@corp.example"}, all{"email": "ada@evil.example", "email_verified": true}, "ada@evil.example"},
+		{"checked is one that nobody names", all{"email_verified": true}, all{"email": "ada@corp.example"}, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			c.token["sub"], c.token["preferred_username"], c.token["groups"] = "u1", "ada", "finance"
+			at, p := open(t, func(cfg *oidc.Config) { cfg.NameClaim = "email" })
+			at.User, at.Info = c.token, c.info
+			if u, err := signIn(t, p, begun); (err == nil) != (c.want != "") || err == nil && u.Name != c.want {
+				t.Errorf("by name: %+v, %v", u, err)
+			}
+			at, p = open(t, func(cfg *oidc.Config) { cfg.Allow = []string{"domain:corp.example"} })
+			at.User, at.Info = c.token, c.info
+			if u, err := signIn(t, p, begun); (err == nil) != strings.HasSuffix(c.want, "@corp.example") {
+				t.Errorf("by domain: %+v, %v", u, err)
+			}
+		})
+	}
+}
+
+// TestNotBelieved: each of these is taken for a login by a door that leaves out one check.
+func TestNotBelieved(t *testing.T) {
+	token := func(header, claim string, value any) func(*oidctest.Provider) {
+		return func(p *oidctest.Provider) {
+			p.Change = func(h, c map[string]any) {
+				if header != "" {
+					h[header] = value
+				} else {
+					c[claim] = value
+				}
+			}
+		}
+	}
+	answer := func(name, value string) func(*oidctest.Provider) {
+		return func(p *oidctest.Provider) { p.Answer = func(q url.Values) { q.Set(name, value) } }
+	}
+	other := begun
+	other.Verifier = strings.Repeat("w", 43)
+	for _, c := range []struct {
+		name   string
+		change func(*oidctest.Provider)
+		back   oidc.Login
+		kind   oidc.Kind
+	}{
+		{"another audience", token("", "aud", "wiki"), begun, oidc.Unbelieved},
+		{"made for another client", token("", "azp", "wiki"), begun, oidc.Unbelieved},
+		{"several audiences, made for nobody", token("", "aud", []string{"usher", "wiki"}), begun, oidc.Unbelieved},
+		{"another issuer", token("", "iss", "https://evil.example"), begun, oidc.Unbelieved},
+		{"another nonce", token("", "nonce", "other"), begun, oidc.Unbelieved},
+		{"no nonce", token("", "nonce", ""), begun, oidc.Unbelieved},
+		{"no signature", token("alg", "", "none"), begun, oidc.Unbelieved},
+		{"another algorithm", token("alg", "", "HS256"), begun, oidc.Unbelieved},
+		{"over", token("", "exp", 1), begun, oidc.Unbelieved},
+		{"nobody", token("", "sub", ""), begun, oidc.Unbelieved},
+		{"answered by another provider", answer("iss", "https://evil.example"), begun, oidc.Unbelieved},
+		{"answered by nobody knows whom", func(p *oidctest.Provider) {
+			p.About = func(d map[string]any) { d["authorization_response_iss_parameter_supported"] = true }
+		}, begun, oidc.Unbelieved},
+		{"a code of another login", answer("code", "other"), begun, oidc.Unbelieved},
+		{"begun by another browser", func(*oidctest.Provider) {}, other, oidc.Unbelieved},
+		{"cancelled", func(p *oidctest.Provider) { p.User = nil }, begun, oidc.Refused},
+		{"another secret", func(p *oidctest.Provider) { p.Secret = "other" }, begun, oidc.Unreachable},
+		{"no keys to check it with", func(p *oidctest.Provider) {
+			p.Serve = func(w http.ResponseWriter, r *http.Request) bool {
+				if r.URL.Path == "/keys" {
+					w.WriteHeader(http.StatusBadGateway)
+				}
+				return r.URL.Path == "/keys"
+			}
+		}, begun, oidc.Unreachable},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			at, p := open(t, nil)
+			c.change(at)
+			u, err := signIn(t, p, c.back)
+			var e *oidc.Error
+			if !errors.As(err, &e) || e.Kind != c.kind {
+				t.Fatalf("%+v, %v", u, err)
+			}
+			t.Log(err)
+		})
+	}
+}
+
+// TestDiscovery: what is wrong with a provider's address is said in words.
+func TestDiscovery(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		about func(map[string]any)
+		want  string
+	}{
+		{"another name", func(d map[string]any) { d["issuer"] = "https://corp.example/" }, `calls itself "https://corp.example/"`},
+		{"tokens in the clear", func(d map[string]any) { d["token_endpoint"] = "http://corp.example/token" }, "token_endpoint"},
+		{"groups in the clear", func(d map[string]any) { d["userinfo_endpoint"] = "http://corp.example/userinfo" }, "userinfo_endpoint"},
+		{"sent to a script", func(d map[string]any) { d["authorization_endpoint"] = "javascript:alert(1)" }, "authorization_endpoint"},
+		{"far too much", func(d map[string]any) { d["x"] = strings.Repeat("x", 2<<20) }, "says nothing of itself"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			at, p := open(t, nil)
+			at.About = c.about
+			if _, err := p.Address(t.Context(), redirect, begun); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%.300v", err)
+			}
+		})
+	}
+}
+
+// roundTrip is a function that answers requests.
+type roundTrip func(*http.Request) (*http.Response, error)
+
+func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// TestProviderThatHangs: nobody waits longer than they want to, and who is signed in hardly at all.
+func TestProviderThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		at := oidctest.New("https://corp.example", "usher", "secret", redirect)
+		var answers atomic.Bool
+		var asked atomic.Int64
+		p := oidc.New(oidc.Config{Issuer: at.Issuer, ClientID: "usher", Now: time.Now, Client: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+			asked.Add(1)
+			if !answers.Load() {
+				<-r.Context().Done()
+				return nil, r.Context().Err()
+			}
+			w := httptest.NewRecorder()
+			at.ServeHTTP(w, r)
+			return w.Result(), nil
+		})}})
+		check := func(who string, address func(context.Context, string, oidc.Login) (string, error), wait time.Duration, ok bool) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+			defer cancel()
+			began := time.Now()
+			if _, err := address(ctx, redirect, begun); (err == nil) != ok || time.Since(began) != wait {
+				t.Errorf("%s: after %s: %v", who, time.Since(began), err)
+			}
+		}
+		check("somebody new", p.Address, 4*time.Second, false)
+		check("a user who is signed in", p.AddressSoon, time.Second, false)
+		check("the next one", p.AddressSoon, 0, false)
+		time.Sleep(30 * time.Second)
+		if check("one after half a minute", p.AddressSoon, 0, false); asked.Load() != 1 {
+			t.Errorf("asked %d times", asked.Load())
+		}
+		answers.Store(true)
+		check("somebody new once it answers", p.Address, 0, true)
+		time.Sleep(30 * time.Second)
+		check("a user after a minute", p.AddressSoon, 0, true)
+	})
+}
+
+// TestTry: a wrong secret shows, also at providers that look at the code before the client.
+func TestTry(t *testing.T) {
+	codeFirst := func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path != "/token" {
+			return false
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusBadRequest)
+		_, _ = io.WriteString(w, `{"error": "invalid_grant"}`) // a client that has gone is no fault of the test's
+		return true
+	}
+	for _, c := range []struct {
+		secret string
+		serve  func(http.ResponseWriter, *http.Request) bool
+		ok     bool
+	}{{"secret", nil, true}, {"other", nil, false}, {"secret", codeFirst, true}, {"other", codeFirst, false}} {
+		at, p := open(t, func(cfg *oidc.Config) { cfg.Secret = c.secret })
+		at.Serve = c.serve
+		if err := p.Try(t.Context(), redirect); (err == nil) != c.ok {
+			t.Errorf("secret %s, code first %v: %v", c.secret, c.serve != nil, err)
+		}
+	}
+}
+
+func TestCheckIssuer(t *testing.T) {
+	for issuer, ok := range map[string]bool{
+		"https://login.example.com": true, "https://login.example.com/realms/corp": true, "http://127.0.0.1:5556/dex": true, "http://localhost:8080": true,
+		"http://login.example.com": false, "login.example.com": false, "": false, "https://a:b@login.example.com": false, "https://login.example.com?x": false,
+		"http://localhost.example.com": false,
+	} {
+		if err := oidc.CheckIssuer(issuer); (err == nil) != ok {
+			t.Errorf("%q: %v", issuer, err)
+		}
+	}
+}

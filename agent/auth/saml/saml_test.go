@@ -1,0 +1,473 @@
+package saml
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	dsig "github.com/russellhaering/goxmldsig"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+)
+
+const callback = "https://bi.example.com/usher/sign-in/callback"
+
+// ours is the key of a cluster. To make one takes a while.
+var ours = func() []byte {
+	key, err := NewKey(time.Now())
+	if err != nil {
+		panic(err)
+	}
+	return key
+}()
+
+// site is a cluster with its provider, in a bubble.
+type site struct {
+	*testing.T
+	there *samltest.Provider
+	here  *Provider
+	down  bool
+}
+
+// RoundTrip has the provider answer.
+func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
+	if s.down {
+		return nil, errors.New("connection refused")
+	}
+	w := httptest.NewRecorder()
+	s.there.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+var there = samltest.New("https://login.example.com")
+
+func bubble(t *testing.T, change func(*Config), f func(*site)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{T: t, there: &samltest.Provider{Address: there.Address, Key: there.Key, Certificate: there.Certificate}}
+		cfg := Config{MetadataURL: s.there.Address + "/metadata", GroupsClaim: "groups", Allow: []string{account.Everybody}, Key: ours, Client: &http.Client{Transport: s}, Now: time.Now}
+		if change != nil {
+			change(&cfg)
+		}
+		s.here = New(cfg)
+		f(s)
+	})
+}
+
+// signIn is one login; answer may change what the provider says.
+func (s *site) signIn(answer func(*samltest.Answer)) (*account.User, error) {
+	s.Helper()
+	return s.send("id-1", s.answer("id-1", answer))
+}
+
+func (s *site) answer(id string, answer func(*samltest.Answer)) string {
+	s.Helper()
+	s.there.Answer = answer
+	to, err := s.here.Address(context.Background(), callback, account.Login{State: "state", ID: id})
+	if err != nil {
+		s.Fatal(err)
+	}
+	back, form, err := s.there.Form(to)
+	if err != nil {
+		s.Fatal(err)
+	}
+	if back != callback || form.Get("RelayState") != "state" {
+		s.Errorf("sent to %s with %q", back, form.Get("RelayState"))
+	}
+	return form.Get("SAMLResponse")
+}
+
+func (s *site) send(id, response string) (*account.User, error) {
+	return s.here.Read(context.Background(), callback, response, account.Login{ID: id})
+}
+
+func kindOf(err error) account.Kind {
+	var e *account.Error
+	if !errors.As(err, &e) {
+		return 99
+	}
+	return e.Kind
+}
+
+func TestSignIn(t *testing.T) {
+	for name, answer := range map[string]func(*samltest.Answer){
+		"the assertion is signed": nil,
+		"the response is signed":  func(a *samltest.Answer) { a.SignResponse = true },
+		"it is encrypted": func(a *samltest.Answer) {
+			cert, _, err := readKey(ours)
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.EncryptFor = cert
+		},
+		"the clocks differ by a minute": func(a *samltest.Answer) {
+			a.Issued, a.From, a.Until = a.Issued.Add(time.Minute), a.From.Add(time.Minute), a.Until.Add(time.Minute)
+		},
+		"by SHA-512": func(a *samltest.Answer) { a.Method = dsig.RSASHA512SignatureMethod },
+	} {
+		bubble(t, nil, func(s *site) {
+			u, err := s.signIn(answer)
+			want := &account.User{Subject: "ada", Name: "ada", Groups: []string{"finance", "sales"}, By: account.Everybody, Claims: map[string]string{"preferred_username": "ada"}}
+			if diff := cmp.Diff(want, u); err != nil || diff != "" {
+				t.Errorf("%s: %v %s", name, err, diff)
+			}
+		})
+	}
+}
+
+// TestRefused: what does not count signs nobody in, and the log says why.
+func TestRefused(t *testing.T) {
+	other := samltest.New("https://other.example.com")
+	change := func(old, now string) func(*samltest.Answer) {
+		return func(a *samltest.Answer) {
+			a.Change = func(xml string) string {
+				out := strings.Replace(xml, old, now, 1)
+				if out == xml {
+					t.Fatalf("no %s in %s", old, xml)
+				}
+				return out
+			}
+		}
+	}
+	for _, c := range []struct {
+		name   string
+		answer func(*samltest.Answer)
+		kind   account.Kind
+		want   string
+	}{
+		{"expired", func(a *samltest.Answer) { a.Until = a.Issued.Add(-4 * time.Minute) }, account.Unbelieved, "too old"},
+		{"issued long ago", func(a *samltest.Answer) { a.Issued = a.Issued.Add(-2 * time.Minute) }, account.Unbelieved, "too old"},
+		{"not yet valid", func(a *samltest.Answer) { a.From = a.From.Add(4 * time.Minute) }, account.Unbelieved, "clocks"},
+		{"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable, "has to know this cluster as https://bi.example.com/usher/sign-in/metadata"},
+		{"for another recipient", func(a *samltest.Answer) { a.Destination, a.Callback = a.Callback, "https://wiki.example.com" }, account.Unreachable, "for another address"},
+		{"for another destination", func(a *samltest.Answer) { a.Destination = "https://wiki.example.com" }, account.Unreachable, "for another address"},
+		{"to another request", func(a *samltest.Answer) { a.To = "id-2" }, account.Unbelieved, "another request"},
+		{"to no request", func(a *samltest.Answer) { a.To = "" }, account.Unbelieved, "another request"},
+		{"of another issuer", func(a *samltest.Answer) { a.Issuer = "https://other.example.com/metadata" }, account.Unreachable, "does not count"},
+		{"unsigned", func(a *samltest.Answer) { a.Unsigned = true }, account.Unreachable, "does not count"},
+		{"signed with another key", func(a *samltest.Answer) { a.Key, a.Certificate = other.Key, other.Certificate }, account.Unreachable, "does not name"},
+		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed as it should be"},
+		{"by SHA-1", func(a *samltest.Answer) { a.Method = dsig.RSASHA1SignatureMethod }, account.Unreachable, "SHA-1"},
+		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed as it should be"},
+		{"a group was added", change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"), account.Unreachable, "not signed as it should be"},
+		{"the provider signs nobody in", func(a *samltest.Answer) { a.Status = "urn:oasis:names:tc:SAML:2.0:status:Responder" }, account.Refused, "Responder"},
+		{"encrypted for somebody else", func(a *samltest.Answer) { a.EncryptFor = other.Certificate }, account.Unreachable, "for another key"},
+		{"a DTD", change("<samlp:Response", `<!DOCTYPE a [<!ENTITY b "eve">]><samlp:Response`), account.Unreachable, "DTD"},
+		{"an entity", change(">ada<", ">&b;<"), account.Unreachable, "entity"},
+		{"huge", change("<samlp:Status>", strings.Repeat(" ", maxResponse)+"<samlp:Status>"), account.Unreachable, "more than 256 KiB"},
+		{"deep", change("<samlp:Status>", strings.Repeat("<a>", maxDepth)+strings.Repeat("</a>", maxDepth)+"<samlp:Status>"), account.Unreachable, "in each other"},
+		{"many elements", change("<samlp:Status>", strings.Repeat("<a/>", maxElements)+"<samlp:Status>"), account.Unreachable, "elements"},
+		{"a comment in the name, which a signature does not cover", change(">ada<", ">a<!-- -->da<"), account.Unreachable, "comment"},
+		{"a processing instruction", change("<samlp:Status>", "<?a b?><samlp:Status>"), account.Unreachable, "instruction"},
+		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "another name each time"},
+		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names nobody"},
+	} {
+		bubble(t, nil, func(s *site) {
+			u, err := s.signIn(c.answer)
+			if u != nil || kindOf(err) != c.kind || !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("%s: %v, %v", c.name, u, err)
+			}
+		})
+	}
+	bubble(t, nil, func(s *site) {
+		for _, text := range []string{"", "%", base64.StdEncoding.EncodeToString([]byte("<a")), base64.StdEncoding.EncodeToString([]byte("<a/>"))} {
+			if _, err := s.send("id-1", text); kindOf(err) != account.Unreachable {
+				t.Errorf("%q: %v", text, err)
+			}
+		}
+	})
+}
+
+// TestTakenOnce: an answer counts once.
+func TestTakenOnce(t *testing.T) {
+	bubble(t, nil, func(s *site) {
+		text := s.answer("id-1", nil)
+		if _, err := s.send("id-1", text); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "taken before") {
+			t.Error(err)
+		}
+	})
+}
+
+var (
+	assertions = regexp.MustCompile(`(?s)<saml:Assertion.*</saml:Assertion>`)
+	signatures = regexp.MustCompile(`(?s)<ds:Signature.*</ds:Signature>`)
+	ids        = regexp.MustCompile(` ID="([^"]*)"`)
+)
+
+// wrapped are the known forms of a signed part that is moved to where nobody reads it, beside one of somebody else's (Somorovsky et al.,
+// On Breaking SAML, 2012; CVE-2022-41912).
+func wrapped() map[string]func(xml string) string {
+	parts := func(xml string) (good, evil string) {
+		good = assertions.FindString(xml)
+		evil = strings.Replace(signatures.ReplaceAllString(good, ""), ">ada<", ">eve<", 1)
+		return good, evil
+	}
+	otherID := func(xml string) string { return ids.ReplaceAllString(xml, ` ID="evil"`) }
+	return map[string]func(string) string{
+		"before": func(xml string) string {
+			good, evil := parts(xml)
+			return strings.Replace(xml, good, otherID(evil)+good, 1)
+		},
+		"after": func(xml string) string {
+			good, evil := parts(xml)
+			return strings.Replace(xml, good, good+otherID(evil), 1)
+		},
+		"before, by the same ID": func(xml string) string {
+			good, evil := parts(xml)
+			return strings.Replace(xml, good, evil+good, 1)
+		},
+		"around": func(xml string) string {
+			good, evil := parts(xml)
+			return strings.Replace(xml, good, strings.Replace(otherID(evil), "</saml:Assertion>", good+"</saml:Assertion>", 1), 1)
+		},
+		"around, with its signature": func(xml string) string {
+			good, evil := parts(xml)
+			signature := signatures.FindString(good)
+			inner := strings.Replace(good, signature, "", 1)
+			return strings.Replace(xml, good, strings.Replace(otherID(evil), "</saml:Assertion>", signature+inner+"</saml:Assertion>", 1), 1)
+		},
+		"in the signature": func(xml string) string {
+			good, evil := parts(xml)
+			signature := signatures.FindString(good)
+			inner := strings.Replace(good, signature, "", 1)
+			return strings.Replace(xml, good, strings.Replace(otherID(evil), "<saml:Subject>", strings.Replace(signature, "</ds:Signature>", "<ds:Object>"+inner+"</ds:Object></ds:Signature>", 1)+"<saml:Subject>", 1), 1)
+		},
+		"in extensions": func(xml string) string {
+			good, evil := parts(xml)
+			return strings.Replace(strings.Replace(xml, good, otherID(evil), 1), "<samlp:Status>", "<samlp:Extensions>"+good+"</samlp:Extensions><samlp:Status>", 1)
+		},
+		"the whole response in another": func(xml string) string {
+			_, evil := parts(xml)
+			outer := strings.Replace(otherID(assertions.ReplaceAllString(signatures.ReplaceAllString(xml, ""), "")), "</samlp:Response>", "", 1)
+			return outer + "<samlp:Extensions>" + xml + "</samlp:Extensions>" + otherID(evil) + "</samlp:Response>"
+		},
+	}
+}
+
+// TestWrappedSignatures: who is read is who was signed, by our own check and by the library's.
+func TestWrappedSignatures(t *testing.T) {
+	for name, wrap := range wrapped() {
+		for _, whole := range []bool{false, true} {
+			bubble(t, nil, func(s *site) {
+				text := s.answer("id-1", func(a *samltest.Answer) { a.SignResponse, a.Change = whole, wrap })
+				if u, err := s.send("id-1", text); err == nil || !whole && !strings.Contains(err.Error(), "more than one") {
+					t.Errorf("%s, whole %t: %v, %v", name, whole, u, err)
+				}
+				xml, err := base64.StdEncoding.DecodeString(text)
+				if err != nil {
+					t.Fatal(err)
+				}
+				m, err := s.here.known(context.Background())
+				if err != nil {
+					t.Fatal(err)
+				}
+				service, err := s.here.service(m, callback)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if a, err := service.ParseXMLResponse(xml, []string{"id-1"}, service.AcsURL); err == nil && a.Subject.NameID.Value != "ada" {
+					t.Errorf("%s: the library reads %s", name, a.Subject.NameID.Value)
+				}
+			})
+		}
+	}
+}
+
+// TestWrappedAndEncrypted: anybody can encrypt for this cluster, and check does not see what is inside.
+func TestWrappedAndEncrypted(t *testing.T) {
+	cert, _, err := readKey(ours)
+	if err != nil {
+		t.Fatal(err)
+	}
+	changes := wrapped()
+	changes["a comment in the name"] = func(xml string) string { return strings.Replace(xml, ">ada<", ">a<!-- -->da<", 1) }
+	changes["unsigned"] = func(xml string) string {
+		return strings.Replace(signatures.ReplaceAllString(xml, ""), ">ada<", ">eve<", 1)
+	}
+	for name, change := range changes {
+		bubble(t, nil, func(s *site) {
+			if u, err := s.signIn(func(a *samltest.Answer) { a.EncryptFor, a.ChangeInside = cert, change }); err == nil && u.Name != "ada" {
+				t.Errorf("%s: %s is signed in", name, u.Name)
+			}
+		})
+	}
+}
+
+// TestNames: by attributes of the operator's choice, spelled whole or by their last part.
+func TestNames(t *testing.T) {
+	const claims = "http://schemas.microsoft.com/ws/2008/06/identity/claims/"
+	answer := func(a *samltest.Answer) {
+		a.Attributes = [][2]string{{"upn", "ada@corp.example"}, {claims + "groups", "a"}, {claims + "groups", "b"}, {"x/twice", "1"}, {"y/twice", "2"}, {"mail", "ada@corp.example"}}
+	}
+	for _, c := range []struct {
+		name, groups, allow, wantName, want string
+		wantGroups                          []string
+	}{
+		{"upn", "groups", "group:b", "ada@corp.example", "", []string{"a", "b"}},
+		{"upn", claims + "groups", "group:b", "ada@corp.example", "", []string{"a", "b"}},
+		{"", "", "everybody", "ada", "", nil},
+		{"none", "", "everybody", "", `no attribute "none"`, nil},
+		{"groups", "", "everybody", "", "with one value", nil},
+		{"twice", "", "everybody", "", "with one value", nil},
+		{"", "groups", "group:c", "", "may not come in", nil},
+		{"", "", "group:a", "", "may not come in", nil},
+	} {
+		bubble(t, func(cfg *Config) { cfg.NameClaim, cfg.GroupsClaim, cfg.Allow = c.name, c.groups, []string{c.allow} }, func(s *site) {
+			u, err := s.signIn(answer)
+			switch {
+			case c.want != "" && (kindOf(err) != account.NotAllowed || !strings.Contains(err.Error(), c.want)):
+				t.Errorf("%+v: %v", c, err)
+			case c.want == "" && (err != nil || u.Name != c.wantName || !slices.Equal(u.Groups, c.wantGroups) || u.Subject != "ada" || u.Claims["email"] != "ada@corp.example"):
+				t.Errorf("%+v: %+v, %v", c, u, err)
+			}
+			if last := s.here.LastAnswer(); last == nil || len(last.Attributes) != 5 || (last.Problem != "") != (err != nil) {
+				t.Errorf("%+v: %+v", c, last)
+			}
+		})
+	}
+}
+
+// TestKeysOfTheProvider: a new one counts a minute after the metadata names it, and what was known holds while that is away.
+func TestKeysOfTheProvider(t *testing.T) {
+	bubble(t, nil, func(s *site) {
+		if _, err := s.signIn(nil); err != nil {
+			t.Fatal(err)
+		}
+		s.there.NewKey()
+		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "does not name") {
+			t.Errorf("at once: %v", err)
+		}
+		time.Sleep(time.Minute)
+		if _, err := s.signIn(nil); err != nil {
+			t.Errorf("after a minute: %v", err)
+		}
+		s.down = true
+		time.Sleep(time.Hour)
+		if _, err := s.signIn(nil); err != nil {
+			t.Errorf("without the metadata: %v", err)
+		}
+		if _, err := s.here.AddressSoon(context.Background(), callback, account.Login{ID: "id-1"}); kindOf(err) != account.Unreachable {
+			t.Errorf("somebody who is signed in is sent to a provider that is away: %v", err)
+		}
+	})
+}
+
+// TestSignedRequests: where the provider asks for it, by the key in our metadata.
+func TestSignedRequests(t *testing.T) {
+	bubble(t, nil, func(s *site) {
+		own := func() string {
+			b, err := s.here.OwnMetadata(context.Background(), callback)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return string(b)
+		}
+		if _, err := s.signIn(nil); err != nil || s.there.Request.Get("Signature") != "" || strings.Contains(own(), `AuthnRequestsSigned="true"`) {
+			t.Errorf("%v %v", err, s.there.Request)
+		}
+		cert, _, err := readKey(ours)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.there.WantsSigned, s.there.Site = true, cert
+		time.Sleep(time.Minute)
+		if _, err := s.signIn(nil); err != nil {
+			t.Error(err)
+		}
+		for _, want := range []string{`AuthnRequestsSigned="true"`, `entityID="https://bi.example.com/usher/sign-in/metadata"`, callback, base64.StdEncoding.EncodeToString(cert.Raw), "HTTP-POST", `use="signing"`, `use="encryption"`} {
+			if !strings.Contains(own(), want) {
+				t.Errorf("no %s in %s", want, own())
+			}
+		}
+		for _, no := range []string{"validUntil", "Artifact"} {
+			if strings.Contains(own(), no) {
+				t.Errorf("%s in %s", no, own())
+			}
+		}
+	})
+}
+
+func TestShorten(t *testing.T) {
+	good := there.Metadata()
+	short, id, err := Shorten(good, "")
+	if err != nil || id != there.Address+"/metadata" {
+		t.Fatal(short, id, err)
+	}
+	if again, _, err := Shorten(short, id); err != nil || again != short {
+		t.Errorf("%v: %s", err, again)
+	}
+	body := good[strings.Index(good, "<md:"):]
+	both := `<md:EntitiesDescriptor xmlns:md="urn:oasis:names:tc:SAML:2.0:metadata">` + body + strings.Replace(body, there.Address+"/metadata", "other", 1) + "</md:EntitiesDescriptor>"
+	if _, id, err := Shorten(both, "other"); err != nil || id != "other" {
+		t.Error(id, err)
+	}
+	for want, text := range map[string]string{
+		"2 providers": both, "no provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "no XML": "<a", "more than 1024 KiB": strings.Repeat(" ", MaxMetadata) + body,
+		"neither https": strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1), "no certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
+		"HTTP-Redirect": strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"), "in each other": strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
+	} {
+		if _, _, err := Shorten(text, ""); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", want, err)
+		}
+	}
+}
+
+func TestCheck(t *testing.T) {
+	for _, c := range []struct {
+		url, file, allow, want string
+	}{
+		{"https://login.example.com/metadata?appid=1", "", "group:a", ""}, {"", there.Metadata(), "everybody", ""}, {"http://127.0.0.1:8080/metadata", "", "everybody", ""},
+		{"", "", "everybody", "a file or an address"}, {"https://a", there.Metadata(), "everybody", "a file or an address"}, {"http://login.example.com", "", "everybody", "must be https"},
+		{"login", "", "everybody", "no address"}, {"", "<a/>", "everybody", "no provider"}, {"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "lets nobody in"},
+	} {
+		err := Check(Config{MetadataURL: c.url, Metadata: c.file, Allow: []string{c.allow}})
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// FuzzRead: whatever is sent, nobody is signed in whom the provider has not signed.
+func FuzzRead(f *testing.F) {
+	p := New(Config{Metadata: there.Metadata(), Allow: []string{account.Everybody}, Key: ours, Client: &http.Client{Transport: &site{down: true}}, Now: time.Now})
+	for _, whole := range []bool{false, true} {
+		there.Answer = func(a *samltest.Answer) { a.SignResponse = whole }
+		to, err := p.Address(context.Background(), callback, account.Login{ID: "id-1"})
+		if err != nil {
+			f.Fatal(err)
+		}
+		_, form, err := there.Form(to)
+		if err != nil {
+			f.Fatal(err)
+		}
+		text, err := base64.StdEncoding.DecodeString(form.Get("SAMLResponse"))
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(string(text))
+		for _, wrap := range wrapped() {
+			f.Add(wrap(string(text)))
+		}
+	}
+	there.Answer = nil
+	f.Fuzz(func(t *testing.T, xml string) {
+		u, err := p.Read(context.Background(), callback, base64.StdEncoding.EncodeToString([]byte(xml)), account.Login{ID: "id-1"})
+		if err == nil && u.Name != "ada" {
+			t.Errorf("%+v is signed in by %s", u, xml)
+		}
+	})
+}

@@ -1,0 +1,218 @@
+package locale
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"text/template/parse"
+	"time"
+)
+
+// TestTexts: the catalogue has every text that a page can show, once, with the same values, and no others.
+func TestTexts(t *testing.T) {
+	used := map[string]bool{}
+	for d := range time.Weekday(7) {
+		used[d.String()], used[d.String()[:3]] = true, true
+	}
+	for m := range time.Month(12) {
+		used[(m + 1).String()] = true
+	}
+	de := catalogues["de"]
+	for _, pattern := range []string{"locale.go", "../../door/framepage.go", "../../door/signout.go", "../../door/signedin.go", "../../door/portal/*.go", "../../door/portal/*.html", "../../admin/console/*.go", "../../admin/console/pages/*.html"} {
+		files, err := filepath.Glob(pattern)
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s: %v", pattern, err)
+		}
+		for _, file := range files {
+			if strings.HasSuffix(file, "_test.go") {
+				continue
+			}
+			shownBy(t, file, func(place, text string) {
+				if used[text] = true; de[text] == "" {
+					t.Errorf("%s: no German for %q", place, text)
+				}
+			})
+		}
+	}
+	for text, own := range de {
+		if !used[text] {
+			t.Errorf("nothing uses %q", text)
+		}
+		if !slices.Equal(values(text), values(own)) {
+			t.Errorf("%q has other values in German: %q", text, own)
+		}
+	}
+	entries := 0
+	for _, part := range germanParts() {
+		entries += len(part)
+	}
+	if entries != len(de) {
+		t.Errorf("%d texts stand in two parts of the catalogue", entries-len(de))
+	}
+}
+
+func TestValues(t *testing.T) {
+	for text, want := range map[string][]string{
+		"All": nil, "%s of %d": {"1s", "2d"}, "%[2]d: %[1]s": {"1s", "2d"}, "%[2]s, %s": {"2s", "3s"}, "at %02d:%02d": {"1d", "2d"}, "%d %%, 95 % in": {"1d"},
+	} {
+		if got := values(text); !slices.Equal(got, want) {
+			t.Errorf("%q: %q, want %q", text, got, want)
+		}
+	}
+}
+
+var verb = regexp.MustCompile(`%(?:%|(?:\[(\d+)\])?\d*([a-z]))`)
+
+// values are those that fmt puts into a text, by their order in the call: "1s", "2d".
+func values(text string) []string {
+	var out []string
+	next := 1
+	for _, found := range verb.FindAllStringSubmatch(text, -1) {
+		if found[2] == "" {
+			continue // %%
+		}
+		if found[1] != "" {
+			next, _ = strconv.Atoi(found[1]) // it has digits alone
+		}
+		out = append(out, strconv.Itoa(next)+found[2])
+		next++
+	}
+	slices.Sort(out)
+	return out
+}
+
+// shownBy collects the texts that a file has translated, with their places: v.T("All"), {{.T "All"}}, Count(n, "1 day", "%s days").
+func shownBy(t *testing.T, file string, add func(place, text string)) {
+	t.Helper()
+	b, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.HasSuffix(file, ".go") {
+		shownByGo(t, file, b, add)
+		return
+	}
+	trees := map[string]*parse.Tree{}
+	tree := parse.New(file)
+	tree.Mode = parse.SkipFuncCheck
+	if _, err := tree.Parse(string(b), "", "", trees); err != nil {
+		t.Fatal(err)
+	}
+	for _, tree := range trees {
+		shownByTemplate(t, tree, tree.Root, add)
+	}
+}
+
+func shownByGo(t *testing.T, file string, source []byte, add func(place, text string)) {
+	t.Helper()
+	files := token.NewFileSet()
+	parsed, err := parser.ParseFile(files, file, source, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ast.Inspect(parsed, func(n ast.Node) bool {
+		call, ok := n.(*ast.CallExpr)
+		if !ok {
+			return true
+		}
+		method, ok := call.Fun.(*ast.SelectorExpr)
+		if !ok {
+			return true
+		}
+		var from, to int
+		switch method.Sel.Name {
+		case "T":
+			from, to = 0, 1
+		case "Count":
+			from, to = 1, 3
+		default:
+			return true
+		}
+		if len(call.Args) < to || file == "locale.go" && !isLiteral(call.Args[from]) { // its own methods hand texts on
+			return true
+		}
+		for _, arg := range call.Args[from:to] {
+			place := files.Position(arg.Pos()).String()
+			if text, ok := literal(arg); ok {
+				add(place, text)
+			} else {
+				t.Errorf("%s: a text that is no literal cannot be looked up in the catalogue by this test", place)
+			}
+		}
+		return true
+	})
+}
+
+func isLiteral(e ast.Expr) bool { _, ok := literal(e); return ok }
+
+func literal(e ast.Expr) (string, bool) {
+	switch e := e.(type) {
+	case *ast.BasicLit:
+		text, err := strconv.Unquote(e.Value)
+		return text, err == nil && e.Kind == token.STRING
+	case *ast.BinaryExpr:
+		x, ok := literal(e.X)
+		y, too := literal(e.Y)
+		return x + y, ok && too
+	}
+	return "", false
+}
+
+func shownByTemplate(t *testing.T, tree *parse.Tree, n parse.Node, add func(place, text string)) {
+	t.Helper()
+	each := func(all ...parse.Node) {
+		for _, n := range all {
+			shownByTemplate(t, tree, n, add)
+		}
+	}
+	branch := func(b parse.BranchNode) {
+		each(b.Pipe, b.List)
+		if b.ElseList != nil {
+			each(b.ElseList)
+		}
+	}
+	switch n := n.(type) {
+	case *parse.ListNode:
+		each(n.Nodes...)
+	case *parse.ActionNode:
+		each(n.Pipe)
+	case *parse.IfNode:
+		branch(n.BranchNode)
+	case *parse.RangeNode:
+		branch(n.BranchNode)
+	case *parse.WithNode:
+		branch(n.BranchNode)
+	case *parse.TemplateNode:
+		if n.Pipe != nil {
+			each(n.Pipe)
+		}
+	case *parse.PipeNode:
+		for _, c := range n.Cmds {
+			each(c)
+		}
+	case *parse.CommandNode:
+		each(n.Args...)
+		var from, to int
+		switch name := n.Args[0].String(); {
+		case strings.HasSuffix(name, ".T"):
+			from, to = 1, 2
+		case strings.HasSuffix(name, ".Count"):
+			from, to = 2, 4
+		}
+		place, _ := tree.ErrorContext(n)
+		for _, arg := range n.Args[from:min(to, len(n.Args))] {
+			if text, ok := arg.(*parse.StringNode); ok {
+				add(place, text.Text)
+			} else {
+				t.Errorf("%s: %s is no literal, so that this test cannot look it up in the catalogue", place, arg)
+			}
+		}
+	}
+}

@@ -1,0 +1,272 @@
+package autopilot
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// replaceCA takes the next step of replacing the CA, when every node is ready for it. See
+// fsm.ReplaceCA for the phases.
+func (a *Autopilot) replaceCA(ctx context.Context, view fsm.View) (bool, error) {
+	row := view.Authority()
+	if row == nil || row.Phase == fsm.CADone || len(view.CAWaits()) > 0 {
+		return false, nil
+	}
+	cmd := &fsm.PutAuthority{If: fsm.Match(row.Modified), Roots: view.Cluster().Roots}
+	var err error
+	switch row.Phase {
+	case fsm.CAAsked:
+		cmd.Phase = fsm.CATrust
+		err = a.makeCA(view, cmd)
+	case fsm.CATrust:
+		cmd.Phase = fsm.CAIssue
+		err = a.promoteCA(view, cmd)
+	case fsm.CAIssue:
+		cmd.Phase, cmd.Roots = fsm.CARetire, cmd.Roots[:1]
+	case fsm.CARetire:
+		cmd.Phase = fsm.CADone
+	}
+	if err != nil {
+		return false, fmt.Errorf("replace the ca: %w", err)
+	}
+	if _, err := a.Propose(ctx, cmd); err != nil {
+		return false, fmt.Errorf("replace the ca: %w", err)
+	}
+	a.Log.Info().Str("phase", string(cmd.Phase)).Msg("the cluster's CA is being replaced")
+	return true, nil
+}
+
+// makeCA adds a new CA that is trusted and does not sign yet.
+func (a *Autopilot) makeCA(view fsm.View, cmd *fsm.PutAuthority) error {
+	cluster := view.Cluster()
+	ca, err := pki.NewCA(cluster.UUID, cluster.Name, a.store.Now())
+	if err != nil {
+		return err
+	}
+	key, err := a.vault.Seal(view, vault.NextCAKey, ca.KeyDER())
+	if err != nil {
+		return err
+	}
+	cmd.Roots, cmd.Keys = [][]byte{cluster.Roots[0], ca.CertDER()}, []fsm.Secret{key}
+	return nil
+}
+
+// promoteCA has the new CA sign from now on. The old one's key is forgotten.
+func (a *Autopilot) promoteCA(view fsm.View, cmd *fsm.PutAuthority) error {
+	if len(cmd.Roots) != 2 {
+		return fmt.Errorf("%d CAs are trusted, and there should be two", len(cmd.Roots))
+	}
+	plain, err := a.vault.Secret(view, vault.NextCAKey)
+	if err != nil {
+		return err
+	}
+	key, err := a.vault.Seal(view, vault.CAKey, plain)
+	if err != nil {
+		return err
+	}
+	cmd.Roots, cmd.Keys, cmd.Remove = [][]byte{cmd.Roots[1], cmd.Roots[0]}, []fsm.Secret{key}, []string{vault.NextCAKey}
+	return nil
+}
+
+// dataKeyStep is the next step of replacing a data key: at most one field is set.
+type dataKeyStep struct {
+	make   bool        // make a new key, because a server was removed that knows the others
+	reseal *fsm.Secret // seal this secret under the newest key
+	remove uint64      // delete this key, under which nothing is sealed any more
+}
+
+// planDataKeys decides from the data keys, the newest last. A server that was removed has
+// seen what was sealed; it must not be able to open what will be.
+func planDataKeys(keys []*fsm.DataKey, secrets []*fsm.Secret, removed []*fsm.Removed) dataKeyStep {
+	if len(keys) == 0 {
+		return dataKeyStep{}
+	}
+	newest := keys[len(keys)-1]
+	for _, r := range removed {
+		if r.Created > newest.Created {
+			return dataKeyStep{make: true}
+		}
+	}
+	for _, s := range secrets {
+		if s.KeyID != newest.ID {
+			return dataKeyStep{reseal: s}
+		}
+	}
+	if len(keys) > 1 {
+		return dataKeyStep{remove: keys[0].ID}
+	}
+	return dataKeyStep{}
+}
+
+// replaceDataKey takes one step of replacing the data key, or of sealing under it.
+func (a *Autopilot) replaceDataKey(ctx context.Context, view fsm.View) (bool, error) {
+	if view.Cluster().FeatureLevel < fsm.KindRemoveDataKey.Level() {
+		return false, nil
+	}
+	keys := view.DataKeys()
+	var cmd fsm.Command
+	switch step := planDataKeys(keys, view.Secrets(""), view.RemovedNodes()); {
+	case step.make:
+		dk, err := pki.NewDataKey(rand.Reader)
+		if err != nil {
+			return false, err
+		}
+		id := keys[len(keys)-1].ID + 1
+		wraps, err := vault.WrapForServers(view, id, dk)
+		if err != nil {
+			return false, err
+		}
+		cmd = &fsm.PutDataKey{KeyID: id, Wraps: wraps}
+		a.Log.Info().Uint64("key", id).Msg("a server was removed: the secrets are sealed under a new key")
+	case step.reseal != nil:
+		plain, err := a.vault.OpenRow(view, step.reseal)
+		if err != nil {
+			return false, err
+		}
+		row, err := a.vault.Seal(view, step.reseal.Name, plain)
+		if err != nil {
+			return false, err
+		}
+		cmd = &fsm.PutSecret{Name: row.Name, KeyID: row.KeyID, Sealed: row.Sealed, If: fsm.Match(step.reseal.Modified)}
+	case step.remove != 0:
+		cmd = &fsm.RemoveDataKey{KeyID: step.remove}
+	default:
+		return false, nil
+	}
+	_, err := a.Propose(ctx, cmd)
+	return true, err
+}
+
+const (
+	// cookieKeyLife is how long a key seals cookies before another one takes its place.
+	cookieKeyLife = 7 * 24 * time.Hour
+	// maxCookieKeys bounds the ring, whatever the clocks do.
+	maxCookieKeys = 64
+
+	cookieKeyBytes = 32
+)
+
+// planCookieKeys says what the ring needs: another key, also when a server was removed after the newest
+// one was made, at revision removedAt, or that the oldest one goes. It goes when no session can have
+// a cookie of it any more: longest after the next one began to seal.
+func planCookieKeys(keys []vault.CookieKey, now fsm.Stamp, longest time.Duration, removedAt uint64) (add bool, remove *vault.CookieKey) {
+	switch {
+	case len(keys) == 0:
+		return false, nil // the cluster's first command brings one
+	case len(keys) > 1 && keys[1].Made.Add(vault.CookieKeyDelay+longest+vault.CookieKeyDelay) <= now:
+		return false, &keys[0]
+	case (keys[len(keys)-1].Made.Add(cookieKeyLife) <= now || keys[len(keys)-1].Born < removedAt) && len(keys) < maxCookieKeys:
+		return true, nil
+	}
+	return false, nil
+}
+
+// rotateCookieKeys replaces the keys of cookies.
+func (a *Autopilot) rotateCookieKeys(ctx context.Context, view fsm.View) (bool, error) {
+	keys := vault.CookieKeys(view.Secrets(vault.CookieKeyPrefix))
+	add, remove := planCookieKeys(keys, fsm.StampOf(a.store.Now()), a.longestSession(view), lastRemoval(view))
+	switch {
+	case remove != nil && view.Cluster().FeatureLevel >= fsm.KindRemoveSecret.Level():
+		_, err := a.Propose(ctx, &fsm.RemoveSecret{Name: remove.Name, If: remove.At})
+		return true, err
+	case !add:
+		return false, nil
+	}
+	return true, a.addKey(ctx, view, vault.CookieKeyPrefix, keys)
+}
+
+// planPassKeys says what the keys need that seal who is signed in: another one, or that the oldest goes. removedAt is when a
+// server was removed last. It knows the keys from before, and could sign in as anybody, so these go at once; their users sign
+// in again.
+func planPassKeys(keys []vault.CookieKey, now fsm.Stamp, removedAt uint64) (add bool, remove *vault.CookieKey) {
+	switch {
+	case len(keys) == 0, keys[len(keys)-1].Born < removedAt:
+		return true, nil
+	case keys[0].Born < removedAt:
+		return false, &keys[0]
+	}
+	return planCookieKeys(keys, now, fsm.LongestSignIn, 0)
+}
+
+// rotatePassKeys replaces the keys of those who are signed in. It comes before secrets are sealed anew, which takes its time
+// when there are many.
+func (a *Autopilot) rotatePassKeys(ctx context.Context, view fsm.View) (bool, error) {
+	if len(view.Providers()) == 0 {
+		return false, nil
+	}
+	removedAt, dataKeys := lastRemoval(view), view.DataKeys()
+	if len(dataKeys) == 0 || dataKeys[len(dataKeys)-1].Created < removedAt {
+		return false, nil // the removed server could open what is sealed now: see replaceDataKey
+	}
+	keys := vault.CookieKeys(view.Secrets(vault.PassKeyPrefix))
+	add, remove := planPassKeys(keys, fsm.StampOf(a.store.Now()), removedAt)
+	switch {
+	case remove != nil:
+		_, err := a.Propose(ctx, &fsm.RemoveSecret{Name: remove.Name, If: remove.At})
+		return true, err
+	case !add:
+		return false, nil
+	}
+	return true, a.addKey(ctx, view, vault.PassKeyPrefix, keys)
+}
+
+// lastRemoval is the revision at which a server was removed last.
+func lastRemoval(view fsm.View) uint64 {
+	last := uint64(0)
+	for _, r := range view.RemovedNodes() {
+		last = max(last, r.Created)
+	}
+	return last
+}
+
+// addKey adds a key to a ring.
+func (a *Autopilot) addKey(ctx context.Context, view fsm.View, prefix string, ring []vault.CookieKey) error {
+	plain := make([]byte, cookieKeyBytes)
+	if _, err := rand.Read(plain); err != nil {
+		return fmt.Errorf("draw a key for cookies: %w", err)
+	}
+	number := uint64(1)
+	if len(ring) > 0 {
+		number = ring[len(ring)-1].Number + 1
+	}
+	row, err := a.vault.Seal(view, fmt.Sprintf("%s%04d", prefix, number), plain)
+	if err != nil {
+		return err
+	}
+	if _, err = a.Propose(ctx, &fsm.PutSecret{Name: row.Name, KeyID: row.KeyID, Sealed: row.Sealed, If: fsm.Absent}); err != nil {
+		return err
+	}
+	a.Log.Info().Str("key", row.Name).Msg("a new key for cookies; it seals in an hour, unless it is the only one")
+	return nil
+}
+
+// copyDataKeys gives servers the data keys that they lack.
+func (a *Autopilot) copyDataKeys(ctx context.Context, view fsm.View) (bool, error) {
+	for _, k := range view.DataKeys() {
+		for _, n := range view.Nodes() {
+			has := slices.ContainsFunc(k.Wraps, func(w fsm.Wrap) bool { return w.Node == n.ID })
+			if has || !isServer(n) || len(n.SealKey) == 0 {
+				continue
+			}
+			wraps, err := a.vault.WrapsFor(view, n.ID, n.SealKey)
+			if err != nil {
+				return false, err
+			}
+			for _, w := range wraps {
+				if w.KeyID != k.ID {
+					continue
+				}
+				_, err = a.Propose(ctx, &fsm.PutDataKey{KeyID: k.ID, Wraps: []fsm.Wrap{w.Wrap}})
+			}
+			return true, err
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,137 @@
+package autopilot
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/node/vault"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func TestPlanDataKeys(t *testing.T) {
+	key := func(id, born uint64) *fsm.DataKey { return &fsm.DataKey{Meta: fsm.Meta{Created: born}, ID: id} }
+	under := func(id uint64) *fsm.Secret { return &fsm.Secret{Name: "s", KeyID: id} }
+	gone := func(at uint64) *fsm.Removed { return &fsm.Removed{Meta: fsm.Meta{Created: at}} }
+	for _, c := range []struct {
+		name    string
+		keys    []*fsm.DataKey
+		secrets []*fsm.Secret
+		removed []*fsm.Removed
+		want    string
+	}{
+		{"no state", nil, nil, nil, ""},
+		{"nothing to do", []*fsm.DataKey{key(1, 1)}, []*fsm.Secret{under(1)}, nil, ""},
+		{"a server was removed", []*fsm.DataKey{key(1, 1)}, []*fsm.Secret{under(1)}, []*fsm.Removed{gone(9)}, "make"},
+		{"then the secrets follow", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(2), under(1)}, []*fsm.Removed{gone(9)}, "reseal"},
+		{"then the old key goes", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(2), under(2)}, []*fsm.Removed{gone(9)}, "remove"},
+		{"then there is peace", []*fsm.DataKey{key(2, 10)}, []*fsm.Secret{under(2)}, []*fsm.Removed{gone(9)}, ""},
+		{"another one was removed meanwhile", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(1)}, []*fsm.Removed{gone(11)}, "make"},
+	} {
+		step, got := planDataKeys(c.keys, c.secrets, c.removed), ""
+		switch {
+		case step.make:
+			got = "make"
+		case step.reseal != nil:
+			got = "reseal"
+		case step.remove != 0:
+			got = "remove"
+		}
+		if got != c.want {
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestPlanPassKeys(t *testing.T) {
+	now := fsm.StampOf(time.Unix(1_800_000_000, 0))
+	key := func(number, born uint64, age time.Duration) vault.CookieKey {
+		return vault.CookieKey{Number: number, Born: born, Made: now.Add(-age)}
+	}
+	for _, c := range []struct {
+		name      string
+		keys      []vault.CookieKey
+		removedAt uint64
+		add       bool
+		remove    uint64
+	}{
+		{"none", nil, 0, true, 0},
+		{"one", []vault.CookieKey{key(1, 5, 0)}, 4, false, 0},
+		{"a server was removed", []vault.CookieKey{key(1, 5, 0)}, 6, true, 0},
+		{"then the keys go that it knows", []vault.CookieKey{key(1, 5, 0), key(2, 5, 0), key(3, 7, 0)}, 6, false, 1},
+		{"and there is peace", []vault.CookieKey{key(3, 7, 0)}, 6, false, 0},
+		{"after a week", []vault.CookieKey{key(3, 7, cookieKeyLife)}, 6, true, 0},
+		{"passes of the old one may live", []vault.CookieKey{key(3, 7, 2*cookieKeyLife), key(4, 8, fsm.LongestSignIn)}, 6, true, 0},
+		{"none of them can", []vault.CookieKey{key(3, 7, 3*cookieKeyLife), key(4, 8, fsm.LongestSignIn+3*time.Hour)}, 6, false, 3},
+	} {
+		add, remove := planPassKeys(c.keys, now, c.removedAt)
+		if got := remove; add != c.add || (got == nil) != (c.remove == 0) || got != nil && got.Number != c.remove {
+			t.Errorf("%s: %v, %+v", c.name, add, remove)
+		}
+	}
+}
+
+func TestPlanCookieKeys(t *testing.T) {
+	const day = 24 * time.Hour
+	now := fsm.StampOf(time.Unix(1_800_000_000, 0))
+	made := func(ages ...time.Duration) []vault.CookieKey {
+		var keys []vault.CookieKey
+		for i, age := range ages {
+			keys = append(keys, vault.CookieKey{Number: uint64(i + 1), Made: now.Add(-age)})
+		}
+		return keys
+	}
+	for _, c := range []struct {
+		name   string
+		keys   []vault.CookieKey
+		add    bool
+		remove uint64 // 0: none
+		seals  uint64
+	}{
+		{"none", nil, false, 0, 0},
+		{"the first", made(0), false, 0, 1},
+		{"the first of a cluster that was just made", made(time.Minute), false, 0, 1},
+		{"nearly a week old", made(7*day - 1), false, 0, 1},
+		{"a week old", made(7 * day), true, 0, 1},
+		{"a new one opens only", made(7*day, 0), false, 0, 1},
+		{"a new one after an hour", made(7*day+time.Hour, time.Hour), false, 0, 2},
+		{"sessions of the old one may live", made(8*day, day+2*time.Hour-1), false, 0, 2},
+		{"none of them can", made(8*day, day+2*time.Hour), false, 1, 2},
+		{"after a year without a leader", made(400*day, 390*day), false, 1, 2},
+		{"then", made(390 * day), true, 0, 1},
+		{"the clock was set back", made(-time.Hour, -2*time.Hour), false, 0, 1},
+	} {
+		add, remove := planCookieKeys(c.keys, now, day, 0)
+		got := uint64(0)
+		if remove != nil {
+			got = remove.Number
+		}
+		if add != c.add || got != c.remove {
+			t.Errorf("%s: add %v, remove %d, want %v and %d", c.name, add, got, c.add, c.remove)
+		}
+		if s := vault.SealingKey(c.keys, now); s != c.seals {
+			t.Errorf("%s: key %d seals, want %d", c.name, s, c.seals)
+		}
+	}
+	keys := []vault.CookieKey{{Number: 1, Made: now, Born: 7}}
+	if add, _ := planCookieKeys(keys, now, day, 6); add {
+		t.Error("another key for a server that was removed before the newest was made")
+	}
+	if add, _ := planCookieKeys(keys, now, day, 8); !add {
+		t.Error("a server that was removed knows the key that goes on")
+	}
+	full := make([]vault.CookieKey, maxCookieKeys)
+	for i := range full {
+		full[i] = vault.CookieKey{Number: uint64(i + 1), Made: now.Add(-8 * day)}
+	}
+	if add, _ := planCookieKeys(full, now, 100*day, 0); add {
+		t.Error("the ring grows without end")
+	}
+}
+
+// TestKeysInOrder: the ring is read by number, and what is no number is none of it.
+func TestKeysInOrder(t *testing.T) {
+	got := vault.CookieKeys([]*fsm.Secret{{Name: "cookie-key/0010"}, {Name: "cookie-key/0002"}, {Name: "cookie-key/x"}})
+	if len(got) != 2 || got[0].Number != 2 || got[1].Number != 10 {
+		t.Errorf("%+v", got)
+	}
+}

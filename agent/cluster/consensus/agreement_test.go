@@ -1,0 +1,88 @@
+package consensus
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TestServersNoticeThatTheyDiffer has one server apply a command that no other has.
+func TestServersNoticeThatTheyDiffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		write := func(value string) {
+			t.Helper()
+			if _, err := l.store.Apply(t.Context(), putIf("row", value, 0)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(3 * time.Second)
+		}
+		write("a")
+		for _, m := range c.nodes {
+			if d := m.store.Differing(); len(d) > 0 {
+				t.Fatalf("%s: %v, and all have applied the same", m.id, d)
+			}
+		}
+		odd, third := c.others(l)[0], c.others(l)[1]
+		cmd, _ := fsm.Encode(&fsm.RenameCluster{Name: "other"})
+		for m, command := range map[*member]fsm.CommandID{l: {8}, third: {8}, odd: {9}} { // all stay at one revision
+			entry, _ := fsm.EncodeEntry(fsm.Entry{Items: []fsm.Item{{ID: command, Known: m.store.View().Revision(), Command: cmd}}})
+			if _, err := m.fsm.Apply(entry); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write("b")
+		for _, m := range []*member{l, third} {
+			if d := m.store.Differing(); len(d) != 1 || d[0].Node != odd.id || d[0].Revision == 0 {
+				t.Errorf("%s says that %v differ, and %s does", m.id, d, odd.id)
+			}
+		}
+		if d := odd.store.Differing(); len(d) != 2 {
+			t.Errorf("the odd one says that %v differ, and both others do", d)
+		}
+	})
+}
+
+func TestAgreement(t *testing.T) {
+	const a, b = fsm.Sum(1 << 40), fsm.Sum(2 << 40)
+	chain := func(revision uint64) fsm.Sum { return map[uint64]fsm.Sum{5: a, 6: a, 7: a}[revision] }
+	other, whole := id(2), pulse.Whole{Revision: 4, Sum: 1}
+	var own agreement
+	own.show(whole)
+	for _, c := range []struct {
+		name string
+		said pulse.State
+		want uint64 // revision of the difference; 0: none
+	}{
+		{"an older version says nothing", pulse.State{Revision: 5}, 0},
+		{"the same", pulse.State{Revision: 5, Chain: chainSum(a), Whole: whole}, 0},
+		{"ahead of us", pulse.State{Revision: 9, Chain: chainSum(b)}, 0},
+		{"another chain", pulse.State{Revision: 6, Chain: chainSum(b)}, 6},
+		{"still another, since then", pulse.State{Revision: 7, Chain: chainSum(b)}, 6},
+		{"ahead of us, and not mended by that", pulse.State{Revision: 9, Chain: chainSum(a)}, 6},
+		{"a new state", pulse.State{Revision: 7, Chain: chainSum(a)}, 0},
+		{"the same commands, other rows", pulse.State{Revision: 7, Chain: chainSum(a), Whole: pulse.Whole{Revision: 4, Sum: 2}}, 4},
+		{"rows of the next hour, which we have not reached", pulse.State{Revision: 7, Chain: chainSum(a), Whole: pulse.Whole{Revision: 8, Sum: 2}}, 4},
+		{"the same rows", pulse.State{Revision: 7, Chain: chainSum(a), Whole: whole}, 0},
+	} {
+		before := own.found[other]
+		news := own.compare(map[peer.ID]pulse.State{other: c.said}, chain)
+		var want []Difference
+		if before == (found{}) && c.want != 0 {
+			want = []Difference{{other, c.want}}
+		}
+		if diff := cmp.Diff(want, news); diff != "" {
+			t.Errorf("%s: news (-want +got):\n%s", c.name, diff)
+		}
+		if got := max(own.found[other].chain, own.found[other].whole); got != c.want {
+			t.Errorf("%s: since %d, want %d", c.name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,604 @@
+package consensus
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/consensus/crash"
+	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// elections sees the votes that are asked for by who stands at once: term and time.
+type elections struct {
+	mu    sync.Mutex
+	terms []uint64
+	at    []time.Time
+	stood []string // each candidate in each term, by both
+	// planned are terms that do not count.
+	planned []uint64
+}
+
+// during keeps what do brings about out of the count: it is a planned move.
+func (e *elections) during(do func()) {
+	e.mu.Lock()
+	n := len(e.at)
+	e.mu.Unlock()
+	do()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.planned, e.at = append(e.planned, e.terms[n:]...), e.at[:n]
+	e.terms = e.terms[:n]
+}
+
+// watch looks at what one member is asked. It ends with the member's Raft.
+func (e *elections) watch(m *member) {
+	m.store.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+		if req, ok := o.Data.(raft.RequestVoteRequest); ok && req.LeadershipTransfer {
+			e.mu.Lock()
+			defer e.mu.Unlock()
+			if who := fmt.Sprintf("%s in %d", req.ID, req.Term); !slices.Contains(e.stood, who) {
+				e.stood = append(e.stood, who)
+			}
+			if !slices.Contains(e.terms, req.Term) && !slices.Contains(e.planned, req.Term) {
+				e.terms, e.at = append(e.terms, req.Term), append(e.at, time.Now())
+			}
+		}
+		return false
+	}))
+}
+
+func TestKilledLeaderIsReplacedAtOnce(t *testing.T) {
+	for _, n := range []int{3, 5} {
+		t.Run(fmt.Sprintf("%d nodes", n), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { killUnderLoad(t, n) }) })
+	}
+}
+
+func killUnderLoad(t *testing.T, n int) {
+	c := newGroup(t, n)
+	defer c.stopAll()
+	c.net.SetDelay(time.Millisecond)
+	l := c.leader("")
+	time.Sleep(2 * time.Second)
+	w := c.write(8, c.others(l), 5*time.Millisecond)
+	time.Sleep(underLoad(time.Second))
+	began := time.Now()
+	var crashing sync.WaitGroup
+	crashing.Go(func() { c.crash(l.id) })
+	const settle = 5 * time.Millisecond // what was on its way back from the leader arrives
+	took := w.next(began.Add(settle)) + settle
+	t.Logf("%d nodes: the next write was acknowledged %v after the kill", n, took)
+	if most := 60 * time.Millisecond; took > most {
+		t.Errorf("it took %v, want %v", took, most)
+	}
+	time.Sleep(underLoad(3 * time.Second))
+	w.stop()
+	crashing.Wait() // Until then, the group still takes the crashed member for the leader.
+	w.end()
+	c.agree()
+}
+
+// TestOneVoterAloneBringsNoElection resets a follower's connections again and again, and
+// lets it believe that the leader's port refuses.
+func TestOneVoterAloneBringsNoElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		alone := c.others(l)[0]
+		var asked atomic.Int32
+		alone.refused = func(to peer.ID) bool { asked.Add(1); return to == l.id }
+		term := l.store.Status().Term
+		for range 30 {
+			c.breakOff(alone.id, l.id)
+			time.Sleep(time.Second)
+		}
+		if n := asked.Load() / 2; n < 2 || n > 3 { // two refusals make a statement
+			t.Errorf("%d statements in thirty seconds, want one every ten", n)
+		}
+		if st := l.store.Status(); st.Term != term || !st.IsLeader {
+			t.Errorf("term %d became %d", term, st.Term)
+		}
+	})
+}
+
+// soonestTimeout is how soon followers may miss a leader: their timeout runs from its last heartbeat.
+const soonestTimeout = DefaultElection * 6 / 10
+
+// TestLeaderThatHangsIsLeftToTheTimeouts cuts it off without a word: its connections stay
+// open. Then it resets them, and its port still accepts.
+func TestLeaderThatHangsIsLeftToTheTimeouts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		var e elections
+		for _, m := range c.others(l) {
+			e.watch(m)
+		}
+		term := l.store.Status().Term
+		c.breakOff(l.id)
+		time.Sleep(5 * time.Second)
+		if st := l.store.Status(); st.Term != term || !st.IsLeader {
+			t.Fatalf("term %d became %d, by connections that were reset", term, st.Term)
+		}
+		began := time.Now()
+		c.net.Isolate(c.hosts[l.id])
+		c.leader(l.id)
+		if took := time.Since(began); took < soonestTimeout {
+			t.Errorf("there was another leader after %v", took)
+		}
+		time.Sleep(10 * time.Second)
+		if len(e.terms) > 0 {
+			t.Errorf("%d elections by detection", len(e.terms))
+		}
+		c.net.HealAll()
+	})
+}
+
+func TestNonVoterTakesNoPart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGroup(t, 4)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		follower := c.others(l)[0]
+		if err := l.store.Demote(t.Context(), follower.id); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		said := make(chan peer.ID, 100)
+		for _, m := range c.others(l)[1:] {
+			m.refused = func(peer.ID) bool { said <- m.id; return false }
+		}
+		follower.refused = func(peer.ID) bool { said <- follower.id; return true }
+		crashed := make(chan struct{})
+		go func() { c.crash(l.id); close(crashed) }()
+		time.Sleep(300 * time.Millisecond)
+		<-crashed
+		tried := 0
+		for len(said) > 0 {
+			if tried++; <-said == follower.id {
+				t.Fatal("it tried the leader's port")
+			}
+		}
+		if tried == 0 {
+			t.Fatal("nobody tried the leader's port: this test sees nothing")
+		}
+		var e elections
+		for _, m := range c.others(follower) {
+			e.watch(m)
+		}
+		leader, term := l.id, follower.store.raft.CurrentTerm()
+		for _, from := range c.others(follower) {
+			follower.store.crashStated(from.id, leader, term, pulse.State{})
+		}
+		time.Sleep(10 * time.Millisecond)
+		if len(e.stood) > 0 {
+			t.Errorf("candidates by detection: %v", e.stood)
+		}
+	})
+}
+
+// TestTheNextInRankStandsIfTheFirstDoesNot kills the leader, and makes the one with the
+// best claim stand where nobody hears it.
+func TestTheNextInRankStandsIfTheFirstDoesNot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGroup(t, 5)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		first := c.others(l)[0] // the logs are the same, its ID is the lowest
+		c.muteRaft(first.id)
+		began := time.Now()
+		go c.crash(l.id)
+		next := c.leader(l.id)
+		if took := time.Since(began); next == first || took > 250*time.Millisecond {
+			t.Errorf("%s leads after %v", next.id, took)
+		}
+		c.unmute(first.id)
+		time.Sleep(time.Second)
+	})
+}
+
+// TestSecondInRank tells a follower what a majority says of a leader that is silent: it
+// waits for the first, and gives way if that one stands.
+func TestSecondInRank(t *testing.T) {
+	const rankDelay = 100 * time.Millisecond
+	for _, firstStands := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newTrio(t)
+			defer c.stopAll()
+			c.net.SetDelay(time.Millisecond)
+			l := c.leader("")
+			time.Sleep(2 * time.Second)
+			first, second := c.others(l)[0], c.others(l)[1]
+			var e elections
+			e.watch(first)
+			e.watch(second)
+			c.muteRaft(l.id)
+			term := second.store.raft.CurrentTerm()
+			began := time.Now()
+			second.store.crashStated(first.id, l.id, term, first.store.pulseState())
+			second.store.crash.Restarted(l.id)
+			want := second
+			if firstStands {
+				time.Sleep(10 * time.Millisecond)
+				c.stand(first)
+				want = first
+			}
+			c.within(rankDelay+50*time.Millisecond, "another leads", func() bool { return want.store.Status().IsLeader })
+			if took := time.Since(began); !firstStands && took < rankDelay {
+				t.Errorf("it stood after %v", took)
+			}
+			time.Sleep(300 * time.Millisecond)
+			if len(e.terms) != 1 || !want.store.Status().IsLeader {
+				t.Errorf("terms %v, %v still leads: want one election", e.terms, want.store.Status().IsLeader)
+			}
+			c.unmute(l.id)
+		})
+	}
+}
+
+// TestLeadersThatCrashAgainAndAgain has two of five machines that die whenever they
+// lead, under load, and that get the central role again and again.
+func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGroup(t, 5)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		c.leader("")
+		time.Sleep(2 * time.Second)
+		var e elections
+		var all []*member
+		for _, i := range c.ids {
+			all = append(all, c.nodes[i])
+			e.watch(c.nodes[i])
+		}
+		sick := all[:2]
+		w := c.write(testtier.Size(2, 5), all, testtier.Size(150*time.Millisecond, 20*time.Millisecond))
+		began, kills := time.Now(), 0
+		for ; time.Since(began) < 25*time.Second; kills++ {
+			l := c.leader("")
+			time.Sleep(500 * time.Millisecond)
+			for !slices.Contains(sick, l) {
+				e.during(func() {
+					_ = l.store.Handover(t.Context(), sick[kills%2].id) // or it leads by now
+					l = c.leader("")
+					time.Sleep(200 * time.Millisecond)
+				})
+			}
+			c.crash(l.id)
+			time.Sleep(200 * time.Millisecond)
+			c.start(l.id)
+			e.watch(l)
+		}
+		w.end()
+		t.Logf("%d kills, %d elections by detection", kills, len(e.at))
+		if kills < 10 || len(e.at) < 2 {
+			t.Error("too few of them: this test sees nothing")
+		}
+		for i := range e.at[1:] {
+			// A split vote has a second term, of the same election.
+			if d := e.at[i+1].Sub(e.at[i]); d < 10*time.Second && d > 300*time.Millisecond {
+				t.Errorf("two elections by detection within %v", d)
+			}
+		}
+		c.agree()
+	})
+}
+
+// TestRestartThatNobodySawRefuse restarts a leader so quickly that its port always
+// accepts: its new boot number tells.
+func TestRestartThatNobodySawRefuse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		var e elections
+		for _, m := range c.others(l) {
+			m.refused = func(peer.ID) bool { return false }
+			e.watch(m)
+		}
+		term := l.store.Status().Term
+		began := time.Now()
+		c.crash(l.id)
+		c.start(l.id)
+		down := time.Since(began)
+		c.within(time.Second, "another term", func() bool { return c.leader("").store.Status().Term > term })
+		t.Logf("a leader %v after the kill, %v of which it was down", time.Since(began), down)
+		if len(e.terms) != 1 || e.at[0].Sub(began) > 300*time.Millisecond {
+			t.Errorf("elections by detection: terms %v, the first after %v", e.terms, e.at[0].Sub(began))
+		}
+	})
+}
+
+// killed crashes the leader of five nodes and returns the elections by detection that
+// followed. prepare is told who will be left.
+func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e *elections, took time.Duration) {
+	c := newGroup(t, 5)
+	defer c.stopAll()
+	c.net.SetDelay(time.Millisecond)
+	l := c.leader("")
+	time.Sleep(2 * time.Second)
+	left := c.others(l)
+	e = new(elections)
+	for _, m := range left {
+		e.watch(m)
+	}
+	prepare(c, l, left)
+	began := time.Now()
+	go c.crash(l.id)
+	next := c.leader(l.id)
+	took = time.Since(began)
+	time.Sleep(2 * time.Second)
+	if now := c.leader(l.id); now != next {
+		t.Errorf("%s led, and then %s", next.id, now.id)
+	}
+	c.agree()
+	return e, took
+}
+
+// TestElectionOnSlowDisks has disks that the first needs 90 ms to write to before it
+// asks, or that the others need 150 ms to write to before they answer.
+func TestElectionOnSlowDisks(t *testing.T) {
+	for _, takes := range [][2]time.Duration{{30 * time.Millisecond, 30 * time.Millisecond}, {5 * time.Millisecond, 50 * time.Millisecond}} {
+		synctest.Test(t, func(t *testing.T) {
+			e, took := killed(t, func(_ *group, _ *member, left []*member) {
+				for i, m := range left {
+					m.slowly.Store(int64(takes[min(i, 1)]))
+				}
+			})
+			if len(e.stood) != 1 {
+				t.Errorf("%v: candidates: %v; want one", takes, e.stood)
+			}
+			t.Logf("%v: another led after %v", takes, took)
+		})
+	}
+}
+
+// TestLateStatement has the one with the best claim speak after the others have agreed
+// without it: while they wait for it, and when they no longer do.
+func TestLateStatement(t *testing.T) {
+	const most = 60 * time.Millisecond
+	for _, late := range []time.Duration{2 * time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			e, took := killed(t, func(_ *group, l *member, left []*member) {
+				left[0].refused = func(to peer.ID) bool { // twice
+					time.Sleep(2*time.Millisecond + late/2) // the others take 2 ms, there and back
+					return to == l.id
+				}
+			})
+			if len(e.stood) != 1 || took > most {
+				t.Errorf("%v late: candidates: %v; another led after %v; want one, within %v", late, e.stood, took, most)
+			}
+		})
+	}
+}
+
+// TestFirstThatLosesIsFollowed makes the first in rank one whose log is shorter than it
+// was thought to be: the others' logs have grown since they spoke.
+func TestFirstThatLosesIsFollowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		first, second := c.others(l)[0], c.others(l)[1]
+		c.muteRaft(first.id)
+		w := c.write(1, []*member{l}, time.Second)
+		time.Sleep(20 * time.Millisecond) // second has an entry that first has not
+		c.unmute(first.id)
+		c.muteRaft(l.id)
+		term := second.store.raft.CurrentTerm()
+		began := time.Now()
+		behind := first.store.pulseState()
+		behind.LastIndex += 2
+		second.store.crashStated(first.id, l.id, term, behind)
+		second.store.crash.Restarted(l.id)
+		time.Sleep(5 * time.Millisecond)
+		c.stand(first)
+		c.within(150*time.Millisecond, "the second leads", func() bool { return second.store.Status().IsLeader })
+		t.Logf("after %v", time.Since(began))
+		c.unmute(l.id)
+		w.end()
+		c.agree()
+	})
+}
+
+// TestSplitVotesAreFollowed has two of four survivors stand at once, each with half of
+// the votes.
+func TestSplitVotesAreFollowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGroup(t, 5)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		left := c.others(l)
+		c.muteRaft(l.id)
+		term := l.store.Status().Term
+		var e elections
+		for _, m := range left {
+			e.watch(m)
+		}
+		c.net.Cut(c.hosts[left[0].id], c.hosts[left[3].id])
+		c.net.Cut(c.hosts[left[1].id], c.hosts[left[2].id])
+		began := time.Now()
+		c.stand(left[1])
+		for _, m := range left { // the first of them stands
+			for _, other := range left {
+				if m != left[1] {
+					m.store.crashStated(other.id, l.id, term, other.store.pulseState())
+				}
+			}
+		}
+		time.Sleep(20 * time.Millisecond)
+		for _, m := range left {
+			if st := m.store.Status(); st.IsLeader || st.Term != term+1 {
+				t.Fatalf("%s is in term %d, leads: %v: no split", m.id, st.Term, st.IsLeader)
+			}
+		}
+		c.net.Heal(c.hosts[left[0].id], c.hosts[left[3].id])
+		c.net.Heal(c.hosts[left[1].id], c.hosts[left[2].id])
+		c.within(250*time.Millisecond, "somebody leads", func() bool { return left[2].store.Status().IsLeader })
+		t.Logf("terms %v, the second won after %v", e.terms, time.Since(began))
+		c.unmute(l.id)
+		time.Sleep(2 * time.Second)
+		c.agree()
+	})
+}
+
+// TestElectedAgainBeforeItsStartWasSeen restarts a leader and elects it again, before
+// the pulse shows anybody its boot number.
+func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		for _, m := range c.others(l) {
+			m.refused = func(peer.ID) bool { return false }
+		}
+		c.cutPulse(l.id, true)
+		time.Sleep(10 * time.Millisecond)
+		c.crash(l.id)
+		c.start(l.id)
+		c.stand(l)
+		c.within(100*time.Millisecond, "it leads again", func() bool { return l.store.Status().IsLeader })
+		time.Sleep(50 * time.Millisecond)
+		var e elections
+		for _, m := range c.others(l) {
+			e.watch(m)
+		}
+		term := l.store.Status().Term
+		c.cutPulse(l.id, false)
+		time.Sleep(3 * time.Second)
+		for _, m := range c.others(l) {
+			if beat, ok := m.store.pulse.Latest(l.id); !ok || beat.Boot != l.boot {
+				t.Errorf("%s has not seen its new start: this test sees nothing", m.id)
+			}
+		}
+		if st := l.store.Status(); !st.IsLeader || st.Term != term || len(e.terms) > 0 {
+			t.Errorf("term %d became %d, elections by detection %v", term, st.Term, e.terms)
+		}
+	})
+}
+
+// TestWhoeverLeadsCrashes kills the leader of five as soon as there is one, under load.
+func TestWhoeverLeadsCrashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGroup(t, 5)
+		defer c.stopAll()
+		c.net.SetDelay(time.Millisecond)
+		c.leader("")
+		time.Sleep(2 * time.Second)
+		var e elections
+		var all []*member
+		for _, i := range c.ids {
+			all = append(all, c.nodes[i])
+			e.watch(c.nodes[i])
+		}
+		w := c.write(testtier.Size(2, 5), all, testtier.Size(150*time.Millisecond, 20*time.Millisecond))
+		began, kills := time.Now(), 0
+		for ; time.Since(began) < testtier.Size(15*time.Second, 35*time.Second); kills++ {
+			l := c.leader("")
+			time.Sleep(300 * time.Millisecond)
+			c.crash(l.id)
+			time.Sleep(200 * time.Millisecond)
+			c.start(l.id)
+			e.watch(l)
+		}
+		time.Sleep(3 * time.Second)
+		w.end()
+		c.agree()
+		t.Logf("%d kills, %d elections by detection, the others by timeouts", kills, len(e.at))
+		// One that has just started has not spoken yet, and is never a majority.
+		if kills < testtier.Size(6, 15) || len(e.at) < 1 {
+			t.Fatal("too few of them: this test sees nothing")
+		}
+		// Two may come soon after each other: those that were started since the first are not damped.
+		if most := 3 * int(1+time.Since(began)/crash.Damping); len(e.at) > most {
+			t.Errorf("%d elections by detection, want %d at most", len(e.at), most)
+		}
+	})
+}
+
+// TestFirstInRankWithAnOlderLog has the log of the second grow after both have said how
+// far they were. The first stands and loses, and the second does not take that for an
+// election that is over.
+func TestFirstInRankWithAnOlderLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		first, second := c.others(l)[0], c.others(l)[1] // their logs are the same
+		var e elections
+		e.watch(first)
+		e.watch(second)
+		c.muteRaft(first.id)
+		term, began := l.store.Status().Term, time.Now()
+		second.store.crashStated(first.id, l.id, term, first.store.pulseState())
+		second.store.crash.Restarted(l.id)
+		if _, err := l.store.Propose(t.Context(), put("row")); err != nil {
+			t.Fatal(err)
+		}
+		c.muteRaft(l.id)
+		c.unmute(first.id)
+		if a, b := first.store.logEnd(), second.store.logEnd(); a.Index >= b.Index {
+			t.Fatalf("%v and %v: this test sees nothing", a, b)
+		}
+		c.stand(first)
+		c.within(200*time.Millisecond, "the second leads", func() bool { return second.store.Status().IsLeader })
+		if took := time.Since(began); took < 50*time.Millisecond {
+			t.Errorf("it did not wait for the first: %v", took)
+		}
+		if len(e.terms) != 2 {
+			t.Errorf("terms %v, want one that is lost and one that is won", e.terms)
+		}
+		if v, err := second.store.ReadHere(t.Context()); err != nil || v.Secret("row") == nil {
+			t.Error("an acknowledged write is missing:", err)
+		}
+		c.unmute(l.id)
+		c.agree()
+	})
+}
+
+// TestWithoutDetectionACrashIsLeftToTheTimeouts: nobody asks for an election early, and
+// there is one all the same.
+func TestWithoutDetectionACrashIsLeftToTheTimeouts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		var e elections
+		for _, m := range c.nodes {
+			m.store.cfg.NoDetection = true // nobody looks at it before something ends
+			e.watch(m)
+		}
+		began := time.Now()
+		c.crash(l.id)
+		c.leader(l.id)
+		if took := time.Since(began); took < soonestTimeout {
+			t.Errorf("there was another leader after %v", took)
+		}
+		if len(e.terms) > 0 {
+			t.Errorf("%d elections by detection", len(e.terms))
+		}
+	})
+}

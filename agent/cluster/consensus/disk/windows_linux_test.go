@@ -1,0 +1,45 @@
+package disk
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft-wal/segment"
+	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/ushercluster/usher/agent/base/durable"
+)
+
+// A directory that may not be read cannot be opened, and so not be synced: as on Windows.
+func TestLogWhereDirectoriesCannotBeSynced(t *testing.T) {
+	obeyModes(t)
+	t.Cleanup(durable.LikeWindows())
+	fresh := filepath.Join(t.TempDir(), "fresh")
+	must(t, os.Mkdir(fresh, 0o300))
+	must(t, makeMeta(fresh))
+	must(t, os.Chmod(fresh, 0o700))
+
+	dir := filepath.Join(t.TempDir(), "raft")
+	s := reopened(t, dir)
+	files := filepath.Join(dir, walDirName)
+	must(t, os.Chmod(files, 0o300))
+	defer os.Chmod(files, 0o700)
+	for i := uint64(1); i <= lastEntry; i += perBatch {
+		must(t, s.Logs.StoreLogs(entries(i, perBatch, 1)))
+	}
+	first := filepath.Join(files, segment.FileName(types.SegmentInfo{BaseIndex: 1, ID: 0}))
+	if _, err := os.Stat(first); err != nil {
+		t.Fatal(err)
+	}
+	must(t, s.Logs.DeleteRange(1, lastEntry/2))
+	if first, err := s.Logs.FirstIndex(); err != nil || first != lastEntry/2+1 {
+		t.Errorf("the log begins at %d, %v", first, err)
+	}
+	must(t, s.Close())
+	if _, err := os.Stat(first); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the first segment is still there: %v", err)
+	}
+}

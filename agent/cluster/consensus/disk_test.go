@@ -1,0 +1,313 @@
+package consensus
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// onDisk is the mark as the next start would read it.
+func onDisk(t *testing.T, dir string) disk.Position {
+	t.Helper()
+	at, err := disk.MarkIn(dir)
+	must(t, err)
+	return at
+}
+
+func TestMarkFollowsTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		l := c.leader("")
+		time.Sleep(2 * 5 * time.Second)
+		raftDir := filepath.Join(l.dir, "raft")
+		for range 5 {
+			if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		last := l.store.Status().LastIndex
+		if got := onDisk(t, raftDir); got.Index >= last {
+			t.Fatalf("the mark is at %d of %d at once: it was written with the appends", got.Index, last)
+		}
+		time.Sleep(5*time.Second + time.Second)
+		if got := onDisk(t, raftDir); got.Index != last || got.Term != l.store.Status().Term {
+			t.Fatalf("while running: mark %+v, want entry %d of term %d", got, last, l.store.Status().Term)
+		}
+		if _, err := l.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
+			t.Fatal(err)
+		}
+		last = l.store.Status().LastIndex
+		c.stop(l.id)
+		if got := onDisk(t, raftDir); got.Index != last {
+			t.Fatalf("after a stop: mark at %d, want %d", got.Index, last)
+		}
+		c.start(l.id)
+	})
+}
+
+// TestSnapshotTakesTheLogsPlace: a follower that installed a leader's snapshot has no
+// log. The next mark is the snapshot's.
+func TestSnapshotTakesTheLogsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		m := c.nodes[c.ids[0]]
+		end, err := m.stores.LogEnd()
+		must(t, err)
+		must(t, m.stores.Logs.DeleteRange(0, end.Index))
+		snaps, err := m.stores.Snapshots.List()
+		must(t, err)
+		if end, err = m.stores.LogEnd(); err != nil || end.Index != snaps[0].Index || end.Term != snaps[0].Term {
+			t.Fatalf("end %+v, %v; want that of the snapshot", end, err)
+		}
+	})
+}
+
+// TestAFollowerThatLostItsTailDoesNotStart is the whole of it: acknowledged entries
+// are cut from the log of a node that was stopped in order.
+func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		l := c.leader("")
+		follower := c.nodes[c.ids[1]]
+		if follower == l {
+			follower = c.nodes[c.ids[2]]
+		}
+		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.stop(follower.id)
+		dir := filepath.Join(follower.dir, "raft")
+		all, err := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
+		must(t, err)
+		segment, err := os.ReadFile(all[len(all)-1])
+		must(t, err)
+		clear(segment[300:])
+		must(t, os.WriteFile(all[len(all)-1], segment, 0o600))
+		_, err = disk.Open(dir, zerolog.Nop())
+		var d *disk.DamageError
+		if !errors.As(err, &d) {
+			t.Fatalf("it was opened: %v", err)
+		}
+	})
+}
+
+// TestASurvivorGoesOn takes one of three servers whose others are lost: all that had come
+// to its log is there, committed or not, and it leads alone.
+func TestASurvivorGoesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		survivor := c.others(l)[0]
+		for _, v := range []string{"document", "browser", "document"} {
+			if _, err := l.store.Apply(t.Context(), set("session.scope", v)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+		term := l.store.Status().Term
+		want := survivor.store.View().Hash()
+		c.stopAll()
+
+		dir := filepath.Join(survivor.dir, "raft")
+		stores, err := disk.Open(dir, zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stores.SetBoot(disk.Boot{Number: 7, Nonce: []byte("n")}); err != nil {
+			t.Fatal(err)
+		}
+		s, err := stores.ReadSurvivor()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stores.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.State.View().Hash(); got != want {
+			t.Error("the state is not the one that the server had")
+		}
+		if len(s.Voters) != 3 || s.LastTerm != term || s.Term < term || s.Boot.Number != 7 {
+			t.Errorf("survivor: %d voters, last term %d, term %d of %d, start %d", len(s.Voters), s.LastTerm, s.Term, term, s.Boot.Number)
+		}
+
+		survivor.dir = t.TempDir()
+		if stores, err = disk.Open(filepath.Join(survivor.dir, "raft"), zerolog.Nop()); err != nil {
+			t.Fatal(err)
+		}
+		if err := stores.BootstrapFrom(survivor.id, s); err != nil {
+			t.Fatal(err)
+		}
+		if b, err := stores.LastBoot(); err != nil || b.Number != 7 {
+			t.Errorf("start %d, %v", b.Number, err)
+		}
+		if err := stores.Close(); err != nil {
+			t.Fatal(err)
+		}
+		c.start(survivor.id)
+		c.within(time.Second, "it leads alone", func() bool { return survivor.store.Status().IsLeader })
+		st := survivor.store.Status()
+		if d := cmp.Diff([]peer.ID{survivor.id}, st.Voters); d != "" || st.LastIndex <= s.LastIndex || st.Term <= s.Term {
+			t.Errorf("index %d after %d, term %d after %d; voters %s", st.LastIndex, s.LastIndex, st.Term, s.Term, d)
+		}
+		if _, err := survivor.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
+			t.Error(err)
+		}
+		c.stop(survivor.id)
+		c.start(survivor.id) // its log and its mark are in order
+		c.within(time.Second, "it leads again", func() bool { return survivor.store.Status().IsLeader })
+		if got := survivor.store.View().Text("session.scope"); got != "browser" {
+			t.Errorf("after a restart: %q", got)
+		}
+	})
+}
+
+// TestASurvivorHasWhatWasNotCommitted: an entry that reached one server's log alone may have
+// been on its way to be acknowledged.
+func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		c.net.Isolate(c.hosts[l.id])
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // nobody can acknowledge it
+		c.stop(l.id)
+		stores, err := disk.Open(filepath.Join(l.dir, "raft"), zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stores.Close()
+		s, err := stores.ReadSurvivor()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := s.State.View().Text("session.scope"); got != "document" {
+			t.Errorf("session.scope is %q", got)
+		}
+	})
+}
+
+// TestLeaderWithAHangingDiskIsReplaced lets the leader's disk hang under a write: another
+// one leads long before the process ends, and when the disk answers again there is one
+// leader still.
+func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		l.slow.Store(int64(8 * time.Second))
+		began := time.Now()
+		go func() { _, _ = l.store.Apply(t.Context(), set("log.level", "debug")) }()
+		time.Sleep(50 * time.Millisecond)
+		l.slow.Store(0)
+		next := c.leader(l.id)
+		if _, err := next.store.Apply(t.Context(), set("log.level", "warn")); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("writes stood still for %s", took)
+		}
+		time.Sleep(10 * time.Second)
+		c.agree()
+		if err := l.fatal.Load(); err != nil {
+			t.Error(*err)
+		}
+		leaders := 0
+		for _, m := range c.nodes {
+			if m.store.Status().IsLeader {
+				leaders++
+			}
+		}
+		if leaders != 1 {
+			t.Errorf("%d lead", leaders)
+		}
+	})
+}
+
+// secret is a command with 48 KiB.
+func secret(i int) fsm.Proposal {
+	return fsm.Proposal{Command: &fsm.PutSecret{Name: fmt.Sprint(i), KeyID: 1, Sealed: bytes.Repeat([]byte{byte(i)}, 48<<10)}}
+}
+
+// TestInstallIsLimitedOnce sends a node a snapshot that it receives slowly, and then
+// restores at once.
+func TestInstallIsLimitedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		commands := []fsm.Proposal{set("raft.snapshot_rate", "64KiB")}
+		for i := range 5 {
+			commands = append(commands, secret(i))
+		}
+		r := newReceiver(t, commands...)
+		defer r.close()
+		if !r.install(3, disk.Position{Index: 50, Term: 3}) { // and with it the setting
+			t.Fatal("refused")
+		}
+		began := time.Now()
+		if !r.install(3, disk.Position{Index: 60, Term: 3}) {
+			t.Fatal("refused")
+		}
+		if took := time.Since(began); (took - 3700*time.Millisecond).Abs() > 100*time.Millisecond {
+			t.Errorf("240 KiB at 64 KiB/s received and restored in %v", took)
+		}
+	})
+}
+
+// TestTheStoreKeepsTheRate lets a node make a snapshot slowly, stops it in the middle of
+// another, and starts it from the first.
+func TestTheStoreKeepsTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGroup(t, 1)
+		defer c.stopAll()
+		l := c.nodes[c.ids[0]]
+		put := func(i int) {
+			if _, err := l.store.Apply(t.Context(), secret(i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range 20 {
+			put(i)
+		}
+		if _, err := l.store.Apply(t.Context(), set("raft.snapshot_rate", "64KiB")); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		if err := l.store.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); (took - 14950*time.Millisecond).Abs() > 100*time.Millisecond {
+			t.Errorf("960 KiB at 64 KiB/s took %v", took)
+		}
+		put(21)
+		second := l.store.raft.Snapshot()
+		time.Sleep(time.Second)
+		began = time.Now()
+		c.stop(l.id)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("a stop in the middle of a snapshot took %v", took)
+		}
+		if err := second.Error(); err == nil {
+			t.Error("a snapshot that was broken off has no error")
+		}
+		began = time.Now()
+		c.start(l.id)
+		if took, n := time.Since(began), len(l.fsm.View().Secrets("")); took > time.Second || n < 20 {
+			t.Errorf("started in %v with %d secrets", took, n)
+		}
+	})
+}

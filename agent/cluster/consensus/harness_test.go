@@ -1,0 +1,631 @@
+package consensus
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport/memnet"
+)
+
+// group is some stores on a memory network, with forwarding by direct calls.
+type group struct {
+	t     *testing.T
+	net   *memnet.Net
+	hosts map[peer.ID]*memnet.Host
+	nodes map[peer.ID]*member
+	ids   []peer.ID
+	mu    sync.Mutex
+	open  []dialled
+	// budget is LogBudget of nodes that are started from now on.
+	budget int64
+	lines  io.Writer // gets the log lines of nodes that are started from now on; nil: nobody
+}
+
+type member struct {
+	id      peer.ID
+	dir     string
+	fsm     *fsm.FSM
+	store   *Store
+	stores  *disk.Stores
+	ln      *tracked
+	pulseLn net.Listener
+	boot    uint64
+	ahead   atomic.Int64 // of its wall clock
+	fatal   atomic.Pointer[error]
+	live    atomic.Pointer[Store] // store, for other goroutines; nil while it is stopped
+	dead    atomic.Bool           // it reaches nobody: its process is gone
+	slow    atomic.Int64          // what a write to its log takes longer
+	slowly  atomic.Int64          // what one of its term or vote does
+	lives   atomic.Int64          // writes to its stable store that still reach the disk; set at each start
+	noPulse atomic.Bool           // the pulse's connections from and to it fail; Raft's go on
+	noRaft  atomic.Bool           // Raft's connections from and to it fail; the pulse's go on
+	// refused answers in place of the network what the pulse's Refused asks; nil: the network.
+	refused func(to peer.ID) bool
+}
+
+// tracked is a listener whose accepted connections can be closed, as the port's are.
+type tracked struct {
+	net.Listener
+	conns  chan net.Conn
+	closed atomic.Bool
+}
+
+func (l *tracked) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err == nil {
+		if l.conns <- c; l.closed.Load() { // meanwhile, and Close may have missed it: Raft would read it for ever
+			c.Close()
+		}
+	}
+	return c, err
+}
+
+func (l *tracked) Close() error {
+	l.closed.Store(true)
+	return l.Listener.Close()
+}
+
+func id(i int) peer.ID { return peer.ID(fmt.Sprintf("aaaaaaaaaaaaaaa%c", 'a'+i)) }
+
+func newTrio(t *testing.T) *group { return newGroup(t, 3) }
+
+// newGroup starts n voters, the first of which has made the cluster.
+func newGroup(t *testing.T, n int) *group {
+	c := &group{t: t, net: memnet.New(), hosts: map[peer.ID]*memnet.Host{}, nodes: map[peer.ID]*member{}}
+	for i := 1; i <= n; i++ {
+		c.ids = append(c.ids, id(i))
+		c.hosts[id(i)] = c.net.Host(fmt.Sprintf("n%d", i), fmt.Sprintf("10.0.0.%d", i))
+		c.nodes[id(i)] = &member{id: id(i), dir: t.TempDir()}
+	}
+	c.bootstrap()
+	for _, i := range c.ids {
+		c.start(i)
+	}
+	l := c.leader("")
+	for _, i := range c.ids[1:] {
+		if err := l.store.AddVoter(t.Context(), i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// raft refuses the vote of a candidate that it does not find in its own latest
+	// configuration, and servers that catch up do not stand, so a cut right here could leave no leader possible.
+	for _, i := range c.ids {
+		s := c.nodes[i].store
+		for len(s.Status().Voters) < n || s.Status().LastIndex < l.store.Status().LastIndex || s.trans.catchUp.active.Load() {
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	return c
+}
+
+// settled starts n voters, 1 ms from each other, that have heard each other's pulse, and
+// gives their leader.
+func settled(t *testing.T, n int) (*group, *member) {
+	c := newGroup(t, n)
+	c.net.SetDelay(time.Millisecond)
+	l := c.leader("")
+	time.Sleep(2 * time.Second)
+	return c, l
+}
+
+func (c *group) bootstrap() {
+	m := c.nodes[c.ids[0]]
+	stores, err := disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	f := fsm.New(fsm.Options{})
+	cmd, _ := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c", Node: fsm.Node{ID: m.id, Name: "n1", Class: peer.ClassServer, Weight: 100},
+		JoinToken: fsm.JoinToken{ID: "jjjj"}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}})
+	entry, _ := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{{ID: fsm.CommandID{1}, Command: cmd}}})
+	if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
+		c.t.Fatal(err, res)
+	}
+	snap, _ := f.Snapshot()
+	if err := errors.Join(stores.Bootstrap(string(m.id), snap), stores.Close()); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *group) start(i peer.ID) {
+	c.t.Helper()
+	m := c.nodes[i]
+	var err error
+	if m.stores, err = disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop()); err != nil {
+		c.t.Fatal(err)
+	}
+	m.stores.Logs = slowLog{m.stores.Logs, &m.slow}
+	m.stores.Stable = slowStable{dying{m.stores.Stable, &m.lives}, &m.slowly}
+	m.lives.Store(math.MaxInt64)
+	ln, err := c.hosts[i].Listen(c.t.Context(), "tcp", ":14747")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	m.ln = &tracked{Listener: ln, conns: make(chan net.Conn, 1000)}
+	if m.pulseLn, err = c.hosts[i].Listen(c.t.Context(), "tcp", pulsePort); err != nil {
+		c.t.Fatal(err)
+	}
+	m.fsm = fsm.New(fsm.Options{})
+	m.boot++
+	m.store, err = Open(Config{
+		Self: i, Stores: m.stores, FSM: m.fsm, Cache: filepath.Join(m.dir, "state.cache"), Listener: m.ln,
+		Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			if m.noRaft.Load() || c.nodes[to].noRaft.Load() {
+				return nil, syscall.EHOSTUNREACH
+			}
+			return c.dial(ctx, i, to, ":14747")
+		},
+		Pulse: Pulse{
+			Boot: m.boot, Listener: m.pulseLn, Remote: c.remote,
+			Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
+				if m.noPulse.Load() || c.nodes[to].noPulse.Load() {
+					return nil, syscall.EHOSTUNREACH
+				}
+				return c.dial(ctx, i, to, pulsePort)
+			},
+			Refused: func(ctx context.Context, to peer.ID) bool {
+				if m.refused != nil {
+					return m.refused(to)
+				}
+				conn, err := c.dial(ctx, i, to, pulsePort)
+				if err == nil {
+					conn.Close()
+				}
+				return errors.Is(err, syscall.ECONNREFUSED)
+			},
+		},
+		LogBudget: c.budget,
+		Now:       c.clock(i), Forward: forwarder{c, i}, Fatal: func(err error) { m.fatal.Store(&err) }, Log: c.log(i),
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	m.dead.Store(false)
+	m.live.Store(m.store)
+}
+
+// remote tells who dialled.
+func (c *group) remote(conn net.Conn) (peer.ID, bool) {
+	host, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
+	for id, h := range c.hosts {
+		if h.IP() == host {
+			return id, true
+		}
+	}
+	return "", false
+}
+
+// clock is a node's wall clock, which a test may set.
+func (c *group) clock(i peer.ID) func() time.Time {
+	m := c.nodes[i]
+	return func() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) }
+}
+
+func (c *group) stop(i peer.ID) {
+	c.t.Helper()
+	m := c.nodes[i]
+	m.live.Store(nil)
+	m.ln.Close()
+	for len(m.ln.conns) > 0 {
+		(<-m.ln.conns).Close()
+	}
+	if err := m.store.Close(); err != nil {
+		c.t.Fatal(err)
+	}
+	if err := m.stores.Close(); err != nil {
+		c.t.Fatal(err)
+	}
+	m.store = nil
+}
+
+func (c *group) stopAll() {
+	for _, i := range c.ids {
+		if c.nodes[i].store != nil {
+			c.stop(i)
+		}
+	}
+}
+
+// others are the members that run, but l.
+func (c *group) others(l *member) []*member {
+	var out []*member
+	for _, i := range c.ids {
+		if m := c.nodes[i]; m != l && m.store != nil {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// stand makes a member stand for election at once.
+func (c *group) stand(m *member) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+	defer cancel()
+	if err := m.store.trans.stand(ctx, raft.ServerID(m.id)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// within waits until what is so, for d at most.
+func (c *group) within(d time.Duration, what string, so func() bool) {
+	c.t.Helper()
+	for began := time.Now(); !so(); time.Sleep(time.Millisecond) {
+		if time.Since(began) > d {
+			c.t.Fatalf("not within %v: %s", d, what)
+		}
+	}
+}
+
+// agree waits until all members have the same state.
+func (c *group) agree() {
+	c.t.Helper()
+	l := c.leader("")
+	if _, err := l.store.Read(c.t.Context()); err != nil {
+		c.t.Fatal(err)
+	}
+	for _, m := range c.others(l) {
+		// Not at once: writers may have left entries under way.
+		for range 100 {
+			if m.fsm.View().Revision() == l.fsm.View().Revision() && m.fsm.View().Hash() == l.fsm.View().Hash() {
+				break
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+		if a, b := m.fsm.View(), l.fsm.View(); a.Hash() != b.Hash() {
+			c.t.Fatalf("node %s is at revision %d with hash %.8s, %s, which leads, at %d with %.8s",
+				m.id, a.Revision(), a.Hash(), l.id, b.Revision(), b.Hash())
+		}
+		if err := m.fatal.Load(); err != nil {
+			c.t.Fatal(*err)
+		}
+	}
+}
+
+// leader waits for one that is not skip.
+func (c *group) leader(skip peer.ID) *member {
+	c.t.Helper()
+	for range 200 {
+		for _, i := range c.ids {
+			if m := c.nodes[i]; i != skip && m.store != nil && m.store.Status().IsLeader {
+				return m
+			}
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	c.t.Fatal("no leader in ten seconds")
+	return nil
+}
+
+// forwarder calls the leader's store directly, unless the network is cut.
+type forwarder struct {
+	c  *group
+	me peer.ID
+}
+
+func (f forwarder) reach(ctx context.Context, to peer.ID) (*Store, error) {
+	// A port where nobody listens tells as well whether the host is reached.
+	if _, err := f.c.dial(ctx, f.me, to, ":1"); !errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, &NotSentError{err}
+	}
+	if s := f.c.nodes[to].live.Load(); s != nil {
+		return s, nil
+	}
+	return nil, &NotSentError{ErrClosed}
+}
+
+func (f forwarder) Apply(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm.Result, error) {
+	s, err := f.reach(ctx, leader)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	return s.Propose(ctx, p)
+}
+
+func set(key, value string) fsm.Proposal {
+	return fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorToken, ID: "t"}, Command: &fsm.SetSetting{Key: key, Value: value}}
+}
+
+// log writes to the test's log when USHER_TEST_LOG is set.
+func (c *group) log(i peer.ID) zerolog.Logger {
+	if c.lines != nil {
+		return zerolog.New(c.lines)
+	}
+	if os.Getenv("USHER_TEST_LOG") == "" {
+		return zerolog.Nop()
+	}
+	now := func() time.Time { return time.Now() }
+	l, err := logs.New(zerolog.NewTestWriter(c.t), logs.JSON, logs.NewLevel(zerolog.DebugLevel), now)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return l.With().Str(logs.Node, string(i[15:])).Logger()
+}
+
+// locked is a buffer that Raft's goroutines may still write to while it is read.
+type locked struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (l *locked) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Write(p)
+}
+
+func (l *locked) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.String()
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// slowLog is a log on a slow disk.
+type slowLog struct {
+	raft.LogStore
+	takes *atomic.Int64
+}
+
+func (l slowLog) IsMonotonic() bool {
+	m, ok := l.LogStore.(raft.MonotonicLogStore)
+	return ok && m.IsMonotonic()
+}
+
+func (l slowLog) StoreLogs(logs []*raft.Log) error {
+	if d := time.Duration(l.takes.Load()); d > 0 {
+		time.Sleep(d)
+	}
+	return l.LogStore.StoreLogs(logs)
+}
+
+// slowStable is where Raft keeps its term and vote, on a slow disk.
+type slowStable struct {
+	raft.StableStore
+	takes *atomic.Int64
+}
+
+func (s slowStable) Set(k, v []byte) error {
+	time.Sleep(time.Duration(s.takes.Load()))
+	return s.StableStore.Set(k, v)
+}
+
+func (s slowStable) SetUint64(k []byte, v uint64) error {
+	time.Sleep(time.Duration(s.takes.Load()))
+	return s.StableStore.SetUint64(k, v)
+}
+
+// dying is a stable store whose process ends between two writes: what it would have
+// written after that never reaches the disk, and nobody learns of it.
+type dying struct {
+	raft.StableStore
+	left *atomic.Int64 // writes until then
+}
+
+func (d dying) write(f func() error) error {
+	if d.left.Add(-1) < 0 {
+		return nil
+	}
+	return f()
+}
+
+func (d dying) Set(k, v []byte) error {
+	return d.write(func() error { return d.StableStore.Set(k, v) })
+}
+
+func (d dying) SetUint64(k []byte, v uint64) error {
+	return d.write(func() error { return d.StableStore.SetUint64(k, v) })
+}
+
+func (c *group) dial(ctx context.Context, from, to peer.ID, port string) (net.Conn, error) {
+	if c.nodes[from].dead.Load() {
+		return nil, syscall.ENETDOWN
+	}
+	conn, err := c.hosts[from].DialContext(ctx, "tcp", c.hosts[to].IP()+port)
+	if err == nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.open = append(c.open, dialled{conn, from, to, port == pulsePort})
+	}
+	return conn, err
+}
+
+// dialled is a connection between two members, at the end that dialled.
+type dialled struct {
+	net.Conn
+	from, to peer.ID
+	pulse    bool
+}
+
+const pulsePort = ":14746"
+
+// breakOff ends the connections between a node and those others, or all if none is
+// named; its ports go on to accept.
+func (c *group) breakOff(i peer.ID, others ...peer.ID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	with := func(id peer.ID) bool { return len(others) == 0 || slices.Contains(others, id) }
+	c.open = slices.DeleteFunc(c.open, func(d dialled) bool {
+		ours := d.from == i && with(d.to) || d.to == i && with(d.from)
+		if ours {
+			d.Close()
+		}
+		return ours
+	})
+}
+
+// muteRaft ends Raft's connections from and to a node until unmute, and leaves the
+// pulse's alone.
+func (c *group) muteRaft(i peer.ID) {
+	c.nodes[i].noRaft.Store(true)
+	for _, other := range c.ids {
+		if other != i && c.nodes[other].store != nil {
+			c.nodes[other].store.stream.hangUp(i)
+			c.nodes[i].store.stream.hangUp(other)
+		}
+	}
+}
+
+// cutPulse ends the pulse's connections from and to a node until cut is false again, and
+// leaves Raft's alone.
+func (c *group) cutPulse(i peer.ID, cut bool) {
+	c.nodes[i].noPulse.Store(cut)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, d := range c.open {
+		if cut && d.pulse && (d.from == i || d.to == i) {
+			d.Close()
+		}
+	}
+}
+
+func (c *group) unmute(i peer.ID) { c.nodes[i].noRaft.Store(false) }
+
+// crash ends a node as a kill does: its connections are reset and its ports refuse.
+func (c *group) crash(i peer.ID) {
+	c.t.Helper()
+	m := c.nodes[i]
+	m.dead.Store(true)
+	m.ln.Close()
+	m.pulseLn.Close()
+	c.net.Reset(c.hosts[i])
+	c.stop(i)
+}
+
+// put writes a row of its own.
+func put(name string) fsm.Proposal { return putIf(name, "x", 0) }
+
+func putIf(name, value string, cond fsm.Match) fsm.Proposal {
+	var id fsm.CommandID
+	_, _ = rand.Read(id[:])
+	return fsm.Proposal{ID: id, Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"},
+		Command: &fsm.PutSecret{Name: name, KeyID: 1, Sealed: []byte(value), If: cond}}
+}
+
+// load is writers that each write one row after the other, and what they were told.
+type load struct {
+	c    *group
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+
+	mu    sync.Mutex
+	acked []string
+	at    []time.Time // of each acknowledgement
+	lost  []error     // writes of an unknown outcome, or refused
+}
+
+// underLoad returns how long a test lets busy writers run: d in the slow tier, and a tenth of it otherwise. Every write
+// is synced to a real disk, so writes are what these tests spend their time on.
+func underLoad(d time.Duration) time.Duration { return testtier.Size(d/10, d) }
+
+// write starts n writers, which take turns at the given nodes and rest between writes.
+func (c *group) write(n int, at []*member, rest time.Duration) *load {
+	ctx, stop := context.WithCancel(c.t.Context())
+	w := &load{c: c, stop: stop}
+	for i := range n {
+		w.wg.Go(func() {
+			for k := 0; ctx.Err() == nil; k++ {
+				w.one(ctx, at[(i+k)%len(at)].live.Load(), fmt.Sprintf("w%d-%d", i, k))
+				pause(ctx, rest)
+			}
+		})
+	}
+	return w
+}
+
+func (w *load) one(ctx context.Context, s *Store, name string) {
+	if s == nil {
+		return
+	}
+	_, err := s.Apply(ctx, put(name))
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case err == nil:
+		w.acked = append(w.acked, name)
+		w.at = append(w.at, time.Now())
+	case !errors.Is(err, context.Canceled) && !errors.Is(err, ErrClosed):
+		w.lost = append(w.lost, err)
+	}
+}
+
+// next is how long after since the first write was acknowledged that was begun or
+// under way then.
+func (w *load) next(since time.Time) time.Duration {
+	w.c.t.Helper()
+	for range 20_000 {
+		w.mu.Lock()
+		i := slices.IndexFunc(w.at, func(t time.Time) bool { return t.After(since) })
+		if i >= 0 {
+			defer w.mu.Unlock()
+			return w.at[i].Sub(since)
+		}
+		w.mu.Unlock()
+		time.Sleep(time.Millisecond)
+	}
+	w.c.t.Fatal("no write was acknowledged in twenty seconds")
+	return 0
+}
+
+// gap is the longest time without an acknowledgement since a moment.
+func (w *load) gap(since time.Time) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var most time.Duration
+	for _, t := range w.at {
+		if t.After(since) {
+			most = max(most, t.Sub(since))
+			since = t
+		}
+	}
+	return most
+}
+
+// end stops the writers, and looks that what was acknowledged is there.
+func (w *load) end() {
+	w.c.t.Helper()
+	w.stop()
+	w.wg.Wait()
+	v, err := w.c.leader("").store.Read(w.c.t.Context())
+	if err != nil {
+		w.c.t.Fatal(err)
+	}
+	missing := 0
+	for _, name := range w.acked {
+		if v.Secret(name) == nil {
+			missing++
+		}
+	}
+	if missing > 0 {
+		w.c.t.Errorf("%d of %d acknowledged writes are gone", missing, len(w.acked))
+	}
+	w.c.t.Logf("%d writes were acknowledged, %d failed", len(w.acked), len(w.lost))
+}

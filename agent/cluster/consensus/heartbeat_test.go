@@ -1,0 +1,104 @@
+package consensus
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+)
+
+// TestPaceOfHeartbeats: a leader's are seldom, yet twice within a timeout, and go to all followers together.
+func TestPaceOfHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		followers, election := l.store.otherServers(), l.store.cfg.Election
+		time.Sleep(election)
+		var last time.Time
+		for range 4000 {
+			time.Sleep(election / 200)
+			synctest.Wait()
+			at, other := l.store.heartbeats.lastAnswer(raft.ServerID(followers[0])), l.store.heartbeats.lastAnswer(raft.ServerID(followers[1]))
+			if time.Since(at) < election/20 || time.Since(other) < election/20 {
+				continue // one may be on its way
+			}
+			if gap := at.Sub(last); !last.IsZero() && gap != 0 && (gap-election*2/5).Abs() > election/20 {
+				t.Fatalf("%v between two heartbeats, with a timeout of %v", gap, election)
+			}
+			if at.Sub(other).Abs() > election/20 {
+				t.Fatalf("one follower answered %v after the other", at.Sub(other))
+			}
+			last = at
+		}
+	})
+}
+
+func TestWhenHeartbeatsAreDue(t *testing.T) {
+	const ms = time.Millisecond
+	h := newHeartbeats(400 * ms)
+	if due := h.due("new"); due.After(time.Now()) {
+		t.Errorf("the first one waits for %v", time.Until(due))
+	}
+	for answered, want := range map[time.Duration]time.Duration{ms: 160 * ms, 159 * ms: 160 * ms, 160 * ms: 320 * ms, 1000 * ms: 1120 * ms} {
+		h.answered.Store(raft.ServerID("a"), h.origin.Add(answered))
+		if got := h.due("a").Sub(h.origin); got != want {
+			t.Errorf("answered after %v: due after %v, want %v", answered, got, want)
+		}
+	}
+}
+
+func TestRepeatsGoWithHeartbeats(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ election, now, want time.Duration }{
+		{400 * ms, 0, 960 * ms},
+		{400 * ms, 70 * ms, 890 * ms},
+		{400 * ms, 120 * ms, 1000 * ms},
+		{5000 * ms, 70 * ms, 1000 * ms}, // none comes so soon
+		{5000 * ms, 1500 * ms, 500 * ms},
+	} {
+		h := newHeartbeats(c.election)
+		if got := h.lastBeatWithin(time.Second, h.origin.Add(c.now)); got != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
+// TestRefusedHeartbeatDeposesNobody: such an answer may be to a heartbeat of an earlier term, which a cut has kept on its way.
+func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		follower := l.store.otherServers()[0]
+		old := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}}
+		var resp raft.AppendEntriesResponse
+		if err := l.store.trans.AppendEntries(raft.ServerID(follower), raft.ServerAddress(follower), &old, &resp); err != nil || !resp.Success || resp.Term <= old.Term {
+			t.Errorf("Raft gets %+v, %v", resp, err)
+		}
+	})
+}
+
+// TestFormerLeaderFallsSilent: whoever has lost its lease must not keep the others from electing.
+func TestFormerLeaderFallsSilent(t *testing.T) {
+	for i := 0; i < 10; i += testtier.Size(4, 1) {
+		synctest.Test(t, func(t *testing.T) {
+			c, l := settled(t, 5)
+			defer c.stopAll()
+			time.Sleep(time.Duration(i) * repeatAfter / 10)
+			others := c.others(l)
+			for _, m := range others[1:] {
+				c.net.Cut(c.hosts[l.id], c.hosts[m.id])
+			}
+			for l.store.raft.State() == raft.Leader {
+				time.Sleep(time.Millisecond)
+			}
+			ended := time.Now()
+			time.Sleep(repeatAfter)
+			if late := l.store.heartbeats.lastAnswer(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
+				t.Errorf("a heartbeat was answered %v after the term", late)
+			}
+		})
+	}
+}

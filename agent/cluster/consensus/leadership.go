@@ -1,0 +1,315 @@
+package consensus
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// terms turns Raft's notifications of leadership into contexts. Raft's own LeaderCh
+// keeps only the last change; this keeps each: a term that was won and lost between
+// two looks has still cancelled its context.
+type terms struct {
+	mu      sync.Mutex
+	present term
+	cancel  context.CancelFunc
+	changed broadcast
+}
+
+// term is a term that this node leads.
+type term struct {
+	ctx    context.Context // ends with it; nil when this node does not lead
+	number uint64
+	ready  chan struct{} // closed when everything of earlier terms has been applied here
+}
+
+func (t term) isReady() bool {
+	select {
+	case <-t.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// set begins a term, or with leads false ends it.
+func (t *terms) set(leads bool, number uint64) term {
+	t.mu.Lock()
+	if t.cancel != nil {
+		t.cancel()
+		t.present, t.cancel = term{}, nil
+	}
+	if leads {
+		t.present = term{number: number, ready: make(chan struct{})}
+		t.present.ctx, t.cancel = context.WithCancel(context.Background())
+	}
+	now := t.present
+	t.mu.Unlock()
+	t.changed.wake()
+	return now
+}
+
+func (t *terms) now() term {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.present
+}
+
+// leading is the term that this node leads, once Raft's word of it has come through;
+// ErrNotLeader when it does not lead.
+func (s *Store) leading(ctx context.Context) (term, error) {
+	for {
+		changed := s.term.changed.listen()
+		switch t := s.term.now(); {
+		case s.life.Err() != nil:
+			return term{}, ErrClosed
+		case t.ctx != nil:
+			return t, nil
+		case s.raft.State() != raft.Leader:
+			return term{}, ErrNotLeader
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return term{}, fmt.Errorf("wait for the term to begin: %w", ctx.Err())
+		case <-s.stop:
+			return term{}, ErrClosed
+		}
+	}
+}
+
+func (s *Store) watchLeadership(notify <-chan bool) {
+	for {
+		select {
+		case leads := <-notify:
+			number := s.raft.CurrentTerm()
+			if leads {
+				s.log.Info().Uint64(logs.Term, number).Msg("this node is the central node now")
+			} else {
+				s.log.Info().Uint64(logs.Term, number).Msg("this node is no longer the central node")
+			}
+			s.metrics.leaderChanges.Inc()
+			t := s.term.set(leads, number)
+			if leads {
+				s.wg.Go(func() { s.beginTerm(t) })
+				s.wg.Go(func() { s.recallHeartbeats(t) })
+			} else {
+				s.trans.repeats.news.wake() // Raft sends heartbeats for as long as one is held back
+			}
+			s.released.wake() // whoever was held back checks again
+		case <-s.stop:
+			s.term.set(false, 0)
+			return
+		}
+	}
+}
+
+// beginTerm makes a term ready: the role is given up if this node's clock is far off, and
+// everything of earlier terms is applied.
+func (s *Store) beginTerm(t term) {
+	s.stepDownForClock(t)
+	for t.ctx.Err() == nil {
+		if !s.raftCalls.beginCall() {
+			return
+		}
+		var barrier raft.Future
+		err := s.await(t.ctx, func() raft.Future {
+			barrier = s.raft.Barrier(barrierTimeout)
+			return barrier
+		})
+		if err == nil {
+			if at, ok := barrier.(raft.IndexFuture); ok { // it is
+				s.applied.advance(at.Index())
+			}
+			s.setClock(t.ctx)
+			close(t.ready)
+			s.keepTime(t)
+			return
+		}
+		if t.ctx.Err() == nil && !errors.Is(err, raft.ErrLeadershipLost) && !isNotLeader(err) {
+			s.log.Warn().Err(err).Msg("barrier at the beginning of a term failed")
+		}
+		pause(t.ctx, retryFirst)
+	}
+}
+
+// Lead calls fn every time this node wins leadership, after everything of earlier
+// terms has been applied here. fn's context is cancelled when leadership is lost;
+// the next term's fn begins only after this one returned. An error of fn is logged
+// and fn is called again while the term lasts. Lead returns when ctx ends.
+func (s *Store) Lead(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
+	for ctx.Err() == nil {
+		changed := s.term.changed.listen()
+		t := s.term.now()
+		if t.ctx == nil {
+			select {
+			case <-changed:
+				continue
+			case <-ctx.Done():
+				return nil
+			case <-s.stop:
+				return nil
+			}
+		}
+		s.serveTerm(ctx, t, fn)
+	}
+	return nil
+}
+
+func (s *Store) serveTerm(ctx context.Context, t term, fn func(context.Context, uint64) error) {
+	tctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.ctx, cancel)()
+	select {
+	case <-t.ready:
+	case <-tctx.Done():
+		return
+	}
+	if err := fn(tctx, t.number); err != nil && tctx.Err() == nil {
+		s.log.Error().Err(err).Uint64(logs.Term, t.number).Msg("the central node's work ended early")
+		pause(tctx, time.Second)
+	}
+}
+
+// watchLeader wakes the listeners of leaderChanged when another leader is known, or none.
+func (s *Store) watchLeader() {
+	seen := make(chan raft.Observation, 16) // what does not fit needs no second wake
+	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
+		_, ok := o.Data.(raft.LeaderObservation)
+		return ok
+	})
+	s.raft.RegisterObserver(o)
+	defer s.raft.DeregisterObserver(o)
+	for {
+		select {
+		case <-seen:
+			s.leaderChanged.wake()
+			s.pulse.PeersChanged()
+		case <-s.stop:
+			return
+		}
+	}
+}
+
+// Handover is a planned move of leadership to another voter. It holds new proposals
+// back, waits until the pulse shows the end of our log at the chosen voter, asks it to
+// stand, and resumes if nobody deposed us within an election timeout.
+//
+// raft's own LeadershipTransfer is not used: it can leave the cluster without a
+// leader for long (raft#696).
+func (s *Store) Handover(ctx context.Context, to peer.ID) error {
+	t, err := s.leading(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.holdProposals()()
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	for s.raftCalls.count() > 0 { // else the log would grow while the chosen node catches up
+		if !pause(ctx, time.Millisecond) {
+			return fmt.Errorf("move central role: entries are still under way: %w", ctx.Err())
+		}
+	}
+	return s.transferTerm(ctx, t, to)
+}
+
+// holdProposals keeps proposals and changes of the voters back until release is called.
+func (s *Store) holdProposals() (release func()) {
+	s.holds.Add(1)
+	return func() {
+		s.holds.Add(-1)
+		s.released.wake()
+	}
+}
+
+// transferTerm gives a term's leadership to another voter, while the log does not grow.
+func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
+	var end disk.Position
+	for {
+		end = s.logEnd() // each time: a term that has just begun has yet to write its first entry
+		at, err := s.pulse.Ask(ctx, to)
+		if err != nil {
+			return fmt.Errorf("move central role: ask how far the chosen node is: %w", err)
+		}
+		if end.Term == t.number && at.LastTerm == end.Term && at.LastIndex >= end.Index {
+			break
+		}
+		if !pause(ctx, time.Millisecond) {
+			return fmt.Errorf("move central role: the chosen node has %d of %d entries: %w", at.LastIndex, end.Index, ctx.Err())
+		}
+	}
+	if err := s.pulse.Stand(to, t.number, end.Index); err != nil {
+		return fmt.Errorf("move central role: %w", err)
+	}
+	limit := time.NewTimer(s.cfg.Election)
+	defer limit.Stop()
+	select {
+	case <-t.ctx.Done():
+		return nil
+	case <-limit.C:
+		return errors.New("move central role: the chosen node did not win its election; this one goes on")
+	case <-ctx.Done():
+		return fmt.Errorf("move central role: wait for the election: %w", ctx.Err())
+	}
+}
+
+const handoverTimeout = time.Second
+
+// standWhenAsked stands for election because a server asked for it: only the leader that this node
+// follows may, in its own term, when nothing of its log is missing here. A leader that
+// has just won may be faster than the word of its victory.
+func (s *Store) standWhenAsked(from peer.ID, term, index uint64) {
+	s.spawn(func() {
+		ctx, cancel := s.whileOpen(s.cfg.Election)
+		defer cancel()
+		for {
+			changed := s.leaderChanged.listen()
+			leader, now, ok := s.following()
+			if ok && from == leader && now == term && s.raft.LastIndex() >= index {
+				break
+			}
+			if leader != "" || now > term || !waitFor(ctx, changed, s.cfg.Election) {
+				s.log.Warn().Str(logs.Peer, string(from)).Uint64(logs.Term, term).Msg("asked to stand for election, and does not")
+				return
+			}
+		}
+		if err := s.trans.stand(ctx, raft.ServerID(s.cfg.Self)); err != nil {
+			s.log.Warn().Err(err).Msg("cannot stand for election")
+		}
+	})
+}
+
+// stepDown hands the central role to any other voter that stays, those first that are reached. It
+// never returns nil: ErrNotLeader when that is done.
+func (s *Store) stepDown(ctx context.Context) error {
+	if s.raft.State() != raft.Leader {
+		return ErrNotLeader
+	}
+	next := slices.DeleteFunc(s.Status().Voters, func(id peer.ID) bool { return id == s.cfg.Self || s.isRemoved(id) })
+	rank := func(id peer.ID) int {
+		if s.pulse.Alive(id) {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(next, func(a, b peer.ID) int { return cmp.Compare(rank(a), rank(b)) })
+	failed := ErrNoMajority
+	for _, id := range next {
+		err := s.Handover(ctx, id)
+		if err == nil || errors.Is(err, ErrNotLeader) {
+			return ErrNotLeader
+		}
+		failed = err
+	}
+	return failed
+}

@@ -1,0 +1,164 @@
+package consensus
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// The pulse (package pulse) reports Raft's progress to the other servers, and tells Raft which of them can be
+// reached.
+
+const (
+	serversEvery  = time.Second // how often the pulse is told to look who the servers are
+	redialFirst   = 500 * time.Millisecond
+	redialMost    = 4 * time.Second
+	redialTimeout = time.Second
+	heartbeatLook = 50 * time.Millisecond // whether one was answered, at first
+)
+
+func (s *Store) newPulse() *pulse.Hub {
+	return pulse.New(pulse.Config{
+		Self: s.cfg.Self, Boot: s.cfg.Pulse.Boot, Listener: s.cfg.Pulse.Listener, Remote: s.cfg.Pulse.Remote, Dial: s.cfg.Pulse.Dial,
+		Peers: s.otherServers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
+		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standWhenAsked, Up: s.connected, Down: s.disconnected, Restarted: s.crash.Restarted,
+		Log: logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
+	})
+}
+
+// keepPulse runs the pulse, and tells it to look at the servers now and then: a snapshot
+// may have brought others.
+func (s *Store) keepPulse() {
+	s.wg.Go(func() {
+		for {
+			select {
+			case <-cadence.Next(serversEvery):
+				s.pulse.PeersChanged()
+			case <-s.stop:
+				return
+			}
+		}
+	})
+	if err := s.pulse.Run(s.life); err != nil {
+		s.cfg.Fatal(err)
+	}
+}
+
+// otherServers are the servers of Raft's configuration but this one.
+func (s *Store) otherServers() []peer.ID {
+	var out []peer.ID
+	for _, srv := range s.servers() {
+		if id := peer.ID(srv.ID); id != s.cfg.Self {
+			out = append(out, id)
+		}
+	}
+	return out
+}
+
+// pulseNeeded are the servers that this one needs a pulse with: elections, reads and the clock are up to the voters,
+// and the leader sends entries to everybody. So servers that only follow have one connection each.
+func (s *Store) pulseNeeded() []peer.ID {
+	return pulseNeeds(s.cfg.Self, s.Leader(), s.servers())
+}
+
+func pulseNeeds(self, leader peer.ID, servers []raft.Server) []peer.ID {
+	votes := func(srv raft.Server) bool { return srv.Suffrage == raft.Voter }
+	weVote := slices.ContainsFunc(servers, func(srv raft.Server) bool { return peer.ID(srv.ID) == self && votes(srv) })
+	var out []peer.ID
+	for _, srv := range servers {
+		id := peer.ID(srv.ID)
+		if id != self && (self == leader || id == leader || weVote && votes(srv)) {
+			out = append(out, id)
+		}
+	}
+	return out
+}
+
+// pulseState is how far this server is. The log's end is taken first: an answer must not
+// show a term that is older than the log that it shows.
+func (s *Store) pulseState() pulse.State {
+	end, v := s.logEnd(), s.cfg.FSM.View()
+	return pulse.State{
+		Term: s.raft.CurrentTerm(), LastTerm: end.Term, LastIndex: end.Index,
+		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.shown(),
+	}
+}
+
+// logEnd is the last entry of the log, or of the snapshot if that is later.
+func (s *Store) logEnd() disk.Position {
+	end, err := s.diskLog.Last(s.behind.written(s.raft.LastIndex()))
+	if err != nil {
+		s.log.Warn().Err(err).Msg("the end of the log cannot be read")
+	}
+	return end
+}
+
+// awaitReachable holds entries back for a server that is away, while this node leads the same
+// term. A server that has yet to learn who its peers are has no pulse, but answers heartbeats, or can at least be
+// dialled; that costs a handshake, and is tried less and less often.
+func (s *Store) awaitReachable(id raft.ServerID) {
+	t := s.term.now()
+	if t.ctx == nil {
+		return
+	}
+	ctx, end := context.WithCancel(t.ctx)
+	defer end()
+	defer context.AfterFunc(s.life, end)()
+	redial, pause := time.Now().Add(redialFirst), redialFirst
+	for look := heartbeatLook; ctx.Err() == nil; look = min(2*look, redialFirst) {
+		up, cancel := s.pulse.AwaitUp(peer.ID(id))
+		if up == nil || s.answersHeartbeats(id) {
+			cancel()
+			return
+		}
+		if !time.Now().Before(redial) {
+			if s.canDial(ctx, peer.ID(id)) {
+				cancel()
+				return
+			}
+			pause = min(2*pause, redialMost)
+			redial = time.Now().Add(pause)
+		}
+		waitFor(ctx, up, look)
+		cancel()
+	}
+}
+
+func (s *Store) canDial(ctx context.Context, id peer.ID) bool {
+	ctx, cancel := context.WithTimeout(ctx, redialTimeout)
+	defer cancel()
+	c, err := s.cfg.Dial(ctx, id)
+	if err != nil {
+		return false
+	}
+	c.Close()
+	return true
+}
+
+// connected is told when the pulse reaches a server. If it was lost before, what was sent to it on
+// older connections may hang in retransmissions, though the network works again.
+func (s *Store) connected(id peer.ID) {
+	if _, lost := s.lost.LoadAndDelete(id); lost {
+		s.spawn(func() { s.stream.hangUp(id) })
+	}
+}
+
+// disconnected is told when the pulse's connection to a server ends.
+func (s *Store) disconnected(id peer.ID) {
+	s.lost.Store(id, true)
+	s.crash.Disconnected(id)
+}
+
+// Progress asks a server for the index of the last entry of its log.
+func (s *Store) Progress(ctx context.Context, id peer.ID) (uint64, error) {
+	at, err := s.pulse.Ask(ctx, id)
+	return at.LastIndex, err
+}

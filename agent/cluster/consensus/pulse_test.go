@@ -1,0 +1,144 @@
+package consensus
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TestAFollowerThatReturns is cut off under writes, and has all of them two seconds after
+// the cut has healed, however long it was away and whoever leads then.
+func TestAFollowerThatReturns(t *testing.T) {
+	every := testtier.Size(time.Second, 100*time.Millisecond)
+	for _, c := range []struct {
+		name  string
+		away  time.Duration
+		every time.Duration // a write
+		moves bool          // the leader changes meanwhile
+		fails bool          // Raft's dials fail at once; else they hang
+	}{
+		{"after 75 seconds", 75 * time.Second, every, false, false},
+		{"after 75 seconds of errors", 75 * time.Second, every, false, true},
+		{"after a long time", testtier.Size(5*time.Minute, time.Hour), time.Minute, false, false},
+		{"to another leader", 75 * time.Second, every, true, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { cutOffAndReturn(t, c.away, c.every, c.moves, c.fails) })
+		})
+	}
+}
+
+func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool) {
+	c, l := settled(t, 3)
+	defer c.stopAll()
+	gone, other := c.others(l)[0], c.others(l)[1]
+	c.net.Isolate(c.hosts[gone.id])
+	gone.noRaft.Store(fails)
+	for k, began := 0, time.Now(); time.Since(began) < away; k++ {
+		if _, err := l.store.Apply(t.Context(), put(fmt.Sprintf("row-%d", k))); err != nil {
+			t.Fatal(err)
+		}
+		if moves && k == int(10*time.Second/every) {
+			if err := l.store.Handover(t.Context(), other.id); err != nil {
+				t.Fatal(err)
+			}
+			l = other
+		}
+		time.Sleep(every)
+	}
+	rev := l.store.View().Revision()
+	if gone.fsm.View().Revision() >= rev {
+		t.Fatal("it was not away: this test sees nothing")
+	}
+	began := time.Now()
+	gone.noRaft.Store(false)
+	c.net.HealAll()
+	c.within(2*time.Second, "it has what was written", func() bool { return gone.fsm.View().Revision() >= rev })
+	t.Logf("it had everything after %v", time.Since(began))
+	time.Sleep(2 * time.Second)
+	if st := l.store.Status(); !st.IsLeader {
+		t.Error("its return cost the leader its role")
+	}
+	c.agree()
+}
+
+// TestConnectionsAreHungUpAfterALossOnly looks at Raft's connections when the pulse says
+// that a server is reached.
+func TestConnectionsAreHungUpAfterALossOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		l := c.leader("")
+		time.Sleep(2 * time.Second)
+		to := c.others(l)[0].id
+		conns := func() map[*streamConn]bool {
+			s := l.store.stream
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			out := map[*streamConn]bool{}
+			for c := range s.conns[to] {
+				out[c] = true
+			}
+			return out
+		}
+		before := conns()
+		if len(before) == 0 {
+			t.Fatal("there are none: this test sees nothing")
+		}
+		l.store.connected(to)
+		time.Sleep(time.Second)
+		for c := range before {
+			if !conns()[c] {
+				t.Fatal("a connection was hung up though the server was never lost")
+			}
+		}
+		l.store.disconnected(to)
+		l.store.connected(to)
+		time.Sleep(time.Second)
+		after := conns()
+		for c := range before {
+			if after[c] {
+				t.Error("a connection from before the loss is still there")
+			}
+		}
+		if len(after) == 0 {
+			t.Error("Raft did not dial anew")
+		}
+		l.store.connected(to)
+		time.Sleep(time.Second)
+		for c := range after {
+			if !conns()[c] {
+				t.Error("a connection was hung up twice for one loss")
+			}
+		}
+	})
+}
+
+// TestPulseNeeds: of five servers a, b and c vote.
+func TestPulseNeeds(t *testing.T) {
+	var servers []raft.Server
+	for i, id := range []raft.ServerID{"a", "b", "c", "d", "e"} {
+		suffrage := raft.Voter
+		if i > 2 {
+			suffrage = raft.Nonvoter
+		}
+		servers = append(servers, raft.Server{ID: id, Suffrage: suffrage})
+	}
+	for _, tc := range []struct{ self, leader, want string }{
+		{"a", "a", "bcde"}, {"b", "a", "ac"}, {"a", "", "bc"}, {"d", "a", "a"}, {"d", "", ""}, {"x", "a", "a"}, {"x", "", ""},
+	} {
+		got := ""
+		for _, id := range pulseNeeds(peer.ID(tc.self), peer.ID(tc.leader), servers) {
+			got += string(id)
+		}
+		if got != tc.want {
+			t.Errorf("%s needs %q while %q leads, want %q", tc.self, got, tc.leader, tc.want)
+		}
+	}
+}

@@ -1,0 +1,357 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus/crash"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Forwarder reaches the leader from another node. A NotSentError means that the
+// leader certainly did not get the command.
+type Forwarder interface {
+	// Apply proposes at the leader, which authenticates the caller anew.
+	Apply(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm.Result, error)
+}
+
+// Config is what Open needs.
+type Config struct {
+	Self     peer.ID
+	Stores   *disk.Stores
+	FSM      *fsm.FSM
+	Cache    string // path of state.cache
+	Listener net.Listener
+	Dial     func(ctx context.Context, to peer.ID) (net.Conn, error)
+	Forward  Forwarder
+	// Reachable says whether gossip sees a node alive, for messages; nil: unknown.
+	Reachable func(peer.ID) bool
+	// Election is Raft's heartbeat, election and lease timeout in one.
+	Election time.Duration
+	// LogBudget is after how many bytes of log there is a snapshot at once; 0: 64 MiB.
+	LogBudget int64
+	// NoDetection leaves a leader whose process has died to Raft's timeouts, so that they can
+	// be measured alone. It has to be the same on all nodes; only laboratories want it.
+	NoDetection bool
+	Now         func() time.Time // nil: time.Now
+	Fatal       func(error)      // called once, from any goroutine, when the process must end
+	Log         zerolog.Logger   // of the agent: the components raft and pulse are named here
+	Registerer  prometheus.Registerer
+	Pulse       Pulse
+}
+
+// Pulse is what the servers' pulse needs (package pulse).
+type Pulse struct {
+	Boot     uint64
+	Listener net.Listener
+	Remote   func(net.Conn) (peer.ID, bool)
+	Dial     func(ctx context.Context, to peer.ID) (net.Conn, error)
+	// Refused reports whether a server's host is there and nobody listens on its
+	// port: its process is gone. nil: elections wait for Raft's timeouts.
+	Refused func(ctx context.Context, to peer.ID) bool
+}
+
+// cachedEntries are the last entries of the log that are kept in memory, 320 KiB each at
+// most.
+const cachedEntries = 128
+
+// DefaultElection is the election timeout when nothing else is said.
+const DefaultElection = 400 * time.Millisecond
+
+// Store is the replicated state as this node sees it. Safe for concurrent use.
+type Store struct {
+	cfg       Config
+	raft      *raft.Raft
+	trans     *transport
+	stream    *stream
+	diskLog   *disk.Log
+	behind    *writeBehind
+	overlay   *logOverlay // see resetLogEnd
+	snapshots *disk.LimitedSnapshots
+	growth    *logGrowth
+	log       zerolog.Logger
+	metrics   *metrics
+	cached    *fsm.View // from state.cache; nil when there was none
+
+	term          terms
+	config        sync.Mutex   // orders changes of Raft's configuration
+	leaderChanged broadcast    // another leader is known, or none
+	holds         atomic.Int64 // planned moves and wrong clocks that hold proposals back
+	released      broadcast    // holds, or leadership, has changed
+	raftCalls     callCount    // calls to Raft that are under way
+	background    callCount    // other work that Close waits for
+	queue         chan *pendingCommand
+	// committed is the last entry of commands that was applied here as the leader.
+	committed    atomic.Pointer[disk.Position]
+	commitPushes commitPushes
+	clock        clockCache
+	time         timekeeper
+	reads        rounds // on a follower: questions to the leader, for Read
+	confirms     rounds // on the leader: questions to the voters
+	applied      appliedIndex
+	pulse        *pulse.Hub
+	lost         sync.Map // peer.ID of servers whose pulse ended
+	heartbeats   *heartbeats
+	watched      watchedServers
+	crash        *crash.Detector
+	agreement    agreement
+	votersLock   chan struct{}   // held by whoever changes the voters
+	removing     sync.Map        // peer.ID of nodes that are being removed, and the term in which that began
+	life         context.Context // ends with stop
+	end          context.CancelFunc
+	stop         chan struct{}
+	wg           sync.WaitGroup
+	closed       sync.Once
+}
+
+// Open opens Raft on the given stores and starts it. Without state in the stores
+// the node waits to be added by a leader. The stores stay the caller's to close.
+func Open(cfg Config) (*Store, error) {
+	if cfg.Election <= 0 {
+		cfg.Election = DefaultElection
+	}
+	if cfg.LogBudget == 0 {
+		cfg.LogBudget = logBudget
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	cfg.Fatal = once(cfg.Fatal)
+	s := &Store{
+		cfg: cfg, log: logs.For(cfg.Log, "raft"), stop: make(chan struct{}), votersLock: make(chan struct{}, 1), cached: readCache(cfg.Cache, cfg.Log),
+		queue: make(chan *pendingCommand, queueLength), stream: &stream{Listener: cfg.Listener, dial: cfg.Dial, senders: &senderFilter{remote: cfg.Pulse.Remote}},
+	}
+	s.life, s.end = context.WithCancel(context.Background())
+	s.crash = crash.New(crash.Config{Self: cfg.Self, Node: crashNode{s}, Election: cfg.Election, Context: s.life, Go: s.spawn, Log: s.log})
+	s.pulse = s.newPulse()
+	notify := make(chan bool, 16)
+	if err := s.openRaft(notify); err != nil {
+		return nil, err
+	}
+	s.metrics = newMetrics(cfg.Registerer, s)
+	s.wg.Go(func() { s.watchLeadership(notify) })
+	s.wg.Go(s.watchLeader)
+	s.wg.Go(s.packEntries)
+	s.wg.Go(func() {
+		if err := cfg.Stores.KeepMark(s.stop); err != nil {
+			cfg.Fatal(err)
+		}
+	})
+	s.wg.Go(s.compact)
+	s.wg.Go(s.keepPulse)
+	s.wg.Go(s.compareStates)
+	if cfg.Cache != "" {
+		s.wg.Go(s.keepCache)
+	}
+	if st := s.Status(); len(st.Voters) == 1 && st.Voters[0] == cfg.Self {
+		s.wg.Go(s.standAsOnlyVoter)
+	}
+	return s, nil
+}
+
+// openRaft starts Raft.
+func (s *Store) openRaft(notify chan<- bool) error {
+	hl := logs.HCLog(s.log, raft.ErrTransportShutdown, raft.ErrRaftShutdown)
+	rc := raft.DefaultConfig()
+	rc.LocalID = raft.ServerID(s.cfg.Self)
+	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = s.cfg.Election, s.cfg.Election, s.cfg.Election
+	rc.NotifyCh = notify
+	rc.NoLegacyTelemetry = true
+	rc.Logger = hl
+	rc.ShutdownOnRemove = false // the agent decides what a removed node does
+	s.growth = newLogGrowth(max(s.cfg.LogBudget, s.newestSnapshot().Size))
+	s.diskLog = disk.NewLog(s.cfg.Stores, s.growth.add, s.log, s.cfg.Fatal)
+	s.heartbeats = newHeartbeats(s.cfg.Election)
+	s.behind = &writeBehind{below: s.diskLog, leads: s.leadsOthers}
+	s.trans = newTransport(s.cfg.Self, s.stream, hl, s, s.behind)
+	term := disk.GuardStable(s.cfg.Stores.Stable, s.cfg.Fatal)
+	var err error
+	if s.trans.catchUp, err = openCatchUp(s.cfg.Stores, term); err != nil {
+		return fmt.Errorf("open raft: %w", errors.Join(err, s.trans.Close()))
+	}
+	s.trans.catchUp.done = func() {
+		s.reloadRaftConfig(func(rc *raft.ReloadableConfig) {
+			rc.HeartbeatTimeout, rc.ElectionTimeout = s.cfg.Election, s.cfg.Election
+		})
+	}
+	if s.trans.catchUp.active.Load() {
+		rc.HeartbeatTimeout, rc.ElectionTimeout = catchUpTimeout, catchUpTimeout
+	}
+	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), func() int64 { return s.cfg.FSM.View().Int("raft.snapshot_rate") })
+	// What was just written is sent to the followers and applied: not from the disk.
+	cache, err := raft.NewLogCache(cachedEntries, s.behind)
+	if err != nil {
+		return fmt.Errorf("open raft: %w", err)
+	}
+	s.overlay = &logOverlay{LogStore: cache}
+	r, err := raft.NewRaft(rc, stateMachine{fsm.Raft{FSM: s.cfg.FSM}, s.pulse.PeersChanged, s.followTime, &s.applied}, s.overlay, disk.NewVoteStore(term), s.snapshots, s.trans)
+	if err != nil {
+		s.end()
+		return errors.Join(fmt.Errorf("open raft: %w", err), s.trans.Close())
+	}
+	s.raft = r
+	accepts := s.acceptsSender
+	s.stream.senders.accepts.Store(&accepts)
+	s.trans.start(s.stop)
+	return nil
+}
+
+// standAsOnlyVoter lets the only voter of a cluster stand for election at once: there is nobody
+// whose heartbeat it could wait for.
+func (s *Store) standAsOnlyVoter() {
+	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Election)
+	defer cancel()
+	if err := s.trans.stand(ctx, raft.ServerID(s.cfg.Self)); err != nil {
+		s.log.Debug().Err(err).Msg("cannot stand at once; the election timeout will do")
+	}
+}
+
+// Close stops Raft and what belongs to the store. The listener's connections must
+// have been closed before, because Raft reads them without a deadline.
+func (s *Store) Close() error {
+	var err error
+	s.closed.Do(func() {
+		s.end()
+		s.drainCalls(&s.raftCalls)
+		s.drainCalls(&s.background)
+		s.trans.repeats.beginEntry() // Raft waits for its requests
+		err = s.raft.Shutdown().Error()
+		_ = s.behind.await() // Fatal was told of an error
+		close(s.stop)
+		s.wg.Wait()
+		if merr := s.cfg.Stores.UpdateMark(); merr != nil {
+			s.log.Warn().Err(merr).Msg("the end of the log is not recorded")
+		}
+		err = errors.Join(err, s.trans.Close())
+		<-s.trans.done
+		s.metrics.close()
+	})
+	return err
+}
+
+// View is the state as this node has it now: stale by up to a replication delay,
+// and from state.cache while the live state is older than that.
+func (s *Store) View() fsm.View {
+	v := s.cfg.FSM.View()
+	if s.cached != nil && v.Revision() < s.cached.Revision() {
+		return s.cached.WithNewer(v.Newer())
+	}
+	return v
+}
+
+// Status is what Raft knows of itself.
+type Status struct {
+	Leader       peer.ID // "" when none is known
+	IsLeader     bool
+	State        string // follower, candidate, leader, shutdown
+	Term         uint64
+	LastIndex    uint64
+	CommitIndex  uint64
+	AppliedIndex uint64
+	Voters       []peer.ID
+	Nonvoters    []peer.ID
+	LastContact  time.Duration // since the leader was heard of; -1 for never
+}
+
+// LogEnd is the index and the term of the newest entry that this server has, acknowledged
+// or not.
+func (s *Store) LogEnd() (index, term uint64) {
+	end := s.logEnd()
+	return end.Index, end.Term
+}
+
+// Quorum reports whether a leader is known and was heard of lately.
+func (s Status) Quorum() bool { return s.Leader != "" }
+
+// Status reads Raft's counters. It never blocks on the network.
+func (s *Store) Status() Status {
+	_, leader := s.raft.LeaderWithID()
+	st := Status{
+		Leader: peer.ID(leader), IsLeader: s.raft.State() == raft.Leader, State: stateName(s.raft.State()),
+		Term: s.raft.CurrentTerm(), LastIndex: s.raft.LastIndex(), CommitIndex: s.raft.CommitIndex(),
+		AppliedIndex: s.raft.AppliedIndex(), LastContact: -1,
+	}
+	if t := s.raft.LastContact(); !t.IsZero() {
+		st.LastContact = time.Since(t)
+	}
+	if st.IsLeader {
+		st.LastContact = 0
+	}
+	for _, srv := range s.servers() {
+		if srv.Suffrage == raft.Voter {
+			st.Voters = append(st.Voters, peer.ID(srv.ID))
+		} else {
+			st.Nonvoters = append(st.Nonvoters, peer.ID(srv.ID))
+		}
+	}
+	return st
+}
+
+// AwaitLeader waits until a leader is known, as long as writes do: ErrNoQuorum after
+// that.
+func (s *Store) AwaitLeader(ctx context.Context) (Status, error) {
+	for began := time.Now(); ; {
+		if st := s.Status(); st.Leader != "" {
+			return st, nil
+		}
+		if time.Since(began) >= leaderlessWait || !pause(ctx, retryFirst) {
+			return Status{}, s.giveUpError(ctx, false, nil)
+		}
+	}
+}
+
+func (s *Store) servers() []raft.Server {
+	f := s.raft.GetConfiguration()
+	if f.Error() != nil {
+		return nil
+	}
+	return f.Configuration().Servers
+}
+
+func stateName(s raft.RaftState) string {
+	switch s {
+	case raft.Leader:
+		return "leader"
+	case raft.Candidate:
+		return "candidate"
+	case raft.Follower:
+		return "follower"
+	}
+	return "shutdown"
+}
+
+// once makes a function that may be called from anywhere run one time.
+func once(f func(error)) func(error) {
+	var o sync.Once
+	return func(err error) { o.Do(func() { f(err) }) }
+}
+
+// VotesWith reports whether both this server and another one vote.
+func (s *Store) VotesWith(other peer.ID) bool {
+	voters := s.voters()
+	return slices.Contains(voters, s.cfg.Self) && slices.Contains(voters, other)
+}
+
+func (s *Store) voters() []peer.ID {
+	var out []peer.ID
+	for _, srv := range s.servers() {
+		if srv.Suffrage == raft.Voter {
+			out = append(out, peer.ID(srv.ID))
+		}
+	}
+	return out
+}

@@ -1,0 +1,127 @@
+package consensus
+
+import (
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// votes asks the follower for its vote, and reports whether the candidate gets it.
+func (r *receiver) votes(candidate peer.ID, term uint64, end disk.Position) bool {
+	r.t.Helper()
+	req := &raft.RequestVoteRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(candidate), Addr: []byte(candidate)},
+		Term:      term, LastLogIndex: end.Index, LastLogTerm: end.Term,
+		LeadershipTransfer: true, // else it would be held against the leader that the follower has
+	}
+	var resp raft.RequestVoteResponse
+	if err := withFreshConn(func() error {
+		return r.send.RequestVote(raft.ServerID(r.m.id), raft.ServerAddress(r.m.id), req, &resp)
+	}); err != nil {
+		r.t.Fatal(err)
+	}
+	return resp.Granted
+}
+
+// candidates are the two other members.
+func (r *receiver) candidates() (one, other peer.ID) {
+	for _, i := range r.c.ids {
+		if i != r.m.id && i != r.from {
+			one = i
+		}
+	}
+	return one, r.from
+}
+
+// TestVoteAndCrash ends a voter's process before each of the writes that a vote takes. In
+// the same term then comes a candidate that has had its vote before, and now lacks entries
+// that the voter has acknowledged.
+func TestVoteAndCrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFollower(t)
+		defer r.close()
+		before, now := r.candidates()
+		whole, short := disk.Position{Index: 54, Term: 3}, disk.Position{Index: 53, Term: 3}
+		for writes := range int64(4) {
+			term := 10 * uint64(writes+1)
+			if !r.votes(before, term, whole) {
+				t.Fatal("a good candidate does not get a vote")
+			}
+			r.m.lives.Store(writes)
+			r.votes(now, term+1, whole)
+			r.c.stop(r.m.id)
+			r.c.start(r.m.id)
+			if r.votes(before, term+1, short) {
+				t.Errorf("after a crash behind %d writes a candidate that lacks an entry gets the vote", writes)
+			}
+			if !r.votes(now, term+2, whole) {
+				t.Errorf("after a crash behind %d writes there is no vote in the next term", writes)
+			}
+		}
+	})
+}
+
+// TestHalfAVoteOfAnEarlierVersion starts on what a crash of an earlier version left.
+func TestHalfAVoteOfAnEarlierVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFollower(t)
+		defer r.close()
+		before, now := r.candidates()
+		if !r.votes(before, 10, disk.Position{Index: 54, Term: 3}) {
+			t.Fatal("a good candidate does not get a vote")
+		}
+		r.c.stop(r.m.id)
+		left, err := disk.Open(filepath.Join(r.m.dir, "raft"), zerolog.Nop())
+		must(t, err)
+		for _, key := range []string{"CurrentTerm", "LastVoteTerm"} {
+			must(t, left.Stable.SetUint64([]byte(key), 11))
+		}
+		must(t, left.Close())
+		r.c.start(r.m.id)
+		if r.votes(before, 11, disk.Position{Index: 53, Term: 3}) {
+			t.Error("a candidate that lacks an entry gets the vote")
+		}
+		if !r.votes(now, 12, disk.Position{Index: 54, Term: 3}) {
+			t.Error("there is no vote in the next term")
+		}
+	})
+}
+
+// TestVotersVoteOnce asks a voter for its vote by two candidates in one term. What tells
+// them apart is the address that Raft gives, which must not be where they listen.
+func TestVotersVoteOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		l := c.leader("")
+		time.Sleep(time.Second)
+		voter := c.others(l)[0]
+		st := voter.store.Status()
+		granted := 0
+		for _, m := range []*member{l, c.others(l)[1]} {
+			tr := m.store.trans
+			addr := tr.EncodePeer(raft.ServerID(m.id), tr.LocalAddr())
+			req := &raft.RequestVoteRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(m.id), Addr: addr},
+				Term:      st.Term + 1, LastLogIndex: st.LastIndex + 1, LastLogTerm: st.Term, LeadershipTransfer: true,
+			}
+			var resp raft.RequestVoteResponse
+			if err := tr.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(voter.id), req, &resp); err != nil {
+				t.Fatal(err)
+			}
+			if resp.Granted {
+				granted++
+			}
+		}
+		if granted != 1 {
+			t.Errorf("%d votes in one term", granted)
+		}
+	})
+}

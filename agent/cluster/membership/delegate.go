@@ -1,0 +1,161 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// duplicateLogInterval limits how often a duplicate identity is logged.
+const duplicateLogInterval = time.Minute
+
+// delegate receives memberlist's callbacks. memberlist holds its locks meanwhile, so
+// nothing here may block.
+type delegate struct {
+	self      peer.ID
+	boot      uint64
+	meta      []byte
+	addresses *addressBook
+	reports   *reports
+	onChange  func()
+	now       func() time.Time
+	log       zerolog.Logger
+
+	mu         sync.Mutex
+	lastLogged time.Time
+}
+
+var (
+	_ memberlist.Delegate         = (*delegate)(nil)
+	_ memberlist.EventDelegate    = (*delegate)(nil)
+	_ memberlist.AliveDelegate    = (*delegate)(nil)
+	_ memberlist.MergeDelegate    = (*delegate)(nil)
+	_ memberlist.ConflictDelegate = (*delegate)(nil)
+)
+
+// NodeMeta implements memberlist.Delegate.
+func (d *delegate) NodeMeta(limit int) []byte {
+	if len(d.meta) > limit { // maxMeta is far below; memberlist panics above
+		return nil
+	}
+	return d.meta
+}
+
+// NotifyMsg implements memberlist.Delegate.
+func (d *delegate) NotifyMsg(b []byte) { d.reports.receive(b) }
+
+// GetBroadcasts implements memberlist.Delegate.
+func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
+	return d.reports.broadcasts(overhead, limit)
+}
+
+// LocalState implements memberlist.Delegate.
+func (d *delegate) LocalState(bool) []byte { return d.reports.localState() }
+
+// MergeRemoteState implements memberlist.Delegate.
+func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.reports.mergeState(b) }
+
+// NotifyJoin implements memberlist.EventDelegate.
+func (d *delegate) NotifyJoin(*memberlist.Node) { d.onChange() }
+
+// NotifyLeave implements memberlist.EventDelegate. It is called for failed nodes too.
+func (d *delegate) NotifyLeave(*memberlist.Node) { d.onChange() }
+
+// NotifyUpdate implements memberlist.EventDelegate.
+func (d *delegate) NotifyUpdate(*memberlist.Node) { d.onChange() }
+
+// errDuplicateNode means that another process is using our identity.
+var errDuplicateNode = errors.New("another start of this node is alive")
+
+// NotifyAlive implements memberlist.AliveDelegate: an error keeps the node out.
+func (d *delegate) NotifyAlive(n *memberlist.Node) error {
+	id, boot, m, err := parseNode(n)
+	if err != nil {
+		return err
+	}
+	if id == d.self && boot != d.boot {
+		if boot > d.boot {
+			d.logDuplicate(n.Address(), "another start of this node is alive: was its data directory copied?")
+		}
+		return fmt.Errorf("%w: %d", errDuplicateNode, boot)
+	}
+	return d.addresses.admit(id, boot, addrOf(n.Addr, n.Port, m))
+}
+
+// NotifyMerge implements memberlist.MergeDelegate: an error refuses the whole join.
+func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
+	for _, n := range nodes {
+		if _, _, _, err := parseNode(n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// NotifyConflict implements memberlist.ConflictDelegate.
+func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
+	d.logDuplicate(other.Address(), "two addresses claim one node: was a data directory copied?")
+}
+
+// logDuplicate logs, at a limited rate, a clash that an operator must resolve.
+func (d *delegate) logDuplicate(addr, msg string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := d.now()
+	if !d.lastLogged.IsZero() && now.Sub(d.lastLogged) < duplicateLogInterval {
+		return
+	}
+	d.lastLogged = now
+	d.log.Error().Str(logs.Addr, addr).Msg(msg)
+}
+
+// parseNode validates a node's name, metadata and address.
+func parseNode(n *memberlist.Node) (peer.ID, uint64, meta, error) {
+	id, boot, ok := parseName(n.Name)
+	if !ok {
+		return "", 0, meta{}, fmt.Errorf("%w: node name %q", errMalformed, n.Name)
+	}
+	m, err := decodeMeta(n.Meta)
+	if err != nil {
+		return "", 0, meta{}, fmt.Errorf("node %s: %w", n.Name, err)
+	}
+	if len(n.Addr) != net.IPv4len && len(n.Addr) != net.IPv6len {
+		return "", 0, meta{}, fmt.Errorf("%w: address of node %s", errMalformed, n.Name)
+	}
+	return id, boot, m, nil
+}
+
+// memberlistLogger is a logger for memberlist. Operators learn of peers from
+// logTransition; memberlist's own lines only help to debug the protocol, and its debug
+// lines, one for each stream, are dropped.
+func memberlistLogger(l zerolog.Logger) *log.Logger {
+	return log.New(levelStripper{logs.Std(l, zerolog.DebugLevel).Writer()}, "", 0)
+}
+
+// levelStripper removes memberlist's level prefix.
+type levelStripper struct{ w io.Writer }
+
+func (u levelStripper) Write(p []byte) (int, error) {
+	line := string(p)
+	if strings.HasPrefix(line, "[DEBUG]") {
+		return len(p), nil
+	}
+	if _, rest, ok := strings.Cut(line, "] "); ok && strings.HasPrefix(line, "[") {
+		line = rest
+	}
+	if _, err := u.w.Write([]byte(line)); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}

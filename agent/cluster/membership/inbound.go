@@ -1,0 +1,219 @@
+package membership
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Limits on connections from other nodes.
+const (
+	packetIdleTimeout = 90 * time.Second // longer than the dialling side's idleTimeout
+	packetsPerPeer    = 4                // connections for packets; one is normal
+	maxStreams        = 64               // at the same time, from all
+	maxStreamBytes    = 16 << 20         // read from one stream
+	acceptRetryDelay  = 100 * time.Millisecond
+)
+
+// inbound accepts connections and passes their packets and streams to memberlist.
+type inbound struct {
+	peerOf  func(net.Conn) (peer.ID, bool)
+	packets chan<- *memberlist.Packet
+	streams chan<- net.Conn
+	metrics *metrics
+	log     zerolog.Logger
+	done    <-chan struct{}
+	wg      sync.WaitGroup
+
+	mu          sync.Mutex
+	open        map[net.Conn]bool      // accepted and not yet closed
+	byPeer      map[peer.ID][]net.Conn // for packets, the oldest first
+	streamCount int                    // open now, of at most maxStreams
+}
+
+// accept runs handle for each connection of ln, until ln is closed.
+func (in *inbound) accept(ln net.Listener, handle func(net.Conn, peer.ID)) {
+	for {
+		conn, err := ln.Accept()
+		if err != nil {
+			if errors.Is(err, net.ErrClosed) {
+				return
+			}
+			in.log.Warn().Err(err).Msg("accept failed")
+			select {
+			case <-time.After(acceptRetryDelay): // such as: out of file descriptors
+				continue
+			case <-in.done:
+				return
+			}
+		}
+		id, ok := in.peerOf(conn)
+		if !ok {
+			in.log.Warn().Str(logs.Addr, conn.RemoteAddr().String()).Msg("connection without a node identity refused")
+			conn.Close()
+			continue
+		}
+		if !in.track(conn) {
+			conn.Close()
+			return
+		}
+		handle(conn, id)
+	}
+}
+
+// track registers a connection for close. It reports false when already closed.
+func (in *inbound) track(conn net.Conn) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	select {
+	case <-in.done:
+		return false
+	default:
+	}
+	in.open[conn] = true
+	return true
+}
+
+func (in *inbound) closeConn(conn net.Conn) error {
+	in.mu.Lock()
+	delete(in.open, conn)
+	in.mu.Unlock()
+	return conn.Close()
+}
+
+// close closes every connection and waits for the readers. The listeners and done are
+// already closed.
+func (in *inbound) close() {
+	in.mu.Lock()
+	conns := make([]net.Conn, 0, len(in.open))
+	for conn := range in.open {
+		conns = append(conns, conn)
+	}
+	in.mu.Unlock()
+	for _, conn := range conns {
+		conn.Close()
+	}
+	in.wg.Wait()
+}
+
+func (in *inbound) servePackets(conn net.Conn, id peer.ID) {
+	in.evictOldest(conn, id)
+	in.wg.Go(func() {
+		defer func() { _ = in.closeConn(conn) }()
+		defer in.forgetPacketConn(conn, id)
+		if err := in.readPackets(conn); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+			in.log.Debug().Err(err).Str(logs.Peer, string(id)).Msg("gossip connection ended")
+		}
+	})
+}
+
+// readPackets passes packets on until the connection ends or idles for too long.
+func (in *inbound) readPackets(conn net.Conn) error {
+	r := bufio.NewReader(conn)
+	for {
+		if err := conn.SetReadDeadline(time.Now().Add(packetIdleTimeout)); err != nil {
+			return err
+		}
+		packet, err := readFrame(r)
+		if err != nil {
+			return err
+		}
+		in.metrics.packet(directionIn, len(packet))
+		if !isPlainPacket(packet) {
+			continue
+		}
+		select {
+		case in.packets <- &memberlist.Packet{Buf: packet, From: conn.RemoteAddr(), Timestamp: time.Now()}:
+		case <-in.done:
+			return net.ErrClosed
+		}
+	}
+}
+
+// evictOldest closes a peer's oldest connection when it has too many: connections that
+// died unnoticed must not accumulate.
+func (in *inbound) evictOldest(conn net.Conn, id peer.ID) {
+	in.mu.Lock()
+	conns := append(in.byPeer[id], conn)
+	var oldest net.Conn
+	if len(conns) > packetsPerPeer {
+		oldest, conns = conns[0], conns[1:]
+	}
+	in.byPeer[id] = conns
+	in.mu.Unlock()
+	if oldest != nil {
+		oldest.Close()
+	}
+}
+
+func (in *inbound) forgetPacketConn(conn net.Conn, id peer.ID) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	var rest []net.Conn
+	for _, c := range in.byPeer[id] {
+		if c != conn {
+			rest = append(rest, c)
+		}
+	}
+	if rest == nil {
+		delete(in.byPeer, id)
+		return
+	}
+	in.byPeer[id] = rest
+}
+
+// serveStream passes a connection to memberlist, which closes it.
+func (in *inbound) serveStream(conn net.Conn, id peer.ID) {
+	in.mu.Lock()
+	full := in.streamCount >= maxStreams
+	if !full {
+		in.streamCount++
+	}
+	in.mu.Unlock()
+	if full {
+		in.log.Warn().Str(logs.Peer, string(id)).Msg("too many gossip streams, one refused")
+		_ = in.closeConn(conn)
+		return
+	}
+	s := newStream(conn, func() error {
+		in.mu.Lock()
+		in.streamCount--
+		in.mu.Unlock()
+		return in.closeConn(conn)
+	})
+	select {
+	case in.streams <- &checkedStream{Conn: s}:
+	case <-in.done:
+		s.Close()
+	}
+}
+
+// stream is a connection that limits how many bytes can be read.
+type stream struct {
+	net.Conn
+	limited io.Reader
+	once    sync.Once
+	onClose func() error
+}
+
+func newStream(conn net.Conn, onClose func() error) *stream {
+	return &stream{Conn: conn, limited: io.LimitReader(conn, maxStreamBytes), onClose: onClose}
+}
+
+// Read implements net.Conn.
+func (s *stream) Read(p []byte) (int, error) { return s.limited.Read(p) }
+
+// Close implements net.Conn.
+func (s *stream) Close() (err error) {
+	s.once.Do(func() { err = s.onClose() })
+	return err
+}

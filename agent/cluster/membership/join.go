@@ -1,0 +1,245 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Timing and limits of joins.
+const (
+	joinInterval         = 15 * time.Second
+	contactCheckInterval = time.Second            // between checks for new contacts
+	joinTimeout          = 5 * time.Second        // for one contact: dial and state exchange
+	maxConcurrentJoins   = 4                      // the first that succeeds brings most of the others
+	maxSuspectSyncs      = 8                      // at the same time
+	refuteDelay          = 500 * time.Millisecond // time for a suspect to hear of it and to object
+)
+
+// joiner exchanges state with nodes that gossip does not reach.
+//
+// It keeps retrying contacts that are not alive members: memberlist forgets dead nodes
+// after 30 s, and then the two sides of a healed partition do not know each other. It
+// also syncs once with a peer that becomes suspect: a node refutes a suspicion only a
+// few times, and if those messages are lost in a hung connection, nobody asks again.
+type joiner struct {
+	m            *Membership
+	wg           sync.WaitGroup
+	suspectSlots chan struct{} // one element for each sync in progress
+
+	mu          sync.Mutex
+	idByContact map[string]peer.ID // authenticated identity
+	reached     int                // in this round
+	isolated    bool               // the last round found nobody, and that was logged
+}
+
+func newJoiner(m *Membership) *joiner {
+	return &joiner{m: m, idByContact: make(map[string]peer.ID), suspectSlots: make(chan struct{}, maxSuspectSyncs)}
+}
+
+// run tries at once, every 15 s, and within a second when there are contacts that
+// no round has tried (an agent that starts without a node table learns it from Raft a
+// moment later) or while no other member is known.
+func (j *joiner) run(ctx context.Context) {
+	tried := j.round(ctx)
+	for rest := joinInterval; ; {
+		select {
+		case <-cadence.Next(contactCheckInterval):
+		case <-ctx.Done():
+			return
+		}
+		if rest -= contactCheckInterval; rest <= 0 || j.isIsolated() || j.hasNewContact(tried) {
+			tried, rest = j.round(ctx), joinInterval
+		}
+	}
+}
+
+// isIsolated reports whether the last round found nobody.
+func (j *joiner) isIsolated() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.isolated
+}
+
+// hasNewContact reports whether there is a contact that is not in tried, which is sorted.
+func (j *joiner) hasNewContact(tried []string) bool {
+	return slices.ContainsFunc(j.m.cfg.Contacts(), func(c string) bool {
+		_, known := slices.BinarySearch(tried, c)
+		return !known
+	})
+}
+
+// round joins every contact that is not a member, waits for all, and returns the
+// contacts that it saw, sorted.
+func (j *joiner) round(ctx context.Context) []string {
+	contacts := slices.Clone(j.m.cfg.Contacts())
+	slices.Sort(contacts)
+	contacts = slices.Compact(contacts)
+	j.startRound(contacts)
+	due := slices.DeleteFunc(slices.Clone(contacts), j.isMember)
+	// When all start together, not all shall ask the same.
+	rand.Shuffle(len(due), func(a, b int) { due[a], due[b] = due[b], due[a] })
+
+	slots := make(chan struct{}, maxConcurrentJoins)
+	var wg sync.WaitGroup
+	for _, contact := range due {
+		slots <- struct{}{} // no one holds a slot for longer than joinTimeout
+		wg.Go(func() {
+			defer func() { <-slots }()
+			var err error
+			if !j.isMember(contact) { // an earlier join may have brought it
+				err = j.join(ctx, contact)
+			}
+			if err == nil {
+				j.mu.Lock()
+				j.reached++
+				j.mu.Unlock()
+			} else if ctx.Err() == nil {
+				j.m.metrics.dialsFailed.WithLabelValues(dialJoin).Inc()
+				j.m.log.Debug().Err(err).Str(logs.Addr, contact).Msg("contact not joined")
+			}
+		})
+	}
+	wg.Wait()
+	if ctx.Err() == nil {
+		j.warnIfIsolated(len(due))
+	}
+	return contacts
+}
+
+// startRound forgets contacts that are not asked for any more.
+func (j *joiner) startRound(contacts []string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.reached = 0
+	for contact := range j.idByContact {
+		if !slices.Contains(contacts, contact) {
+			delete(j.idByContact, contact)
+		}
+	}
+}
+
+// isMember reports whether a contact is this node or an alive member.
+func (j *joiner) isMember(contact string) bool {
+	if contact == j.m.cfg.Advertise {
+		return true
+	}
+	j.mu.Lock()
+	id := j.idByContact[contact]
+	j.mu.Unlock()
+	if id != "" {
+		return j.alive(id)
+	}
+	return slices.ContainsFunc(j.m.Peers(), func(p peer.Peer) bool { return p.Addr == contact && isMember(p) })
+}
+
+func (j *joiner) alive(id peer.ID) bool {
+	p, ok := j.m.Peer(id)
+	return id == j.m.cfg.Self || ok && isMember(p)
+}
+
+func isMember(p peer.Peer) bool {
+	return p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+}
+
+// join connects to a contact and exchanges state with it, unless it is already a
+// member.
+func (j *joiner) join(ctx context.Context, contact string) error {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	conn, err := j.m.cfg.Dial(ctx, "", contact, true)
+	if err != nil {
+		return err
+	}
+	if id, ok := j.m.cfg.PeerOf(conn); ok {
+		j.mu.Lock()
+		j.idByContact[contact] = id
+		j.mu.Unlock()
+		if j.alive(id) {
+			return conn.Close()
+		}
+	}
+	if err := j.exchangeState(ctx, conn); err != nil {
+		return err
+	}
+	j.m.log.Info().Str(logs.Addr, contact).Msg("contact joined")
+	return nil
+}
+
+// exchangeState swaps state with the other side and closes the stream.
+func (j *joiner) exchangeState(ctx context.Context, conn net.Conn) error {
+	bounded, err := j.m.transport.boundedStream(conn)
+	if err != nil {
+		return err
+	}
+	defer bounded.Close()
+	defer context.AfterFunc(ctx, func() { bounded.Close() })()
+	name := j.m.transport.registerJoin(bounded)
+	if _, err := j.m.list.Join([]string{name + "/" + j.m.placeholderAddr()}); err != nil {
+		return errors.Join(err, ctx.Err())
+	}
+	return nil
+}
+
+// syncSuspect exchanges state with a peer that has become suspect. It does not wait;
+// when many are suspect at once, the network is at fault and it skips some.
+func (j *joiner) syncSuspect(ctx context.Context, t transition) {
+	p := t.is
+	if p.Status != peer.StatusSuspect {
+		return
+	}
+	select {
+	case j.suspectSlots <- struct{}{}:
+	default:
+		return
+	}
+	j.wg.Go(func() {
+		defer func() { <-j.suspectSlots }()
+		if !j.stillSuspect(ctx, p) {
+			return
+		}
+		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+		defer cancel()
+		conn, err := j.m.cfg.Dial(ctx, p.ID, p.Addr, true)
+		if err == nil {
+			err = j.exchangeState(ctx, conn)
+		}
+		if err != nil {
+			j.m.log.Debug().Err(err).Str(logs.Peer, string(p.ID)).Msg("suspect peer not reached")
+		}
+	})
+}
+
+// stillSuspect gives a peer time to refute the suspicion.
+func (j *joiner) stillSuspect(ctx context.Context, p peer.Peer) bool {
+	delay := time.NewTimer(refuteDelay)
+	defer delay.Stop()
+	select {
+	case <-delay.C:
+	case <-ctx.Done():
+		return false
+	}
+	now, _ := j.m.Peer(p.ID)
+	return now.Boot == p.Boot && now.Status == peer.StatusSuspect
+}
+
+// warnIfIsolated logs once when nobody answers, because an operator may have to act.
+func (j *joiner) warnIfIsolated(tried int) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	isolated := tried > 0 && j.reached == 0 && !slices.ContainsFunc(j.m.Peers(), func(p peer.Peer) bool {
+		return p.ID != j.m.cfg.Self && isMember(p)
+	})
+	if isolated && !j.isolated {
+		j.m.log.Warn().Int("contacts", tried).Msg("no contact answers and no member is known, trying on; if their addresses have changed, restart with --join and a new address")
+	}
+	j.isolated = isolated
+}

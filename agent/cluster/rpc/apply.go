@@ -1,0 +1,364 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Commands for the same leader travel together: whoever finds no call under way starts
+// one, and what arrives meanwhile waits and becomes the next batch. So an entry of the leader's
+// log holds many of them. When no call has started for a while, the one under way has met
+// something slow, and another starts for those who wait.
+//
+//	Apply --> queue -----> batch: POST /v1/internal/apply --> outcomes
+//	Apply --> queue --/
+
+var _ consensus.Forwarder = (*Client)(nil)
+
+// Calls with commands to one leader.
+const (
+	MaxCalls     = 4                     // at once
+	CallPatience = 10 * time.Millisecond // after which another may start
+)
+
+// queue is what waits for one leader.
+type queue struct {
+	waiting []*pending
+	calls   int
+	last    time.Time // when the last call started
+	watched bool      // startAnother is going to look
+}
+
+// pending is one command that waits for its call, and then for its outcome.
+type pending struct {
+	item ApplyItem
+	done chan outcome // has room for the one
+}
+
+type outcome struct {
+	result fsm.Result
+	err    error
+}
+
+type credentialKey struct{}
+
+// WithCredential carries a caller's token to Client.Apply, which sends it to the
+// leader; "" is none.
+func WithCredential(ctx context.Context, token string) context.Context {
+	return context.WithValue(ctx, credentialKey{}, token)
+}
+
+func credential(ctx context.Context) string {
+	token, _ := ctx.Value(credentialKey{}).(string)
+	return token
+}
+
+// Apply implements consensus.Forwarder: it proposes at the leader, which checks
+// the caller anew, by the token in ctx or else by the proposal's actor. Errors: a
+// *consensus.NotSentError when nothing was done; one that wraps
+// consensus.ErrDenied, and an *api.Problem, when the caller was refused; any other
+// when the outcome is not known. A refusal by the state is in the result.
+func (c *Client) Apply(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm.Result, error) {
+	cmd, err := fsm.Encode(p.Command)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	w := &pending{done: make(chan outcome, 1), item: ApplyItem{
+		ID: p.ID, Known: p.Known, Kind: actorName(p.Actor.Kind), Actor: p.Actor.ID, Command: cmd,
+	}}
+	if p.Actor.Kind == fsm.ActorToken || p.Actor.Kind == fsm.ActorUser {
+		w.item.Token, w.item.From = credential(ctx), p.Actor.From
+	}
+	if err := c.enqueue(leader, w); err != nil {
+		return fsm.Result{}, err
+	}
+	select {
+	case o := <-w.done:
+		return o.result, o.err
+	case <-ctx.Done():
+		if c.withdraw(leader, w) {
+			return fsm.Result{}, &consensus.NotSentError{Err: ctx.Err()}
+		}
+		return fsm.Result{}, fmt.Errorf("wait for the leader's answer: %w", ctx.Err())
+	}
+}
+
+// Waiting is how many commands wait for a call to the leader, and how many calls are under way.
+func (c *Client) Waiting(leader peer.ID) (commands, calls int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.queues[leader]; l != nil {
+		return len(l.waiting), l.calls
+	}
+	return 0, 0
+}
+
+func (c *Client) enqueue(leader peer.ID, w *pending) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return &consensus.NotSentError{Err: errClosed}
+	}
+	l := c.queues[leader]
+	if l == nil {
+		l = new(queue)
+		c.queues[leader] = l
+	}
+	l.waiting = append(l.waiting, w)
+	if l.calls == 0 {
+		c.startCall(leader, l)
+	} else if !l.watched && l.calls < MaxCalls {
+		c.watchCalls(leader, l)
+	}
+	return nil
+}
+
+// startCall begins a call. The caller holds c.mu, as for watchCalls.
+func (c *Client) startCall(leader peer.ID, l *queue) {
+	l.calls++
+	l.last = time.Now()
+	c.wg.Go(func() { c.sendAll(leader, l) })
+}
+
+// watchCalls, with f locked, looks whether another call is needed, until none is.
+func (c *Client) watchCalls(leader peer.ID, l *queue) {
+	l.watched = true
+	time.AfterFunc(CallPatience-time.Since(l.last), func() { c.startAnother(leader, l) })
+}
+
+// startAnother starts another call when those who wait have seen none start.
+func (c *Client) startAnother(leader peer.ID, l *queue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l.watched = false
+	if c.closed || len(l.waiting) == 0 || l.calls == MaxCalls {
+		return
+	}
+	if time.Since(l.last) >= CallPatience {
+		c.startCall(leader, l)
+	}
+	if l.calls < MaxCalls {
+		c.watchCalls(leader, l)
+	}
+}
+
+// withdraw takes a command back that has not been sent.
+func (c *Client) withdraw(leader peer.ID, w *pending) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.queues[leader]
+	if l == nil {
+		return false
+	}
+	i := slices.Index(l.waiting, w)
+	if i < 0 {
+		return false
+	}
+	l.waiting = slices.Delete(l.waiting, i, i+1)
+	return true
+}
+
+// sendAll sends what waits until nothing does, or others do it.
+func (c *Client) sendAll(leader peer.ID, l *queue) {
+	for first := true; ; first = false {
+		batch := c.nextBatch(leader, l, first)
+		if len(batch) == 0 {
+			return
+		}
+		out := c.sendBatch(leader, batch)
+		if !c.shows(out) {
+			c.reportWhenShown(batch, out)
+			continue
+		}
+		report(batch, out)
+	}
+}
+
+// report tells each command its outcome.
+func report(batch []*pending, out []outcome) {
+	for i, o := range out {
+		batch[i].done <- o
+	}
+}
+
+// showWait is how long outcomes wait for this node's state. It comes right behind the
+// answer; if it does not, callers wait for it themselves.
+const showWait = 50 * time.Millisecond
+
+// reportWhenShown hands outcomes out when this node shows them, while the next call is under way:
+// one waits, and not each of those who are about to look.
+func (c *Client) reportWhenShown(batch []*pending, out []outcome) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		report(batch, out)
+		return
+	}
+	c.wg.Go(func() {
+		end := time.NewTimer(showWait)
+		defer end.Stop()
+		for {
+			newer := c.view().Newer()
+			if c.shows(out) {
+				break
+			}
+			select {
+			case <-newer:
+				continue
+			case <-end.C:
+			case <-c.ctx.Done():
+			}
+			break
+		}
+		report(batch, out)
+	})
+}
+
+// shows reports whether this node's state has all that came of a call.
+func (c *Client) shows(out []outcome) bool {
+	if c.view == nil {
+		return true
+	}
+	last := uint64(0)
+	for _, o := range out {
+		last = max(last, o.result.Revision)
+	}
+	return c.view().Revision() >= last
+}
+
+// nextBatch takes the next batch; when there is none, the call is over.
+func (c *Client) nextBatch(leader peer.ID, l *queue, first bool) []*pending {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, bytes := 0, 0
+	if !first && l.calls > 1 && time.Since(l.last) < CallPatience {
+		l.calls-- // it was slow; the others are not
+		if len(l.waiting) > 0 && !l.watched {
+			c.watchCalls(leader, l)
+		}
+		return nil
+	}
+	for n < len(l.waiting) && n < fsm.MaxEntryItems {
+		bytes += len(l.waiting[n].item.Command)
+		if n > 0 && bytes > fsm.MaxEntryBytes {
+			break
+		}
+		n++
+	}
+	l.last = time.Now()
+	batch := slices.Clone(l.waiting[:n])
+	l.waiting = slices.Delete(l.waiting, 0, n)
+	if n == 0 {
+		if l.calls--; l.calls == 0 && c.queues[leader] == l {
+			delete(c.queues, leader)
+		}
+	}
+	return batch
+}
+
+func (c *Client) sendBatch(leader peer.ID, batch []*pending) []outcome {
+	ctx, cancel := context.WithTimeout(c.ctx, applyTimeout)
+	defer cancel()
+	in := ApplyRequest{Items: make([]ApplyItem, len(batch))}
+	for i, w := range batch {
+		in.Items[i] = w.item
+	}
+	var answer ApplyAnswer
+	err := c.Call(ctx, leader, http.MethodPost, "/v1/internal/apply", &in, &answer)
+	if err == nil && len(answer.Items) != len(batch) {
+		err = fmt.Errorf("call node %s: %d results for %d commands", leader, len(answer.Items), len(batch))
+	}
+	out := make([]outcome, len(batch))
+	for i := range out {
+		if err != nil {
+			out[i].err = denied(err)
+		} else {
+			out[i] = outcomeOf(answer.Items[i])
+		}
+	}
+	return out
+}
+
+// denied marks the other agent's refusal of a whole call as final.
+func denied(err error) error {
+	var p *api.Problem
+	if errors.As(err, &p) && p.Status < http.StatusInternalServerError {
+		return fmt.Errorf("%w: %w", consensus.ErrDenied, p)
+	}
+	return err
+}
+
+func outcomeOf(r ApplyResult) outcome {
+	switch {
+	case r.Problem == nil:
+		return outcome{result: fsm.Result{Revision: r.Revision, Code: r.Code, Message: r.Message, Repeated: r.Repeated}}
+	case r.Problem.Code == api.CodeNotLeader:
+		return outcome{err: &consensus.NotSentError{Err: consensus.ErrNotLeader}}
+	case r.Problem.Code == api.CodeBusy:
+		return outcome{err: &consensus.NotSentError{Err: consensus.ErrBusy}}
+	case r.Problem.Code == api.CodeUnknownOutcome:
+		return outcome{err: fmt.Errorf("propose at the leader: %w", r.Problem)}
+	}
+	return outcome{err: fmt.Errorf("%w: %w", consensus.ErrDenied, r.Problem)}
+}
+
+// ApplyRequest carries commands to the leader, at most fsm.MaxEntryItems.
+type ApplyRequest struct{ Items []ApplyItem }
+
+// ApplyItem is one command with what the leader checks it by: the token of whoever
+// asked, or else the actor that the sender vouches for.
+type ApplyItem struct {
+	ID      fsm.CommandID
+	Known   uint64
+	Kind    string // token, user, local or node
+	Token   string
+	Actor   string
+	Command []byte // fsm.Encode
+	From    string // the address that a token came from; a hint, as the sender says it
+}
+
+// Kinds of an ApplyItem.
+const (
+	ActorToken = "token"
+	ActorLocal = "local"
+	ActorNode  = "node"
+	ActorUser  = "user"
+)
+
+func actorName(k fsm.ActorKind) string {
+	switch k {
+	case fsm.ActorToken:
+		return ActorToken
+	case fsm.ActorLocal:
+		return ActorLocal
+	case fsm.ActorNode:
+		return ActorNode
+	case fsm.ActorUser:
+		return ActorUser
+	}
+	return ""
+}
+
+// ApplyAnswer has one result for each item, in order.
+type ApplyAnswer struct {
+	api.Meta
+	Items []ApplyResult
+}
+
+// ApplyResult is a fsm.Result, or why there is none.
+type ApplyResult struct {
+	Revision uint64
+	Code     fsm.Code
+	Message  string
+	Repeated bool
+	Problem  *api.Problem
+}

@@ -1,0 +1,255 @@
+package setup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/node/vault"
+	"github.com/ushercluster/usher/agent/scheduler"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+const (
+	firstJoinUses = 10
+	firstJoinTTL  = 24 * time.Hour
+)
+
+// InitResult is what a new cluster's founder must know. The tokens and the recovery
+// key exist nowhere else in the clear.
+type InitResult struct {
+	ClusterID   string
+	ClusterName string
+	NodeID      peer.ID
+	NodeName    string
+	Advertise   string
+	DataDir     string
+	AdminToken  string
+	JoinToken   string
+	JoinUses    int
+	JoinExpires time.Time
+	RecoveryKey string
+	ConsoleLink string    // signs a browser in once, within LinkLifetime; "": there is no console
+	Libraries   []Library // restored ones that have files: of these a snapshot lists the names, and has no bytes
+
+	Held []scheduler.Repeat // tasks that a restore has paused
+}
+
+// Library is what a snapshot knows of a library's files.
+type Library struct {
+	Name  string `json:"name"`
+	Files int    `json:"files"`
+	Bytes int64  `json:"bytes"`
+}
+
+// Init makes a cluster with this machine as its first node: CA, certificate, sealed
+// secrets, first tokens, all written as the initial state, so that the first start
+// needs nothing more. It refuses where a node exists. A try that was cut short
+// leaves no identity, and the next one begins anew.
+func Init(_ context.Context, cfg config.Config, clusterName string, now func() time.Time) (InitResult, error) {
+	if !peer.ValidName(clusterName) {
+		return InitResult{}, config.Permanent(fmt.Errorf("cluster name %q: use 1 to 63 characters of a-z, 0-9, '-' and '.'", clusterName))
+	}
+	advertise, err := cfg.AdvertisedAddr(cfg.Cluster.Bind)
+	if err != nil {
+		return InitResult{}, config.Permanent(err)
+	}
+	dir, lock, err := openEmptyDir(cfg)
+	if err != nil {
+		return InitResult{}, err
+	}
+	defer lock.Close()
+	f, err := drawCluster(dir, clusterName, now())
+	if err != nil {
+		return InitResult{}, fmt.Errorf("init: %w", err)
+	}
+	f.node.Name, f.node.Addr = cfg.Node.Name, advertise
+	cmd, err := f.command(now())
+	if err != nil {
+		return InitResult{}, fmt.Errorf("init: %w", err)
+	}
+	state, err := firstState(cmd, now())
+	if err != nil {
+		return InitResult{}, fmt.Errorf("init: %w", err)
+	}
+	link, err := drawLink(cfg, now())
+	if err != nil {
+		return InitResult{}, fmt.Errorf("init: %w", err)
+	}
+	if err := f.write(cfg.DataDir, dir, state); err != nil {
+		return InitResult{}, fmt.Errorf("init: %w", err)
+	}
+	r := f.result(cfg.DataDir, now())
+	r.ConsoleLink = link
+	return r, nil
+}
+
+func (f *newCluster) result(dataDir string, now time.Time) InitResult {
+	return InitResult{
+		ClusterID: f.uuid, ClusterName: f.name, NodeID: f.node.ID, NodeName: f.node.Name,
+		Advertise: f.node.Addr, DataDir: dataDir, AdminToken: f.admin.Reveal(), JoinToken: f.join.Reveal(),
+		JoinUses: firstJoinUses, JoinExpires: now.Add(firstJoinTTL).UTC(), RecoveryKey: f.recovery.Reveal(),
+	}
+}
+
+// newCluster is everything that is drawn when a cluster is made.
+type newCluster struct {
+	uuid     string
+	name     string
+	pending  pki.Pending
+	identity pki.Node
+	ca       *pki.CA
+	dataKey  pki.DataKey
+	recovery pki.RecoveryKey
+	admin    pki.APIToken
+	join     pki.JoinToken
+	node     fsm.Node
+
+	recoveryPublic []byte // of recovery, or of an older cluster's
+	tokenName      string // of admin
+}
+
+func drawCluster(dir *pki.Dir, name string, now time.Time) (*newCluster, error) {
+	f := &newCluster{name: name, tokenName: "first-admin"}
+	var err error
+	if f.pending, err = dir.Prepare("", now); err != nil {
+		return nil, err
+	}
+	if f.uuid, err = pki.NewUUID(rand.Reader); err != nil {
+		return nil, err
+	}
+	if f.ca, err = pki.NewCA(f.uuid, name, now); err != nil {
+		return nil, err
+	}
+	if f.dataKey, err = pki.NewDataKey(rand.Reader); err != nil {
+		return nil, err
+	}
+	if f.recovery, err = pki.NewRecoveryKey(rand.Reader); err != nil {
+		return nil, err
+	}
+	f.recoveryPublic = f.recovery.Public()
+	if f.admin, err = pki.NewAPIToken(rand.Reader); err != nil {
+		return nil, err
+	}
+	if f.join, err = pki.NewJoinToken(rand.Reader, f.ca.Fingerprint()); err != nil {
+		return nil, err
+	}
+	csr, err := f.pending.CSR()
+	if err != nil {
+		return nil, err
+	}
+	id := transport.Identity{Cluster: f.uuid, Class: peer.ClassServer, ID: f.pending.ID}
+	leaf, err := f.ca.Issue(csr, id, now, pki.CertificateLife)
+	if err != nil {
+		return nil, err
+	}
+	if f.identity, err = f.pending.Node([][]byte{leaf, f.ca.CertDER()}, [][]byte{f.ca.CertDER()}); err != nil {
+		return nil, err
+	}
+	hash, err := f.pending.KeyHash()
+	if err != nil {
+		return nil, err
+	}
+	f.node = fsm.Node{
+		ID: f.pending.ID, Class: peer.ClassServer, Weight: peer.DefaultWeight, FeatureLevel: fsm.FeatureLevel,
+		SealKey: f.pending.SealKey.Public(), KeyHash: hash[:],
+	}
+	return f, nil
+}
+
+// command is the first command of the cluster.
+func (f *newCluster) command(now time.Time) (*fsm.InitCluster, error) {
+	wrapped, err := pki.Wrap(f.pending.SealKey.Public(), f.dataKey, vault.WrapInfo(1))
+	if err != nil {
+		return nil, err
+	}
+	cookie := make([]byte, 32)
+	if _, err := rand.Read(cookie); err != nil {
+		return nil, err
+	}
+	caKey, err := vault.Seal(f.dataKey, 1, vault.CAKey, f.ca.KeyDER())
+	if err != nil {
+		return nil, err
+	}
+	cookieKey, err := vault.Seal(f.dataKey, 1, vault.CookieKeyPrefix+"0001", cookie)
+	if err != nil {
+		return nil, err
+	}
+	adminHash, joinHash := f.admin.Hash(), f.join.Hash()
+	return &fsm.InitCluster{
+		UUID: f.uuid, Name: f.name, Root: f.ca.CertDER(), RecoveryPublic: f.recoveryPublic, Node: f.node,
+		JoinToken: fsm.JoinToken{
+			ID: f.join.ID(), Hash: joinHash[:], Uses: firstJoinUses,
+			Expires: fsm.StampOf(now.Add(firstJoinTTL)), By: "init",
+		},
+		Token:   fsm.Token{ID: f.admin.ID(), Name: f.tokenName, Hash: adminHash[:], Role: fsm.RoleAdmin, By: "init"},
+		DataKey: fsm.DataKey{ID: 1, Wraps: []fsm.Wrap{{Node: f.node.ID, Sealed: wrapped}}},
+		Secrets: []fsm.Secret{caKey, cookieKey},
+	}, nil
+}
+
+// write puts the initial state and then the identity on disk. The identity comes
+// last: without it there is no node, whatever else is there.
+func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) error {
+	raftDir := filepath.Join(dataDir, datadir.Raft)
+	if err := os.RemoveAll(raftDir); err != nil { // of a try that was cut short
+		return fmt.Errorf("clear %s: %w", raftDir, err)
+	}
+	stores, err := disk.Open(raftDir, zerolog.Nop())
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(stores.Bootstrap(string(f.node.ID), state), stores.Close()); err != nil {
+		return err
+	}
+	return dir.Save(f.identity)
+}
+
+// firstSettings are what a new cluster begins with where the default is for clusters that are older than the
+// setting: nobody relies yet on what is less safe.
+func firstSettings() *fsm.ImportSettings {
+	return &fsm.ImportSettings{Pairs: []fsm.Pair{{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}}}
+}
+
+// firstState applies the first commands to an empty state.
+func firstState(cmd *fsm.InitCluster, now time.Time) (*fsm.Snapshot, error) {
+	first := fsm.Entry{Now: fsm.StampOf(now)}
+	for _, c := range []fsm.Command{cmd, firstSettings()} {
+		b, err := fsm.Encode(c)
+		if err != nil {
+			return nil, err
+		}
+		item := fsm.Item{Command: b}
+		if _, err := rand.Read(item.ID[:]); err != nil {
+			return nil, err
+		}
+		first.Items = append(first.Items, item)
+	}
+	entry, err := fsm.EncodeEntry(first)
+	if err != nil {
+		return nil, err
+	}
+	state := fsm.New(fsm.Options{})
+	results, err := state.Apply(entry)
+	if err != nil {
+		return nil, err
+	}
+	for i := range results {
+		if err := results[i].Err(); err != nil {
+			return nil, config.Permanent(err)
+		}
+	}
+	return state.Snapshot()
+}

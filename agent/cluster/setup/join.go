@@ -1,0 +1,109 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// JoinOptions is what joining needs beside the configuration. Token is the join
+// token's text; the rest may be left out.
+type JoinOptions struct {
+	Token    string
+	Network  transport.Network // nil: the system's
+	Now      func() time.Time
+	Version  string
+	Log      zerolog.Logger
+	Progress func(line string)
+}
+
+// HasIdentity reports whether the data directory belongs to a node already.
+func HasIdentity(dataDir string) (bool, error) {
+	dir, err := pki.OpenDir(dataDir)
+	if err != nil {
+		return false, config.Permanent(err)
+	}
+	switch _, err := dir.Load(); {
+	case err == nil:
+		return true, nil
+	case errors.Is(err, pki.ErrNoIdentity):
+		return false, nil
+	default:
+		return false, config.Permanent(err)
+	}
+}
+
+// Join makes this machine a node of the cluster that the token names. It tries the
+// addresses of the configuration until one lets it in, and writes the identity at
+// the very end; a try that was cut short repeats the same request.
+func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer, error) {
+	o = o.withDefaults()
+	token, err := pki.ParseJoinToken(o.Token)
+	if err != nil {
+		return pki.JoinAnswer{}, config.Permanent(fmt.Errorf("join: %w", err))
+	}
+	dir, err := pki.OpenDir(cfg.DataDir)
+	if err != nil {
+		return pki.JoinAnswer{}, config.Permanent(err)
+	}
+	lock, err := dir.Lock()
+	if err != nil {
+		return pki.JoinAnswer{}, err
+	}
+	defer lock.Close()
+	pending, err := dir.Prepare(token.ID(), o.Now())
+	if err != nil {
+		return pki.JoinAnswer{}, config.Permanent(fmt.Errorf("join: %w", err))
+	}
+	answering, err := pki.AnswerDialBack(ctx, o.Network, cfg.Cluster.Bind)
+	if err != nil {
+		return pki.JoinAnswer{}, config.Permanent(config.ListenError("cluster port", cfg.Cluster.Bind, "--bind", err))
+	}
+	defer answering.Close()
+	advertise, err := cfg.AdvertisedAddr(answering.Addr())
+	if err != nil {
+		return pki.JoinAnswer{}, config.Permanent(err)
+	}
+	node, answer, err := pki.Join(ctx, pki.JoinConfig{
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			return o.Network.DialContext(ctx, "tcp", addr)
+		},
+		Lookup: o.Network.LookupHost, Addrs: cfg.Cluster.Join, Token: token, Pending: pending,
+		Request: pki.JoinRequest{
+			Name: cfg.Node.Name, Class: peer.ClassServer, Advertise: advertise, Door: config.DoorAddr(advertise, cfg.Door.Listen),
+			Nonce: answering.Nonce, FeatureLevel: fsm.FeatureLevel, UsherVersion: o.Version,
+		},
+		Now: o.Now, Log: o.Log, Progress: o.Progress,
+	})
+	if err != nil {
+		var refused *pki.JoinError
+		if errors.As(err, &refused) || errors.Is(err, pki.ErrOtherCluster) {
+			err = config.Permanent(err)
+		}
+		return pki.JoinAnswer{}, err
+	}
+	return answer, dir.Save(node)
+}
+
+func (o JoinOptions) withDefaults() JoinOptions {
+	if o.Network == nil {
+		o.Network = transport.System{}
+	}
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	if o.Progress == nil {
+		o.Progress = func(string) {}
+	}
+	return o
+}

@@ -1,0 +1,199 @@
+package portal
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"embed"
+	"encoding/hex"
+	"fmt"
+	"html/template"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/fsm"
+)
+
+//go:embed portal.html portal.css portal.js
+var files embed.FS
+
+// Policy is the Content-Security-Policy of all pages: whatever a title says, no script runs but the one file.
+const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+const (
+	htmlType  = "text/html; charset=utf-8"
+	plainType = "text/plain; charset=utf-8"
+)
+
+// Portal answers visits. It is safe for concurrent use.
+type Portal struct {
+	templates     *template.Template
+	style, script []byte
+	versions      map[Page]string // of these two
+}
+
+// New reads the templates.
+func New() (*Portal, error) {
+	t, err := template.ParseFS(files, "portal.html")
+	if err != nil {
+		return nil, fmt.Errorf("parse the portal's pages: %w", err)
+	}
+	p := &Portal{templates: t, versions: map[Page]string{}}
+	for page, into := range map[Page]*[]byte{Style: &p.style, Script: &p.script} {
+		if *into, err = files.ReadFile(string(page)); err != nil {
+			return nil, fmt.Errorf("read the portal's files: %w", err)
+		}
+		sum := sha256.Sum256(*into)
+		p.versions[page] = hex.EncodeToString(sum[:4])
+	}
+	return p, nil
+}
+
+// Answer makes what a visitor gets. The list may be nil for a page that is Public.
+func (p *Portal) Answer(l *List, v *Visit) (*Answer, error) {
+	switch v.Page {
+	case Style:
+		css, version := p.styleFor(v.Look)
+		return &Answer{Status: http.StatusOK, Type: "text/css; charset=utf-8", Body: css, Keep: v.Query.Get("v") == version}, nil
+	case Script:
+		return &Answer{Status: http.StatusOK, Type: "text/javascript; charset=utf-8", Body: p.script, Keep: v.Query.Get("v") == p.versions[Script]}, nil
+	case Picture:
+		return picture(l, v), nil
+	case Open:
+		return open(l, v), nil
+	case Mark:
+		return toggle(l, v), nil
+	case OpenSessions, End:
+		return p.sessions(l, v)
+	}
+	return p.documents(l, v)
+}
+
+// documents is the page with the list. Who may open one document alone is led there.
+func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
+	m := readMarks(v.Marks)
+	c := choose(l, v, m)
+	unknown := v.User == "" && v.CanSignIn
+	switch {
+	case unknown && (v.Query.Has("sign-in") || v.MustSignIn && c.All == 0):
+		return &Answer{SignIn: true}, nil
+	case c.All == 0:
+		return p.render("nothing", &page{Visit: v, Title: v.T("Documents")})
+	case c.All == 1 && !unknown && len(v.Query) == 0:
+		return open(l, v.asking(Open, c.Found[0].Key)), nil
+	}
+	return p.render("documents", newPage(v, c, m))
+}
+
+// asking is the same visitor with another wish.
+func (v *Visit) asking(page Page, document string) *Visit {
+	other := *v
+	other.Page, other.Query = page, url.Values{"document": {document}}
+	return &other
+}
+
+// notFound is also for documents that are not the visitor's.
+func notFound(v *Visit) *Answer {
+	return &Answer{Status: http.StatusNotFound, Type: plainType, Body: []byte(v.T("There is nothing here.") + "\n")}
+}
+
+func picture(l *List, v *Visit) *Answer {
+	d := l.find(v, v.Query.Get("document"))
+	if d == nil || len(d.Picture) == 0 {
+		return notFound(v)
+	}
+	return &Answer{Status: http.StatusOK, Type: fsm.PictureType(d.Picture), Body: d.Picture, Keep: v.Query.Get("v") == d.version}
+}
+
+func open(l *List, v *Visit) *Answer {
+	d := l.find(v, v.Query.Get("document"))
+	switch {
+	case d == nil && v.User == "" && v.CanSignIn:
+		return &Answer{SignIn: true}
+	case d == nil:
+		return leadTo("./") // an old link: the list says what there is
+	}
+	m := readMarks(v.Marks)
+	m.opened(markOf(v.User, d.Key))
+	a := leadTo(d.Address)
+	a.Marks = m.String()
+	return a
+}
+
+func leadTo(address string) *Answer {
+	return &Answer{Status: http.StatusSeeOther, Type: plainType, Location: address}
+}
+
+// toggle makes a document a favourite, or takes that back, and leads to where the list was.
+func toggle(l *List, v *Visit) *Answer {
+	a := leadTo("./")
+	if back, err := url.ParseQuery(v.Form.Get("back")); err == nil && len(back) > 0 {
+		a.Location += "?" + back.Encode()
+	}
+	d := l.find(v, v.Form.Get("document"))
+	if d == nil {
+		return a
+	}
+	m, of := readMarks(v.Marks), markOf(v.User, d.Key)
+	m.toggle(of)
+	a.Location += "#d-" + of.String()
+	a.Marks = m.String()
+	return a
+}
+
+// openSession is a session as the page shows it.
+type openSession struct {
+	Session
+	Title string
+}
+
+func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
+	if v.User == "" && v.CanSignIn && v.MustSignIn {
+		return &Answer{SignIn: true}, nil
+	}
+	open, pg := v.Sessions(), &page{Visit: v, Title: v.T("Open sessions")}
+	if v.Page == End {
+		i := slices.IndexFunc(open, func(s Session) bool { return s.ID == v.Form.Get("session") })
+		if i < 0 || v.EndSession(open[i]) {
+			return leadTo(string(OpenSessions)), nil
+		}
+		pg.Trouble = v.T("The server of this session does not answer. Please try again.")
+	}
+	for _, s := range open {
+		var titles []string
+		for _, key := range s.Documents {
+			if d := l.find(v, key); d != nil { // what is not theirs any more is not named
+				titles = append(titles, d.Title)
+			}
+		}
+		if len(titles) == 0 {
+			titles = []string{v.T("A session")}
+		}
+		pg.Open = append(pg.Open, openSession{s, strings.Join(titles, ", ")})
+	}
+	a, err := p.render("sessions", pg)
+	if err == nil && pg.Trouble != "" {
+		a.Status = http.StatusServiceUnavailable
+	}
+	return a, err
+}
+
+// styleFor is the style sheet with the site's colour. That marks the page, and no text has it: nobody knows how it reads.
+func (p *Portal) styleFor(l *branding.Look) (css []byte, version string) {
+	if l.Colour == "" {
+		return p.style, p.versions[Style]
+	}
+	return append(slices.Clone(p.style), ":root { --site: "+l.Colour+" }\n"...), p.versions[Style] + "-" + l.Colour[1:]
+}
+
+func (p *Portal) render(name string, pg *page) (*Answer, error) {
+	_, version := p.styleFor(pg.Look)
+	pg.Style, pg.Script = string(Style)+"?v="+version, string(Script)+"?v="+p.versions[Script]
+	var b bytes.Buffer
+	if err := p.templates.ExecuteTemplate(&b, name, pg); err != nil {
+		return nil, fmt.Errorf("make the portal's page: %w", err)
+	}
+	return &Answer{Status: http.StatusOK, Type: htmlType, Body: b.Bytes()}, nil
+}

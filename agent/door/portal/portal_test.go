@@ -1,0 +1,373 @@
+package portal
+
+import (
+	"flag"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/html"
+
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/branding"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// now is when all tests look at the portal.
+var now = time.Date(2027, 3, 16, 8, 42, 0, 0, time.UTC)
+
+const hostile = `"><script>alert(1)</script><img src=x onerror=alert(2)>{{.}}`
+
+// documents are some of Finance, of which ada may open those, of Sales, and one that lies.
+func documents() []*Document {
+	png := []byte("\x89PNG\r\n\x1a\n...")
+	doc := func(key, title, text, category string) *Document {
+		address, path := Address{before: "/doc/"}.Of(key)
+		return &Document{Key: key, Name: key, Title: title, Text: text, Category: category, Address: address, GrantDocument: []byte(key), GrantPath: []byte(path)}
+	}
+	all := []*Document{
+		doc("sales", "Sales today", "What was sold since midnight", "Sales"), doc("finance/plan 2027", "Plan 2027", "", "Finance"), doc("finance/year", "Annual report", "Profit & loss", "Finance"),
+		doc("people", "", "", ""), doc("evil", hostile, hostile, hostile),
+	}
+	all[0].Picture = png
+	return all
+}
+
+// visit is one by a browser in Berlin.
+func visit(page Page, query, language, user string) *Visit {
+	q, err := url.ParseQuery(query)
+	if err != nil {
+		panic(err)
+	}
+	r := httptest.NewRequest(http.MethodGet, "/", nil)
+	r.Header.Set("Accept-Language", language)
+	r.AddCookie(&http.Cookie{Name: locale.ZoneCookie, Value: "Europe/Berlin"})
+	v := &Visit{Locale: locale.InLanguageOf(r, now), Page: page, Query: q, Form: q, User: user, Look: &branding.Look{}, CanSignOut: user != "", CanSignIn: true, MustSignIn: true}
+	v.May = func(d *Document) bool {
+		switch user {
+		case "ada":
+			return true
+		case "ben":
+			return d.Category == "Sales"
+		case "cleo":
+			return d.Category == "Finance"
+		}
+		return false
+	}
+	v.Reloads = func(d *Document) Reload {
+		if d.Key != "sales" {
+			return Reload{}
+		}
+		return Reload{Last: now.Add(-3 * time.Hour), Next: now.Add(20 * time.Hour)}
+	}
+	v.Sessions = func() []Session {
+		return []Session{
+			{ID: "1", Documents: []string{"sales", "people"}, Opened: now.Add(-30 * time.Hour), Used: now.Add(-time.Minute), Here: true},
+			{ID: "2", Documents: []string{"secret"}, Opened: now.Add(-time.Hour)},
+		}
+	}
+	v.EndSession = func(Session) bool { return true }
+	return v
+}
+
+func answer(t testing.TB, l *List, v *Visit) *Answer {
+	t.Helper()
+	p, err := New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, err := p.Answer(l, v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// version is that of the style sheet and the script, which change without the pages.
+var version = regexp.MustCompile(`(portal\.(?:css|js)\?v)=[0-9a-f]{8}[-0-9a-f]*`)
+
+func TestPages(t *testing.T) {
+	marks := marks{favourites: []mark{markOf("ada", "people")}, recents: []mark{markOf("ada", "sales"), markOf("ada", "finance/year"), markOf("ben", "evil")}}
+	for _, p := range []struct {
+		name, query, language, user string
+		page                        Page
+	}{
+		{"start", "", "en", "ada", Documents}, {"start-german", "", "de-AT,en;q=0.5", "ada", Documents}, {"found", "search=PLAN+fin&category=Finance", "en", "ada", Documents},
+		{"nothing-found", "search=moon", "de", "ada", Documents}, {"nothing", "", "de", "eve", Documents}, {"sessions", "", "en", "ada", OpenSessions}, {"sessions-german", "", "de", "ben", OpenSessions},
+	} {
+		t.Run(p.name, func(t *testing.T) {
+			v := visit(p.page, p.query, p.language, p.user)
+			v.Marks, v.Look = marks.String(), &branding.Look{Title: "Corp BI", Notice: "Closed on <Sunday>", Colour: "#1a6b8c", Logo: "data:image/png;base64,iVBORw0KGgo="}
+			a := answer(t, NewList(documents()), v)
+			if a.Status != http.StatusOK {
+				t.Fatalf("%+v", a)
+			}
+			checkPage(t, string(a.Body))
+			got := version.ReplaceAllString(string(a.Body), "$1")
+			path := filepath.Join("testdata", p.name+".html")
+			if *update {
+				if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
+					t.Fatal(err)
+				}
+			}
+			want, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got != string(want) {
+				t.Errorf("%s is different now; -update writes it anew:\n%s", path, got)
+			}
+		})
+	}
+}
+
+// checkPage holds what a screen reader needs, and that no text has become an element.
+func checkPage(t *testing.T, text string) {
+	t.Helper()
+	doc, err := html.Parse(strings.NewReader(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ids, level := map[string]bool{}, 0
+	for n := range doc.Descendants() {
+		if n.Type != html.ElementNode {
+			continue
+		}
+		at := map[string]string{}
+		for _, a := range n.Attr {
+			if at[a.Key] = a.Val; strings.HasPrefix(a.Key, "on") || a.Key == "style" {
+				t.Errorf("<%s> has %s", n.Data, a.Key)
+			}
+		}
+		if at["id"] != "" && ids[at["id"]] {
+			t.Errorf("two have the id %s", at["id"])
+		}
+		ids[at["id"]] = true
+		switch n.Data {
+		case "h1", "h2", "h3":
+			if now := int(n.Data[1] - '0'); now > level+1 {
+				t.Errorf("%s follows h%d", n.Data, level)
+			}
+			level = int(n.Data[1] - '0')
+		case "script":
+			if !strings.HasPrefix(at["src"], "portal.js?v=") {
+				t.Errorf("a script: %v", at)
+			}
+		case "img":
+			if !strings.HasPrefix(at["src"], "picture?document=") && !strings.HasPrefix(at["src"], "data:image/png;") {
+				t.Errorf("a picture: %v", at)
+			}
+		case "ul":
+			if at["role"] != "list" { // browsers take it for none where it has no bullets
+				t.Error("a list is none for screen readers")
+			}
+		case "a", "button":
+			if strings.TrimSpace(textOf(n)) == "" {
+				t.Errorf("a %s without a name: %v", n.Data, at)
+			}
+		}
+	}
+}
+
+func textOf(n *html.Node) string {
+	var b strings.Builder
+	for c := range n.Descendants() {
+		if c.Type == html.TextNode {
+			b.WriteString(c.Data)
+		}
+	}
+	return b.String()
+}
+
+// TestWhoSeesWhat: what a user may not open is as if it were not there: no title, no count, no category, no picture, no way on.
+func TestWhoSeesWhat(t *testing.T) {
+	l := NewList(documents())
+	for user, sees := range map[string][]string{"ada": {"sales", "finance/plan 2027", "finance/year", "people", "evil"}, "ben": {"sales"}, "cleo": {"finance/plan 2027", "finance/year"}, "eve": nil} {
+		for _, query := range []string{"all=1", "search=a", "category=Finance", "category=Sales", "search=report", "page=9"} {
+			page := string(answer(t, l, visit(Documents, query, "en", user)).Body)
+			for _, d := range l.all {
+				if !slices.Contains(sees, d.Key) && (strings.Contains(page, html.EscapeString(d.Title)) || strings.Contains(page, url.QueryEscape(d.Key))) {
+					t.Errorf("%s asks for %q and is told of %s", user, query, d.Key)
+				}
+			}
+			if user == "ben" && strings.Contains(page, "2") && strings.Contains(page, "2 documents") {
+				t.Errorf("ben asks for %q, and learns of a second document", query)
+			}
+		}
+		for _, d := range append(l.all, &Document{Key: "none"}) {
+			query := "document=" + url.QueryEscape(d.Key)
+			may := slices.Contains(sees, d.Key)
+			if a := answer(t, l, visit(Open, query, "en", user)); (a.Location == d.Address && a.Marks != "") != may || !may && (a.Location != "./" || a.Marks != "") {
+				t.Errorf("%s opens %s: %+v", user, d.Key, a)
+			}
+			if a := answer(t, l, visit(Picture, query, "en", user)); (a.Status == http.StatusOK) != (may && d.Picture != nil) {
+				t.Errorf("%s looks at the picture of %s: %d", user, d.Key, a.Status)
+			}
+			if a := answer(t, l, visit(Mark, query, "en", user)); (a.Marks != "") != may {
+				t.Errorf("%s marks %s: %+v", user, d.Key, a)
+			}
+		}
+	}
+}
+
+// TestWhereItLeads: one document opens by itself, and nobody who can sign in is left outside.
+func TestWhereItLeads(t *testing.T) {
+	l := NewList(documents())
+	public := func(d *Document) bool { return d.Key == "sales" }
+	for _, c := range []struct {
+		name, query, user string
+		page              Page
+		may               func(*Document) bool
+		want              Answer
+	}{
+		{"one document", "", "ben", Documents, nil, Answer{Status: 303, Location: "/doc/sales"}},
+		{"one document, and the list is wanted", "all=1", "ben", Documents, nil, Answer{Status: 200}},
+		{"not signed in", "", "", Documents, nil, Answer{SignIn: true}},
+		{"not signed in, and one is for anyone", "", "", Documents, public, Answer{Status: 200}},
+		{"wants to sign in", "sign-in=1", "", Documents, public, Answer{SignIn: true}},
+		{"has signed in", "sign-in=1", "ada", Documents, nil, Answer{Status: 200}},
+		{"a link from a colleague", "document=sales", "", Open, nil, Answer{SignIn: true}},
+		{"sessions of nobody", "", "", OpenSessions, nil, Answer{SignIn: true}},
+		{"ends one", "session=2", "ada", End, nil, Answer{Status: 303, Location: "sessions"}},
+		{"marks one within a search", "document=people&back=search%3Da%26page%3D2", "ada", Mark, nil, Answer{Status: 303, Location: "./?page=2&search=a#d-" + markOf("ada", "people").String()}},
+	} {
+		v := visit(c.page, c.query, "en", c.user)
+		if c.may != nil {
+			v.May = c.may
+		}
+		got := answer(t, l, v)
+		if got.Status != c.want.Status || got.Location != c.want.Location || got.SignIn != c.want.SignIn {
+			t.Errorf("%s: %d %s, sign in %v", c.name, got.Status, got.Location, got.SignIn)
+		}
+	}
+}
+
+// TestEndSessions: only what the page shows can be ended.
+func TestEndSessions(t *testing.T) {
+	for id, want := range map[string]string{"1": "1", "2": "2", "3": "", "": ""} {
+		v, ended := visit(End, "session="+id, "en", "ada"), ""
+		v.EndSession = func(s Session) bool { ended = s.ID; return true }
+		if answer(t, NewList(nil), v); ended != want {
+			t.Errorf("asked to end %q: %q", id, ended)
+		}
+	}
+	v := visit(End, "session=1", "en", "ada")
+	v.EndSession = func(Session) bool { return false }
+	a := answer(t, NewList(documents()), v)
+	checkPage(t, string(a.Body))
+	if a.Status != http.StatusServiceUnavailable || !strings.Contains(string(a.Body), "Please try again") || !strings.Contains(string(a.Body), `value="1"`) {
+		t.Errorf("its node is away: %d %s", a.Status, a.Body)
+	}
+}
+
+// TestFind: accents and the case of letters do not count, neither in a search nor in the order.
+func TestFind(t *testing.T) {
+	l := NewList([]*Document{{Key: "z", Name: "Zahlen"}, {Key: "u", Name: "u", Title: "\u00dcbersicht"}, {Key: "a", Name: "a", Title: " "}, {Key: "v", Name: "Vertrieb", Text: "Caf\u00e9s"}})
+	var order []string
+	for d := range l.All() {
+		order = append(order, d.Title)
+	}
+	if got := strings.Join(order, " "); got != "a \u00dcbersicht Vertrieb Zahlen" {
+		t.Errorf("sorted: %s", got)
+	}
+	for search, want := range map[string]string{"ubersicht": "u", "U\u0308BER": "u", "cafe": "v", "CAF\u00c9 vert": "v", "z\u00e4hl": "z", "cafe zahl": ""} {
+		v := visit(Documents, "search="+url.QueryEscape(search), "de", "ada")
+		found := ""
+		for _, d := range choose(l, v, marks{}).Found {
+			found += d.Key
+		}
+		if found != want {
+			t.Errorf("%q finds %q, want %q", search, found, want)
+		}
+	}
+}
+
+// TestManyCategories: they do not push the documents away.
+func TestManyCategories(t *testing.T) {
+	for n, want := range map[int]bool{categoriesAtOnce: false, categoriesAtOnce + 1: true} {
+		all := documents()[:1]
+		for i := range n - 1 {
+			all = append(all, &Document{Key: fmt.Sprint(i), Name: fmt.Sprint(i), Category: fmt.Sprint("Department ", i)})
+		}
+		page := string(answer(t, NewList(all), visit(Documents, "", "en", "ada")).Body)
+		if checkPage(t, page); strings.Contains(page, "<details><summary>Categories") != want {
+			t.Errorf("%d categories, folded away: %v", n, !want)
+		}
+	}
+}
+
+func TestMarks(t *testing.T) {
+	var m marks
+	for i := range 2 * maxFavourites {
+		m.toggle(markOf("ada", fmt.Sprint(i)))
+		m.opened(markOf("ada", fmt.Sprint(i)))
+	}
+	m.opened(m.recents[2])
+	if len(m.String()) > 3500 || len(m.favourites) != maxFavourites || len(m.recents) != maxRecents || m.recents[0] != markOf("ada", fmt.Sprint(2*maxFavourites-3)) {
+		t.Errorf("%d bytes: %v", len(m.String()), m.recents)
+	}
+	if back := readMarks(m.String()); !slices.Equal(back.favourites, m.favourites) || !slices.Equal(back.recents, m.recents) {
+		t.Errorf("read back: %+v", back)
+	}
+	if m.toggle(m.favourites[0]); len(m.favourites) != maxFavourites-1 {
+		t.Error("a mark is not taken back")
+	}
+	for _, bad := range []string{"", ".", "x", "????????.!!!!!!!!", strings.Repeat("a", 10_000)} {
+		if got := readMarks(bad); len(got.recents) > 0 || len(got.favourites) > maxFavourites {
+			t.Errorf("%.20q: %+v", bad, got)
+		}
+	}
+}
+
+func TestAddresses(t *testing.T) {
+	for text, want := range map[string]string{
+		"/doc/{document}": "/doc/a%2Fb%20%C3%A4&c", "/x.htm?host=Q&document={document}&y=1": "/x.htm?host=Q&document=a%2Fb%20%C3%A4%26c&y=1", "/{document}/start": "/a%2Fb%20%C3%A4&c/start",
+		"/tree/{document}...": "/tree/a/b%20%C3%A4&c",
+		"":                    "", "/doc": "", "doc/{document}": "", "//evil.example/{document}": "", "/{document}/{document}": "", "/a b/{document}": "", "/#/{document}": "", `/\{document}`: "", "/{x}/{document}": "",
+	} {
+		a, err := ParseAddress(text)
+		if (err == nil) != (want != "") {
+			t.Errorf("%q: %v", text, err)
+		} else if got, _ := a.Of("a/b ä&c"); err == nil && got != want {
+			t.Errorf("%q: %s, want %s", text, got, want)
+		}
+	}
+}
+
+// BenchmarkDocuments makes the page of a user who may open all of 5,000 documents, of which they have marked 200.
+func BenchmarkDocuments(b *testing.B) {
+	var all []*Document
+	var m marks
+	for i := range 5_000 {
+		d := &Document{Key: fmt.Sprint("document-", i), Name: fmt.Sprint("document-", i), Title: fmt.Sprint("Document number ", i), Text: "What somebody has written about it", Category: fmt.Sprint("Category ", i%40), Address: "/doc/x"}
+		if all = append(all, d); i%25 == 0 {
+			m.toggle(markOf("ada", d.Key))
+		}
+	}
+	l := NewList(all)
+	p, err := New()
+	if err != nil {
+		b.Fatal(err)
+	}
+	for _, query := range []string{"", "search=number+7"} {
+		b.Run("?"+query, func(b *testing.B) {
+			v := visit(Documents, query, "de", "ada")
+			v.Marks = m.String()
+			b.ReportAllocs()
+			for b.Loop() {
+				if a, err := p.Answer(l, v); err != nil || len(a.Body) < 10_000 {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}

@@ -1,8 +1,0 @@
-//go:build !linux
-
-package identity
-
-import "errors"
-
-// CreateAsOwner is for systems that know an identity for files alone.
-func CreateAsOwner(string) error { return errors.ErrUnsupported }

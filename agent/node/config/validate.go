@@ -1,0 +1,299 @@
+package config
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// maxSocketPath fits sockaddr_un on every system: 104 bytes on darwin, with the terminating zero.
+const maxSocketPath = 103
+
+// Validate checks everything that can be checked without access to the machine. The error is
+// Problems, with all problems; Locate adds the places. The URLs of engines are checked when they
+// are opened.
+func (c Config) Validate() error {
+	v := &validator{}
+	v.node(c)
+	v.cluster(c.Cluster)
+	v.door(c.Door)
+	v.api(c.API)
+	v.ports(c)
+	v.engines(c)
+	v.programs(c.Programs)
+	v.library(c.Library)
+	v.process(c)
+	return v.problems.errOrNil()
+}
+
+type validator struct{ problems Problems }
+
+func (v *validator) add(key, next, what string, args ...any) {
+	v.problems = append(v.problems, Problem{Key: key, What: fmt.Sprintf(what, args...), Next: next})
+}
+
+func (v *validator) node(c Config) {
+	if c.DataDir == "" {
+		v.add("data_dir", "give --data-dir DIR", "there is no data directory")
+	}
+	switch {
+	case c.Node.Name == "":
+		v.add("node.name", "give --name NAME", "the machine's name cannot be used")
+	case !peer.ValidName(c.Node.Name):
+		v.add("node.name", "use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q is not a valid name", truncate(c.Node.Name))
+	}
+}
+
+func (v *validator) cluster(c Cluster) {
+	v.listen("cluster.bind", c.Bind)
+	if c.Advertise != "" {
+		if _, err := parseAdvertise(c.Advertise); err != nil {
+			v.add("cluster.advertise", "give an address, an interface's name or a network, with an optional :port", "%v", err)
+		}
+	}
+	for _, j := range c.Join {
+		if !validContact(j) {
+			v.add("cluster.join", "give HOST or HOST:PORT of a member, the port by default "+DefaultClusterPort, "%q is not a valid address", truncate(j))
+		}
+	}
+	if c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute {
+		v.add("cluster.election_timeout", "use 50ms to 1m, the same on all nodes", "%s is out of range", c.ElectionTimeout)
+	}
+}
+
+func (v *validator) door(d Door) {
+	v.listen("door.listen", d.Listen)
+	v.doorTLS(d)
+	if d.PublicName != "" && !validHost(d.PublicName) {
+		v.add("door.public_name", "give a host name or an address, without scheme and path", "%q is not a valid host name", truncate(d.PublicName))
+	}
+}
+
+func (v *validator) doorTLS(d Door) {
+	switch {
+	case d.TLS != "" && d.TLS != DoorTLSInternal:
+		v.add("door.tls", "use internal, or leave it out and give --door-cert and --door-key", "%q is not a valid value", truncate(d.TLS))
+	case d.TLS != "" && len(d.TLSCerts)+len(d.TLSKeys) > 0:
+		v.add("door.tls", "leave one of them out", "--door-tls internal and --door-cert cannot both be given")
+	case len(d.TLSCerts) != len(d.TLSKeys):
+		v.add("door.tls_cert", "give one --door-key for each --door-cert, in the same order", "there are %d certificates and %d keys", len(d.TLSCerts), len(d.TLSKeys))
+	case slices.Contains(d.TLSCerts, "") || slices.Contains(d.TLSKeys, ""):
+		v.add("door.tls_cert", "give the name of a PEM file", "the name of a file is empty")
+	case d.Redirect != "" && len(d.TLSCerts) == 0 && d.TLS == "":
+		v.add("door.redirect", "give --door-cert and --door-key or --door-tls internal, or leave --door-redirect out", "there is no TLS to send users to")
+	}
+	if d.Redirect != "" {
+		v.listen("door.redirect", d.Redirect)
+	}
+}
+
+func (v *validator) api(a API) {
+	if a.Listen == "" && a.Socket == "" {
+		v.add("api.socket", "leave one of --api and --socket on", "the admin API has neither a socket nor a port")
+	}
+	if a.SocketGroup != "" && a.Socket == "" {
+		v.add("api.socket_group", "leave it out, or leave --socket on", "there is no socket for the group")
+	}
+	if len(a.Socket) > maxSocketPath {
+		v.add("api.socket", "give a shorter path with --socket, or --socket off", "the path has %d bytes, and the maximum is %d", len(a.Socket), maxSocketPath)
+	}
+	if (a.TLSCert == "") != (a.TLSKey == "") {
+		v.add("api.tls_cert", "give both --api-cert and --api-key, or neither", "a certificate needs its key, and a key its certificate")
+	}
+	if a.Listen != "" && v.listen("api.listen", a.Listen) && a.TLSCert == "" && a.TLSKey == "" && !isLoopback(a.Listen) {
+		v.add("api.listen", "give --api-cert and --api-key, or listen on 127.0.0.1", "%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)
+	}
+	for _, n := range a.Names {
+		if !validHost(n) {
+			v.add("api.names", "give a host name or an address, without port", "%q is not a valid host name", truncate(n))
+		}
+	}
+}
+
+// ports finds listeners that conflict.
+func (v *validator) ports(c Config) {
+	all := []struct{ key, addr string }{
+		{"cluster.bind", c.Cluster.Bind}, {"door.listen", c.Door.Listen}, {"api.listen", c.API.Listen}, {"door.redirect", c.Door.Redirect},
+	}
+	for i, a := range all {
+		for _, b := range all[:i] {
+			if portsConflict(a.addr, b.addr) {
+				v.add(a.key, "give one of the two another port", "%s is already used by %s", a.addr, b.key)
+			}
+		}
+	}
+}
+
+func (v *validator) engines(c Config) {
+	if len(c.Engines) > 1 && slices.Contains(c.Engines, NoEngine) {
+		v.add("engines", "give either none or engines", "%q cannot be combined with engines", NoEngine)
+	}
+	if slices.Contains(c.Engines, "") {
+		v.add("engines", "give a URL such as http://127.0.0.1:3838", "the URL of an engine is empty")
+	}
+	library, isLibrary := c.DocumentsLibrary()
+	switch {
+	case c.HasBuiltin() && c.Engine.Documents == "":
+		v.add("engine.documents", "give --documents DIR", "the built-in engine needs a directory of CSV files")
+	case isLibrary && !peer.ValidName(library):
+		v.add("engine.documents", "write library:NAME, such as library:documents", "%q does not name a library", truncate(c.Engine.Documents))
+	case !c.HasBuiltin() && c.Engine.Documents != "":
+		v.add("engine.documents", "give --engine builtin too, or leave the directory out", "only the built-in engine reads documents")
+	}
+	if h := c.Engine.Health; h != "tcp" && (!strings.HasPrefix(h, "/") || strings.ContainsAny(h, " #\t\r\n")) {
+		v.add("engine.health", "give a path such as /healthz, or tcp", "%q is not a path", truncate(h))
+	}
+}
+
+// programs only checks the form; the agent checks the rest when it starts.
+func (v *validator) programs(all []string) {
+	for _, p := range all {
+		name, command, _ := strings.Cut(p, "=")
+		path, _, _ := strings.Cut(strings.TrimLeft(command, " "), " ")
+		if !peer.ValidName(name) || !filepath.IsAbs(path) {
+			v.add("programs", "write NAME=/PATH ARGUMENT ..., such as nightly=/usr/local/bin/nightly --full", "%q is not a named program", truncate(p))
+		}
+	}
+}
+
+func (v *validator) library(l Library) {
+	if l.Dir != "" && !filepath.IsAbs(l.Dir) {
+		v.add("library.dir", "give the whole path, such as /srv/usher", "%q is a relative path", truncate(l.Dir))
+	}
+	for i, f := range l.Folders {
+		name, dir, _ := strings.Cut(f, "=")
+		if !peer.ValidName(name) || !filepath.IsAbs(dir) {
+			v.add("library.folders", "write NAME=/PATH, such as documents=/data/documents", "%q is not the folder of a library", truncate(f))
+		}
+		if slices.ContainsFunc(l.Folders[:i], func(o string) bool { return strings.HasPrefix(o, name+"=") || strings.HasSuffix(o, "="+dir) }) {
+			v.add("library.folders", "give each library one folder of its own", "%q names a library or a folder for the second time", truncate(f))
+		}
+	}
+}
+
+// LibraryFolders are the folders that are elsewhere, by library.
+func (c Config) LibraryFolders() map[string]string {
+	out := map[string]string{}
+	for _, f := range c.Library.Folders {
+		name, dir, _ := strings.Cut(f, "=")
+		out[name] = dir
+	}
+	return out
+}
+
+func isBuiltin(engine string) bool {
+	return engine == "builtin" || strings.HasSuffix(engine, "=builtin") && !strings.Contains(engine, "://")
+}
+
+func (v *validator) process(c Config) {
+	if _, err := logs.ParseLevel(c.Log.Level); err != nil {
+		v.add("log.level", "use debug, info, warn or error", "%q is not a log level", truncate(c.Log.Level))
+	}
+	if f := logs.Format(c.Log.Format); f != logs.JSON && f != logs.Console {
+		v.add("log.format", "use json or console", "%q is not a log format", truncate(c.Log.Format))
+	}
+	if c.Stop.Timeout < 0 || c.Stop.Timeout > time.Hour {
+		v.add("stop.timeout", "use 0s to 1h", "%s is out of range", c.Stop.Timeout)
+	}
+}
+
+// listen checks a host:port to listen on, and reports whether it is valid.
+func (v *validator) listen(key, addr string) bool {
+	host, port, err := net.SplitHostPort(addr)
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	switch {
+	case err != nil:
+		v.add(key, "write HOST:PORT, or :PORT for all addresses", "%q is not a valid address", truncate(addr))
+	case portErr != nil:
+		v.add(key, "use a port from 1 to 65535", "%q has no valid port", truncate(addr))
+	case host != "" && host != "localhost" && !validIP(host):
+		v.add(key, "listen on an address of this machine, or leave the host out for all of them", "%q is a name, not an address", truncate(host))
+	default:
+		return true
+	}
+	return false
+}
+
+// portsConflict reports whether two listeners need the same port of the same address.
+func portsConflict(a, b string) bool {
+	ah, ap, err := net.SplitHostPort(a)
+	if err != nil {
+		return false
+	}
+	bh, bp, err := net.SplitHostPort(b)
+	if err != nil || ap != bp || ap == "0" {
+		return false
+	}
+	return ah == bh || isWildcard(ah) || isWildcard(bh)
+}
+
+func isWildcard(host string) bool {
+	if host == "" {
+		return true
+	}
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.IsUnspecified()
+}
+
+// isLoopback reports whether a host:port can only be reached from this machine.
+func isLoopback(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return false
+	}
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.Unmap().IsLoopback()
+}
+
+func validIP(s string) bool {
+	_, err := netip.ParseAddr(s)
+	return err == nil
+}
+
+// validHost accepts an IP address or a host name (RFC 1123), in upper or lower case.
+func validHost(s string) bool {
+	if validIP(s) {
+		return true
+	}
+	if s == "" || len(s) > 253 {
+		return false
+	}
+	for label := range strings.SplitSeq(strings.ToLower(strings.TrimSuffix(s, ".")), ".") {
+		if !peer.ValidName(label) {
+			return false
+		}
+	}
+	return true
+}
+
+// validContact accepts host, host:port and [v6]:port.
+func validContact(s string) bool {
+	if validHost(s) {
+		return true
+	}
+	if strings.HasSuffix(s, "]") && strings.Contains(s, ":") { // an IPv6 address in brackets, without a port
+		s += ":" + DefaultClusterPort
+	}
+	host, port, err := net.SplitHostPort(s)
+	if err != nil || !validHost(host) {
+		return false
+	}
+	n, err := strconv.ParseUint(port, 10, 16)
+	return err == nil && n > 0
+}
+
+// truncate keeps a long value from filling the screen.
+func truncate(s string) string {
+	if len(s) > 80 {
+		return s[:77] + "..."
+	}
+	return s
+}

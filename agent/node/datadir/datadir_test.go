@@ -1,0 +1,73 @@
+package datadir
+
+import (
+	"flag"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "write the table into the manual anew")
+
+func TestOf(t *testing.T) {
+	for name, want := range map[string]string{
+		"raft": Raft, "raft.recovered": Recovered, "raft.rolled-back-20300102T030405": Raft + RolledBack + "*",
+		"state.cache": Cache, "state.cache.damaged": DamagedCache, ".state.cache-123": CacheTemp + "*",
+		"before-recovery-20300102T030405-2": BeforeRecovery + "*",
+		"raft.old":                          "", "raf": "", "notes.txt": "", "state.cache.": "", "admin.token.bak": "",
+	} {
+		if e, ours := Of(name); e.Name != want || ours != (want != "") {
+			t.Errorf("%s belongs to %q, want %q", name, e.Name, want)
+		}
+	}
+}
+
+func TestRemoveUnfinished(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"node.key", "node.key.tmp", ".state.cache-123", "state.cache", "notes.tmp"} {
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Mkdir(filepath.Join(dir, "raft.tmp"), 0o700); err != nil { // somebody's copy
+		t.Fatal(err)
+	}
+	if err := RemoveUnfinished(dir); err != nil {
+		t.Fatal(err)
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var left []string
+	for _, e := range entries {
+		left = append(left, e.Name())
+	}
+	if got := strings.Join(left, " "); got != "node.key notes.tmp raft.tmp state.cache" {
+		t.Errorf("left: %s", got)
+	}
+}
+
+// TestManual holds the manual's table to the list.
+func TestManual(t *testing.T) {
+	const page, begin, end = "../../../docs/install.md", "<!-- data directory: go test ./agent/node/datadir -update -->\n", "<!-- end -->"
+	b, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, rest, ok := strings.Cut(string(b), begin)
+	table, after, ended := strings.Cut(rest, end)
+	if !ok || !ended {
+		t.Fatalf("%s has no place for the table, from %s to %s", page, begin, end)
+	}
+	switch {
+	case table == Table():
+	case *update:
+		if err := os.WriteFile(page, []byte(before+begin+Table()+end+after), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	default:
+		t.Errorf("%s: the table is not that of the list: go test ./agent/node/datadir -update writes it", page)
+	}
+}

@@ -1,0 +1,50 @@
+package pki
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+)
+
+func TestCreateAsOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can create files for others")
+	}
+	const user = 12345
+	own, theirs, secret := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "key.pem")
+	if err := errors.Join(os.Chown(theirs, user, user), os.Chmod(theirs, 0o700), os.WriteFile(secret, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	err := CreateAsOwner(theirs)
+	if errors.Is(err, errors.ErrUnsupported) {
+		t.Skip("built with cgo")
+	}
+	t.Cleanup(func() { // root's own directory makes it root's again
+		if err := CreateAsOwner(own); err != nil {
+			t.Error(err)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	made := make(chan error) // by whichever thread
+	go func() { made <- os.Mkdir(filepath.Join(theirs, "raft"), 0o700) }()
+	if err := <-made; err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(filepath.Join(theirs, "raft"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if of := info.Sys().(*syscall.Stat_t); of.Uid != user || of.Gid != user {
+		t.Errorf("a new directory is of user %d, group %d", of.Uid, of.Gid)
+	}
+	if _, err := os.ReadFile(secret); err != nil {
+		t.Errorf("root's own file can no longer be read: %v", err)
+	}
+	if err := CreateAsOwner(filepath.Join(own, "absent")); err != nil {
+		t.Errorf("no directory: %v", err)
+	}
+}

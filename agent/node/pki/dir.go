@@ -1,0 +1,341 @@
+package pki
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// ErrNoIdentity means that a data directory contains no identity: no join has started, or it has
+// not finished.
+var ErrNoIdentity = errors.New("this data directory holds no node identity")
+
+// ErrHasIdentity means that a data directory already belongs to a node.
+var ErrHasIdentity = errors.New("this data directory belongs to a node already")
+
+// Dir gives access to the node files in a data directory. It keeps no file open. Writers must hold
+// the Lock; the methods are not safe for concurrent use.
+type Dir struct{ path string }
+
+// OpenDir opens a data directory. It creates a missing one with mode 0700, sets that mode on an
+// empty one, and returns a ModeError for one that other users can enter or in which they can read
+// a secret.
+func OpenDir(path string) (*Dir, error) {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if err := makeDir(path); err != nil {
+			return nil, fmt.Errorf("make data directory: %w", err)
+		}
+	case err != nil:
+		return nil, fmt.Errorf("open data directory: %w", err)
+	case !info.IsDir():
+		return nil, fmt.Errorf("open data directory: %s is not a directory", path)
+	case othersHaveAccess(info.Mode()):
+		if err := restrictEmptyDir(path, info.Mode()); err != nil {
+			return nil, fmt.Errorf("open data directory: %w", err)
+		}
+	}
+	d := &Dir{path}
+	for _, name := range []string{datadir.NodeKey, datadir.SealKey, datadir.Pending} {
+		info, err := os.Stat(d.file(name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("open data directory: %w", err)
+		}
+		if secretExposed(d.file(name), info.Mode()) {
+			return nil, fmt.Errorf("open data directory: %w", &ModeError{d.file(name), info.Mode().Perm(), 0o600})
+		}
+	}
+	return d, nil
+}
+
+func makeDir(path string) error {
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(path))
+}
+
+// restrictEmptyDir removes other users' access to an empty directory, which packages and container
+// volumes create. If there are files already, an operator must decide.
+func restrictEmptyDir(path string, mode fs.FileMode) error {
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return err
+	}
+	if len(entries) > 0 || os.Chmod(path, 0o700) != nil {
+		return &ModeError{path, mode.Perm(), 0o700}
+	}
+	return nil
+}
+
+// Path is the directory's path as it was given.
+func (d *Dir) Path() string { return d.path }
+
+func (d *Dir) file(name string) string { return filepath.Join(d.path, name) }
+
+// Load reads the identity. Without one it returns ErrNoIdentity; for a damaged or missing file,
+// or files that do not match, a FileError.
+func (d *Dir) Load() (Node, error) {
+	text, err := readFile(d.path, datadir.Certificate, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Node{}, ErrNoIdentity
+	}
+	if err != nil {
+		return Node{}, fmt.Errorf("load node certificate: %w", err)
+	}
+	chain, err := parsePEM(text, pemCert)
+	if err != nil {
+		return Node{}, fmt.Errorf("load node certificate: %w", &FileError{d.file(datadir.Certificate), err})
+	}
+	p, err := d.loadPending()
+	if err != nil {
+		return Node{}, err
+	}
+	roots, err := load(d, datadir.Authorities, false, func(text []byte) ([][]byte, error) { return parsePEM(text, pemCert) })
+	if err != nil {
+		return Node{}, err
+	}
+	n, err := p.Node(chain, roots)
+	if err != nil {
+		return Node{}, fmt.Errorf("load node files: %w", &FileError{d.file(datadir.Certificate), fmt.Errorf("it does not belong to the files beside it: %w", err)})
+	}
+	return n, nil
+}
+
+// loadPending reads ID and keys, which must all exist.
+func (d *Dir) loadPending() (Pending, error) {
+	id, err := load(d, datadir.NodeID, false, parseID)
+	if err != nil {
+		return Pending{}, err
+	}
+	key, err := load(d, datadir.NodeKey, true, parseNodeKey)
+	if err != nil {
+		return Pending{}, err
+	}
+	sealKey, err := load(d, datadir.SealKey, true, parseSealKey)
+	if err != nil {
+		return Pending{}, err
+	}
+	return Pending{ID: id, Key: key, SealKey: sealKey}, nil
+}
+
+// Save writes the identity. It writes the certificate last, and first removes an old one that does
+// not match the new files: an interrupted save leaves no identity or the old one, never a mixture.
+func (d *Dir) Save(n Node) error {
+	if _, err := n.check(); err != nil {
+		return fmt.Errorf("save node files: %w", err)
+	}
+	key, err := pemPrivate(n.Key)
+	if err != nil {
+		return fmt.Errorf("save node files: %w", err)
+	}
+	sealKey, err := pemPrivate(n.SealKey.key())
+	if err != nil {
+		return fmt.Errorf("save node files: %w", err)
+	}
+	var roots [][]byte
+	for _, r := range n.Roots {
+		roots = append(roots, r.Raw)
+	}
+	if err := d.removeStaleCertificate(n); err != nil {
+		return fmt.Errorf("save node files: %w", err)
+	}
+	for _, f := range []struct {
+		name    string
+		content []byte
+	}{
+		{datadir.NodeID, idText(n.Identity.ID)}, {datadir.NodeKey, key}, {datadir.SealKey, sealKey},
+		{datadir.Authorities, pemCerts(roots)}, {datadir.Certificate, pemCerts(n.Chain)},
+	} {
+		if err := d.replace(f.name, f.content); err != nil {
+			return fmt.Errorf("save node files: %w", err)
+		}
+	}
+	if err := removeFile(d.path, datadir.Pending); err != nil {
+		return fmt.Errorf("save node files: %w", err)
+	}
+	return nil
+}
+
+// removeStaleCertificate removes the current certificate unless it matches the other files of n.
+func (d *Dir) removeStaleCertificate(n Node) error {
+	text, err := readFile(d.path, datadir.Certificate, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		var chain [][]byte
+		if chain, err = parsePEM(text, pemCert); err == nil {
+			old := n
+			old.Chain = chain
+			_, err = old.check()
+		}
+	}
+	if err == nil {
+		return nil
+	}
+	return removeFile(d.path, datadir.Certificate)
+}
+
+// replace writes a file unless it already has that content and the right mode.
+func (d *Dir) replace(name string, content []byte) error {
+	if old, err := readFile(d.path, name, true); err == nil && bytes.Equal(old, content) {
+		return nil
+	}
+	return writeFile(d.path, name, content)
+}
+
+// Purge removes the node files and nothing else. It removes the certificate first, so that even an
+// interrupted purge removes the identity.
+func (d *Dir) Purge() error {
+	for _, name := range []string{datadir.Certificate, datadir.Pending, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.NodeID} {
+		if err := errors.Join(removeFile(d.path, name), removeFile(d.path, name+tempSuffix)); err != nil {
+			return fmt.Errorf("purge node files: %w", err)
+		}
+	}
+	return nil
+}
+
+// load reads and parses a file that must exist.
+func load[T any](d *Dir, name string, secret bool, parse func([]byte) (T, error)) (T, error) {
+	var v T
+	text, err := readFile(d.path, name, secret)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = missingFileError(d.file(name))
+	}
+	if err != nil {
+		return v, fmt.Errorf("load node files: %w", err)
+	}
+	if v, err = parse(text); err != nil {
+		return v, fmt.Errorf("load node files: %w", &FileError{d.file(name), err})
+	}
+	return v, nil
+}
+
+func idText(id peer.ID) []byte { return []byte(string(id) + "\n") }
+
+func parseID(text []byte) (peer.ID, error) {
+	id := peer.ID(strings.TrimSpace(string(text)))
+	if !id.Valid() {
+		return "", fmt.Errorf("%.40q is not a node ID", id)
+	}
+	return id, nil
+}
+
+// pendingFile is join.pending.
+type pendingFile struct {
+	Version int       `json:"version"`
+	TokenID string    `json:"token_id"`
+	Since   time.Time `json:"since"`
+}
+
+// Prepare creates the node's ID and keys, or loads those of an earlier attempt, so that every
+// attempt sends the same request and uses the token only once, however often an answer is lost.
+// tokenID is the join token that will be used, "" for a new cluster. Everything is on disk when
+// Prepare returns. If there is an identity, it returns ErrHasIdentity.
+func (d *Dir) Prepare(tokenID string, now time.Time) (Pending, error) {
+	_, err := readFile(d.path, datadir.Certificate, false)
+	if err == nil {
+		return Pending{}, fmt.Errorf("prepare identity in %s: %w", d.path, ErrHasIdentity)
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return Pending{}, fmt.Errorf("prepare identity: %w", err)
+	}
+	p := Pending{TokenID: tokenID, Since: now}
+	if p.ID, err = loadOrCreate(d, datadir.NodeID, parseID, generateID); err != nil {
+		return Pending{}, err
+	}
+	if p.Key, err = loadOrCreate(d, datadir.NodeKey, parseNodeKey, generateKey); err != nil {
+		return Pending{}, err
+	}
+	if p.SealKey, err = loadOrCreate(d, datadir.SealKey, parseSealKey, generateSealKey); err != nil {
+		return Pending{}, err
+	}
+	if tokenID == "" {
+		return p, nil
+	}
+	return d.savePending(p)
+}
+
+// savePending writes join.pending, and keeps the time of the first attempt.
+func (d *Dir) savePending(p Pending) (Pending, error) {
+	var old pendingFile
+	text, err := readFile(d.path, datadir.Pending, true)
+	if err == nil {
+		if err := json.Unmarshal(text, &old); err != nil {
+			return Pending{}, fmt.Errorf("prepare identity: %w", &FileError{d.file(datadir.Pending), err})
+		}
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return Pending{}, fmt.Errorf("prepare identity: %w", err)
+	}
+	if old.TokenID == p.TokenID {
+		p.Since = old.Since
+		return p, nil
+	}
+	text, err = json.Marshal(pendingFile{Version: 1, TokenID: p.TokenID, Since: p.Since.UTC()})
+	if err != nil {
+		return Pending{}, fmt.Errorf("prepare identity: %w", err)
+	}
+	if err := writeFile(d.path, datadir.Pending, append(text, '\n')); err != nil {
+		return Pending{}, fmt.Errorf("prepare identity: %w", err)
+	}
+	return p, nil
+}
+
+// loadOrCreate reads a file, or creates it with a generated value.
+func loadOrCreate[T any](d *Dir, name string, parse func([]byte) (T, error), draw func() ([]byte, error)) (T, error) {
+	var zero T
+	text, err := readFile(d.path, name, name != datadir.NodeID)
+	if errors.Is(err, fs.ErrNotExist) {
+		if text, err = draw(); err == nil {
+			err = writeFile(d.path, name, text)
+		}
+	}
+	if err != nil {
+		return zero, fmt.Errorf("prepare identity: %w", err)
+	}
+	v, err := parse(text)
+	if err != nil {
+		return zero, fmt.Errorf("prepare identity: %w", &FileError{d.file(name), err})
+	}
+	return v, nil
+}
+
+func generateID() ([]byte, error) {
+	id, err := peer.NewID(rand.Reader)
+	return idText(id), err
+}
+
+func generateKey() ([]byte, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, fmt.Errorf("draw node key: %w", err)
+	}
+	return pemPrivate(crypto.Signer(key))
+}
+
+func generateSealKey() ([]byte, error) {
+	key, err := NewSealKey(rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	return pemPrivate(key.key())
+}

@@ -1,0 +1,321 @@
+package pki
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// dialServer opens a join connection without any of the checks.
+func (l *joinTest) dialServer() *tls.Conn {
+	l.t.Helper()
+	raw, err := l.joiner.DialContext(l.ctx, "tcp", "10.0.0.1:"+transport.DefaultPort)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(transport.ProtoJoin)}})
+}
+
+func TestServerSaysNothingToGarbage(t *testing.T) {
+	for name, garbage := range map[string]string{
+		"HTTP":          "GET / HTTP/1.1\r\n\r\n",
+		"huge":          "\xff\xff\xff\xff{}",
+		"no JSON":       "\x00\x00\x00\x02hi",
+		"half a frame":  "\x00\x00\x00\x20{\"version\":",
+		"nothing":       "",
+		"other version": "\x00\x00\x00\x04null",
+	} {
+		t.Run(name, func(t *testing.T) {
+			testJoin(t, func(t *testing.T, l *joinTest) {
+				c := newCluster(t, testCluster, "paris")
+				c.serve(l.ctx, l.server, &l.wg)
+				conn := l.dialServer()
+				defer conn.Close()
+				start := time.Now()
+				if _, err := conn.Write([]byte(garbage)); err != nil {
+					t.Fatal(err)
+				}
+				got, _ := io.ReadAll(conn)
+				if len(got) > 0 || c.requests() > 0 {
+					t.Errorf("answered %q, admit was called %d times", got, c.requests())
+				}
+				if took := time.Since(start); took > joinReadTimeout {
+					t.Errorf("held on for %s", took)
+				}
+			})
+		})
+	}
+}
+
+func TestServerChecksTheFormFirst(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		c := newCluster(t, testCluster, "paris")
+		c.serve(l.ctx, l.server, &l.wg)
+		conn := l.dialServer()
+		defer conn.Close()
+		r := goldenRequest(t)
+		r.Name = "Not A Name"
+		if err := writeFrame(conn, r); err != nil {
+			t.Fatal(err)
+		}
+		var reply joinReply
+		if err := readFrame(conn, &reply); err != nil || reply.Error == nil || reply.Error.Code != JoinBadRequest {
+			t.Errorf("reply %v, %v", reply.Error, err)
+		}
+		if c.requests() > 0 {
+			t.Error("admit saw it")
+		}
+	})
+}
+
+func TestServerCutsContacts(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		c := newCluster(t, testCluster, "paris")
+		c.distort = func(a *JoinAnswer) {
+			for range 2000 {
+				a.Contacts = append(a.Contacts, "a-server-with-a-rather-long-name.example:14747")
+			}
+		}
+		c.serve(l.ctx, l.server, &l.wg)
+		if _, a, err := Join(l.ctx, l.config(c.token, "alpha")); err != nil || len(a.Contacts) != maxContacts {
+			t.Errorf("%d contacts, %v", len(a.Contacts), err)
+		}
+	})
+}
+
+// serveWith runs ServeJoins on the test's server with another admit.
+func (l *joinTest) serveWith(ctx context.Context, admit Admit) (net.Listener, <-chan error) {
+	l.t.Helper()
+	c := newCluster(l.t, testCluster, "paris")
+	raw, err := l.server.Listen(ctx, "tcp", ":"+transport.DefaultPort)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	l.wg.Go(func() {
+		done <- ServeJoins(ctx, tls.NewListener(raw, port(c.node.Chain, c.node, string(transport.ProtoJoin))), JoinHandler{Admit: admit, Removed: nobody}, zerolog.Nop())
+	})
+	return raw, done
+}
+
+func TestServerTakesSixteenAtOnce(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		var now, most, total atomic.Int32
+		l.serveWith(l.ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
+			most.Store(max(most.Load(), now.Add(1)))
+			defer now.Add(-1)
+			defer total.Add(1)
+			time.Sleep(time.Second)
+			return JoinAnswer{}, nil
+		})
+		var conns []*tls.Conn
+		for range 40 {
+			conn := l.dialServer()
+			conns = append(conns, conn)
+			l.wg.Go(func() {
+				if err := writeFrame(conn, goldenRequest(t)); err != nil {
+					t.Error(err)
+				}
+				var reply joinReply
+				if err := readFrame(conn, &reply); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(500 * time.Millisecond)
+		if now.Load() != 16 {
+			t.Errorf("%d at once", now.Load())
+		}
+		time.Sleep(10 * time.Second)
+		if most.Load() != 16 || total.Load() != 40 {
+			t.Errorf("at most %d at once, %d in all", most.Load(), total.Load())
+		}
+		for _, conn := range conns {
+			_ = conn.Close()
+		}
+	})
+}
+
+func TestServerBoundsAdmit(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		l.serveWith(l.ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
+			<-ctx.Done()
+			return JoinAnswer{}, &JoinError{Code: JoinNoQuorum, Message: "no leader in time"}
+		})
+		conn := l.dialServer()
+		defer conn.Close()
+		start := time.Now()
+		if err := writeFrame(conn, goldenRequest(t)); err != nil {
+			t.Fatal(err)
+		}
+		var reply joinReply
+		if err := readFrame(conn, &reply); err != nil || reply.Error == nil || reply.Error.Code != JoinNoQuorum {
+			t.Errorf("reply %v, %v", reply.Error, err)
+		}
+		if took := time.Since(start); took != joinAnswerTimeout {
+			t.Errorf("took %s", took)
+		}
+	})
+}
+
+// Stopping ends idle connections and running admissions at once, and leaves nothing behind.
+func TestServerStops(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		ctx, stop := context.WithCancel(l.ctx)
+		_, done := l.serveWith(ctx, func(ctx context.Context, _ JoinRequest, _ net.Addr) (JoinAnswer, *JoinError) {
+			<-ctx.Done()
+			return JoinAnswer{}, &JoinError{Code: JoinInternal}
+		})
+		idle, busy := l.dialServer(), l.dialServer()
+		defer idle.Close()
+		defer busy.Close()
+		if err := errors.Join(idle.Handshake(), writeFrame(busy, goldenRequest(t))); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		start := time.Now()
+		stop()
+		if err := <-done; err != nil {
+			t.Errorf("stopped with %v", err)
+		}
+		if took := time.Since(start); took > 0 {
+			t.Errorf("took %s", took)
+		}
+	})
+}
+
+// A failing listener ends open connections, too.
+func TestServerReportsItsListener(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		ln, done := l.serveWith(l.ctx, nil)
+		idle := l.dialServer()
+		defer idle.Close()
+		if err := idle.Handshake(); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		if err := ln.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-done; !errors.Is(err, net.ErrClosed) {
+			t.Errorf("returned %v", err)
+		}
+		if took := time.Since(start); took > 0 {
+			t.Errorf("took %s", took)
+		}
+	})
+}
+
+// Unauthenticated input is logged at debug level only, and the secret never.
+func TestServerLogs(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		var out bytes.Buffer
+		c := newCluster(t, testCluster, "paris")
+		c.refuse = []*JoinError{{Code: JoinExpired, Message: "expired"}}
+		r := goldenRequest(t)
+		r.Time = time.Now()
+		s := joinServer{handler: c.joinHandler(), log: zerolog.New(&out)}
+		ask := func(r JoinRequest) {
+			here, there := net.Pipe()
+			l.wg.Go(func() { s.serve(l.ctx, there) })
+			_ = writeFrame(here, r)
+			_, _ = io.Copy(io.Discard, here)
+			_ = here.Close()
+			synctest.Wait()
+		}
+		ask(r)
+		r.Name = "\x1b[31mred"
+		ask(r)
+		golden(t, "server.golden.log", out.Bytes())
+	})
+}
+
+type slowCloser struct{ closed time.Time }
+
+func (c *slowCloser) Close() error {
+	time.Sleep(time.Second)
+	c.closed = time.Now()
+	return nil
+}
+
+func TestCloseOnDoneIsWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		late, never := &slowCloser{}, &slowCloser{}
+		closeOnDone(ctx, never)()
+		release := closeOnDone(ctx, late)
+		cancel()
+		release()
+		if late.closed.IsZero() || !never.closed.IsZero() {
+			t.Errorf("closed %v and %v", late.closed, never.closed)
+		}
+	})
+}
+
+func TestAskRemoved(t *testing.T) {
+	testJoin(t, func(t *testing.T, l *joinTest) {
+		c := newCluster(t, testCluster, "paris")
+		raw, err := l.server.Listen(l.ctx, "tcp", ":"+transport.DefaultPort)
+		if err != nil {
+			t.Fatal(err)
+		}
+		gone := peer.ID("gggggggggggggggg")
+		handler := JoinHandler{Admit: c.admit, Removed: func(id peer.ID) bool { return id == gone }}
+		l.wg.Go(func() {
+			ln := tls.NewListener(raw, port(c.node.Chain, c.node, string(transport.ProtoJoin)))
+			if err := ServeJoins(l.ctx, ln, handler, zerolog.Nop()); err != nil {
+				t.Errorf("serve joins: %v", err)
+			}
+		})
+		for id, want := range map[peer.ID]bool{gone: true, "aaaaaaaaaaaaaaaa": false} {
+			conn := l.dialServer()
+			if got, err := AskRemoved(l.ctx, conn, id); err != nil || got != want {
+				t.Errorf("node %s removed: %v, %v; want %v", id, got, err, want)
+			}
+			conn.Close()
+		}
+		conn := l.dialServer()
+		defer conn.Close()
+		if _, err := AskRemoved(l.ctx, conn, "no ID at all"); err == nil {
+			t.Error("a malformed question was answered")
+		}
+	})
+}
+
+// What answers may be anything.
+func TestAskRemovedNeedsAnAnswer(t *testing.T) {
+	for name, answer := range map[string]string{
+		"nothing":             "",
+		"garbage":             "\x00\x00\x00\x05hello",
+		"refusal":             "\x00\x00\x00\x2e" + `{"error":{"code":"upgrade"},"removed":true   }`,
+		"too long":            "\xff\xff\xff\xff",
+		"a list":              "\x00\x00\x00\x02[]",
+		"removed is a string": "\x00\x00\x00\x11" + `{"removed":"yes"}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			ours, theirs := net.Pipe()
+			defer ours.Close()
+			go func() {
+				var o firstFrame
+				_ = readFrame(theirs, &o)
+				_, _ = theirs.Write([]byte(answer))
+				theirs.Close()
+			}()
+			if removed, err := AskRemoved(t.Context(), ours, "aaaaaaaaaaaaaaaa"); err == nil || removed {
+				t.Errorf("removed %v, %v", removed, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,45 @@
+//go:build unix
+
+package pki
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// ChownToOwner changes the owner of root's files below a data directory to the directory's owner:
+// root may have written there for an agent that runs as another user. It does nothing for other
+// users than root, and nothing if the directory belongs to root or does not exist.
+func ChownToOwner(dir string) error {
+	info, err := os.Lstat(dir)
+	if err != nil || os.Geteuid() != 0 {
+		return nil //nolint:nilerr // the writer has reported it
+	}
+	owner, ok := info.Sys().(*syscall.Stat_t)
+	if !ok || owner.Uid == 0 {
+		return nil
+	}
+	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := e.Info()
+		if err != nil {
+			return err
+		}
+		if of, ok := info.Sys().(*syscall.Stat_t); ok && of.Uid == 0 {
+			return os.Lchown(path, int(owner.Uid), int(owner.Gid))
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("give files to the data directory's owner: %w", err)
+	}
+	return nil
+}
+
+// othersHaveAccess reports whether the mode gives anybody but the owner access.
+func othersHaveAccess(m fs.FileMode) bool { return m.Perm()&0o077 != 0 }

@@ -1,0 +1,138 @@
+package stats
+
+import (
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// The series of a day, in the order of columns.
+const (
+	sessions = iota
+	users
+	requests
+	failures
+	half
+	most
+	processor
+	memoryUsed
+	running
+	failed
+	nodesAlive
+	series
+)
+
+// unknown is a value that nobody knows.
+const unknown = api.Unknown
+
+// Values are those of one minute.
+type Values [series]int32
+
+// minutes is how many a day keeps.
+const minutes = 24 * 60
+
+// Day has the values of the last 24 hours, in 70 KB. It is safe for concurrent use.
+type Day struct {
+	mu    sync.Mutex
+	slots [minutes]slot
+}
+
+// slot belongs to one minute of each day.
+type slot struct {
+	minute int32 // since 1970
+	values Values
+}
+
+// Put stores the values of the minute in which t is.
+func (d *Day) Put(t time.Time, v Values) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	m := minuteOf(t)
+	d.slots[m%minutes] = slot{int32(m), v}
+}
+
+// Fill takes over the minutes of another node's day that this one lacks.
+func (d *Day) Fill(f api.Figures) {
+	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 { // of a node with a clock of its own
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	from := minuteOf(f.From)
+	for i := range min(len(f.Nodes), minutes) {
+		var v Values
+		for s, column := range columns(&f) {
+			if v[s] = unknown; i < len(*column) {
+				v[s] = int32((*column)[i])
+			}
+		}
+		m := from + int64(i)
+		if s := &d.slots[m%minutes]; v[nodesAlive] != unknown && int64(s.minute) < m {
+			*s = slot{int32(m), v}
+		}
+	}
+}
+
+// Figures are the values from since on, but no more than a day, up to the last minute that is known before now. With a step
+// of several minutes, what is counted is summed up; of the nodes the lowest number stands for the step, of all else the highest.
+func (d *Day) Figures(since, now time.Time, step time.Duration) api.Figures {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	end := minuteOf(now) // exclusive
+	for range 2 {        // the last minute is summed up a moment after its end
+		if int64(d.slots[(end-1)%minutes].minute) != end-1 {
+			end--
+		}
+	}
+	size := max(int64(step/time.Minute), 1)
+	first := max(minuteOf(since.Add(time.Minute-1)), end-minutes)
+	count := max(end-first, 0) / size
+	first = end - count*size
+	out := api.Figures{From: time.Unix(first*60, 0).UTC(), Step: api.Duration(time.Duration(size) * time.Minute)}
+	for _, column := range columns(&out) {
+		*column = make([]int, 0, count)
+	}
+	for ; first < end; first += size {
+		v := d.merged(first, size)
+		for s, column := range columns(&out) {
+			*column = append(*column, int(v[s]))
+		}
+	}
+	return out
+}
+
+// merged are the values of several minutes as one.
+func (d *Day) merged(first, size int64) Values {
+	var out Values
+	for s := range out {
+		out[s] = unknown
+	}
+	for m := first; m < first+size; m++ {
+		is := d.slots[m%minutes]
+		if int64(is.minute) != m {
+			continue
+		}
+		for s, v := range is.values {
+			switch {
+			case out[s] == unknown:
+				out[s] = v
+			case v == unknown:
+			case s == requests || s == failures || s == failed:
+				out[s] += v
+			case s == nodesAlive:
+				out[s] = min(out[s], v)
+			default:
+				out[s] = max(out[s], v)
+			}
+		}
+	}
+	return out
+}
+
+// columns are the series of f, in the order of Values.
+func columns(f *api.Figures) [series]*[]int {
+	return [series]*[]int{
+		&f.Sessions, &f.Users, &f.Requests, &f.Failures, &f.AnswerP50, &f.AnswerP95, &f.CPU, &f.Memory, &f.Running, &f.Failed, &f.Nodes,
+	}
+}

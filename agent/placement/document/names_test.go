@@ -1,0 +1,58 @@
+package document
+
+import (
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+)
+
+func TestKey(t *testing.T) {
+	for _, c := range []struct{ name, key string }{
+		{"Sales/Opp.qvw", "sales/opp.qvw"},
+		{`Sales\Opp.qvw`, "sales/opp.qvw"},
+		{`SALES\\OPP.QVW`, "sales/opp.qvw"},
+		{`Sales\/Opp.qvw`, "sales/opp.qvw"},
+		{"/Sales", "/sales"},
+		{"", ""},
+		{"Umsätze ÖSTERREICH.qvw", "umsätze österreich.qvw"},
+		{"ПРОДАЖИ", "продажи"},
+		{"Finance*?", "finance*?"},
+		{"\u212aelvin", "\u212aelvin"},     // the sign of Kelvin
+		{"\u0130stanbul", "\u0130stanbul"}, // the Turkish dotted I
+		{"A\xff\xc3", "a\xff\xc3"},         // no UTF-8
+		{"\ufffdA", "\ufffda"},             // the character for what was none
+	} {
+		if got := (Names{IgnoreCase: true}).Key(c.name); got != c.key {
+			t.Errorf("%q: key %q, want %q", c.name, got, c.key)
+		}
+		if got := (Names{}).Key(c.name); got != c.name {
+			t.Errorf("%q: key %q where case counts", c.name, got)
+		}
+	}
+}
+
+// FuzzFold: a key is its own key, and what stands before it stays.
+func FuzzFold(f *testing.F) {
+	for _, s := range []string{`Sales\\Opp.qvw`, "Ⱥ//ẞA", "A\xff\xc3/"} {
+		f.Add(s)
+	}
+	names := Names{IgnoreCase: true}
+	f.Fuzz(func(t *testing.T, name string) {
+		key := names.Key(name)
+		if again := names.Key(key); again != key {
+			t.Errorf("%q: key %q, and of that %q", name, key, again)
+		}
+		if got := string(names.Fold([]byte("Ab/"+name), 3)); got != "Ab/"+key {
+			t.Errorf("%q: %q behind something else, want %q", name, got, "Ab/"+key)
+		}
+	})
+}
+
+func TestFoldAllocatesNothing(t *testing.T) {
+	testtier.SkipUnderRace(t, "the race detector allocates")
+	name := []byte(`Finanzen\Übersicht 2026.qvw`)
+	b := make([]byte, 0, 64)
+	if n := testing.AllocsPerRun(100, func() { b = Names{IgnoreCase: true}.Fold(append(b[:0], name...), 0) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

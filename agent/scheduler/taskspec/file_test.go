@@ -1,0 +1,180 @@
+package taskspec_test
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/scheduler/run"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
+)
+
+// TestTaskFile checks that importing an export changes nothing.
+func TestTaskFile(t *testing.T) {
+	f := taskspec.File{Tasks: map[string]api.TaskSpec{
+		"a": {Document: "sales", Cron: "*/5 * * * *", Zone: "Europe/Berlin", Tag: "fast", Attempts: 1, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Hour), Overlap: "allow"},
+		"b": {Document: "yes", Every: api.Duration(90 * time.Second), Start: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
+	}}
+	text, err := f.YAML()
+	if err != nil {
+		t.Fatal(err)
+	}
+	again, err := taskspec.ParseFile(text)
+	if d := cmp.Diff(f, again); d != "" || err != nil {
+		t.Errorf("%v (-want +got):\n%s\n%s", err, d, text)
+	}
+	now := []api.Task{{Name: "a", TaskSpec: f.Tasks["a"]}, {Name: "b", TaskSpec: f.Tasks["b"]}, {Name: "c"}}
+	for _, c := range again.Changes(now, false) {
+		if c.Does != "keep" || c.Fields != "" {
+			t.Errorf("%+v", c)
+		}
+	}
+	if all := again.Changes(now, true); len(all) != 3 || all[2].Does != "remove" {
+		t.Errorf("%+v", all)
+	}
+}
+
+// TestTaskFileFormats checks that other ways to write the same values are no changes.
+func TestTaskFileFormats(t *testing.T) {
+	f, err := taskspec.ParseFile([]byte(`tasks: {a: {
+  http: {url: "https://example.com/", header: {Authorization: "Bearer ${secret:hook}"}},
+  triggers: [after up  succeeded, every 60m, continuous, "once 2030-01-31T06:00:00+01:00"], not_while: [0 22 * * sat for 360m],
+  start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := api.Task{Name: "a", TaskSpec: api.TaskSpec{
+		HTTP:     &api.HTTPCall{Method: "GET", URL: "https://example.com/", Header: map[string]string{"Authorization": "Bearer ${secret:hook}"}},
+		Triggers: []string{"after up succeeded", "every 1h", "continuous 1s", "once 2030-01-31T05:00:00Z"}, NotWhile: []string{"0 22 * * sat for 6h"},
+		Start: time.Date(2028, 12, 31, 23, 0, 0, 0, time.UTC), Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour),
+	}}
+	if all := f.Changes([]api.Task{now}, true); len(all) != 1 || all[0].Does != "keep" {
+		t.Errorf("%+v", all)
+	}
+}
+
+// TestTaskFileAsTyped checks that values that look like dates or numbers are kept, and that times
+// are in the task's zone.
+func TestTaskFileAsTyped(t *testing.T) {
+	f, err := taskspec.ParseFile([]byte(`tasks:
+  "2030":
+    http:
+      url: https://example.com/
+      header: {X-Api-Version: 2022-11-28, X-Build: 010, X-Rate: 1.10, X-On: yes, X-Flag: true}
+      body: 0x1F
+      status: [200, "204"]
+    zone: Europe/Berlin
+    start: 2030-01-31 06:00:00
+    every: 1h
+    priority: 08
+    labels: [2022-11-28, 1_000]
+  b:
+    document: 2022-11-28
+    start: 2030-01-31 06:00:00
+    tag: 007
+    every: 90m
+`))
+	want := map[string]api.TaskSpec{
+		"2030": {
+			HTTP: &api.HTTPCall{
+				Method: "GET", URL: "https://example.com/", Body: "0x1F", Status: []int{200, 204},
+				Header: map[string]string{"X-Api-Version": "2022-11-28", "X-Build": "010", "X-Rate": "1.10", "X-On": "yes", "X-Flag": "true"},
+			},
+			Zone: "Europe/Berlin", Start: time.Date(2030, 1, 31, 5, 0, 0, 0, time.UTC), Every: api.Duration(time.Hour), Priority: 8, Labels: []string{"2022-11-28", "1_000"},
+		},
+		"b": {Document: "2022-11-28", Start: time.Date(2030, 1, 31, 6, 0, 0, 0, time.UTC), Tag: "007", Every: api.Duration(90 * time.Minute)},
+	}
+	for name, spec := range want {
+		want[name] = taskspec.WithDefaults(spec)
+	}
+	if diff := cmp.Diff(want, f.Tasks); diff != "" || err != nil {
+		t.Errorf("%v (-want +got):\n%s", err, diff)
+	}
+}
+
+// TestTaskFileHasEachField checks that the reader knows every type that a task has.
+func TestTaskFileHasEachField(t *testing.T) {
+	all := api.TaskSpec{
+		Document: "d", Engine: "e", Program: "p", Tag: "t", Cron: "* * * * *", Every: 1, Triggers: []string{"x"}, Zone: "UTC", Start: time.Unix(1e9, 0).UTC(), NotWhile: []string{"x"},
+		Attempts: 1, Timeout: 2, CatchUp: 3, Overlap: "allow", Missed: "skip", Spread: "in-turn", Priority: 4, Labels: []string{"x"}, Writes: []string{"l/p"},
+		HTTP: &api.HTTPCall{Method: "PUT", URL: "u", Header: map[string]string{"a": "b"}, Body: "b", Status: []int{1}},
+	}
+	for v, value := range reflect.ValueOf(all).Fields() {
+		if value.IsZero() {
+			t.Errorf("%s is not tried here", v.Name)
+		}
+	}
+	text, err := taskspec.File{Tasks: map[string]api.TaskSpec{"a": all}}.YAML()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := taskspec.ParseFile(text)
+	if diff := cmp.Diff(all, got.Tasks["a"]); diff != "" || err != nil {
+		t.Errorf("%v (-want +got):\n%s", err, diff)
+	}
+}
+
+func TestTaskFileErrors(t *testing.T) {
+	for text, want := range map[string]string{
+		"":                                    "the file is empty",
+		"settings: {}":                        "below the key tasks",
+		"tasks: {}\nx: {}":                    "below the key tasks",
+		"tasks:":                              "below the key tasks",
+		"tasks: [1]":                          "line 1: keys and values are expected here",
+		"tasks: {a: {document: d, crom: x}}":  `line 1: tasks.a: "crom" is not known`,
+		"tasks: {a: {cron: x}}":               "line 1: task a does nothing",
+		"tasks: {a: {document: d, every: 5}}": `line 1: tasks.a.every: "5" is not a duration such as 90s or 1h30m`,
+		"tasks: {a: 5}":                       "line 1: keys and values",
+		"tasks:\n  a:":                        "line 2: task a does nothing",
+		"tasks: {a: {document: d}, a: {}}":    "a is given in line 1 already",
+		"tasks: {a: {document: d, every: 1h}}\n---\ntasks: {b: {document: d}}": "line 2: a second document begins here",
+		"tasks: {a: {document: d, priority: 010}}":                             "010 is 10 to some programs and 8 to others",
+	} {
+		if _, err := taskspec.ParseFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+	if f, err := taskspec.ParseFile([]byte("tasks: {}")); err != nil || len(f.Tasks) != 0 {
+		t.Errorf("no tasks: %+v, %v", f, err)
+	}
+}
+
+// Tasks that a cluster would refuse are found before anything is changed.
+func TestMarkRefused(t *testing.T) {
+	hour := api.Duration(time.Hour)
+	now := []api.Task{{Name: "load", TaskSpec: taskspec.WithDefaults(api.TaskSpec{Document: "d", Every: hour})}, {Name: "old", TaskSpec: taskspec.WithDefaults(api.TaskSpec{Document: "d", Every: hour})}}
+	for text, want := range map[string]string{
+		"{a: {document: d, triggers: [after load]}}":                           "",
+		"{a: {document: d, triggers: [after b]}, b: {document: d, every: 1h}}": "",
+		"{a: {document: d}}":                         "a: give either a cron expression or an interval, or triggers",
+		"{a: {document: d, cron: '99 * * * *'}}":     `a: cron "99 * * * *": minute "99": "99" is outside 0-59`,
+		"{-a: {document: d, every: 1h}}":             `-a: task name "-a": begin with a letter`,
+		"{a: {http: {url: 'ftp://x'}, every: 1h}}":   `a: URL scheme "ftp"`,
+		"{a: {document: d, triggers: [after none]}}": "a: it waits for task none, which does not exist",
+		"{a: {document: d, triggers: [after old]}}":  "a: it waits for task old, which does not exist",
+		"{load: {document: d, triggers: [after a]}, a: {document: d, triggers: [after load any]}}": "load: the tasks would start each other for ever: ",
+		"{a: {document: d, triggers: [after a]}}":                                                  "a: the tasks would start each other for ever: a -> a",
+	} {
+		f, err := taskspec.ParseFile([]byte("tasks: " + text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := f.Tasks["load"]; !ok {
+			f.Tasks["load"] = now[0].TaskSpec
+		}
+		changes := f.Changes(now, true) // old goes
+		n, got := f.Refuse(changes, now, run.Validate), ""
+		for _, ch := range changes {
+			if ch.Does == "refuse" {
+				got += ch.Task + ": " + ch.Fields
+			}
+		}
+		if (n == 0) != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("%s: %d refused: %q, want %q", text, n, got, want)
+		}
+	}
+}

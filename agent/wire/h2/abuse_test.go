@@ -1,0 +1,124 @@
+package h2_test
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/ushercluster/usher/agent/wire/h2"
+)
+
+// What a client sends for a WebSocket that is refused is no request, however early it comes.
+func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
+	var seen atomic.Int32
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		if seen.Add(1); r.URL.Path == "/slow" {
+			time.Sleep(5 * time.Second)
+		}
+		w.Header().Set("X-Seen", r.URL.Path)
+		w.WriteHeader(http.StatusForbidden)
+	}
+	for path, delay := range map[string]time.Duration{"/quick": 0, "/slow": 0, "/late": time.Second} {
+		with(t, handler, func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return delay } }, func(u *user) {
+			seen.Store(0)
+			fields := u.encode(":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: "+path, "sec-websocket-version: 13")
+			u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields, EndHeaders: true}))
+			u.must(u.frames.WriteData(1, false, []byte("GET /smuggled HTTP/1.1\r\nHost: b\r\n\r\n")))
+			time.Sleep(6 * time.Second) // less than a Conn rests
+			if a := u.answer(1); a.field(":status") != "403" {
+				t.Errorf("%s: %+v", path, a)
+			}
+			u.head(3, true, ":method: GET", ":scheme: https", ":authority: a", ":path: /next")
+			time.Sleep(delay)
+			if a := u.answer(3); len(a.heads) == 0 || a.field("x-seen") != "/next" || seen.Load() != 2 {
+				t.Errorf("%s: the next request got %+v, %d requests were served", path, a, seen.Load())
+			}
+		})
+	}
+}
+
+// Who makes us take a request back has taken it back (CVE-2025-8671).
+func TestForcedResetsCount(t *testing.T) {
+	for name, force := range map[string]func(*user) error{
+		"window by nothing":  func(u *user) error { return u.frames.WriteRawFrame(http2.FrameWindowUpdate, 0, 1, make([]byte, 4)) },
+		"window too large":   func(u *user) error { return u.frames.WriteWindowUpdate(1, 1<<31-1) },
+		"priority of itself": func(u *user) error { return u.frames.WritePriority(1, http2.PriorityParam{StreamDep: 1}) },
+		"data behind an end": func(u *user) error { return u.frames.WriteData(1, false, []byte("a")) },
+	} {
+		taken := 0
+		withPausing(t, func(c *h2.Config) { c.TakenBack = func(net.Conn) { taken++ } }, func(u *user, engine *pausing) {
+			u.head(1, true)
+			synctest.Wait()
+			u.must(force(u))
+			if a := u.answer(1); !a.isReset || taken != 1 || len(engine.gone) != 1 {
+				t.Errorf("%s: %+v, %d were told of", name, a, taken)
+			}
+		})
+	}
+}
+
+// A request that ends its Conn leaves nothing behind that costs memory.
+func TestLastRequestOfAConnEndsAtOnce(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		for i := range uint32(300) {
+			u.head(2*i+1, true, ":method: GET", ":scheme: https", ":authority: a", ":path: /a#b")
+			synctest.Wait()
+		}
+		if a := u.answer(599); a.field(":status") != "400" || u.behind.Open() > 1 {
+			t.Errorf("%+v, %d connections in memory are left", a, u.behind.Open())
+		}
+	})
+}
+
+// Who takes nothing holds up nobody but himself: not the look at others, nor the good-bye to them.
+func TestStuckClient(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		far, near := net.Pipe()
+		defer near.Close()
+		u.server.Serve(far)
+		_, _ = io.WriteString(near, http2.ClientPreface)
+		other := http2.NewFramer(near, near)
+		for range 2 { // ours, and what greets us
+			if _, err := other.ReadFrame(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		u.must(other.WriteSettings())
+		if _, err := other.ReadFrame(); err != nil { // from here on it reads nothing
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		began := time.Now()
+		u.server.GoAway()
+		if d := time.Since(began); d > 0 {
+			t.Errorf("the good-bye took %v", d)
+		}
+		time.Sleep(3 * time.Second)
+		if synctest.Wait(); len(u.goAways) != 2 {
+			t.Errorf("the other client heard %d good-byes after 3 s", len(u.goAways))
+		}
+	})
+}
+
+// Windows that open byte by byte cost us a frame each.
+func TestDribble(t *testing.T) {
+	handler := func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 200<<10)) }
+	with(t, handler, nil, func(u *user) {
+		u.head(1, true)
+		synctest.Wait()
+		var err error
+		for n := 0; n < 10_000 && err == nil; n++ {
+			err = u.frames.WriteWindowUpdate(0, 1)
+			synctest.Wait() // for the byte: windows that come faster than we write add up, and do no harm
+		}
+		if u.endedBy() != int(http2.ErrCodeEnhanceYourCalm) {
+			t.Errorf("ended by %d, %v", u.endedBy(), err)
+		}
+	})
+}

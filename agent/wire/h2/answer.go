@@ -1,0 +1,301 @@
+package h2
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+// answer reads what is written to a Conn, and makes frames of it.
+type answer struct {
+	stage    answerStage
+	stream   uint32
+	bodiless bool // the request was a HEAD
+	connect  bool
+	head     http1.Response
+	body     http1.Body
+	chunked  bool   // its end is known only behind it
+	call     bool   // it is one of gRPC
+	rest     []byte // what came and makes no sense yet without what follows
+	out      []byte // frames that were not written yet
+	data     int    // bytes of bodies in them
+}
+
+type answerStage uint8
+
+const (
+	inHead answerStage = iota
+	inBody
+	inTunnel // behind the head of a WebSocket bytes go as they are
+	complete
+)
+
+// Sizes of the buffer for frames.
+const (
+	gather  = 32 << 10 // then it is written
+	maxKept = 64 << 10 // and kept, if it did not grow beyond that
+)
+
+var limits = http1.Limits{Head: 1<<16 - 1, Fields: 1 << 10, Trailer: 1<<16 - 1}
+
+func (a *answer) begin(stream uint32, bodiless, connect bool) {
+	a.stage, a.stream, a.bodiless, a.connect, a.rest, a.out, a.data = inHead, stream, bodiless, connect, a.rest[:0], a.out[:0], 0
+	a.call = false
+	a.head.Reset()
+	if cap(a.out) > maxKept {
+		a.out = nil
+	}
+}
+
+// Write implements net.Conn: it takes an answer as HTTP/1.1 has it.
+func (x *Conn) Write(p []byte) (int, error) {
+	a, n := &x.answer, len(p)
+	if len(a.rest) > 0 {
+		p = append(a.rest, p...)
+		a.rest = p[:0]
+	}
+	for len(p) > 0 {
+		used, err := x.translate(p)
+		if err != nil {
+			return 0, err
+		}
+		if used == 0 {
+			break
+		}
+		p = p[used:]
+	}
+	a.rest = append(a.rest[:0], p...)
+	return n, x.flush()
+}
+
+// translate makes frames of the next bytes and returns how many it took; 0 when it needs more.
+func (x *Conn) translate(p []byte) (int, error) {
+	a := &x.answer
+	switch a.stage {
+	case inHead:
+		n, err := a.head.Parse(p, limits)
+		if err != nil {
+			return 0, fmt.Errorf("answer in HTTP/1.1: %w", err)
+		}
+		if n == 0 {
+			return 0, nil
+		}
+		return n, x.writeHead()
+	case inBody:
+		skip, data, err := a.body.Next(p)
+		if err != nil {
+			return 0, fmt.Errorf("answer in HTTP/1.1: %w", err)
+		}
+		done := a.body.Done()
+		if err := x.writeData(p[skip:][:data], done && !a.chunked); err != nil {
+			return 0, err
+		}
+		if done {
+			if a.chunked {
+				x.writeTrailers(a.body.Trailer())
+			}
+			a.stage = complete
+		}
+		return skip + data, nil
+	case inTunnel:
+		return len(p), x.writeData(p, false)
+	}
+	if a.bodiless {
+		return len(p), nil // the page for a head that could not be read: its writer does not know the method
+	}
+	return 0, fmt.Errorf("%d bytes behind an answer", len(p))
+}
+
+// writeHead makes a frame of the head that was parsed.
+func (x *Conn) writeHead() error {
+	a := &x.answer
+	r, status := &a.head, a.head.Status
+	if over := x.c.s.cfg.OverHTTP1; over != nil && over(r) {
+		x.c.endStream(x, http11Required)
+		return errGone
+	}
+	framing := r.Framing(nil)
+	if a.bodiless {
+		framing = http1.Framing{}
+	}
+	if a.connect && status/100 == 2 {
+		status = 502 // the WebSocket was not opened, and any 2xx would say that it was (RFC 8441 5)
+	}
+	flags := byte(flagEndHeaders)
+	switch {
+	case a.connect && status == 101:
+		status, a.stage = 200, inTunnel
+		x.beginTunnel()
+	case status < 200:
+	case framing.Kind == http1.NoBody:
+		flags |= flagEndStream
+		a.stage = complete
+	default:
+		a.body.Start(framing, limits)
+		a.stage, a.chunked = inBody, framing.Kind == http1.Chunked
+		kind, _ := r.Get("content-type")
+		a.call = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc")) &&
+			!bytes.HasPrefix(kind, []byte("application/grpc-web")) // whose clients see no trailers
+	}
+	begin := len(a.out)
+	a.out = appendStatusField(append(appendHeader(a.out, 0, frameHeaders, flags, 0), noTable), status)
+	a.appendFields(&r.Fields)
+	x.frameHead(begin)
+	r.Reset()
+	return nil
+}
+
+func (x *Conn) beginTunnel() {
+	x.c.mu.Lock()
+	defer x.c.mu.Unlock()
+	x.tunnel = true
+	x.readable.Broadcast()
+}
+
+func (a *answer) appendFields(f *http1.Fields) {
+	for i := range f.Len() {
+		name := f.Name(i)
+		if f.HopByHop(i) || http1.EqualFold(name, "sec-websocket-accept") {
+			continue
+		}
+		a.out = appendField(a.out, name, f.Value(i))
+	}
+}
+
+// writeTrailers ends a chunked body.
+func (x *Conn) writeTrailers(f *http1.Fields) {
+	a := &x.answer
+	if f.Len() == 0 {
+		a.out = appendHeader(a.out, 0, frameData, flagEndStream, a.stream)
+		return
+	}
+	begin := len(a.out)
+	a.out = append(appendHeader(a.out, 0, frameHeaders, flagEndHeaders|flagEndStream, 0), noTable)
+	a.appendFields(f)
+	x.frameHead(begin)
+}
+
+// frameHead completes the header of the last frame in out, which is a head, and puts what is too long for one into others.
+func (x *Conn) frameHead(begin int) {
+	a := &x.answer
+	block := a.out[begin+headerLen:]
+	flags, stream := a.out[begin+4], a.stream
+	if len(block) <= maxFrame {
+		appendHeader(a.out[:begin], len(block), frameHeaders, flags, stream)
+		return
+	}
+	all := append([]byte(nil), block...)
+	a.out = append(appendHeader(a.out[:begin], maxFrame, frameHeaders, flags&^flagEndHeaders, stream), all[:maxFrame]...)
+	for all = all[maxFrame:]; len(all) > 0; {
+		n, flags := min(len(all), maxFrame), byte(0)
+		if n == len(all) {
+			flags = flagEndHeaders
+		}
+		a.out = append(appendHeader(a.out, n, frameContinuation, flags, stream), all[:n]...)
+		all = all[n:]
+	}
+}
+
+// writeData makes frames of a piece of the body, as the windows allow.
+func (x *Conn) writeData(p []byte, last bool) error {
+	a := &x.answer
+	for len(p) > 0 {
+		n, err := x.allow(len(p), len(a.out) > 0)
+		if err != nil {
+			return err
+		}
+		if n == 0 || len(a.out)+n > gather {
+			if err := x.flush(); err != nil {
+				return err
+			}
+		}
+		if n == 0 {
+			continue
+		}
+		flags := byte(0)
+		if last && n == len(p) {
+			flags = flagEndStream
+		}
+		a.out = append(appendHeader(a.out, n, frameData, flags, a.stream), p[:n]...)
+		a.data += n
+		p = p[n:]
+	}
+	return nil
+}
+
+// allow takes up to n bytes of the windows. It waits until they are open, unless something has to be written before: then it
+// returns 0.
+func (x *Conn) allow(n int, impatient bool) (int, error) {
+	c := x.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for {
+		if m := min(n, x.window, c.window, c.frame); m > 0 && !x.gone && !x.closed {
+			x.window -= m
+			c.window -= m
+			x.charged += m // Close gives back what is never written
+			return m, nil
+		}
+		switch {
+		case x.gone || x.closed || c.over:
+			return 0, errGone
+		case x.writeBy.Passed(c.s.cfg.Now):
+			x.stalled = true
+			return 0, os.ErrDeadlineExceeded
+		case impatient:
+			return 0, nil
+		}
+		c.room.Wait()
+	}
+}
+
+// flush writes the frames.
+func (x *Conn) flush() error {
+	a, c := &x.answer, x.c
+	if len(a.out) == 0 {
+		return nil
+	}
+	err := errGone
+	c.turn <- struct{}{}
+	if x.departs() { // asked now, so that nothing follows a reset
+		err = c.put(a.out)
+	}
+	<-c.turn
+	c.writeAsides()
+	a.out, a.data = a.out[:0], 0
+	return err
+}
+
+// departs notes that the frames go, and with the last ones that the answer has ended: the client may know before put returns. It
+// returns false when nobody wants them any more. The caller has the turn.
+func (x *Conn) departs() bool {
+	x.c.mu.Lock()
+	defer x.c.mu.Unlock()
+	if x.gone || x.closed || x.c.over {
+		return false
+	}
+	x.charged -= x.answer.data
+	x.call = x.answer.call
+	x.c.answered.Add(1)
+	if x.answer.stage == complete {
+		x.sent = true
+		x.settle()
+	}
+	return true
+}
+
+// endStream ends the stream of a Conn for a reason of ours.
+func (c *client) endStream(x *Conn, why code) {
+	c.mu.Lock()
+	stream, open := x.stream, x.stream != 0 && !x.gone
+	if open {
+		c.drop(stream)
+		c.remember(stream)
+	}
+	c.mu.Unlock()
+	if open {
+		c.aside(appendReset(nil, stream, why))
+	}
+}

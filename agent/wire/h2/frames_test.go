@@ -1,0 +1,116 @@
+package h2_test
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
+)
+
+// said is a connection whose client says that and ends. It keeps what the server says.
+type said struct {
+	net.Conn
+	in     *bytes.Reader
+	mu     sync.Mutex
+	out    bytes.Buffer
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (s *said) Read(p []byte) (int, error) { return s.in.Read(p) }
+
+func (s *said) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.out.Write(p)
+}
+
+func (s *said) Close() error {
+	s.once.Do(func() { close(s.closed) })
+	return nil
+}
+
+func (s *said) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (s *said) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (s *said) SetReadDeadline(time.Time) error  { return nil }
+func (s *said) SetWriteDeadline(time.Time) error { return nil }
+
+// framesOf makes frames of a fuzzer's bytes: kind, flags, stream and length come before what each holds.
+func framesOf(b []byte) []byte {
+	var out bytes.Buffer
+	_, _ = io.WriteString(&out, http2.ClientPreface)
+	w := http2.NewFramer(&out, nil)
+	for _ = w.WriteSettings(); len(b) >= 4; {
+		n := min(int(b[3]), len(b)-4)
+		_ = w.WriteRawFrame(http2.FrameType(b[0]%12), http2.Flags(b[1]), uint32(b[2]), b[4:][:n])
+		b = b[4+n:]
+	}
+	return out.Bytes()
+}
+
+// Whatever a client says, it gets whole frames in a good order, and nothing stays when it has gone.
+func FuzzFrames(f *testing.F) {
+	var block bytes.Buffer
+	fields := hpack.NewEncoder(&block)
+	head := func(all ...string) []byte {
+		block.Reset()
+		for i := 0; i < len(all); i += 2 {
+			_ = fields.WriteField(hpack.HeaderField{Name: all[i], Value: all[i+1]})
+		}
+		return bytes.Clone(block.Bytes())
+	}
+	frame := func(kind http2.FrameType, flags http2.Flags, stream byte, p []byte) []byte {
+		return append([]byte{byte(kind), byte(flags), stream, byte(len(p))}, p...)
+	}
+	get := head(":method", "GET", ":scheme", "https", ":authority", "a", ":path", "/")
+	post := head(":method", "POST", ":scheme", "https", ":authority", "a", ":path", "/", "content-length", "3")
+	talk := head(":method", "CONNECT", ":protocol", "websocket", ":scheme", "https", ":authority", "a", ":path", "/")
+	f.Add(bytes.Join([][]byte{frame(http2.FrameHeaders, 5, 1, get), frame(http2.FrameHeaders, 4, 3, post), frame(http2.FrameData, 1, 3, []byte("abc"))}, nil))
+	f.Add(bytes.Join([][]byte{frame(http2.FrameHeaders, 0, 1, post[:5]), frame(http2.FrameContinuation, 4, 1, post[5:]), frame(http2.FrameRSTStream, 0, 1, make([]byte, 4))}, nil))
+	f.Add(bytes.Join([][]byte{frame(http2.FrameHeaders, 4, 1, talk), frame(http2.FrameData, 0, 1, []byte("GET / HTTP/1.1\r\nHost: b\r\n\r\n")), frame(http2.FramePing, 0, 0, make([]byte, 8))}, nil))
+	f.Add(bytes.Join([][]byte{frame(http2.FrameSettings, 0, 0, []byte{0, 4, 0, 0, 0, 9}), frame(http2.FrameHeaders, 5, 1, get), frame(http2.FrameWindowUpdate, 0, 1, []byte{0, 0, 0, 9})}, nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var seen atomic.Int64
+		behind := serve.New(serve.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			seen.Add(1)
+			echo(w, r)
+		})), serve.Config{Buffers: http1.NewBuffers(http1.Limits{Head: maxHead})})
+		server := h2.New(h2.Config{MaxHead: maxHead, Start: func(x *h2.Conn) h2.Exchange { return behind.ServeConn(x) }})
+		c := &said{in: bytes.NewReader(framesOf(b)), closed: make(chan struct{})}
+		server.Serve(c)
+		<-c.closed // it has read all
+		server.Close()
+		server.Wait()
+		behind.Close()
+		behind.Wait()
+		heads := 0
+		for b := b; len(b) >= 4; b = b[4+min(int(b[3]), len(b)-4):] {
+			if http2.FrameType(b[0]%12) == http2.FrameHeaders {
+				heads++
+			}
+		}
+		if int(seen.Load()) > heads {
+			t.Errorf("%d heads became %d requests", heads, seen.Load())
+		}
+		heard := http2.NewFramer(nil, &c.out)
+		for {
+			if _, err := heard.ReadFrame(); errors.Is(err, io.EOF) {
+				return
+			} else if err != nil && !errors.As(err, new(http2.StreamError)) {
+				t.Fatalf("%v in what was answered", err)
+			}
+		}
+	})
+}

@@ -1,0 +1,611 @@
+package h2_test
+
+import (
+	"bytes"
+	"cmp"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+func TestRequests(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		u.head(1, true, "cookie: a=1", "cookie: b=2", "x-a: b")
+		a := u.answer(1)
+		if a.field(":status") != "200" || a.field("x-seen") != "GET app.example/" || a.field("x-cookie") != "a=1; b=2" || !a.ended {
+			t.Errorf("GET: %+v", a)
+		}
+		post := []string{":method: POST", ":scheme: https", ":authority: app.example", ":path: /up?x=1"}
+		u.head(3, false, append(post, "content-length: 5")...)
+		u.must(u.frames.WriteDataPadded(3, false, []byte("hel"), make([]byte, 9)))
+		u.must(u.frames.WriteData(3, true, []byte("lo")))
+		if a := u.answer(3); string(a.body) != "hello" || a.field("content-length") != "5" || a.field("x-seen") != "POST app.example/up?x=1" {
+			t.Errorf("with a length: %+v", a)
+		}
+		u.head(5, false, post...)
+		u.must(u.frames.WriteData(5, false, []byte("without ")))
+		u.must(u.frames.WriteData(5, false, []byte("length")))
+		u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 5, BlockFragment: u.encode("x-sum: 7"), EndStream: true, EndHeaders: true}))
+		if a := u.answer(5); string(a.body) != "without length" || a.field("x-trailer") != "7" {
+			t.Errorf("without a length: %+v", a)
+		}
+		u.head(7, false, append(post, "trailer: x-sum")...)
+		u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 7, BlockFragment: u.encode("x-sum: 7"), EndStream: true, EndHeaders: true}))
+		if a := u.answer(7); !a.ended || a.field(":status") != "200" {
+			t.Errorf("trailers alone: %+v", a)
+		}
+		u.head(9, true, ":method: HEAD", ":scheme: https", ":authority: app.example", ":path: /")
+		if a := u.answer(9); !a.ended || len(a.body) > 0 || a.field(":status") != "200" {
+			t.Errorf("HEAD: %+v", a)
+		}
+	})
+}
+
+// The mark of a body's end may come behind its last byte, when the next request is there already.
+func TestLateEnd(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 2")
+		u.must(u.frames.WriteData(1, false, []byte("ok")))
+		if a := u.answer(1); string(a.body) != "ok" || !a.ended {
+			t.Fatalf("%+v", a)
+		}
+		u.head(3, true)
+		if a := u.answer(3); !a.ended {
+			t.Fatalf("the next one: %+v", a)
+		}
+		u.must(u.frames.WriteData(1, true, nil))
+		u.head(5, true)
+		if a := u.answer(5); !a.ended || u.endedBy() >= 0 {
+			t.Errorf("after the end: %+v, %d", a, u.endedBy())
+		}
+	})
+}
+
+func TestAnswers(t *testing.T) {
+	long := strings.Repeat("v", 40<<10)
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/early":
+			w.Header().Set("Link", "</a>")
+			w.WriteHeader(http.StatusEarlyHints)
+			w.Header().Del("Link")
+		case "/pieces":
+			for range 3 {
+				_, _ = io.WriteString(w, "piece ")
+				_ = http.NewResponseController(w).Flush()
+			}
+			w.Header().Set(http.TrailerPrefix+"X-Sum", "3")
+		case "/long":
+			w.Header().Set("X-Long", long)
+		case "/control":
+			w.Header().Set("X-A", "a\x01b\tc")
+		case "/nothing":
+			w.WriteHeader(http.StatusNoContent)
+		case "/odd":
+			w.WriteHeader(299)
+		case "/cut":
+			_, _ = io.WriteString(w, "half")
+			_ = http.NewResponseController(w).Flush()
+			panic(http.ErrAbortHandler)
+		}
+	}
+	with(t, handler, nil, func(u *user) {
+		stream := uint32(1)
+		get := func(path string) answered {
+			defer func() { stream += 2 }()
+			u.head(stream, true, ":method: GET", ":scheme: https", ":authority: a", ":path: "+path)
+			return u.answer(stream)
+		}
+		if a := get("/early"); len(a.heads) != 2 || a.heads[0][0] != ":status: 103" || a.heads[0][1] != "link: </a>" || a.field(":status") != "200" {
+			t.Errorf("early hints: %+v", a)
+		}
+		if a := get("/pieces"); string(a.body) != "piece piece piece " || a.field("x-sum") != "3" || !a.ended {
+			t.Errorf("pieces: %+v", a)
+		}
+		if a := get("/long"); a.field("x-long") != long || !a.ended {
+			t.Errorf("long head: %d heads", len(a.heads))
+		}
+		if a := get("/control"); a.field("x-a") != "a b\tc" {
+			t.Errorf("control characters: %q", a.field("x-a"))
+		}
+		if a := get("/nothing"); a.field(":status") != "204" || !a.ended {
+			t.Errorf("204: %+v", a)
+		}
+		if a := get("/odd"); a.field(":status") != "299" {
+			t.Errorf("299: %+v", a)
+		}
+		if a := get("/cut"); string(a.body) != "half" || a.ended || a.reset != http2.ErrCodeInternal {
+			t.Errorf("cut short: %+v", a)
+		}
+		if a := get("/"); !a.ended || u.endedBy() >= 0 {
+			t.Errorf("afterwards: %+v", a)
+		}
+	})
+}
+
+// What is malformed ends its stream, and what breaks the connection's state ends that.
+func TestMalformed(t *testing.T) {
+	plain := []string{":method: GET", ":scheme: https", ":authority: a", ":path: /"}
+	for name, c := range map[string]struct {
+		fields []string
+		status string // of an answer, where http1 judges
+	}{
+		"line break in a value":  {append(plain[:4:4], "x-a: a\r\ntransfer-encoding: chunked"), ""},
+		"line break in a name":   {append(plain[:4:4], "x-a\r\nx-b: a"), ""},
+		"NUL":                    {append(plain[:4:4], "x-a: a\x00"), ""},
+		"outer space":            {append(plain[:4:4], "x-a:  a"), ""},
+		"upper case":             {append(plain[:4:4], "X-A: a"), ""},
+		"no token":               {append(plain[:4:4], "x a: a"), ""},
+		"connection":             {append(plain[:4:4], "connection: x-a"), ""},
+		"transfer coding":        {append(plain[:4:4], "transfer-encoding: chunked"), ""},
+		"upgrade":                {append(plain[:4:4], "upgrade: websocket"), ""},
+		"TE":                     {append(plain[:4:4], "te: gzip"), ""},
+		"another host":           {append(plain[:4:4], "host: b"), ""},
+		"two lengths":            {append(plain[:4:4], "content-length: 0", "content-length: 0"), ""},
+		"length without a body":  {append(plain[:4:4], "content-length: 2"), ""},
+		"signed length":          {append(plain[:4:4], "content-length: +0"), ""},
+		"space in a path":        {[]string{":method: GET", ":scheme: https", ":path: / HTTP/1.1\r\nx: /"}, ""},
+		"path without a slash":   {[]string{":method: GET", ":scheme: https", ":authority: a", ":path: a"}, ""},
+		"absolute path":          {[]string{":method: GET", ":scheme: https", ":authority: a", ":path: http://b/"}, ""},
+		"asterisk":               {[]string{":method: GET", ":scheme: https", ":authority: a", ":path: *"}, ""},
+		"space in a method":      {[]string{":method: GET /x", ":scheme: https", ":authority: a", ":path: /"}, ""},
+		"no path":                {plain[:3], ""},
+		"two paths":              {append(plain[:4:4], ":path: /b"), ""},
+		"unknown pseudo-field":   {append(plain[:4:4], ":x: /b"), ""},
+		"pseudo-field at last":   {append(plain[:3:3], "x-a: b", ":path: /"), ""},
+		"protocol without sense": {append(plain[:4:4], ":protocol: websocket"), ""},
+		"CONNECT":                {[]string{":method: CONNECT", ":scheme: https", ":authority: a", ":path: /"}, "405"},
+		"no host":                {[]string{":method: GET", ":scheme: https", ":path: /"}, "400"},
+		"host with a path":       {[]string{":method: GET", ":scheme: https", ":authority: a/b", ":path: /"}, "400"},
+		"fragment":               {[]string{":method: GET", ":scheme: https", ":authority: a", ":path: /a#b"}, "400"},
+		"long head":              {append(plain[:4:4], "x-a: "+strings.Repeat("a", maxHead-100), "x-b: "+strings.Repeat("a", 200)), "431"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			with(t, echo, nil, func(u *user) {
+				u.head(1, true, c.fields...)
+				a := u.answer(1)
+				if c.status == "" && (len(a.heads) > 0 || a.reset != http2.ErrCodeProtocol) || c.status != "" && (len(a.heads) == 0 || a.field(":status") != c.status) {
+					t.Errorf("%+v", a)
+				}
+				u.head(3, true)
+				if a := u.answer(3); !a.ended {
+					t.Errorf("the next request: %+v", a)
+				}
+			})
+		})
+	}
+}
+
+// An opened WebSocket passes bytes both ways, and ends in order.
+func TestWebSocket(t *testing.T) {
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet || r.Header.Get("Upgrade") != "websocket" || r.Header.Get("Sec-Websocket-Key") == "" {
+			t.Errorf("the request is %s with %v", r.Method, r.Header)
+		}
+		nc, rw, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer nc.Close()
+		_, _ = io.WriteString(nc, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: x\r\n\r\n")
+		b := make([]byte, 100)
+		for {
+			n, err := rw.Read(b)
+			if err != nil {
+				return
+			}
+			_, _ = nc.Write(bytes.ToUpper(b[:n]))
+		}
+	}
+	with(t, handler, nil, func(u *user) {
+		u.head(1, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /ws", "sec-websocket-version: 13")
+		if a := u.answer(1); len(a.heads) != 1 || a.field(":status") != "200" || a.field("sec-websocket-accept") != "" || a.ended {
+			t.Fatalf("%+v", a)
+		}
+		for _, s := range []string{"abc", "def"} {
+			u.must(u.frames.WriteData(1, false, []byte(s)))
+			synctest.Wait()
+		}
+		if a := u.answer(1); string(a.body) != "ABCDEF" || a.ended {
+			t.Errorf("%+v", a)
+		}
+		u.must(u.frames.WriteData(1, true, nil))
+		if a := u.answer(1); !a.ended || a.isReset {
+			t.Errorf("in the end: %+v", a)
+		}
+	})
+}
+
+// Who does not read gets no more than windows allow, and holds up nobody else.
+func TestWindows(t *testing.T) {
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/large" {
+			_, _ = w.Write(make([]byte, 200<<10))
+		}
+	}
+	with(t, handler, nil, func(u *user) {
+		u.head(1, true, ":method: GET", ":scheme: https", ":authority: a", ":path: /large")
+		if a := u.answer(1); len(a.body) != 1<<16-1 || a.ended {
+			t.Errorf("%d bytes came, the connection's window allows 65535", len(a.body))
+		}
+		u.head(3, true)
+		if a := u.answer(3); !a.ended {
+			t.Errorf("another request waits: %+v", a)
+		}
+		u.must(u.frames.WriteWindowUpdate(0, 200<<10))
+		if a := u.answer(1); len(a.body) != 200<<10 || !a.ended {
+			t.Errorf("%d bytes came, %v", len(a.body), a.ended)
+		}
+	})
+}
+
+// What nobody reads holds no more than windows allow; what is read opens them again.
+func TestUploads(t *testing.T) {
+	handler := func(_ http.ResponseWriter, r *http.Request) {
+		time.Sleep(time.Second)
+		_, _ = io.Copy(io.Discard, r.Body)
+	}
+	with(t, handler, nil, func(u *user) {
+		synctest.Wait()
+		begun := u.window(0)
+		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
+		piece := make([]byte, 16<<10)
+		const all = 256 << 10 / (16 << 10)
+		for range all {
+			u.must(u.frames.WriteData(1, false, piece))
+		}
+		if a := u.answer(1); a.isReset || u.window(1) > 0 || u.window(0) != begun {
+			t.Errorf("before anything was read: %+v, windows %d and %d", a, u.window(1), u.window(0))
+		}
+		time.Sleep(time.Second)
+		if u.answer(1); u.window(1) < 128<<10 || u.window(0) == begun {
+			t.Errorf("after it was read: windows %d and %d", u.window(1), u.window(0))
+		}
+		for range 4 * all {
+			u.must(u.frames.WriteData(1, false, piece))
+			synctest.Wait()
+		}
+		u.must(u.frames.WriteData(1, true, nil))
+		if a := u.answer(1); !a.ended || a.isReset {
+			t.Errorf("%+v", a)
+		}
+	})
+	withPausing(t, nil, func(u *user, _ *pausing) {
+		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
+		for range 256<<10/(16<<10) + 1 {
+			u.must(u.frames.WriteData(1, false, make([]byte, 16<<10)))
+		}
+		if a := u.answer(1); a.reset != http2.ErrCodeFlowControl {
+			t.Errorf("more than the window: %+v", a)
+		}
+	})
+}
+
+// A request that is taken back ends at once, and is told of; one that was answered is not.
+func TestTakenBack(t *testing.T) {
+	var taken atomic.Int32
+	withPausing(t, func(c *h2.Config) { c.TakenBack = func(net.Conn) { taken.Add(1) } }, func(u *user, engine *pausing) {
+		u.head(1, true)
+		synctest.Wait()
+		began := time.Now()
+		u.must(u.frames.WriteRSTStream(1, http2.ErrCodeCancel))
+		<-engine.gone
+		if synctest.Wait(); time.Since(began) != 0 || taken.Load() != 1 {
+			t.Errorf("it went on for %v, %d were told of", time.Since(began), taken.Load())
+		}
+		close(engine.let)
+		u.head(3, true)
+		if a := u.answer(3); !a.ended {
+			t.Errorf("%+v", a)
+		}
+		u.must(u.frames.WriteRSTStream(3, http2.ErrCodeCancel))
+		if u.answer(3); taken.Load() != 1 || u.endedBy() >= 0 {
+			t.Errorf("%d were told of", taken.Load())
+		}
+	})
+}
+
+// A request that has to wait costs nothing if it is taken back meanwhile.
+func TestDelay(t *testing.T) {
+	var seen atomic.Int32
+	handler := func(http.ResponseWriter, *http.Request) { seen.Add(1) }
+	with(t, handler, func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return time.Second } }, func(u *user) {
+		u.head(1, true)
+		u.head(3, true)
+		u.must(u.frames.WriteRSTStream(1, http2.ErrCodeCancel))
+		if synctest.Wait(); seen.Load() != 0 {
+			t.Errorf("%d did not wait", seen.Load())
+		}
+		time.Sleep(time.Second)
+		if a := u.answer(3); seen.Load() != 1 || !a.ended {
+			t.Errorf("%d were served: %+v", seen.Load(), a)
+		}
+	})
+}
+
+func TestTooManyStreams(t *testing.T) {
+	withPausing(t, nil, func(u *user, engine *pausing) {
+		for i := range uint32(100) {
+			u.head(2*i+1, true)
+		}
+		u.head(201, true)
+		if a := u.answer(201); a.reset != http2.ErrCodeRefusedStream {
+			t.Errorf("%+v", a)
+		}
+		close(engine.let)
+		u.answer(1)
+		u.head(203, true)
+		if a := u.answer(203); !a.ended {
+			t.Errorf("%+v", a)
+		}
+	})
+}
+
+// Who goes says so first. What is under way is finished, and what was sent meanwhile, too.
+func TestGoAway(t *testing.T) {
+	withPausing(t, nil, func(u *user, engine *pausing) {
+		u.head(1, true)
+		synctest.Wait()
+		u.server.GoAway()
+		u.head(3, true)
+		time.Sleep(3 * time.Second)
+		synctest.Wait()
+		if len(u.goAways) != 2 || u.goAways[0].LastStreamID != 1<<31-1 || u.goAways[1].LastStreamID != 3 {
+			t.Errorf("%+v", u.goAways)
+		}
+		u.head(5, true)
+		close(engine.let)
+		if a, b, c := u.answer(1), u.answer(3), u.answer(5); !a.ended || !b.ended || c.ended || c.isReset {
+			t.Errorf("%+v %+v %+v", a, b, c)
+		}
+		time.Sleep(2 * time.Second)
+		if u.endedBy() != 0 {
+			t.Error("the connection is still there")
+		}
+	})
+}
+
+// Who says nothing is asked. Who answers stays, until it asked for nothing for too long.
+func TestSilence(t *testing.T) {
+	for _, silent := range []bool{false, true} {
+		withPausing(t, nil, func(u *user, engine *pausing) {
+			u.silent = silent
+			u.head(1, true)
+			time.Sleep(5 * time.Minute)
+			if (u.endedBy() >= 0) != silent || u.pings == 0 {
+				t.Errorf("silent %v: ended %d, %d pings", silent, u.endedBy(), u.pings)
+			}
+			if silent {
+				return
+			}
+			close(engine.let)
+			u.answer(1)
+			time.Sleep(74 * time.Second)
+			if u.endedBy() >= 0 {
+				t.Error("it was ended too early")
+			}
+			time.Sleep(5 * time.Second)
+			if u.endedBy() != 0 {
+				t.Error("an idle connection stays")
+			}
+		})
+	}
+}
+
+// Frames that bring nothing have a budget.
+func TestFloods(t *testing.T) {
+	for name, send := range map[string]func(*user) error{
+		"pings":      func(u *user) error { return u.frames.WritePing(false, [8]byte{}) },
+		"settings":   func(u *user) error { return u.frames.WriteSettings() },
+		"priorities": func(u *user) error { return u.frames.WritePriority(1, http2.PriorityParam{}) },
+		"empty data": func(u *user) error { return u.frames.WriteData(1, false, nil) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPausing(t, nil, func(u *user, _ *pausing) {
+				u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
+				var err error
+				for n := 0; n < 10_000 && err == nil; n++ {
+					err = send(u)
+				}
+				if u.endedBy() != int(http2.ErrCodeEnhanceYourCalm) {
+					t.Errorf("ended by %d, %v", u.endedBy(), err)
+				}
+			})
+		})
+	}
+}
+
+// An answer that authenticates its connection cannot come by one that many requests share.
+func TestOverHTTP1(t *testing.T) {
+	handler := func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("WWW-Authenticate", "NTLM")
+		w.WriteHeader(http.StatusUnauthorized)
+	}
+	over := func(r *http1.Response) bool { return r.Status == http.StatusUnauthorized }
+	with(t, handler, func(c *h2.Config) { c.OverHTTP1 = over }, func(u *user) {
+		u.head(1, true)
+		if a := u.answer(1); len(a.heads) > 0 || a.reset != http2.ErrCodeHTTP11Required {
+			t.Errorf("%+v", a)
+		}
+	})
+}
+
+// What was to go to a client that did not want it any more takes nothing of the connection's window.
+func TestWindowOfWhatWasTakenBack(t *testing.T) {
+	handler := func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 200<<10)) }
+	with(t, handler, nil, func(u *user) {
+		synctest.Wait()
+		resume := u.pause()
+		u.head(1, true)
+		synctest.Wait() // the first frames are being written
+		u.must(u.frames.WriteRSTStream(1, http2.ErrCodeCancel))
+		synctest.Wait()
+		resume()
+		first := len(u.answer(1).body)
+		u.head(3, true)
+		if second := len(u.answer(3).body); first+second != 1<<16-1 {
+			t.Errorf("%d and %d bytes came, the window allows 65535 together", first, second)
+		}
+	})
+}
+
+// What is sent before a good-bye was heard is left alone, trailers too: the requests before it go on.
+func TestTrailersBehindGoAway(t *testing.T) {
+	withPausing(t, nil, func(u *user, engine *pausing) {
+		u.head(1, true)
+		synctest.Wait()
+		u.server.GoAway()
+		time.Sleep(2 * time.Second)
+		u.head(3, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
+		u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 3, BlockFragment: u.encode("x-sum: 7"), EndStream: true, EndHeaders: true}))
+		synctest.Wait()
+		close(engine.let)
+		if a := u.answer(1); !a.ended {
+			t.Errorf("%+v, ended by %d", a, u.endedBy())
+		}
+	})
+}
+
+// An answered request whose client never says that it has ended keeps no connection open.
+func TestIdleWithoutEnds(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 2")
+		u.must(u.frames.WriteData(1, false, []byte("ok")))
+		if a := u.answer(1); !a.ended {
+			t.Fatalf("%+v", a)
+		}
+		time.Sleep(80 * time.Second)
+		if u.endedBy() != 0 {
+			t.Error("the connection is still there")
+		}
+	})
+}
+
+// A call of gRPC that breaks off ends with a status after which clients repeat it. One of gRPC-Web is reset: browsers see no trailers.
+func TestCallBreaksOff(t *testing.T) {
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", cmp.Or(r.Header.Get("Content-Type"), "application/grpc"))
+		_, _ = io.WriteString(w, "message")
+		_ = http.NewResponseController(w).Flush()
+		panic(http.ErrAbortHandler)
+	}
+	with(t, handler, nil, func(u *user) {
+		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /Talk", "content-type: application/grpc+proto")
+		if a := u.answer(1); string(a.body) != "message" || !a.ended || a.field("grpc-status") != "14" || a.reset != http2.ErrCodeNo {
+			t.Errorf("%+v", a)
+		}
+		u.head(3, true)
+		if a := u.answer(3); a.field("grpc-status") != "14" {
+			t.Errorf("%+v", a)
+		}
+		u.head(5, true, ":method: POST", ":scheme: https", ":authority: a", ":path: /Talk", "content-type: application/grpc-web+proto")
+		if a := u.answer(5); a.ended || a.reset != http2.ErrCodeInternal {
+			t.Errorf("%+v", a)
+		}
+	})
+}
+
+// To a client every 2xx says that its WebSocket is open (RFC 8441 5): it would take the page for frames.
+func TestPageIsNoWebSocket(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		u.head(1, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /", "sec-websocket-version: 13")
+		if a := u.answer(1); a.field(":status") != "502" {
+			t.Errorf("%+v", a)
+		}
+	})
+}
+
+// Uploads that nobody reads leave the rest of the connection's window to others.
+func TestUploadBesideStalledOnes(t *testing.T) {
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/stalls" {
+			<-r.Context().Done()
+			return
+		}
+		echo(w, r)
+	}
+	with(t, handler, nil, func(u *user) {
+		piece, sent := make([]byte, 16<<10), 0
+		for stream := uint32(1); stream <= 7; stream += 2 {
+			u.head(stream, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /stalls")
+			for range 14 { // of 16 that a stream may send, and 64 that the connection may
+				u.must(u.frames.WriteData(stream, false, piece))
+				sent += len(piece)
+			}
+		}
+		u.head(9, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
+		for n := range 64 {
+			if synctest.Wait(); 1<<16-1+u.window(0)-sent < len(piece) {
+				t.Fatalf("the window stays shut after %d pieces, which were read", n)
+			}
+			u.must(u.frames.WriteData(9, false, piece))
+			sent += len(piece)
+		}
+	})
+}
+
+// Clients of gRPC send a ping for each answer, to learn how fast the line is, and many mark the end of a body with a frame of its own.
+func TestBusyClientIsNoFlood(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		for i := range uint32(3000) {
+			u.head(2*i+1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /")
+			u.must(u.frames.WriteData(2*i+1, true, nil))
+			u.must(u.frames.WritePing(false, [8]byte{}))
+			if a := u.answer(2*i + 1); !a.ended {
+				t.Fatalf("request %d: %+v, ended by %d", i, a, u.endedBy())
+			}
+		}
+	})
+}
+
+// A request that is taken back behind its answer does not count among the open ones.
+func TestTakenBackBehindAnswer(t *testing.T) {
+	with(t, echo, func(c *h2.Config) {
+		start := c.Start
+		c.Start = func(x *h2.Conn) h2.Exchange { start(x); return tooLate{} }
+	}, func(u *user) {
+		for i := range uint32(101) {
+			synctest.Wait()
+			resume := u.pause()
+			u.must(u.frames.WritePing(false, [8]byte{})) // the one frame that it still reads
+			u.head(2*i+1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 0")
+			synctest.Wait() // the answer is being written
+			u.must(u.frames.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
+			synctest.Wait()
+			resume()
+			if a := u.answer(2*i + 1); !a.ended {
+				t.Fatalf("request %d: %+v", i, a)
+			}
+		}
+	})
+}
+
+// tooLate hears that a client has gone when the request is over.
+type tooLate struct{}
+
+func (tooLate) Gone() {}
+
+// Nothing comes before our settings (RFC 9113 3.4), not even a good-bye to a client that has said nothing yet.
+func TestSettingsComeFirst(t *testing.T) {
+	with(t, echo, nil, func(u *user) {
+		far, near := net.Pipe()
+		defer near.Close()
+		u.server.Serve(far)
+		u.server.GoAway()
+		f, err := http2.NewFramer(nil, near).ReadFrame()
+		if _, ok := f.(*http2.SettingsFrame); !ok {
+			t.Errorf("%v, %v", f, err)
+		}
+	})
+}

@@ -1,0 +1,273 @@
+package h2_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
+)
+
+const maxHead = 16 << 10
+
+// user is a client that speaks HTTP/2 frame by frame, in a bubble of fake time.
+type user struct {
+	t       *testing.T
+	nc      net.Conn
+	frames  *http2.Framer
+	greeted chan struct{} // closed once the server may hear more than the first frames
+	fields  *hpack.Encoder
+	block   bytes.Buffer
+	server  *h2.Server
+	behind  *serve.Server
+
+	mu      sync.Mutex
+	answers map[uint32]*answered
+	goAways []http2.GoAwayFrame
+	windows map[uint32]int // how far they were opened
+	pings   int
+	silent  bool // answers no pings
+	over    bool
+	paused  chan struct{} // it reads nothing until this is closed; nil: it reads
+}
+
+// pause has the client read one frame more at most, until what it returns is called.
+func (u *user) pause() (resume func()) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.paused = make(chan struct{})
+	return func() { close(u.paused) }
+}
+
+// answered is what came on a stream.
+type answered struct {
+	heads   [][]string // "name: value" of each head, trailers too
+	body    []byte
+	ended   bool
+	reset   http2.ErrCode
+	isReset bool
+}
+
+// with runs a test with a client of a server whose requests h answers.
+func with(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*user)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { inBubble(t, h, change, test) })
+}
+
+// withPausing is with for an engine that answers when it is let.
+func withPausing(t *testing.T, change func(*h2.Config), test func(*user, *pausing)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		engine := &pausing{make(chan struct{}), make(chan error, 1000)}
+		inBubble(t, engine.ServeHTTP, change, func(u *user) { test(u, engine) })
+	})
+}
+
+func inBubble(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*user)) {
+	t.Helper()
+	u := &user{t: t, answers: map[uint32]*answered{}, windows: map[uint32]int{}}
+	u.behind = serve.New(serve.Handler(h), serve.Config{Buffers: http1.NewBuffers(http1.Limits{Head: maxHead})})
+	cfg := h2.Config{MaxHead: maxHead, Start: func(x *h2.Conn) h2.Exchange {
+		if c := u.behind.ServeConn(x); c != nil {
+			return c
+		}
+		return nil
+	}}
+	if change != nil {
+		change(&cfg)
+	}
+	u.server = h2.New(cfg)
+	far, near := net.Pipe()
+	u.server.Serve(far)
+	u.nc, u.frames = near, http2.NewFramer(near, near)
+	u.fields = hpack.NewEncoder(&u.block)
+	u.greeted = make(chan struct{})
+	go u.read()
+	_, _ = io.WriteString(near, http2.ClientPreface)
+	u.must(u.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}))
+	close(u.greeted)
+	defer func() {
+		_ = near.Close()
+		u.server.Close()
+		u.server.Wait()
+		u.behind.Close()
+		u.behind.Wait()
+	}()
+	test(u)
+}
+
+func (u *user) must(err error) {
+	u.t.Helper()
+	if err != nil {
+		u.t.Fatal(err)
+	}
+}
+
+// read notes what comes.
+func (u *user) read() {
+	fields := hpack.NewDecoder(4096, nil)
+	var head []string
+	fields.SetEmitFunc(func(f hpack.HeaderField) { head = append(head, f.Name+": "+f.Value) })
+	for {
+		u.mu.Lock()
+		paused := u.paused
+		u.mu.Unlock()
+		if paused != nil {
+			<-paused
+		}
+		f, err := u.frames.ReadFrame()
+		if err != nil {
+			u.mu.Lock()
+			u.over = true
+			u.mu.Unlock()
+			return
+		}
+		u.mu.Lock()
+		a := u.answers[f.Header().StreamID]
+		if a == nil {
+			a = &answered{}
+			u.answers[f.Header().StreamID] = a
+		}
+		var ack func(*http2.Framer) error
+		block := func(b []byte, done bool) {
+			if _, err := fields.Write(b); err != nil {
+				u.t.Error(err)
+			}
+			if done {
+				if err := fields.Close(); err != nil {
+					u.t.Error(err)
+				}
+				a.heads, head = append(a.heads, head), nil
+			}
+		}
+		switch f := f.(type) {
+		case *http2.HeadersFrame:
+			block(f.HeaderBlockFragment(), f.HeadersEnded())
+			a.ended = f.StreamEnded()
+		case *http2.ContinuationFrame:
+			block(f.HeaderBlockFragment(), f.HeadersEnded())
+		case *http2.DataFrame:
+			a.body, a.ended = append(a.body, f.Data()...), f.StreamEnded()
+		case *http2.RSTStreamFrame:
+			a.reset, a.isReset = f.ErrCode, true
+		case *http2.GoAwayFrame:
+			u.goAways = append(u.goAways, *f)
+		case *http2.WindowUpdateFrame:
+			u.windows[f.StreamID] += int(f.Increment)
+		case *http2.SettingsFrame:
+			if !f.IsAck() {
+				ack = func(f *http2.Framer) error { return f.WriteSettingsAck() }
+			}
+		case *http2.PingFrame:
+			if u.pings++; !f.IsAck() && !u.silent {
+				data := f.Data
+				ack = func(f *http2.Framer) error { return f.WritePing(true, data) }
+			}
+		}
+		u.mu.Unlock()
+		if ack != nil {
+			go func() { // the other side may be writing, too
+				<-u.greeted
+				_ = ack(http2.NewFramer(u.nc, nil))
+			}()
+		}
+	}
+}
+
+// head sends fields, "name: value" each, after what a GET has if they begin with none of their own.
+func (u *user) head(stream uint32, end bool, fields ...string) {
+	u.t.Helper()
+	if len(fields) == 0 || !strings.HasPrefix(fields[0], ":") {
+		fields = append([]string{":method: GET", ":scheme: https", ":authority: app.example", ":path: /"}, fields...)
+	}
+	u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: u.encode(fields...), EndStream: end, EndHeaders: true}))
+}
+
+func (u *user) encode(fields ...string) []byte {
+	u.block.Reset()
+	for _, f := range fields {
+		at := strings.Index(f[1:], ": ") + 1
+		u.must(u.fields.WriteField(hpack.HeaderField{Name: f[:at], Value: f[at+2:]}))
+	}
+	return slices.Clone(u.block.Bytes())
+}
+
+// answer is what has come on a stream once nothing happens any more.
+func (u *user) answer(stream uint32) answered {
+	synctest.Wait()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if a := u.answers[stream]; a != nil {
+		return *a
+	}
+	return answered{}
+}
+
+// window is by how much the server has opened a stream's window, or with 0 the connection's.
+func (u *user) window(stream uint32) int {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.windows[stream]
+}
+
+// endedBy is the code with which the server ended the connection; -1 while it is there.
+func (u *user) endedBy() int {
+	synctest.Wait()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.over {
+		return -1
+	}
+	if len(u.goAways) == 0 {
+		return 0
+	}
+	return int(u.goAways[len(u.goAways)-1].ErrCode)
+}
+
+func (a answered) field(name string) string {
+	for _, f := range a.heads[len(a.heads)-1] {
+		if v, ok := strings.CutPrefix(f, name+": "); ok {
+			return v
+		}
+	}
+	return ""
+}
+
+// echo answers with what the request was.
+func echo(w http.ResponseWriter, r *http.Request) {
+	b, err := io.ReadAll(r.Body)
+	w.Header().Set("X-Seen", r.Method+" "+r.Host+r.RequestURI)
+	w.Header().Set("X-Cookie", r.Header.Get("Cookie"))
+	w.Header().Set("X-Trailer", r.Trailer.Get("X-Sum"))
+	if err != nil {
+		w.Header().Set("X-Error", err.Error())
+	}
+	_, _ = w.Write(b)
+}
+
+// pausing answers when it is let, or never if its client has gone.
+type pausing struct {
+	let  chan struct{}
+	gone chan error
+}
+
+func (p *pausing) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	select {
+	case <-p.let:
+		_, _ = io.WriteString(w, "ok")
+	case <-r.Context().Done():
+		p.gone <- context.Cause(r.Context())
+	}
+}

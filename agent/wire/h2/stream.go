@@ -1,0 +1,305 @@
+package h2
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+// takeHeaders begins a request, or ends the body of one with trailers.
+func (c *client) takeHeaders(f frameHeader, p []byte) *fault {
+	if f.stream%2 == 0 {
+		return connectionFault(protocolError, "stream is not the client's")
+	}
+	p, bad := unpad(f, p)
+	if bad != nil {
+		return bad
+	}
+	if f.has(flagPriority) {
+		if len(p) < 5 {
+			return connectionFault(frameSizeError, "head without its priority")
+		}
+		if bad := c.checkPriority(f.stream, p); bad != nil {
+			return connectionFault(protocolError, bad.reason) // the fields are lost to the decoder
+		}
+		p = p[5:]
+	}
+	if f.has(flagEndHeaders) {
+		return c.takeHead(f, p)
+	}
+	c.of, c.pieces, c.block = f, 1, append(c.block[:0], p...)
+	return nil
+}
+
+func (c *client) takeMore(f frameHeader, p []byte) *fault {
+	c.block = append(c.block, p...)
+	switch c.pieces++; {
+	case c.pieces == 1:
+		return connectionFault(protocolError, "goes on with nothing")
+	case len(c.block) > decodedHeads*c.s.cfg.MaxHead || c.pieces > maxPieces: // CVE-2024-27316
+		return connectionFault(enhanceYourCalm, "head is too long")
+	case !f.has(flagEndHeaders):
+		return nil
+	}
+	c.pieces = 0
+	block := c.block
+	if cap(c.block) > maxFrame {
+		c.block = nil
+	}
+	return c.takeHead(c.of, block)
+}
+
+// takeHead takes a head that is complete. Whatever becomes of the stream, the decoder has to see it.
+func (c *client) takeHead(f frameHeader, block []byte) *fault {
+	c.mu.Lock()
+	known := f.stream <= c.last
+	c.mu.Unlock()
+	c.head.reset(known)
+	_, err := c.fields.Write(block)
+	if err == nil {
+		err = c.fields.Close()
+	}
+	switch {
+	case err != nil:
+		return connectionFault(compressionError, err.Error())
+	case !known:
+		return c.begin(f.stream, f.has(flagEndStream))
+	}
+	return c.takeTrailers(f)
+}
+
+// takeTrailers ends the body of a request.
+func (c *client) takeTrailers(f frameHeader) *fault {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x, open := c.streams[f.stream]
+	switch {
+	case !open && c.leftAlone(f.stream):
+		return nil
+	case !open:
+		return connectionFault(streamClosed, "head of a stream that is over")
+	case x != nil && x.came:
+		return streamFault(f.stream, streamClosed, "head behind the end of a request")
+	case !f.has(flagEndStream) || c.head.problem != "":
+		return streamFault(f.stream, protocolError, "malformed trailers")
+	case x == nil:
+		c.forget(f.stream)
+		return nil
+	}
+	return x.complete(c.head.lines)
+}
+
+// begin gives a new request to a Conn.
+func (c *client) begin(stream uint32, ended bool) *fault {
+	problem := c.head.check(ended)
+	c.mu.Lock()
+	c.last = stream
+	if c.leaving == left {
+		c.mu.Unlock()
+		return nil // the client was told which was the last
+	}
+	switch c.taken = stream; {
+	case problem != "":
+		c.mu.Unlock()
+		return streamFault(stream, protocolError, problem)
+	case len(c.streams) >= maxStreams:
+		c.mu.Unlock()
+		return streamFault(stream, refusedStream, "too many streams")
+	}
+	var x *Conn
+	if n := len(c.resting); n > 0 {
+		x, c.resting = c.resting[n-1], c.resting[:n-1]
+	}
+	fresh := x == nil
+	if fresh {
+		x = newConn(c)
+	}
+	c.streams[stream] = x
+	x.assign(stream, &c.head, ended)
+	c.mu.Unlock()
+	if !fresh {
+		return nil
+	}
+	if x.by = c.s.cfg.Start(x); x.by == nil {
+		_ = x.Close() // it may be closed already
+	}
+	return nil
+}
+
+func (c *client) takeData(f frameHeader, p []byte) *fault {
+	if f.stream == 0 {
+		return connectionFault(protocolError, "data of no stream")
+	}
+	whole := len(p) // padding counts, too (RFC 9113 6.9.1)
+	p, bad := unpad(f, p)
+	if bad != nil {
+		return bad
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x, open := c.streams[f.stream]
+	switch c.held += whole; {
+	case c.held > connWindow:
+		return connectionFault(flowControlError, "more than the window of the connection")
+	case !open && f.stream > c.last:
+		return connectionFault(protocolError, "data of a stream that was not begun")
+	case x == nil:
+		c.free(whole)
+		switch {
+		case !open && c.leftAlone(f.stream):
+		case !open || len(p) > 0:
+			return streamFault(f.stream, streamClosed, "data behind the end of a request")
+		case f.has(flagEndStream):
+			c.forget(f.stream)
+		}
+		return nil
+	}
+	c.free(0) // less of the window is left
+	if bad = x.add(p, whole); bad == nil && f.has(flagEndStream) {
+		bad = x.complete(nil)
+	}
+	if x.admitted {
+		x.freeUpTo(x.received)
+	}
+	return bad
+}
+
+func (c *client) takeReset(f frameHeader, p []byte) *fault {
+	if len(p) != 4 {
+		return connectionFault(frameSizeError, "reset has another length")
+	}
+	c.mu.Lock()
+	if f.stream == 0 || f.stream > c.last {
+		c.mu.Unlock()
+		return connectionFault(protocolError, "reset of a stream that was not begun")
+	}
+	c.takeBack(f.stream) // and unlocks
+	return nil
+}
+
+// refuse ends a stream for what its client did. It may have done so to have a request ended that does not count as taken back
+// (CVE-2025-8671).
+func (c *client) refuse(bad *fault) {
+	c.mu.Lock()
+	c.remember(bad.stream)
+	c.takeBack(bad.stream)
+	c.aside(appendReset(nil, bad.stream, bad.code))
+}
+
+// takeBack ends a stream before its time, and tells of it. The caller holds the lock, which it gives back.
+func (c *client) takeBack(stream uint32) {
+	x := c.drop(stream)
+	answered := x == nil || x.sent
+	c.mu.Unlock()
+	if x != nil {
+		x.by.Gone()
+	}
+	if !answered {
+		c.s.cfg.TakenBack(c.nc)
+	}
+}
+
+// drop ends a stream before its time, and with it its Conn; nil if it has none any more. The caller holds the lock.
+func (c *client) drop(stream uint32) *Conn {
+	x := c.streams[stream]
+	c.forget(stream)
+	if x != nil {
+		x.gone = true
+		x.readable.Broadcast()
+		c.room.Broadcast()
+	}
+	return x
+}
+
+// forget takes a stream off the list. The caller holds the lock.
+func (c *client) forget(stream uint32) {
+	if delete(c.streams, stream); len(c.streams) == 0 {
+		c.idle = c.s.cfg.Now()
+	}
+}
+
+// leftAlone reports whether frames of a stream that is over mean nothing: its client did not know yet. The caller holds the lock.
+func (c *client) leftAlone(stream uint32) bool {
+	return c.leaving == left && stream > c.taken || slices.Contains(c.ended[:], stream)
+}
+
+// remember notes that we ended a stream. The caller holds the lock.
+func (c *client) remember(stream uint32) {
+	c.ended[c.endings%len(c.ended)] = stream
+	c.endings++
+}
+
+// free counts bytes that take no memory any more, and opens the connection's window once that is worth a frame: when
+// they are many, or more than the client may still send. The caller holds the lock.
+func (c *client) free(n int) {
+	if c.freed += n; c.freed >= connWindow/4 || c.freed > max(0, connWindow-c.held) {
+		c.news = appendWindowUpdate(c.news, 0, c.freed)
+		c.held -= c.freed
+		c.freed = 0
+	}
+}
+
+// assign gives a Conn its next request. The caller holds the lock.
+func (x *Conn) assign(stream uint32, h *head, ended bool) {
+	x.stream, x.assigned, x.came, x.sent, x.touched, x.tunnel, x.stalled, x.call = stream, true, ended, false, false, false, false, false
+	x.window, x.left, x.admitted = x.c.first, h.length, false
+	x.bodiless, x.connect = h.method == "HEAD", h.isConnect()
+	x.in, x.chunked = h.appendRequest(x.in[:0], ended)
+	x.head = len(x.in)
+	x.at, x.received, x.freed, x.opened = 0, 0, 0, 0
+	if x.begins.Set(time.Time{}, x.c.s.cfg.Now); x.c.s.cfg.Delay != nil {
+		if d := x.c.s.cfg.Delay(x.c.nc); d > 0 {
+			x.begins.Set(x.c.s.cfg.Now().Add(d), x.c.s.cfg.Now)
+		}
+	}
+	x.readable.Broadcast()
+}
+
+// add takes a piece of a body; whole is what it took of the windows. The caller holds the lock.
+func (x *Conn) add(p []byte, whole int) *fault {
+	switch x.received += whole; {
+	case x.came:
+		return streamFault(x.stream, streamClosed, "data behind the end of a request")
+	case x.received-x.opened > streamWindow:
+		return streamFault(x.stream, flowControlError, "more than the window")
+	case len(p) == 0:
+		return nil
+	case x.left >= 0:
+		if x.left -= int64(len(p)); x.left < 0 {
+			return streamFault(x.stream, protocolError, "body is longer than its length")
+		}
+	}
+	if x.at > 0 && cap(x.in)-len(x.in) < len(p)+16 {
+		x.in = x.in[:copy(x.in, x.in[x.at:])]
+		x.at = 0
+	}
+	if x.chunked {
+		x.in = http1.AppendChunk(x.in, p)
+	} else {
+		x.in = append(x.in, p...)
+	}
+	x.readable.Broadcast()
+	return nil
+}
+
+// complete takes the end of a request, with its trailers. The caller holds the lock.
+func (x *Conn) complete(trailers []byte) *fault {
+	if x.left > 0 {
+		return streamFault(x.stream, protocolError, "body is shorter than its length")
+	}
+	if x.came = true; x.chunked {
+		x.in = http1.AppendEnd(append(http1.AppendLastChunk(x.in), trailers...))
+	}
+	x.readable.Broadcast()
+	x.settle()
+	return nil
+}
+
+// settle forgets a stream that both sides have ended. The caller holds the lock.
+func (x *Conn) settle() {
+	if x.came && x.sent && x.stream != 0 {
+		x.c.forget(x.stream)
+		x.stream = 0
+	}
+}

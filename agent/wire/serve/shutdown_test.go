@@ -1,0 +1,98 @@
+package serve
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+// A connection that was accepted but not begun when Shutdown looks at it is closed, and the
+// hook never sees it.
+func TestShutdownOfAConnectionThatHasNotBegun(t *testing.T) {
+	client, server := net.Pipe()
+	defer client.Close()
+	s := New(Handler(http.NotFoundHandler()), Config{
+		Buffers: http1.NewBuffers(http1.Limits{}),
+		Begin:   func(net.Conn) bool { t.Error("the hook was asked"); return true },
+	})
+	c := newConn(s, server)
+	s.conns[c] = struct{}{}
+	c.closeIfIdle()
+	go c.run()
+	_ = client.SetReadDeadline(time.Now().Add(2 * time.Minute))
+	if _, err := client.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("the client sees %v", err)
+	}
+	if err := s.Shutdown(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
+// unset tells when the deadline of reading is taken away.
+type unset struct {
+	net.Conn
+	before func()
+}
+
+func (u *unset) SetReadDeadline(at time.Time) error {
+	if at.IsZero() {
+		u.before()
+	}
+	return u.Conn.SetReadDeadline(at)
+}
+
+type unsetListener struct {
+	net.Listener
+	before func()
+}
+
+func (l unsetListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &unset{c, l.before}, nil
+}
+
+// A watched request that ends in the moment of Shutdown does not undo the end of its
+// connection.
+func TestShutdownWhileAWatchEnds(t *testing.T) {
+	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * Tick) }
+	bubble(t, http.HandlerFunc(slow), func(w *world) {
+		l, err := w.server.Listen(t.Context(), "tcp", ":81")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := New(Handler(http.HandlerFunc(slow)), Config{Buffers: http1.NewBuffers(http1.Limits{})})
+		retired := 0
+		served := make(chan error, 1)
+		go func() {
+			served <- s.Serve(unsetListener{l, func() {
+				for _, c := range s.all() {
+					c.closeIfIdle()
+					retired++
+				}
+			}})
+		}()
+		c, err := w.client.DialContext(context.Background(), "tcp", "10.0.0.1:81")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		_, _ = io.WriteString(c, get)
+		time.Sleep(10 * Tick)
+		synctest.Wait()
+		if n := s.Open(); n != 0 || retired != 1 {
+			t.Errorf("%d connections are open, %d were ended", n, retired)
+		}
+		s.Close()
+		s.Wait()
+		<-served
+	})
+}

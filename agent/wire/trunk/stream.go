@@ -1,0 +1,191 @@
+package trunk
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/deadline"
+)
+
+// creditStep is how much is read before the other side hears of it. No more than the door writes at a time: the other side
+// must see that a slow reader goes on.
+const creditStep = 32 << 10
+
+// buffers hold what has come and was not read yet, so that an idle stream has none.
+var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// Stream is a connection on a trunk. One goroutine may read, and one write, at a time.
+type Stream struct {
+	t  *Trunk
+	id uint32
+
+	changed sync.Cond     // anything below, or the trunk has ended
+	in      *bytes.Buffer // nil when all is read
+	room    int           // what the other side may still send
+	owed    int           // what was read, and it has not been told of
+	credit  int           // what this side may still send
+	left    bool          // the other side has closed it
+	closed  bool
+
+	readBy, writeBy deadline.Deadline
+}
+
+var _ net.Conn = (*Stream)(nil)
+
+func newStream(t *Trunk, id uint32) *Stream {
+	s := &Stream{t: t, id: id, room: window, credit: window}
+	s.changed.L = &t.mu
+	s.readBy.Wake, s.writeBy.Wake = &s.changed, &s.changed
+	return s
+}
+
+// handle takes a frame that is this stream's. The lock is held.
+func (s *Stream) handle(h head, data []byte) error {
+	switch {
+	case h.kind == kindClose:
+		s.left = true
+		s.t.remove(s)
+	case h.kind == kindCredit:
+		if s.credit += h.n; s.credit > window {
+			return fmt.Errorf("stream %d gets more credit than it has used", s.id)
+		}
+	case len(data) > s.room:
+		return fmt.Errorf("stream %d gets more than its window", s.id)
+	case len(data) > 0:
+		if s.in == nil {
+			s.in = buffers.Get().(*bytes.Buffer)
+		}
+		s.in.Write(data)
+		s.room -= len(data)
+	}
+	s.changed.Broadcast()
+	return nil
+}
+
+// Read implements net.Conn.
+func (s *Stream) Read(p []byte) (int, error) {
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	for ; ; s.changed.Wait() {
+		switch {
+		case s.closed:
+			return 0, net.ErrClosed
+		case s.readBy.Passed(time.Now):
+			return 0, os.ErrDeadlineExceeded
+		case s.in != nil:
+			return s.take(p), nil
+		case s.left:
+			return 0, io.EOF
+		case s.t.err != nil:
+			return 0, s.t.err
+		}
+	}
+}
+
+func (s *Stream) take(p []byte) int {
+	n := copy(p, s.in.Next(len(p)))
+	if s.in.Len() == 0 {
+		s.dropBuffer()
+	}
+	if s.owed += n; s.owed >= creditStep && !s.left {
+		s.t.send(head{kind: kindCredit, n: s.owed, stream: s.id}, nil)
+		s.room, s.owed = s.room+s.owed, 0
+	}
+	return n
+}
+
+func (s *Stream) dropBuffer() {
+	if s.in != nil {
+		s.in.Reset()
+		buffers.Put(s.in)
+		s.in = nil
+	}
+}
+
+// Write implements net.Conn. As with a socket, what it has taken is lost if the trunk ends.
+func (s *Stream) Write(p []byte) (written int, err error) {
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	for written < len(p) {
+		switch {
+		case s.closed:
+			return written, net.ErrClosed
+		case s.left:
+			return written, io.ErrClosedPipe
+		case s.t.err != nil:
+			return written, s.t.err
+		case s.writeBy.Passed(time.Now):
+			return written, os.ErrDeadlineExceeded
+		case s.credit == 0:
+			s.changed.Wait()
+			continue
+		}
+		n := min(len(p)-written, s.credit, maxData)
+		s.t.send(head{kind: kindData, n: n, stream: s.id}, p[written:][:n])
+		s.credit -= n
+		written += n
+		if s.t.accept != nil {
+			s.t.spoke = time.Now()
+		}
+	}
+	return written, nil
+}
+
+// Quiet reports whether the stream is open and has nothing to read.
+func (s *Stream) Quiet() bool {
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	return s.in == nil && !s.left && !s.closed && s.t.err == nil
+}
+
+// Close implements net.Conn. It never waits, and what was written is still sent.
+func (s *Stream) Close() error {
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	if s.closed {
+		return nil
+	}
+	s.closed = true
+	s.dropBuffer()
+	s.readBy.Stop()
+	s.writeBy.Stop()
+	s.changed.Broadcast()
+	if !s.left {
+		s.t.send(head{kind: kindClose, stream: s.id}, nil)
+		s.t.remove(s)
+	}
+	return nil
+}
+
+// LocalAddr implements net.Conn.
+func (s *Stream) LocalAddr() net.Addr { return s.t.nc.LocalAddr() }
+
+// RemoteAddr implements net.Conn.
+func (s *Stream) RemoteAddr() net.Addr { return s.t.nc.RemoteAddr() }
+
+// SetDeadline implements net.Conn.
+func (s *Stream) SetDeadline(t time.Time) error {
+	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
+}
+
+// SetReadDeadline implements net.Conn.
+func (s *Stream) SetReadDeadline(t time.Time) error { return s.set(&s.readBy, t) }
+
+// SetWriteDeadline implements net.Conn.
+func (s *Stream) SetWriteDeadline(t time.Time) error { return s.set(&s.writeBy, t) }
+
+func (s *Stream) set(d *deadline.Deadline, t time.Time) error {
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	if s.closed {
+		return net.ErrClosed
+	}
+	d.Set(t, time.Now)
+	return nil
+}

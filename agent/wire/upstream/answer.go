@@ -1,0 +1,100 @@
+package upstream
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+// What an engine may send before a body, and after a chunked one.
+const (
+	maxHead          = 64<<10 - 1
+	maxFields        = 200
+	maxTrailer       = readerSize
+	maxInformational = 32
+)
+
+var answerLimits = http1.Limits{Head: maxHead, Fields: maxFields, Trailer: maxTrailer}
+
+// answerHead is the head of an answer, as http1 has read it. Its strings share one piece of memory.
+type answerHead struct {
+	status    int
+	reason    string
+	header    http.Header
+	length    int64 // as announced, or -1; 0 where there is no body in any case
+	body      http1.Framing
+	keep      bool // the connection may carry another exchange
+	websocket bool // a 101 that switches to websocket
+}
+
+// readHead reads a head into b, which it returns with what it has grown to.
+func readHead(br *bufio.Reader, b []byte, method string) (answerHead, []byte, error) {
+	var r http1.Response
+	for {
+		if _, err := br.Peek(1); err != nil {
+			if errors.Is(err, io.EOF) && len(b) > 0 {
+				err = io.ErrUnexpectedEOF
+			}
+			return answerHead{}, b, err
+		}
+		before := len(b)
+		piece, _ := br.Peek(br.Buffered()) // it is there
+		b = append(b, piece...)
+		n, err := r.Parse(b, answerLimits)
+		if err != nil {
+			return answerHead{}, b, notHTTP(err)
+		}
+		if n > 0 {
+			_, _ = br.Discard(n - before)
+			return headOf(&r, method), b, nil
+		}
+		_, _ = br.Discard(len(piece))
+	}
+}
+
+// notHTTP is an error of http1 as this package tells it.
+func notHTTP(err error) error {
+	var e *http1.Error
+	if errors.As(err, &e) {
+		return &BadAnswerError{Reason: e.Reason, TooLarge: e.Status == http.StatusRequestHeaderFieldsTooLarge}
+	}
+	return err
+}
+
+func headOf(r *http1.Response, method string) answerHead {
+	h := answerHead{
+		status: r.Status, reason: string(r.Reason), length: r.ContentLength, body: r.Framing([]byte(method)), websocket: r.WebSocket,
+		header: headerOf(&r.Fields),
+	}
+	if h.keep = r.KeepAlive && h.body.Kind != http1.UntilClose; h.status < 200 || h.status == http.StatusNoContent {
+		h.length = 0
+	}
+	switch lengths := h.header["Content-Length"]; {
+	case r.Chunked:
+		delete(h.header, "Content-Length") // it does not count
+	case len(lengths) > 1:
+		h.header["Content-Length"] = lengths[:1] // they are equal
+	}
+	return h
+}
+
+// headerOf is the fields with canonical names.
+func headerOf(f *http1.Fields) http.Header {
+	text := f.Text()
+	h := make(http.Header, f.Len())
+	values := make([]string, f.Len()) // one allocation for the common case of one value a name
+	for i := range f.Len() {
+		name, value := f.In(text, i)
+		name = http.CanonicalHeaderKey(name)
+		if old := h[name]; old != nil {
+			h[name] = append(old, value)
+			continue
+		}
+		values[0] = value
+		h[name], values = values[:1:1], values[1:]
+	}
+	return h
+}

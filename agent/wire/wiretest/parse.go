@@ -1,0 +1,251 @@
+package wiretest
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Parse reads a file of cases. Its errors name file and line.
+func Parse(category, text string) ([]Case, error) {
+	p := parser{category: category, names: map[string]bool{}}
+	for i, line := range strings.Split(text, "\n") {
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		if err := p.line(line, i+1); err != nil {
+			return nil, fmt.Errorf("%s.txt:%d: %w", category, i+1, err)
+		}
+	}
+	if p.now != nil {
+		return nil, fmt.Errorf("%s.txt: case %q has no rule", category, p.now.Name)
+	}
+	return p.cases, nil
+}
+
+// parser reads a file line by line. now is the case at hand, from its line "case" to its line
+// "rule".
+type parser struct {
+	category string
+	cases    []Case
+	names    map[string]bool
+	now      *Case
+	thenRead bool // the line "then" was read: nothing more may be expected
+}
+
+func (p *parser) line(line string, number int) error {
+	if strings.TrimRight(line, " \t\r") != line {
+		return errors.New(`the line ends in white space: write \s or \t`)
+	}
+	word, rest, _ := strings.Cut(line, " ")
+	switch {
+	case word == "case":
+		return p.begin(rest, number)
+	case p.now == nil:
+		return fmt.Errorf("%q outside of a case", word)
+	case rest == "":
+		return fmt.Errorf("%q without anything behind it", word)
+	}
+	switch word {
+	case "send":
+		return p.send(rest)
+	case "only":
+		return p.only(rest)
+	case "rule":
+		return p.rule(rest)
+	}
+	if len(p.now.send) == 0 {
+		return fmt.Errorf("%q before anything is sent", word)
+	}
+	if p.thenRead {
+		return fmt.Errorf("%q behind then", word)
+	}
+	return p.expect(word, rest)
+}
+
+func (p *parser) begin(name string, number int) error {
+	switch {
+	case p.now != nil:
+		return fmt.Errorf("case %q has no rule", p.now.Name)
+	case name == "":
+		return errors.New("case without a name")
+	case p.names[name]:
+		return fmt.Errorf("second case %q", name)
+	}
+	p.names[name], p.thenRead = true, false
+	p.now = &Case{Category: p.category, Name: name, Line: number}
+	return nil
+}
+
+func (p *parser) send(text string) error {
+	c := p.now
+	if len(c.Outcomes) > 0 || p.thenRead {
+		return errors.New("send behind what is expected")
+	}
+	b, cookies, err := unescape(text)
+	if err != nil {
+		return err
+	}
+	for _, at := range cookies {
+		c.cookies, c.placed = append(c.cookies, len(c.send)+at), true
+	}
+	c.send = append(c.send, b...)
+	return nil
+}
+
+func (p *parser) only(run string) error {
+	switch run {
+	case "new":
+		p.now.Only = New
+	case "bound":
+		p.now.Only = Bound
+	default:
+		return fmt.Errorf("only %q: new or bound", run)
+	}
+	return nil
+}
+
+func (p *parser) expect(word, rest string) error {
+	c := p.now
+	switch word {
+	case "pass", "switch", "begin":
+		o, err := request(rest)
+		o.Kind = map[string]Kind{"pass": Pass, "switch": Switch, "begin": Begin}[word]
+		c.Outcomes = append(c.Outcomes, o)
+		return err
+	case "own", "deny":
+		n, err := strconv.Atoi(rest)
+		if err != nil || n < 200 || n > 599 {
+			return fmt.Errorf("%q is no status of an answer", rest)
+		}
+		c.Outcomes = append(c.Outcomes, Outcome{Kind: map[string]Kind{"own": Own, "deny": Deny}[word], Status: n})
+		return nil
+	case "with", "without":
+		return c.expectField(word, rest)
+	case "then":
+		end, ok := map[string]End{"stays": Stays, "closes": Closes, "waits": Waits}[rest]
+		if !ok {
+			return fmt.Errorf("then %q: stays, closes or waits", rest)
+		}
+		c.End, p.thenRead = end, true
+		return nil
+	}
+	return fmt.Errorf("unknown word %q", word)
+}
+
+// expectField adds what a "with" or "without" line expects of the last request.
+func (c *Case) expectField(word, rest string) error {
+	n := len(c.Outcomes)
+	if n == 0 || c.Outcomes[n-1].Kind != Pass && c.Outcomes[n-1].Kind != Switch {
+		return fmt.Errorf("%q belongs behind pass or switch", word)
+	}
+	o := &c.Outcomes[n-1]
+	if word == "without" {
+		o.Without = append(o.Without, rest)
+		return nil
+	}
+	name, value, ok := strings.Cut(rest, ":")
+	v, cookies, err := unescape(strings.TrimPrefix(value, " "))
+	switch {
+	case err != nil:
+		return err
+	case !ok || len(cookies) > 0:
+		return errors.New("with wants NAME: VALUE")
+	}
+	o.With = append(o.With, Field{name, string(v)})
+	return nil
+}
+
+// request reads METHOD TARGET ["BODY"].
+func request(text string) (Outcome, error) {
+	method, rest, ok := strings.Cut(text, " ")
+	target, quoted, hasBody := strings.Cut(rest, " ")
+	if !ok || method == "" || target == "" {
+		return Outcome{}, errors.New("a method and a target are wanted")
+	}
+	t, none, err := unescape(target)
+	if err != nil {
+		return Outcome{}, err
+	}
+	o := Outcome{Method: method, Target: string(t)}
+	if hasBody {
+		inner, found := strings.CutPrefix(quoted, `"`)
+		inner, closed := strings.CutSuffix(inner, `"`)
+		if !found || !closed || inner == "" || strings.Contains(inner, `"`) {
+			return o, errors.New(`a body stands between two quotes, those in it as \x22; none is no body`)
+		}
+		var more []int
+		if o.Body, more, err = unescape(inner); err != nil {
+			return o, err
+		}
+		none = append(none, more...)
+	}
+	if len(none) > 0 {
+		return o, errCookie
+	}
+	return o, nil
+}
+
+// rule ends a case.
+func (p *parser) rule(text string) error {
+	c := p.now
+	sources, why, ok := strings.Cut(text, ": ")
+	if !ok || why == "" {
+		return errors.New("a rule is its sections, a colon, and why")
+	}
+	for source := range strings.SplitSeq(sources, ", ") {
+		if !isSource(source) {
+			return fmt.Errorf("%q is neither a section like \"RFC 9112 6.3\" nor http1 nor door", source)
+		}
+	}
+	if len(c.send) == 0 || len(c.Outcomes) == 0 && !p.thenRead {
+		return errors.New("nothing is sent, or nothing expected")
+	}
+	if err := c.checkEnd(p.thenRead); err != nil {
+		return err
+	}
+	c.Rule = text
+	c.placeCookie()
+	p.cases, p.now = append(p.cases, *c), nil
+	return nil
+}
+
+// checkEnd sets the end of a case that does not say it, and refuses one that contradicts the
+// outcomes.
+func (c *Case) checkEnd(said bool) error {
+	for i, o := range c.Outcomes {
+		if last := i == len(c.Outcomes)-1; o.Kind == Deny && !last {
+			return errors.New("deny is the last that happens")
+		} else if o.Kind == Begin && !last && (i != len(c.Outcomes)-2 || c.Outcomes[i+1].Kind != Deny) {
+			return errors.New("begin is the last that happens, but for deny")
+		}
+	}
+	if n := len(c.Outcomes); n > 0 && c.Outcomes[n-1].Kind >= Deny {
+		if said && c.End == Stays {
+			return errors.New("the connection cannot stay")
+		}
+		if !said {
+			c.End = Closes
+		}
+	}
+	return nil
+}
+
+// isSource is "RFC NNNN S.S", "http1" or "door".
+func isSource(s string) bool {
+	if s == "http1" || s == "door" {
+		return true
+	}
+	rest, ok := strings.CutPrefix(s, "RFC ")
+	number, section, found := strings.Cut(rest, " ")
+	if _, err := strconv.ParseUint(number, 10, 16); !ok || !found || err != nil || len(number) != 4 {
+		return false
+	}
+	for part := range strings.SplitSeq(section, ".") {
+		if _, err := strconv.ParseUint(part, 10, 8); err != nil {
+			return false
+		}
+	}
+	return true
+}

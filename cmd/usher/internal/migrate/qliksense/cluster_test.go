@@ -1,0 +1,85 @@
+package qliksense_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/clustertest"
+	"github.com/ushercluster/usher/agent/placement/rules"
+	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TestQlikSenseIsTakenOver: the cluster stores all that an import asks for, and shows it in a form for which the same import asks for
+// nothing.
+func TestQlikSenseIsTakenOver(t *testing.T) { synctest.Test(t, testQlikSenseIsTakenOver) }
+
+func testQlikSenseIsTakenOver(t *testing.T) {
+	ctx, c := t.Context(), clustertest.New(t, 1).Node(1).API()
+	var export qliksense.Export
+	for _, name := range []string{"proxies.json", "rules.json", "services.json"} {
+		file, err := os.ReadFile(filepath.Join("testdata", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := export.Add(file); err != nil {
+			t.Fatal(err)
+		}
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	plan := func() qliksense.Plan {
+		s := qliksense.State{
+			Domain: "bi.example.com", ValidName: peer.ValidName, CheckRule: rules.Check, Preset: map[string]string{"door.websocket_idle": "0s", "engine.health_probe": "tcp"},
+			Nodes:        []qliksense.Node{{Name: "alpha", Addresses: []string{"bi-1.corp.example:443"}}, {Name: "beta", Addresses: []string{"bi-2.corp.example:443"}}},
+			Applications: map[string]api.ApplicationSpec{}, Rules: map[string]api.RuleSpec{}, Providers: map[string]api.ProviderSpec{},
+		}
+		applications, err := api.All(ctx, func(ctx context.Context, opts ...api.Option) (api.List[api.Application], error) {
+			return c.Applications(ctx, opts...)
+		})
+		must(err)
+		for _, a := range applications.Items {
+			s.Applications[a.Name] = a.ApplicationSpec
+		}
+		all, err := c.Rules(ctx)
+		must(err)
+		for _, one := range all.Items {
+			s.Rules[one.Name] = api.RuleSpec{Resource: one.Resource, Condition: one.Condition}
+		}
+		providers, err := c.Providers(ctx)
+		must(err)
+		for _, p := range providers.Items {
+			s.Providers[p.Name] = p.ProviderSpec
+		}
+		return export.Plan(s)
+	}
+	first := plan()
+	if len(first.Changes) != 7 {
+		t.Errorf("%d changes", len(first.Changes))
+	}
+	for _, ch := range first.Changes {
+		var err error
+		switch {
+		case ch.Application != nil:
+			_, err = c.PutApplication(ctx, ch.Name, *ch.Application)
+		case ch.Provider != nil:
+			_, err = c.PutProvider(ctx, ch.Name, *ch.Provider, api.IfAbsent())
+		case ch.Rule != nil:
+			_, err = c.PutRule(ctx, ch.Name, *ch.Rule)
+		}
+		if err != nil {
+			t.Errorf("%s %s: %v", ch.What, ch.Name, err)
+		}
+	}
+	for _, ch := range plan().Changes {
+		t.Errorf("once more: %s %s: %s -> %s", ch.What, ch.Name, ch.Now, ch.Then)
+	}
+}

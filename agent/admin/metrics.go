@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-type stats struct {
+type requestStats struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
 	refused  *prometheus.CounterVec
@@ -21,8 +21,8 @@ type stats struct {
 	counters sync.Map // of requests: requestLabels to prometheus.Counter
 }
 
-func newStats(reg prometheus.Registerer) *stats {
-	s := &stats{
+func newStats(reg prometheus.Registerer) *requestStats {
+	s := &requestStats{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "usher_admin_requests_total", Help: "Requests of the admin API, by origin, route and status.",
 		}, []string{"origin", "route", "status"}),
@@ -54,7 +54,7 @@ type requestLabels struct {
 
 // counter caches the counters in use: a look-up by label values costs as much as routing the
 // request.
-func (s *stats) counter(l requestLabels) prometheus.Counter {
+func (s *requestStats) counter(l requestLabels) prometheus.Counter {
 	if c, ok := s.counters.Load(l); ok {
 		return c.(prometheus.Counter)
 	}
@@ -68,7 +68,7 @@ func (s *stats) counter(l requestLabels) prometheus.Counter {
 }
 
 // observe counts an answer. Routes are patterns, so the number of labels is bounded.
-func (s *stats) observe(c *call, took time.Duration) {
+func (s *requestStats) observe(c *call, took time.Duration) {
 	status := c.w.status
 	if status == 0 {
 		status = http.StatusOK

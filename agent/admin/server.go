@@ -22,7 +22,7 @@ import (
 type Server struct {
 	cfg         Config
 	log         zerolog.Logger
-	stats       *stats
+	stats       *requestStats
 	hosts       map[string]bool
 	crossOrigin *http.CrossOriginProtection
 	failures    *failureLimiter

@@ -1,9 +1,9 @@
-// Package documents holds the handwritten documents to what there is: every usher
-// command that they show exists with its flags, every setting and metric is known,
-// every link leads somewhere.
+// Package documents checks the manual against the product: the commands, flags, settings, metrics and tests that
+// it names must exist, and its links must resolve.
 package documents
 
 import (
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -18,20 +18,66 @@ import (
 
 const root = "../.."
 
-// handwritten are the documents that are checked; cli.md and metrics.md are generated.
-var handwritten = []string{"README.md", "docs/operations.md", "docs/runbook.md", "docs/rules.md", "docs/licensing.md", "docs/shiny.md", "docs/jupyter.md", "docs/migration.md",
-	"docs/access.md", "docs/backup.md", "docs/certificates.md", "docs/door.md", "docs/install.md", "docs/libraries.md", "docs/monitoring.md", "docs/nodes.md",
-	"docs/security.md", "docs/sessions.md", "docs/tasks.md", "docs/tour.md", "docs/upgrade.md"}
+// pages returns the manual's Markdown files, relative to root. It includes subfolders, except the decision records.
+func pages(t *testing.T) []string {
+	t.Helper()
+	files := []string{"README.md", "SECURITY.md", "CHANGELOG.md"}
+	err := fs.WalkDir(os.DirFS(root), "docs", func(path string, _ fs.DirEntry, err error) error {
+		if path == "docs/adr" {
+			return fs.SkipDir
+		}
+		if strings.HasSuffix(path, ".md") {
+			files = append(files, path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// handwritten returns the pages that are not generated from the code.
+func handwritten(t *testing.T) []string {
+	t.Helper()
+	generated := []string{"docs/api.md", "docs/cli.md", "docs/licenses.md", "docs/metrics.md", "docs/settings.md"}
+	return slices.DeleteFunc(pages(t), func(file string) bool { return slices.Contains(generated, file) })
+}
+
+func TestIndexListsEveryPage(t *testing.T) {
+	index := read(t, "README.md")
+	for _, file := range pages(t) {
+		if file != "README.md" && !strings.Contains(index, "]("+file+")") {
+			t.Errorf("README.md does not link to %s", file)
+		}
+	}
+}
+
+// TestCitedPagesStay checks the pages and headings that the messages of this version or a released one refer to.
+func TestCitedPagesStay(t *testing.T) {
+	for _, cited := range []string{
+		"certificates.md#keys-that-systemd-holds", "engine.md#load", "grants.md", "libraries.md#folders", "licensing.md",
+		"migration.md", "monitoring.md", "nodes.md#replace", "operations.md#certificates-and-tokens",
+		"operations.md#keys-that-systemd-holds", "operations.md#when-nodes-are-down", "portal.md", "rules.md",
+		"runbook.md#a-nodes-state-is-damaged", "sign-in.md",
+	} {
+		file, anchor, _ := strings.Cut(cited, "#")
+		if text := read(t, "docs/"+file); anchor != "" && !anchors(text)[anchor] {
+			t.Errorf("docs/%s has no heading for #%s", file, anchor)
+		}
+	}
+}
 
 func TestCommands(t *testing.T) {
 	known := commandsOf(read(t, "docs/cli.md"))
 	if len(known) < 30 {
 		t.Fatalf("only %d commands were found in docs/cli.md", len(known))
 	}
-	for _, file := range handwritten {
-		shown := commandLines(read(t, file))
-		if len(shown) == 0 {
-			t.Errorf("%s shows no command", file)
+	for _, file := range handwritten(t) {
+		text := read(t, file)
+		shown := commandLines(text)
+		if len(shown) == 0 && (strings.Contains(text, "`usher ") || strings.Contains(text, "sudo usher ")) {
+			t.Errorf("%s shows commands, but none was recognized", file)
 		}
 		for _, line := range shown {
 			if err := known.check(line); err != "" {
@@ -72,15 +118,17 @@ func TestSettings(t *testing.T) {
 		group, _, _ := strings.Cut(s.Key, ".")
 		groups[group] = true
 	}
+	fileSuffixes := []string{"md", "go", "html", "yaml", "json", "log", "sock", "id", "key", "crt", "recovered"}
+	notSettings := []string{"engine.health", "door.proxy_protocol", "session.user"} // two keys of usher.yaml, and Shiny's API
 	key := regexp.MustCompile("`([a-z]+)\\.([a-z_]+)`|setting (?:set|get|unset) ([a-z]+)\\.([a-z_]+)")
-	for _, file := range handwritten {
+	for _, file := range handwritten(t) {
 		for _, m := range key.FindAllStringSubmatch(read(t, file), -1) {
 			group, name := m[1]+m[3], m[2]+m[4]
-			if !groups[group] || slices.Contains([]string{"md", "yaml", "json", "log", "sock", "id", "key", "crt", "recovered"}, name) {
-				continue // a file, or a key of the configuration
+			if !groups[group] || slices.Contains(fileSuffixes, name) || slices.Contains(notSettings, group+"."+name) {
+				continue
 			}
 			if rules.Check("*", "string("+group+"."+name+`) == ""`) == nil {
-				continue // what a rule's condition sees
+				continue // a variable in rule conditions
 			}
 			if _, ok := fsm.SchemaOf(group + "." + name); !ok {
 				t.Errorf("%s: there is no setting %s.%s", file, group, name)
@@ -92,7 +140,7 @@ func TestSettings(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	name := regexp.MustCompile(`usher_[a-z_]+`)
 	known := name.FindAllString(read(t, "docs/metrics.md"), -1)
-	for _, file := range handwritten {
+	for _, file := range handwritten(t) {
 		for _, m := range name.FindAllString(read(t, file), -1) {
 			if !slices.Contains(known, m) {
 				t.Errorf("%s: there is no metric %s", file, m)
@@ -103,7 +151,7 @@ func TestMetrics(t *testing.T) {
 
 func TestLinks(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)]*)\)`)
-	for _, file := range handwritten {
+	for _, file := range handwritten(t) {
 		text := read(t, file)
 		for _, m := range link.FindAllStringSubmatch(text, -1) {
 			target, anchor, _ := strings.Cut(m[1], "#")
@@ -132,7 +180,7 @@ func read(t *testing.T, file string) string {
 	return string(b)
 }
 
-// commands are the commands of docs/cli.md with their flags; "" holds those of all.
+// commands maps each command in docs/cli.md to its flags. The key "" holds the global flags.
 type commands map[string]map[string]bool
 
 var flagName = regexp.MustCompile("^\\| `(--[a-z-]+)")
@@ -156,7 +204,7 @@ func commandsOf(cli string) commands {
 	return all
 }
 
-// check says what is wrong with a command line without the program's name.
+// check returns what is wrong with a command line, or "" if it is valid. The line omits the leading "usher".
 func (c commands) check(line string) string {
 	var words, flags []string
 	takes := false // the word is the value of a flag
@@ -196,8 +244,8 @@ var (
 	ends  = regexp.MustCompile(` *(?:[|<>#;&].*)$`)
 )
 
-// commandLines are the usher commands in the blocks and code spans of a document, as
-// far as the next pipe or redirection.
+// commandLines returns the usher commands in the code blocks and code spans of a page, each up to its first
+// pipe or redirection.
 func commandLines(text string) []string {
 	var found []string
 	add := func(line string) {
@@ -219,7 +267,7 @@ func commandLines(text string) []string {
 	return found
 }
 
-// anchors are the headings of a document as links name them.
+// anchors returns the link anchors of a page's headings.
 func anchors(text string) map[string]bool {
 	all := map[string]bool{}
 	drop := regexp.MustCompile(`[^a-z0-9 -]`)

@@ -16,7 +16,7 @@ var (
 // TestNamedTestsExist keeps the pages and scripts that cite tests from outliving a rename.
 func TestNamedTestsExist(t *testing.T) {
 	tests := allTests(t)
-	for _, file := range []string{"docs/reliability.md", "docs/security.md", "docs/testing.md", "scripts/test.sh"} {
+	for _, file := range []string{"docs/reliability.md", "docs/security.md", "docs/dev/testing.md", "scripts/test.sh"} {
 		text := read(t, file)
 		for _, name := range testName.FindAllString(text, -1) {
 			if _, ok := tests[name]; !ok {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the checks and tests that go test ./... leaves out. See --help and docs/testing.md.
+# Runs the checks and tests that go test ./... leaves out. See --help and docs/dev/testing.md.
 # shellcheck disable=SC2317 # the steps are called by name
 set -euo pipefail
 cd "$(dirname "$0")/.."

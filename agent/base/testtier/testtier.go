@@ -5,7 +5,7 @@
 //
 //	USHER_TESTS=slow,e2e go test ./...
 //
-// See docs/testing.md.
+// See docs/dev/testing.md.
 package testtier
 
 import (

@@ -28,8 +28,8 @@ func access(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	people := table{
-		Title: v.T("API tokens"), Note: v.T("for people and programs"), Of: v.T("Token"), Head: []string{v.T("Role"), v.T("Good until"), v.T("Last used")},
-		None: v.T("There is none. Programs such as Prometheus need one."), Acts: v.acts(act{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
+		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"), Head: []string{v.T("Role"), v.T("Expires"), v.T("Last used")},
+		None: v.T("No API tokens. Clients such as Prometheus need one."), Acts: v.acts(act{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
 	}
 	valid := 0
 	for _, t := range tokens.Items {
@@ -37,11 +37,11 @@ func access(v *visit) (*sheet, error) {
 			continue
 		}
 		valid++
-		used := cell{Text: v.T("not known")}
+		used := cell{Text: v.T("unknown")}
 		if t.LastUse != nil {
 			used = cell{Text: v.Ago(t.LastUse.At), More: t.LastUse.From}
 		}
-		ends := cell{Text: cmp.Or(v.Day(t.Expires), v.T("for ever"))}
+		ends := cell{Text: cmp.Or(v.Day(t.Expires), v.T("no expiration"))}
 		if t.EndsSoon(v.Now) {
 			ends.Mark, ends.Text = mark{"warn", "warn", ends.Text}, ""
 		}
@@ -51,8 +51,8 @@ func access(v *visit) (*sheet, error) {
 		})
 	}
 	machines := table{
-		Title: v.T("Join tokens"), Note: v.T("for new machines"), Of: v.T("Token"), Head: []string{v.T("Machines"), v.T("Good until")},
-		None: v.T("There is none. Make one to add a machine."), Acts: v.acts(act{Name: v.T("Add a machine"), Href: at("new-join-token"), Needs: "admin"}),
+		Title: v.T("Join tokens"), Note: v.T("for new nodes"), Of: v.T("Token"), Head: []string{v.T("Uses"), v.T("Expires")},
+		None: v.T("No join tokens. Create one to add a node."), Acts: v.acts(act{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
 	}
 	for _, t := range joins.Items {
 		if t.State == api.TokenValid {
@@ -63,8 +63,8 @@ func access(v *visit) (*sheet, error) {
 		}
 	}
 	sent := table{
-		Title: v.T("Secrets"), Note: v.T("that tasks send"), Of: v.T("Secret"), Head: []string{v.T("Set"), v.T("Sent by")},
-		None: v.T("There is none. A task sends one in place of ${secret:NAME} in a header."), Acts: v.acts(act{Name: v.T("Set a secret"), Href: at("set-secret"), Needs: "scheduler"}),
+		Title: v.T("Secrets"), Note: v.T("for tasks"), Of: v.T("Secret"), Head: []string{v.T("Updated"), v.T("Used by")},
+		None: v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."), Acts: v.acts(act{Name: v.T("Set secret"), Href: at("set-secret"), Needs: "scheduler"}),
 	}
 	for _, s := range secrets.Items {
 		sent.Rows = append(sent.Rows, row{
@@ -72,19 +72,19 @@ func access(v *visit) (*sheet, error) {
 			Acts: v.acts(act{Name: v.T("Delete"), Href: at("secrets", s.Name, "delete"), Needs: "scheduler", Colour: "quiet", Off: len(s.Tasks) > 0}),
 		})
 	}
-	return v.tables(&sheet{Title: v.T("Access"), Lead: v.Count(valid, "One API token is good.", "%s API tokens are good.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
+	return v.tables(&sheet{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
 }
 
 // lives are for how long something can be good.
 func (v *visit) lives() []option {
-	return []option{{"24h", v.T("a day")}, {"720h", v.T("30 days")}, {"2160h", v.T("90 days")}, {"8760h", v.T("a year")}}
+	return []option{{"24h", v.T("1 day")}, {"720h", v.T("30 days")}, {"2160h", v.T("90 days")}, {"8760h", v.T("1 year")}}
 }
 
 // life reads one of lives.
 func (v *visit) life(form url.Values) (api.Duration, error) {
 	d, err := time.ParseDuration(form.Get("ttl"))
 	if err != nil {
-		return 0, &fieldError{"ttl", v.T("Choose one of these.")}
+		return 0, &fieldError{"ttl", v.T("Select one of the options.")}
 	}
 	return api.Duration(d), nil
 }
@@ -92,21 +92,21 @@ func (v *visit) life(form url.Values) (api.Duration, error) {
 // roles of tokens, the least first.
 func (v *visit) roles() []option {
 	return []option{
-		{"viewer", v.T("viewer: sees all, changes nothing")}, {"runner", v.T("runner: runs tasks, too")}, {"author", v.T("author: changes files of libraries")},
-		{"scheduler", v.T("scheduler: makes tasks")}, {"license", v.T("license: applies licenses, gives seats")}, {"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: everything")},
+		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")}, {"author", v.T("author: manages library files")},
+		{"scheduler", v.T("scheduler: manages tasks")}, {"license", v.T("license: manages licenses and seats")}, {"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: full access")},
 	}
 }
 
 func askToken(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("New API token"), Text: []string{v.T("It is shown once. Whoever has it may do what its role says, until it ends.")}, Back: at("access"), Do: v.T("Make it"),
+		Title: v.T("New API token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it has the permissions of its role.")}, Back: at("access"), Do: v.T("Create token"),
 		Fields: []field{
-			{Name: "name", Label: v.T("For whom or what"), Hint: "prometheus", Must: true},
+			{Name: "name", Label: v.T("Name"), Hint: "prometheus", Must: true},
 			{Name: "role", Label: v.T("Role"), Kind: "select", Options: v.roles()},
-			{Name: "ttl", Label: v.T("Good for"), Kind: "select", Value: "2160h", Options: v.lives()},
-			{Name: "documents", Label: v.T("Only documents"), Help: v.T("Patterns with * and ?, separated by commas. Empty: all.")},
-			{Name: "tags", Label: v.T("Only nodes with the tags")},
-			{Name: "tasks", Label: v.T("Only tasks")},
+			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lives()},
+			{Name: "documents", Label: v.T("Limit to documents"), Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all.")},
+			{Name: "tags", Label: v.T("Limit to node tags")},
+			{Name: "tasks", Label: v.T("Limit to tasks")},
 		},
 		Command: command("usher", "token", "create", "NAME", "--role", "viewer"),
 	}, nil
@@ -120,7 +120,7 @@ func newToken(v *visit, form url.Values) (*sheet, error) {
 	t, err := v.api.CreateToken(v.ctx(), api.TokenSpec{
 		Name: strings.TrimSpace(form.Get("name")), Role: form.Get("role"), TTL: ttl, Documents: words(form.Get("documents")), Tags: words(form.Get("tags")), Tasks: words(form.Get("tasks")),
 	})
-	return v.secret(v.T("The token of %s", t.Name), v.T("Copy it now: it is never shown again."), at("access"), t.Secret), err
+	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
 
 // secretPage shows what is shown once.
@@ -141,12 +141,12 @@ func askRotate(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title: v.T("Replace the token of %s?", t.Name), Text: []string{v.T("The new one has the same role and limits. The old one stays good for a while, so that you can bring the new one to where it is used.")},
+		Title: v.T("Rotate the token %s?", t.Name), Text: []string{v.T("The new token has the same role and scope. The old token stays valid for a while so that you can update its clients.")},
 		Fields: []field{
-			{Name: "overlap", Label: v.T("The old one ends"), Kind: "select", Value: "1h", Options: []option{{"0s", v.T("now")}, {"1h", v.T("in an hour")}, {"24h", v.T("in a day")}, {"168h", v.T("in a week")}}},
-			{Name: "ttl", Label: v.T("The new one is good for"), Kind: "select", Value: "2160h", Options: v.lives()},
+			{Name: "overlap", Label: v.T("Old token expires"), Kind: "select", Value: "1h", Options: []option{{"0s", v.T("now")}, {"1h", v.T("in an hour")}, {"24h", v.T("in a day")}, {"168h", v.T("in a week")}}},
+			{Name: "ttl", Label: v.T("New token is valid for"), Kind: "select", Value: "2160h", Options: v.lives()},
 		},
-		Command: command("usher", "token", "rotate", t.ID, "--overlap", "1h"), Do: v.T("Replace it"), Leave: v.T("Keep it"), Back: at("access"),
+		Command: command("usher", "token", "rotate", t.ID, "--overlap", "1h"), Do: v.T("Rotate"), Back: at("access"),
 	}, nil
 }
 
@@ -157,10 +157,10 @@ func rotate(v *visit, form url.Values) (*sheet, error) {
 	}
 	overlap, err := time.ParseDuration(form.Get("overlap"))
 	if err != nil {
-		return nil, &fieldError{"overlap", v.T("Choose one of these.")}
+		return nil, &fieldError{"overlap", v.T("Select one of the options.")}
 	}
 	t, err := v.api.RotateToken(v.ctx(), v.r.PathValue("token"), api.TokenRotation{Overlap: api.Duration(overlap), TTL: ttl})
-	return v.secret(v.T("The token of %s", t.Name), v.T("Copy it now: it is never shown again."), at("access"), t.Secret), err
+	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
 
 func askRevoke(v *visit) (*question, error) {
@@ -169,8 +169,8 @@ func askRevoke(v *visit) (*question, error) {
 		return nil, err
 	}
 	q := &question{
-		Title: v.T("Revoke the token of %s?", t.Name), Text: []string{v.T("Whoever uses it is out at once, browsers that signed in with it, too.")},
-		Command: command("usher", "token", "revoke", t.ID), Do: v.T("Revoke it"), Leave: v.T("Keep it"), Danger: true, Back: at("access"),
+		Title: v.T("Revoke the token %s?", t.Name), Text: []string{v.T("All clients that use this token lose access immediately, including browsers that signed in with it.")},
+		Command: command("usher", "token", "revoke", t.ID), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}
 	if t.LastUse != nil {
 		q.Text = append(q.Text, v.T("It was last used %s, from %s.", v.Ago(t.LastUse.At), t.LastUse.From))
@@ -185,12 +185,12 @@ func revoke(v *visit, _ url.Values) (*sheet, error) {
 
 func askJoinToken(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Add a machine"), Text: []string{v.T("Install usher on it. You get a command that lets it join.")},
+		Title: v.T("Add node"), Text: []string{v.T("Install usher on the new machine, then run the join command that you create here.")},
 		Fields: []field{
-			{Name: "uses", Label: v.T("How many machines"), Kind: "number", Value: "1"},
-			{Name: "replace", Label: v.T("In place of"), Help: v.T("The node whose place and name it takes. Empty: it is a new one.")},
+			{Name: "uses", Label: v.T("Number of nodes"), Kind: "number", Value: "1"},
+			{Name: "replace", Label: v.T("Node to replace"), Help: v.T("The new machine takes over this node's name and place. Leave empty to add a node.")},
 		},
-		Command: command("usher", "join-token", "create", "--uses", "1"), Do: v.T("Show the command"), Back: at("access"),
+		Command: command("usher", "join-token", "create", "--uses", "1"), Do: v.T("Create join command"), Back: at("access"),
 	}, nil
 }
 
@@ -201,14 +201,14 @@ func newJoinToken(v *visit, form url.Values) (*sheet, error) {
 	}
 	t, err := v.api.CreateJoinToken(v.ctx(), api.JoinTokenSpec{Uses: uses, Replace: strings.TrimSpace(form.Get("replace"))})
 	join := "USHER_JOIN_TOKEN=" + t.Token + " " + command(append([]string{"usher", "join"}, t.Contacts...)...) + " && systemctl enable --now usher"
-	return v.secret(v.T("On the new machine"), v.T("Run this there as root, after installing usher. It is good until %s, and never shown again.", v.When(t.Expires)), at("nodes"), join), err
+	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root. It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
 }
 
 func askRevokeJoin(v *visit) (*question, error) {
 	id := v.r.PathValue("token")
 	return &question{
-		Title: v.T("Revoke this join token?"), Text: []string{v.T("No further machine joins with it. Those that did stay.")},
-		Command: command("usher", "join-token", "revoke", id), Do: v.T("Revoke it"), Leave: v.T("Keep it"), Danger: true, Back: at("access"),
+		Title: v.T("Revoke this join token?"), Text: []string{v.T("No more nodes can join with this token. Nodes that have already joined are not affected.")},
+		Command: command("usher", "join-token", "revoke", id), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}, nil
 }
 
@@ -219,9 +219,9 @@ func revokeJoin(v *visit, _ url.Values) (*sheet, error) {
 
 func askSecret(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Set a secret"), Text: []string{v.T("The cluster keeps it encrypted and never shows it. One of that name is replaced.")},
+		Title: v.T("Set secret"), Text: []string{v.T("The secret is stored encrypted and is never shown. It replaces any secret with the same name.")},
 		Fields:  []field{{Name: "name", Label: v.T("Name"), Hint: "hook", Must: true}, {Name: "value", Label: v.T("Value"), Kind: "password", Must: true}},
-		Command: command("usher", "secret", "set", "NAME", "--file", "FILE"), Do: v.T("Set it"), Back: at("access"),
+		Command: command("usher", "secret", "set", "NAME", "--file", "FILE"), Do: v.T("Save"), Back: at("access"),
 	}, nil
 }
 
@@ -233,8 +233,8 @@ func setSecret(v *visit, form url.Values) (*sheet, error) {
 func askDeleteSecret(v *visit) (*question, error) {
 	name := v.r.PathValue("secret")
 	return &question{
-		Title: v.T("Delete the secret %s?", name), Text: []string{v.T("No task sends it.")}, Command: command("usher", "secret", "remove", name),
-		Do: v.T("Delete it"), Leave: v.T("Keep it"), Danger: true, Back: at("access"),
+		Title: v.T("Delete the secret %s?", name), Text: []string{v.T("No task uses this secret.")}, Command: command("usher", "secret", "remove", name),
+		Do: v.T("Delete"), Danger: true, Back: at("access"),
 	}, nil
 }
 

@@ -20,19 +20,19 @@ func accesses(v *visit) (*sheet, error) {
 	}
 	p.Rows, p.Gathered = l.Items, gatheredOf(v, l)
 	if l.Renewing { // an open page learns by this that it has ended
-		p.Gathered.Said += " " + v.T("The nodes are being asked.")
+		p.Gathered.Said += " " + v.T("Collecting data from the nodes.")
 	}
 	if l.Next != "" && !l.Gathering {
 		p.More = v.With("before", l.Next)
 	}
 	return &sheet{
-		Title: v.T("Who came"), Lead: v.T("Who signed in, opened a document or was refused at any door, the latest first."), Up: &link{v.T("Audit"), at("audit")},
+		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents and denied requests at all doors, newest first."), Up: &link{v.T("Audit log"), at("audit")},
 		Still: !l.Gathering && !l.Renewing, Parts: []string{"accesses"}, Data: p,
 	}, nil
 }
 
 func (v *visit) accessesAct() act {
-	return act{Name: v.T("Who came"), Href: at("audit", "access"), Needs: "operator", Page: true}
+	return act{Name: v.T("Sign-in log"), Href: at("audit", "access"), Needs: "operator", Page: true}
 }
 
 // Kinds of rows to choose from.
@@ -52,7 +52,7 @@ func (p *accessesPage) KindMark(kind string) mark {
 	case api.AccessOpened:
 		return mark{"", "ok", p.T("opened")}
 	case api.AccessRefused:
-		return mark{"warn", "warn", p.T("refused")}
+		return mark{"warn", "warn", p.T("denied")}
 	}
 	return mark{"warn", "warn", p.word(kind)}
 }

@@ -26,13 +26,13 @@ func (v *visit) alarm(w api.Warning) alarm {
 	if w.Code == api.WarnTaskFailed && w.Reason != "" { // the API's sentence has a time in UTC, and the buttons are the next step
 		a.Line, a.Step = v.T("%s failed %s at %s.", w.Object.Name, v.Day(w.Since), w.Since.In(v.Location).Format("15:04")), sentence(w.Reason)
 	}
-	look := act{Name: v.T("Look"), Page: true}
+	look := act{Name: v.T("Details"), Page: true}
 	switch w.Object.Kind {
 	case "node", "engine":
 		node, _, _ := strings.Cut(w.Object.Name, "/")
 		look.Href = at("nodes", node)
 	case "task":
-		look.Name, look.Href = v.T("See why"), at("tasks", w.Object.Name)
+		look.Name, look.Href = v.T("Details"), at("tasks", w.Object.Name)
 	case "license":
 		look.Href = at("license")
 	case "application":
@@ -47,13 +47,13 @@ func (v *visit) alarm(w api.Warning) alarm {
 		all = append(all, look)
 	}
 	if w.Event && w.Acknowledged == nil {
-		all = append(all, act{Name: v.T("I have seen it"), Href: at("alarms", w.ID, "acknowledge"), Needs: "operator"})
+		all = append(all, act{Name: v.T("Acknowledge"), Href: at("alarms", w.ID, "acknowledge"), Needs: "operator"})
 	}
 	if w.Code == api.WarnLicense {
-		all = append(all, act{Name: v.T("Apply the next one"), Href: at("apply-license"), Needs: "license"})
+		all = append(all, act{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license"})
 	}
 	if w.Code == api.WarnTest {
-		all = append(all, act{Name: v.T("End the test"), Href: at("end-alarm-test"), Needs: "operator"})
+		all = append(all, act{Name: v.T("End test"), Href: at("end-alarm-test"), Needs: "operator"})
 	}
 	if w.Code == api.WarnTaskFailed {
 		all = append(all, act{Name: v.T("Run again"), Href: at("tasks", w.Object.Name, "run"), Needs: "runner", Colour: "main"})
@@ -85,14 +85,14 @@ func alarms(v *visit) (*sheet, error) {
 	for _, w := range all.Items {
 		switch {
 		case w.Silenced != nil:
-			p.Silent = append(p.Silent, alarm{Warning: w, Line: v.alarm(w).Line, Acts: v.acts(act{Name: v.T("Show it again"), Href: at("alarms", w.ID, "show"), Needs: "operator", Colour: "quiet"})})
+			p.Silent = append(p.Silent, alarm{Warning: w, Line: v.alarm(w).Line, Acts: v.acts(act{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Colour: "quiet"})})
 		case w.Acknowledged != nil:
 			p.Seen = append(p.Seen, v.alarm(w))
 		}
 	}
 	s := &sheet{
-		Title: v.T("Nothing needs you"), Parts: []string{"alarms", "silent-alarms", "seen-alarms"}, Data: p,
-		Acts: v.acts(act{Name: v.T("Test who is told"), Href: at("test-alarms"), Needs: "operator"}),
+		Title: v.T("No problems"), Parts: []string{"alarms", "silent-alarms", "seen-alarms"}, Data: p,
+		Acts: v.acts(act{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"}),
 	}
 	if len(p.Open) > 0 {
 		s.Title = v.needs(len(p.Open))
@@ -107,9 +107,9 @@ func alarms(v *visit) (*sheet, error) {
 func askAcknowledge(v *visit) (*question, error) {
 	id := v.r.PathValue("alarm")
 	q := &question{
-		Title: v.T("Have you seen it?"), Text: []string{v.T("It is no longer shown to anybody, until it happens again.")},
-		Fields:  []field{{Name: "note", Label: v.T("What you found, for the others"), Hint: v.T("the source was down")}},
-		Command: command("usher", "warning", "acknowledge", id), Do: v.T("I have seen it"), Leave: v.T("Leave it open"), Back: at("alarms"),
+		Title: v.T("Acknowledge this alarm?"), Text: []string{v.T("The alarm is cleared for everyone until it occurs again.")},
+		Fields:  []field{{Name: "note", Label: v.T("Note"), Hint: v.T("The data source was down")}},
+		Command: command("usher", "warning", "acknowledge", id), Do: v.T("Acknowledge"), Back: at("alarms"),
 	}
 	for _, w := range v.Alarms {
 		if w.ID == id {
@@ -127,7 +127,7 @@ func acknowledge(v *visit, form url.Values) (*sheet, error) {
 // SilentFor says how long nobody hears of a warning.
 func (v *visit) SilentFor(s *api.Silence) string {
 	if s.Until.IsZero() {
-		return v.T("until it is over")
+		return v.T("until resolved")
 	}
 	return v.T("until %s", v.When(s.Until))
 }
@@ -135,14 +135,14 @@ func (v *visit) SilentFor(s *api.Silence) string {
 func askSilence(v *visit) (*question, error) {
 	id := v.r.PathValue("alarm")
 	q := &question{
-		Title: v.T("Keep this silent?"), Text: []string{v.T("Nobody sees it until then, on no node. This page lists it below the others. Prometheus goes on to alarm: silence it in Alertmanager, too.")},
+		Title: v.T("Silence this alarm?"), Text: []string{v.T("The alarm is hidden on all nodes and listed under Silenced. Prometheus keeps alerting, so silence it in Alertmanager too.")},
 		Fields: []field{
-			{Name: "for", Label: v.T("For how long"), Kind: "select", Value: "8h", Options: []option{
-				{"1h", v.T("an hour")}, {"8h", v.T("8 hours")}, {"24h", v.T("a day")}, {"168h", v.T("a week")}, {"720h", v.T("30 days")}, {"0s", v.T("until it is over")},
+			{Name: "for", Label: v.T("Duration"), Kind: "select", Value: "8h", Options: []option{
+				{"1h", v.T("1 hour")}, {"8h", v.T("8 hours")}, {"24h", v.T("1 day")}, {"168h", v.T("1 week")}, {"720h", v.T("30 days")}, {"0s", v.T("until resolved")},
 			}},
-			{Name: "reason", Label: v.T("Reason, for the others"), Hint: v.T("it moves to another rack")},
+			{Name: "reason", Label: v.T("Reason"), Hint: v.T("Moving to another rack")},
 		},
-		Command: command("usher", "warning", "silence", id, "--for", "8h"), Do: v.T("Silence it"), Leave: v.T("Leave it open"), Back: at("alarms"),
+		Command: command("usher", "warning", "silence", id, "--for", "8h"), Do: v.T("Silence"), Back: at("alarms"),
 	}
 	for _, w := range v.Alarms {
 		if w.ID == id {
@@ -155,7 +155,7 @@ func askSilence(v *visit) (*question, error) {
 func silence(v *visit, form url.Values) (*sheet, error) {
 	d, err := time.ParseDuration(form.Get("for"))
 	if err != nil {
-		return nil, &fieldError{"for", v.T("Choose one of these.")}
+		return nil, &fieldError{"for", v.T("Select one of the options.")}
 	}
 	_, err = v.api.SilenceWarning(v.ctx(), api.SilenceWarning{ID: v.r.PathValue("alarm"), For: api.Duration(d), Reason: strings.TrimSpace(form.Get("reason"))})
 	return goTo(at("alarms")), err
@@ -164,8 +164,8 @@ func silence(v *visit, form url.Values) (*sheet, error) {
 func askShowAlarm(v *visit) (*question, error) {
 	id := v.r.PathValue("alarm")
 	return &question{
-		Title: v.T("Show it again?"), Text: []string{v.T("Everybody sees it from now on, for as long as it stands.")},
-		Command: command("usher", "warning", "silence", id, "--end"), Do: v.T("Show it"), Leave: v.T("Leave it silent"), Back: at("alarms"),
+		Title: v.T("Unsilence this alarm?"), Text: []string{v.T("The alarm will be visible to everyone again until it is resolved.")},
+		Command: command("usher", "warning", "silence", id, "--end"), Do: v.T("Unsilence"), Back: at("alarms"),
 	}, nil
 }
 
@@ -176,12 +176,12 @@ func showAlarm(v *visit, _ url.Values) (*sheet, error) {
 
 func askTestAlarms(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Test who is told of alarms?"),
+		Title: v.T("Send a test alarm?"),
 		Text: []string{
-			v.T("For ten minutes there is an alarm without a cause. Whoever is told of alarms should hear of it within minutes: say before that it is a test."),
-			v.T("Alarms leave the cluster by Prometheus. It needs one for usher_agent_alarm_test."),
+			v.T("This raises a test alarm for ten minutes. Recipients should be notified within minutes, so let them know beforehand."),
+			v.T("Notifications are sent through Prometheus, which needs an alerting rule for usher_agent_alarm_test."),
 		},
-		Command: command("usher", "warning", "test"), Do: v.T("Begin the test"), Back: at("alarms"),
+		Command: command("usher", "warning", "test"), Do: v.T("Start test"), Back: at("alarms"),
 	}, nil
 }
 
@@ -194,20 +194,20 @@ func testAlarms(v *visit, _ url.Values) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.Title, q.Do, q.Leave = v.T("The test goes on until %s", v.When(got.Until)), v.T("Begin anew"), v.T("Back")
-	q.Text = []string{v.T("Ask those who should be told whether they were.")}
+	q.Title, q.Do, q.Leave = v.T("The test alarm is active until %s", v.When(got.Until)), v.T("Restart test"), v.T("Back")
+	q.Text = []string{v.T("Check that the recipients were notified.")}
 	if r := got.MetricsRead; r != nil {
-		q.Tried = []string{v.T("The metrics of %s were read last at %s, from %s.", got.Node.Name, v.Second(r.At), r.From)}
+		q.Tried = []string{v.T("The metrics of %s were last scraped at %s by %s.", got.Node.Name, v.Second(r.At), r.From)}
 	} else {
-		q.Tried = []string{v.T("Nobody has read the metrics of %s since it was started, so Prometheus knows nothing of it.", got.Node.Name)}
+		q.Tried = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.", got.Node.Name)}
 	}
 	return v.questionSheet(q), nil
 }
 
 func askEndTest(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("End the test of alarms?"), Text: []string{v.T("Were those told who should be? If not, see whether Prometheus reads the metrics of this cluster.")},
-		Command: command("usher", "warning", "test", "--end"), Do: v.T("End it"), Back: at("alarms"),
+		Title: v.T("End the alarm test?"), Text: []string{v.T("If the recipients were not notified, check that Prometheus scrapes this cluster's metrics.")},
+		Command: command("usher", "warning", "test", "--end"), Do: v.T("End test"), Back: at("alarms"),
 	}, nil
 }
 

@@ -17,15 +17,15 @@ func applications(v *visit) (*sheet, error) {
 	}
 	t := table{
 		Title: v.T("Applications"), Of: v.T("Application"), Head: []string{v.T("Hosts"), v.T("Engines"), v.T("State")},
-		None: v.T("There is the default one alone, which has all hosts and engines. Others have hosts of their own."),
+		None: v.T("All hosts and engines belong to the default application. Add an application to give it its own hosts."),
 	}
 	for _, a := range all.Items {
-		state := cell{Mark: mark{"on", "on", v.T("open")}}
+		state := cell{Mark: mark{"on", "on", v.T("available")}}
 		if a.Maintenance != "" {
 			state = cell{Mark: mark{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
 		}
 		t.Rows = append(t.Rows, row{
-			Name: a.Name, Cells: []cell{{Text: strings.Join(a.Hosts, ", ")}, {Text: strings.Join(a.Engines, ", "), More: v.Count(len(a.EngineIDs), "1 engine now", "%s engines now")}, state},
+			Name: a.Name, Cells: []cell{{Text: strings.Join(a.Hosts, ", ")}, {Text: strings.Join(a.Engines, ", "), More: v.Count(len(a.EngineIDs), "1 matching engine", "%s matching engines")}, state},
 			Acts: v.acts(
 				act{Name: v.T("Maintenance"), Href: at("applications", a.Name, "maintenance"), Needs: "admin", Colour: "quiet"},
 				act{Name: v.T("Edit"), Href: at("applications", a.Name, "edit"), Needs: "admin", Colour: "quiet"},
@@ -34,8 +34,8 @@ func applications(v *visit) (*sheet, error) {
 		})
 	}
 	return v.tables(&sheet{
-		Title: v.T("Applications"), Lead: v.T("Each has hosts, engines and settings of its own. What none of them claims belongs to the default one."),
-		Acts: v.acts(act{Name: v.T("Try a path"), Href: at("route"), Page: true}, act{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Colour: "main"}),
+		Title: v.T("Applications"), Lead: v.T("Each application has its own hosts, engines and settings. All other hosts and engines belong to the default application."),
+		Acts: v.acts(act{Name: v.T("Test routing"), Href: at("route"), Page: true}, act{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Colour: "main"}),
 	}, t), nil
 }
 
@@ -52,12 +52,12 @@ func askApplication(v *visit) (*question, error) {
 		Title: v.T("New application"), Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engines", "PATTERN"), Do: v.T("Save"), Back: at("applications"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Must: true},
-			{Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com", Help: v.T("What users type, separated by commas. *.example.com is every name below that one."), Must: true},
-			{Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Patterns of their names with * and ?."), Must: true},
-			{Name: "settings", Label: v.T("Settings in place of the cluster's"), Kind: "area", Rows: 4, Help: v.T("One a line, as session.idle_timeout=1h.")},
-			{Name: "request", Label: v.T("Headers that engines get in place of the user's"), Kind: "area", Rows: 2, Help: v.T("One a line, as X-Tenant: sales. Without a value the header is removed.")},
-			{Name: "answer", Label: v.T("Headers that users get in place of the engine's"), Kind: "area", Rows: 2, Help: v.T("Likewise. Everybody with the role viewer can read the values.")},
-			{Name: "seats", Label: v.T("Its sessions take seats of the license"), Kind: "check"},
+			{Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com", Help: v.T("Host names, separated by commas. *.example.com matches all subdomains."), Must: true},
+			{Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."), Must: true},
+			{Name: "settings", Label: v.T("Setting overrides"), Kind: "area", Rows: 4, Help: v.T("One per line, e.g. session.idle_timeout=1h.")},
+			{Name: "request", Label: v.T("Request header overrides"), Kind: "area", Rows: 2, Help: v.T("One per line, e.g. X-Tenant: sales. An empty value removes the header.")},
+			{Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2, Help: v.T("Same format as above. Anyone with the viewer role can read these values.")},
+			{Name: "seats", Label: v.T("Sessions use license seats"), Kind: "check"},
 		},
 	}
 	name := v.r.PathValue("application")
@@ -104,7 +104,7 @@ func putApplication(v *visit, form url.Values) (*sheet, error) {
 	for _, line := range lines(form.Get("settings")) {
 		key, value, ok := strings.Cut(line, "=")
 		if !ok {
-			return nil, &fieldError{"settings", v.T("Write each as KEY=VALUE.")}
+			return nil, &fieldError{"settings", v.T("Use the format KEY=VALUE on each line.")}
 		}
 		spec.Settings[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
@@ -125,7 +125,7 @@ func headers(v *visit, form url.Values, field string) (map[string]string, error)
 	for _, line := range lines(form.Get(field)) {
 		name, value, ok := strings.Cut(line, ":")
 		if !ok {
-			return nil, &fieldError{field, v.T("Write each as NAME: VALUE.")}
+			return nil, &fieldError{field, v.T("Use the format NAME: VALUE on each line.")}
 		}
 		out[strings.TrimSpace(name)] = strings.TrimSpace(value)
 	}
@@ -146,8 +146,8 @@ func askMaintenance(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title: v.T("Maintenance of %s", a.Name), Text: []string{v.T("While there is a text, users read it in place of the application. Without one the application is open.")},
-		Fields:  []field{{Name: "text", Label: v.T("What users read; the first line is the heading"), Kind: "area", Value: a.Maintenance}, {Name: "etag", Kind: "hidden", Value: a.Etag}},
+		Title: v.T("Maintenance mode for %s", a.Name), Text: []string{v.T("Users see this message instead of the application. Clear it to end maintenance mode.")},
+		Fields:  []field{{Name: "text", Label: v.T("Message (the first line is the heading)"), Kind: "area", Value: a.Maintenance}, {Name: "etag", Kind: "hidden", Value: a.Etag}},
 		Command: command("usher", "application", "set", a.Name, "--maintenance", "TEXT"), Do: v.T("Save"), Back: at("applications"),
 	}, nil
 }
@@ -165,8 +165,8 @@ func maintain(v *visit, form url.Values) (*sheet, error) {
 func askDeleteApplication(v *visit) (*question, error) {
 	name := v.r.PathValue("application")
 	return &question{
-		Title: v.T("Delete the application %s?", name), Text: []string{v.T("Its hosts and engines belong to the default one then. Its users get new sessions."), v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them.")},
-		Command: command("usher", "application", "remove", name), Do: v.T("Delete it"), Leave: v.T("Keep it"), Danger: true, Back: at("applications"),
+		Title: v.T("Delete the application %s?", name), Text: []string{v.T("Its hosts and engines move to the default application. Its users get new sessions."), v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them.")},
+		Command: command("usher", "application", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("applications"),
 	}, nil
 }
 

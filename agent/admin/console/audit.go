@@ -27,8 +27,8 @@ func audit(v *visit) (*sheet, error) {
 		p.More = v.With("before", l.Next)
 	}
 	return &sheet{
-		Title: v.T("Audit"), Lead: v.T("What people and programs asked the cluster to change, also what was refused."), Parts: []string{"audit-filter", "audit"}, Data: p,
-		Acts: v.acts(v.accessesAct(), act{Name: v.T("Compare servers"), Href: at("compare-audits"), Needs: "operator"}, act{Name: v.T("Download"), Href: "/v1/audit/export", Page: true}),
+		Title: v.T("Audit log"), Lead: v.T("Changes requested by users and API clients, including those that were denied."), Parts: []string{"audit-filter", "audit"}, Data: p,
+		Acts: v.acts(v.accessesAct(), act{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"}, act{Name: v.T("Download"), Href: "/v1/audit/export", Page: true}),
 	}, nil
 }
 
@@ -75,8 +75,8 @@ func (v *visit) Change(a api.Audit, most int) changeInWords {
 
 func askCompareAudits(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Compare the servers' copies of the audit?"), Text: []string{v.T("Each server has one. If somebody has changed one of them, it differs.")},
-		Command: command("usher", "audit", "verify"), Do: v.T("Compare them"), Back: at("audit"),
+		Title: v.T("Verify the audit log?"), Text: []string{v.T("Each voter keeps a copy of the audit log. Comparing the copies shows whether one was tampered with.")},
+		Command: command("usher", "audit", "verify"), Do: v.T("Verify"), Back: at("audit"),
 	}, nil
 }
 
@@ -85,12 +85,12 @@ func compareAudits(v *visit, _ url.Values) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	title := map[string]string{api.AuditSame: v.T("All copies are the same"), api.AuditDifferent: v.T("Copies differ"), api.AuditIncomplete: v.T("Not all servers answered; the others have the same")}[got.Result]
-	t := table{Title: v.T("Copies"), Of: v.T("Server"), Head: []string{v.T("Result"), v.T("Rows"), v.T("Check sum")}}
+	title := map[string]string{api.AuditSame: v.T("All copies match"), api.AuditDifferent: v.T("Copies differ"), api.AuditIncomplete: v.T("Some nodes did not respond; all other copies match")}[got.Result]
+	t := table{Title: v.T("Copies"), Of: v.T("Node"), Head: []string{v.T("Result"), v.T("Entries"), v.T("Checksum")}}
 	for _, c := range got.Copies {
 		t.Rows = append(t.Rows, row{Name: c.Node.Name, Wants: c.Result == api.AuditDifferent, Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}}})
 	}
-	return v.tables(&sheet{Title: title, Up: &link{v.T("Audit"), at("audit")}}, t), nil
+	return v.tables(&sheet{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
 }
 
 // Who is whoever did something, as the API names them: token:ID, user:PROVIDER/NAME, local:USER. Tokens have a name for those who

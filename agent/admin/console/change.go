@@ -91,12 +91,12 @@ func (c *console) serveChange(ch change) http.HandlerFunc {
 		if _, long := errors.AsType[*http.MaxBytesError](err); long {
 			v.fail(w, &api.Problem{
 				Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge,
-				Detail: v.T("The form is larger than %s, and nothing was changed. Go back, and send less at a time.", v.Size(maxForm)),
+				Detail: v.T("The form is larger than %s, so nothing was changed. Go back and submit less data.", v.Size(maxForm)),
 			})
 			return
 		}
 		if err != nil {
-			v.fail(w, &api.Problem{Status: http.StatusBadRequest, Detail: v.T("The form did not arrive whole, and nothing was changed. Go back, and send it again.")})
+			v.fail(w, &api.Problem{Status: http.StatusBadRequest, Detail: v.T("The form was not received completely, so nothing was changed. Go back and submit it again.")})
 			return
 		}
 		v.calls.key, v.calls.widen = form.Get("key"), form.Get(widenField) != ""
@@ -162,7 +162,7 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 	}
 	switch blank := q.blankField(form); {
 	case blank != nil: // browsers let spaces pass, and what the API says to no name is of no help
-		blank.Wrong = v.T("This is needed.")
+		blank.Wrong = v.T("This field is required.")
 	case ofField:
 	case !errors.As(err, &p) || p.Code == api.CodeUnauthenticated:
 		v.fail(w, err)

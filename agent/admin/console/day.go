@@ -71,11 +71,11 @@ func (v *visit) askDay(node string, due []api.Task) (*day, error) {
 func (v *visit) newDay(f api.Figures, table string, due []api.Task) *day {
 	s := v.scaleOf(f, len(due) > 0)
 	d := &day{
-		Title: v.T("One day"), Said: v.T("Figures of one day; arrow keys move through it"), Steps: len(f.Sessions) - 1, From: s.from.Hour()*60 + s.from.Minute(),
+		Title: v.T("Last 24 hours"), Said: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1, From: s.from.Hour()*60 + s.from.Minute(),
 		Step: int(f.Step.D() / time.Minute), Share: s.now / 10, Axis: s.axis(), Table: table, scale: s, due: due,
 	}
 	if f.Step.D() < dayStep {
-		d.Title = v.T("One hour")
+		d.Title = v.T("Last hour")
 	}
 	return d
 }
@@ -86,7 +86,7 @@ func (v *visit) addFigures(d *day, f api.Figures) {
 			return
 		}
 		text, now := steps(values)
-		said := v.T("%s: %d%s at most, %s%s now", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
+		said := v.T("%s: peak %d%s, now %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
 		d.Lanes = append(d.Lanes, lane{Name: name, Now: now, Unit: unit, Values: text, Picture: d.scale.draw("img", said, height, shapes(values, height))})
 	}
 	curve := d.scale.curve
@@ -94,7 +94,7 @@ func (v *visit) addFigures(d *day, f api.Figures) {
 		add(v.T("Users"), "", 80, f.Users, curve)
 		add(v.T("Requests"), v.T("/min"), 56, per(f.Requests, d.Step), curve)
 		add(v.T("Failed requests"), "", 56, f.Failures, d.scale.failures)
-		add(v.T("95 % answered in"), " ms", 56, f.AnswerP95, curve)
+		add(v.T("Latency (p95)"), " ms", 56, f.AnswerP95, curve)
 		return
 	}
 	add(v.T("Sessions"), "", 50, f.Sessions, func(values []int, height int) string { return curve(values, height) + d.scale.lastLoss() })
@@ -134,7 +134,7 @@ func figures(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := table{Title: v.T("By the hour"), Of: v.T("From"), Head: []string{v.T("Users"), v.T("Sessions"), v.T("Requests"), v.T("Failed requests"), v.T("95 % answered in"), v.T("CPU"), v.T("Memory"), v.T("Runs of tasks"), v.T("Nodes")}, None: v.T("Nothing is known yet.")}
+	t := table{Title: v.T("Hourly statistics"), Of: v.T("From"), Head: []string{v.T("Users"), v.T("Sessions"), v.T("Requests"), v.T("Failed requests"), v.T("Latency (p95)"), v.T("CPU"), v.T("Memory"), v.T("Task runs"), v.T("Nodes")}, None: v.T("No data yet.")}
 	known := func(values []int, i int, unit string) string {
 		if i >= len(values) || values[i] == api.Unknown {
 			return ""
@@ -147,9 +147,9 @@ func figures(v *visit) (*sheet, error) {
 			known(per(f.CPU, 10), i, " %"), known(per(f.Memory, 10), i, " %"), known(f.Running, i, ""), known(f.Nodes, i, ""),
 		)})
 	}
-	s := &sheet{Title: v.T("One day"), Up: &link{v.T("Home"), root}}
+	s := &sheet{Title: v.T("Last 24 hours"), Up: &link{v.T("Home"), root}}
 	if node != "" {
-		s.Title, s.Up = v.T("One day of %s", node), &link{node, at("nodes", node)}
+		s.Title, s.Up = v.T("Last 24 hours on %s", node), &link{node, at("nodes", node)}
 	}
 	if len(f.Absences) == 0 {
 		return v.tables(s, t), nil
@@ -159,18 +159,18 @@ func figures(v *visit) (*sheet, error) {
 
 // absences is a table of them, the latest first.
 func (v *visit) absences(all []api.Absence) table {
-	t := table{Title: v.T("Away"), Note: v.T("as %s saw it", v.Cluster.Node.Name), Of: v.T("Node"), Head: []string{v.T("From"), v.T("Until"), v.T("State")}}
+	t := table{Title: v.T("Outages"), Note: v.T("as seen from %s", v.Cluster.Node.Name), Of: v.T("Node"), Head: []string{v.T("From"), v.T("Until"), v.T("State")}}
 	for _, a := range slices.Backward(all) {
-		until, how := v.T("now"), v.T("did not answer")
+		until, how := v.T("now"), v.T("unreachable")
 		if !a.Until.IsZero() {
 			until = v.When(a.Until) + " (" + v.Took(a.Until.Sub(a.From)) + ")"
 		}
 		if a.Stopped {
-			how = v.T("was stopped")
+			how = v.T("stopped")
 		}
 		r := row{Key: a.Node.Name + " " + a.From.Format(time.RFC3339), Name: a.Node.Name, Href: at("nodes", a.Node.Name), Cells: text(v.When(a.From), until, how)}
 		if a.Removed {
-			r.Href, r.More = "", v.T("removed since")
+			r.Href, r.More = "", v.T("since removed")
 		}
 		t.Rows = append(t.Rows, r)
 	}

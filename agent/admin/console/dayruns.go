@@ -39,12 +39,12 @@ func (v *visit) addRuns(d *day, f api.Figures, node string) error {
 	if err != nil || len(all.Runs)+len(d.due) == 0 {
 		return err
 	}
-	l := lane{Name: v.T("Tasks that run"), Note: v.Count(all.Ended, "1 has ended", "%s have ended")}
+	l := lane{Name: v.T("Running tasks"), Note: v.Count(all.Ended, "1 finished", "%s finished")}
 	if all.Failed > 0 {
 		l.Note = v.T("%s, %s failed", l.Note, v.Number(all.Failed))
 	}
 	l.Values, l.Now = steps(f.Running)
-	l.Picture = v.drawRuns(v.T("Runs of tasks in the last 24 hours: %s", l.Note), all.Runs, d)
+	l.Picture = v.drawRuns(v.T("Task runs in the last 24 hours: %s", l.Note), all.Runs, d)
 	d.Lanes = append(d.Lanes, l)
 	return nil
 }
@@ -118,7 +118,7 @@ func failureLabel(text string, from, to, y int) string {
 // runSaid is a run in words.
 func (v *visit) runSaid(r api.DayRun) string {
 	if r.Ended.IsZero() {
-		return v.T("%s runs since %s", r.Task, v.When(r.Began))
+		return v.T("%s, running since %s", r.Task, v.When(r.Began))
 	}
 	return v.T("%s %s, %s to %s", r.Task, v.word(r.State), v.When(r.Began), v.When(r.Ended))
 }

@@ -20,10 +20,10 @@ func documents(v *visit) (*sheet, error) {
 	for _, d := range list {
 		v.know(d.Nodes...)
 	}
-	f.state("loaded", v.T("In memory"), false)
-	f.state("idle", v.T("Only reloaded"), false)
+	f.state("loaded", v.T("Loaded"), false)
+	f.state("idle", v.T("Not loaded"), false)
 	return &sheet{
-		Title: v.T("Documents"), Lead: v.T("What engines hold in memory, and what tasks reload."), Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
+		Title: v.T("Documents"), Lead: v.T("Documents that are loaded on engines or reloaded by tasks."), Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
 	}, nil
 }
 
@@ -50,9 +50,9 @@ func document(v *visit) (*sheet, error) {
 			p.Tasks = append(p.Tasks, t)
 		}
 	}
-	lead := v.T("No engine holds it now.")
+	lead := v.T("Not loaded on any engine.")
 	if n := len(d.Engines); n > 0 {
-		lead = v.Count(n, "One engine holds it.", "%s engines hold it.")
+		lead = v.Count(n, "Loaded on one engine.", "Loaded on %s engines.")
 	}
 	if n := max(d.Open, len(d.Sessions)); n > 0 {
 		lead += " " + v.Count(n, "One user has it open.", "%s users have it open.")

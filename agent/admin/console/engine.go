@@ -75,15 +75,15 @@ func askDrainEngine(v *visit) (*question, error) {
 		return nil, err
 	}
 	q := &question{
-		Title: v.T("Drain engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("New users go to other engines.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others"), Hint: v.T("An upgrade of the engine")}},
-		Command: engineCommand("drain", e), Do: v.T("Drain the engine"), Leave: v.T("Leave it active"), Back: at("nodes", e.Node.Name),
+		Title: v.T("Drain engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("New sessions will go to other engines.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Engine upgrade")}},
+		Command: engineCommand("drain", e), Do: v.T("Drain"), Back: at("nodes", e.Node.Name),
 	}
 	if e.Sessions > 0 {
-		q.Text = append(q.Text, v.Count(e.Sessions, "The session on it stays until it ends.", "The %s sessions on it stay until they end."))
+		q.Text = append(q.Text, v.Count(e.Sessions, "The open session continues until it ends.", "The %s open sessions continue until they end."))
 	}
 	if len(e.Runs) > 0 {
-		q.Text = append(q.Text, v.T("These runs of tasks continue until they end: %s.", v.Some(e.Runs)))
+		q.Text = append(q.Text, v.T("These task runs continue until they finish: %s.", v.Some(e.Runs)))
 	}
 	return q, nil
 }
@@ -98,8 +98,8 @@ func askActivateEngine(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title: v.T("Activate engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("It gets new users at once.")},
-		Command: engineCommand("activate", e), Do: v.T("Activate the engine"), Back: at("nodes", e.Node.Name),
+		Title: v.T("Activate engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("It starts accepting new sessions immediately.")},
+		Command: engineCommand("activate", e), Do: v.T("Activate"), Back: at("nodes", e.Node.Name),
 	}, nil
 }
 
@@ -122,7 +122,7 @@ func askWeighEngine(v *visit) (*question, error) {
 		Title: v.T("Weight of engine %s on %s", e.Name, e.Node.Name), Command: engineCommand("set", e, "--weight", strconv.Itoa(e.Weight)),
 		Fields: []field{{
 			Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(e.Weight), Kind: "number",
-			Help: v.T("Its share of new users beside the other engines of %s, 1 to 1000. 100 is normal.", e.Node.Name),
+			Help: v.T("Share of new sessions relative to the other engines on %s, from 1 to 1000. The default is 100.", e.Node.Name),
 		}},
 		Do: v.T("Save"), Back: at("nodes", e.Node.Name),
 	}, nil

@@ -10,7 +10,7 @@ import (
 // findAll looks for a text in everything that has a name.
 func findAll(v *visit) (*sheet, error) {
 	text := v.Query("search")
-	s := &sheet{Title: v.T("What are you looking for?")}
+	s := &sheet{Title: v.T("Search")}
 	if text == "" {
 		return v.tables(s), nil
 	}
@@ -40,14 +40,14 @@ func findAll(v *visit) (*sheet, error) {
 	}))
 	switch {
 	case len(missing) > 0:
-		s.Lead = v.T("Sessions of these nodes are not here yet: %s", v.Some(missing))
+		s.Lead = v.T("Sessions on these nodes are not included yet: %s", v.Some(missing))
 	case asking:
-		s.Lead = v.T("The nodes are being asked.")
+		s.Lead = v.T("Collecting data from the nodes.")
 	case rows == 1 && v.r.Header.Get(partsHeader) == "":
 		return goTo(out[0].Rows[0].Href), err
 	}
-	if s.Title = v.T("Nothing is called %s", text); rows > 0 {
-		s.Title = v.T("Called %s", text)
+	if s.Title = v.T("No results for %s", text); rows > 0 {
+		s.Title = v.T("Results for %s", text)
 	}
 	return v.tables(s, out...), err
 }

@@ -23,14 +23,14 @@ func libraryPage(v *visit) (*sheet, error) {
 		}
 		return v.api.Browse(ctx, l.Name, folder, opts...)
 	}
-	entries, f, err := find(v, list, "name", v.T("File in this folder or below"))
+	entries, f, err := find(v, list, "name", v.T("Search this folder and subfolders"))
 	if err != nil {
 		return nil, err
 	}
 	f.States = nil
-	t := table{Title: v.T("Files"), Of: v.T("Name"), Head: []string{v.T("Size"), v.T("Published"), v.T("By")}, Finder: f, None: v.T("This folder is empty. usher file put brings files.")}
+	t := table{Title: v.T("Files"), Of: v.T("Name"), Head: []string{v.T("Size"), v.T("Published"), v.T("By")}, Finder: f, None: v.T("This folder is empty. To upload files, run usher file put.")}
 	if v.Query("search") != "" {
-		t.None = v.T("No file is like that.")
+		t.None = v.T("No matching files.")
 	}
 	for _, e := range entries {
 		t.Rows = append(t.Rows, v.entry(l, folder, e))
@@ -47,7 +47,7 @@ func libraryPage(v *visit) (*sheet, error) {
 	if deleted {
 		show = act{Name: v.T("Hide deleted files"), Href: v.With("deleted", ""), Page: true}
 	}
-	s.Acts = v.acts(show, act{Name: v.T("Free space"), Href: at("libraries", l.Name, "clean"), Needs: "admin"})
+	s.Acts = v.acts(show, act{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"})
 	return v.tables(s, t), nil
 }
 
@@ -112,9 +112,9 @@ func filePage(v *visit) (*sheet, error) {
 	if folder != "" {
 		s.Up.Href = folderAddress(library, folder)
 	}
-	t := table{Title: v.T("Versions"), Of: v.T("Published"), Head: []string{v.T("Size"), v.T("By"), v.T("On"), v.T("Revision")}, None: v.T("None is kept.")}
+	t := table{Title: v.T("Versions"), Of: v.T("Published"), Head: []string{v.T("Size"), v.T("By"), v.T("Nodes"), v.T("Revision")}, None: v.T("No versions are stored.")}
 	if !v.holds(l) {
-		t.Note = v.T("%s has no copy: download them at the console of a node that has one", v.Me.Node.Name)
+		t.Note = v.T("%s has no replica; to download, use the console of a node that has one", v.Me.Node.Name)
 	}
 	for i, f := range all.Items {
 		var nodes []string
@@ -137,10 +137,10 @@ func filePage(v *visit) (*sheet, error) {
 	}
 	switch present := len(all.Items) > 0 && !all.Items[0].Deleted; {
 	case present:
-		s.Lead = v.T("The present version is %s old.", v.Took(v.Now.Sub(all.Items[0].At)))
+		s.Lead = v.T("The current version is %s old.", v.Took(v.Now.Sub(all.Items[0].At)))
 		s.Acts = v.acts(act{Name: v.T("Delete"), Href: at("libraries", library, "files", path, "delete"), Needs: "author", Colour: "danger"})
 	default:
-		s.Lead = v.T("It was deleted. Restore a past version to have it again.")
+		s.Lead = v.T("This file was deleted. To recover it, restore a previous version.")
 	}
 	return v.tables(s, t), nil
 }
@@ -148,8 +148,8 @@ func filePage(v *visit) (*sheet, error) {
 func askRestoreFile(v *visit) (*question, error) {
 	library, path, revision := v.r.PathValue("library"), v.r.PathValue("file"), v.r.PathValue("revision")
 	return &question{
-		Title: v.T("Restore this version of %s?", path), Text: []string{v.T("It becomes the present one on all nodes. The version that it replaces can be restored, too.")},
-		Command: command("usher", "file", "restore", library+"/"+path+"@"+revision), Do: v.T("Restore it"), Leave: v.T("Leave it"), Back: at("libraries", library, "files", path),
+		Title: v.T("Restore this version of %s?", path), Text: []string{v.T("It becomes the current version on all nodes. You can still restore the version that it replaces.")},
+		Command: command("usher", "file", "restore", library+"/"+path+"@"+revision), Do: v.T("Restore"), Back: at("libraries", library, "files", path),
 	}, nil
 }
 
@@ -161,8 +161,8 @@ func restoreFile(v *visit, _ url.Values) (*sheet, error) {
 func askDeleteFile(v *visit) (*question, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
 	return &question{
-		Title: v.T("Delete %s?", path), Text: []string{v.T("It goes from the folders of all nodes. Its past versions can be restored for a while.")},
-		Command: command("usher", "file", "remove", library+"/"+path), Do: v.T("Delete it"), Leave: v.T("Keep it"), Danger: true, Back: at("libraries", library, "files", path),
+		Title: v.T("Delete %s?", path), Text: []string{v.T("The file is deleted on all nodes. Previous versions can be restored for a limited time.")},
+		Command: command("usher", "file", "remove", library+"/"+path), Do: v.T("Delete"), Danger: true, Back: at("libraries", library, "files", path),
 	}, nil
 }
 

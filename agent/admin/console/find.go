@@ -87,7 +87,7 @@ func (v *visit) narrow(t table) table {
 		text := strings.ToLower(r.Name + "\n" + r.More)
 		return slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(text, w) })
 	})
-	t.None, t.Finder = v.T("Nothing is called %s", v.Query("search")), v.first(len(t.Rows))
+	t.None, t.Finder = v.T("No results for %s", v.Query("search")), v.first(len(t.Rows))
 	t.Finder.Able, t.Finder.Hint, t.Rows = true, t.Of, t.Rows[:t.Finder.Shown]
 	return t
 }

@@ -15,14 +15,14 @@ type gathered struct {
 
 func gatheredOf[T any](v *visit, l api.List[T]) gathered {
 	if l.Gathering {
-		return gathered{Asking: true, Said: v.T("The nodes are being asked.")}
+		return gathered{Asking: true, Said: v.T("Collecting data from the nodes.")}
 	}
 	var out gathered
 	if len(l.Missing) > 0 {
-		out.Missing = v.T("These nodes did not answer:") + " " + v.Some(names(l.Missing))
+		out.Missing = v.T("These nodes did not respond:") + " " + v.Some(names(l.Missing))
 	}
 	if age := l.Age.D(); age > time.Second {
-		out.Said = v.T("All nodes were asked at %s.", v.Second(v.Now.Add(-age)))
+		out.Said = v.T("Collected from all nodes at %s.", v.Second(v.Now.Add(-age)))
 	}
 	return out
 }

@@ -25,12 +25,12 @@ func (v *visit) grants() ([]table, error) {
 		f.States = nil // there is one application
 	}
 	t := table{
-		Title: v.T("Who may open what"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("To"), v.T("Application")}, Finder: f,
-		None: v.T("There is no grant: whoever may come to an application can open all of it. The first one closes it to everybody else."),
-		Acts: v.acts(act{Name: v.T("Try somebody out"), Href: at("people", "may"), Page: true}, act{Name: v.T("Grant something"), Href: at("new-grant"), Needs: "admin", Colour: "main"}),
+		Title: v.T("Grants"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("Users and groups"), v.T("Application")}, Finder: f,
+		None: v.T("No grants. Anyone with access to an application can open everything in it. The first grant restricts the application to users with a grant."),
+		Acts: v.acts(act{Name: v.T("Check access"), Href: at("people", "may"), Page: true}, act{Name: v.T("New grant"), Href: at("new-grant"), Needs: "admin", Colour: "main"}),
 	}
 	if v.Query("search")+v.Query("state") != "" {
-		t.None = v.T("No grant is like that.")
+		t.None = v.T("No matching grants.")
 	}
 	for _, g := range all {
 		t.Rows = append(t.Rows, row{
@@ -59,21 +59,21 @@ func showGrant(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	return &sheet{
-		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: v.T("In the application %s. By %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
-		Up: &link{v.T("People"), at("people")}, Acts: v.grantActs(g, ""),
+		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
+		Up: &link{v.T("Users"), at("people")}, Acts: v.grantActs(g, ""),
 		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
 	}, nil
 }
 
 func askGrant(v *visit) (*question, error) {
 	q := &question{
-		Title: v.T("Grant something"), Text: []string{v.T("Any grant that fits lets somebody in. There is none that forbids.")}, Do: v.T("Grant it"), Back: at("people"),
+		Title: v.T("New grant"), Text: []string{v.T("Any matching grant allows access. Grants cannot deny access.")}, Do: v.T("Grant access"), Back: at("people"),
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
-			{Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Help: v.T("A pattern of their names with * and ?.") + " " + v.T("Enter * for the whole application.")},
-			{Name: "path", Label: v.T("or paths"), Value: v.Query("path"), Hint: "/reports/*", Code: true, Help: v.T("For what pages load from addresses that name no document.")},
-			{Name: "to", Label: v.T("To whom"), Kind: "area", Rows: 3, Value: v.Query("to"), Help: v.T("One a line: group:NAME, user:NAME, signed-in for all who are known, or anyone for everybody.")},
-			{Name: "name", Label: v.T("Name of the grant"), Help: v.T("Empty: it is named after its documents.")},
+			{Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Help: v.T("A document name. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application.")},
+			{Name: "path", Label: v.T("Paths (instead of documents)"), Value: v.Query("path"), Hint: "/reports/*", Code: true, Help: v.T("For URLs that do not identify a document, such as resources that pages load.")},
+			{Name: "to", Label: v.T("Users and groups"), Kind: "area", Rows: 3, Value: v.Query("to"), Help: v.T("One per line: group:NAME, user:NAME, signed-in (all authenticated users) or anyone (including anonymous users).")},
+			{Name: "name", Label: v.T("Name"), Help: v.T("Leave empty to name the grant after its documents.")},
 		},
 	}
 	if name := v.r.PathValue("grant"); name != "" {
@@ -82,7 +82,7 @@ func askGrant(v *visit) (*question, error) {
 			return nil, err
 		}
 		q.Title, q.Do, q.Command = v.T("Edit the grant %s", name), v.T("Save"), command("usher", "grant", "set", name, "--to", "WHO")
-		q.Text = []string{v.T("What users have open and may open no longer ends within two seconds.")}
+		q.Text = []string{v.T("Users who lose access to an open document are disconnected from it within two seconds.")}
 		q.Fields[0].Value, q.Fields[1].Value, q.Fields[2].Value = g.Document, g.Path, strings.Join(g.To, "\n")
 		q.Fields[3] = field{Name: "etag", Kind: "hidden", Value: g.Etag}
 		return q, nil
@@ -113,9 +113,9 @@ func putGrant(v *visit, form url.Values) (*sheet, error) {
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
-		return nil, &fieldError{"document", v.T("Name either documents or paths.")}
+		return nil, &fieldError{"document", v.T("Enter either documents or paths, but not both.")}
 	case len(spec.To) == 0:
-		return nil, &fieldError{"to", v.T("Say who may open it.")}
+		return nil, &fieldError{"to", v.T("Enter at least one user or group.")}
 	}
 	if name := v.r.PathValue("grant"); name != "" {
 		g, err := v.api.Grant(v.ctx(), name)
@@ -163,8 +163,8 @@ func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) 
 		names = append(names, a.Value)
 	}
 	q := &question{
-		Title: v.T("Close the application %s to everybody else?", spec.Application), Do: v.T("Grant it, and close the rest"), Leave: v.T("Leave it open"), Danger: true, Back: at("people"),
-		Text:    []string{v.T("This is its first grant. From then on only those get in whom a grant names: now %s.", strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
+		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true, Back: at("people"),
+		Text:    []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.", strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
 		Command: command(grantCommand(spec)...),
 		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
 	}
@@ -179,11 +179,11 @@ func (v *visit) closes(documents []string) string {
 	const most = 10
 	switch more := len(documents) - most; {
 	case len(documents) == 0:
-		return v.T("Until you grant more, nobody can open anything else there. What is open ends once.")
+		return v.T("Until you add more grants, no one can open anything else in this application. Open connections are interrupted once.")
 	case more > 0:
-		return v.T("Until you grant more, nobody can open these documents: %s, and %s more. What is open ends once.", strings.Join(documents[:most], ", "), v.Number(more))
+		return v.T("Until you add more grants, no one can open these documents: %s, and %s more. Open connections are interrupted once.", strings.Join(documents[:most], ", "), v.Number(more))
 	}
-	return v.T("Until you grant more, nobody can open these documents: %s. What is open ends once.", strings.Join(documents, ", "))
+	return v.T("Until you add more grants, no one can open these documents: %s. Open connections are interrupted once.", strings.Join(documents, ", "))
 }
 
 func grantCommand(spec api.GrantSpec) []string {
@@ -208,13 +208,13 @@ func askRemoveGrant(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title: v.T("Take back %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
+		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
 		Text: []string{
-			v.T("What they have open because of it ends within two seconds, unless another grant lets them in."),
-			v.T("The application %s stays closed to everybody whom no grant names. The setting sign_in.access opens it.", g.Application),
+			v.T("These users lose access within two seconds, even to open documents, unless another grant applies."),
+			v.T("The application %s remains restricted to users with a grant. To lift the restriction, change sign_in.access.", g.Application),
 		},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: g.Etag}},
-		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Take it back"), Leave: v.T("Leave it"), Danger: true, Back: at("people"),
+		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, nil
 }
 
@@ -231,7 +231,7 @@ type mayPage struct {
 func may(v *visit) (*sheet, error) {
 	p := &mayPage{visit: v}
 	s := &sheet{
-		Title: v.T("What may somebody open?"), Lead: v.T("Name a user, groups and a document, and see which grant decides."), Up: &link{v.T("People"), at("people")}, Parts: []string{"may"}, Data: p,
+		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."), Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
 	}
 	var err error
 	if p.Applications, err = v.applicationOptions(); err != nil {
@@ -250,7 +250,7 @@ func may(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	who, what := cmp.Or(user, v.T("Somebody who is not signed in")), cmp.Or(document, path)
+	who, what := cmp.Or(user, v.T("An anonymous user")), cmp.Or(document, path)
 	switch {
 	case r.Refused != "":
 		s.Title, s.Lead = v.T("%s may not open %s", who, what), sentence(r.Refused)
@@ -258,12 +258,12 @@ func may(v *visit) (*sheet, error) {
 		if user != "" {
 			to = fsm.ToUser + user
 		}
-		s.Acts = v.acts(act{Name: v.T("Grant it"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Colour: "main"})
+		s.Acts = v.acts(act{Name: v.T("Grant access"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Colour: "main"})
 	case r.Grant != "":
-		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("By the grant %s.", r.Grant)
-		s.Acts = v.acts(act{Name: v.T("See the grant"), Href: at("people", "grants", r.Grant), Page: true})
+		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("Allowed by the grant %s.", r.Grant)
+		s.Acts = v.acts(act{Name: v.T("View grant"), Href: at("people", "grants", r.Grant), Page: true})
 	default:
-		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("No grant decides: whoever may come to the application %s can open all of it.", r.Application)
+		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
 	}
 	return s, nil
 }

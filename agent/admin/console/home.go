@@ -60,26 +60,26 @@ func home(v *visit) (*sheet, error) {
 
 // served is the first line: whether users are served, and whether somebody is needed.
 func (v *visit) served() string {
-	needs := v.T("Nothing needs you.")
+	needs := v.T("No problems.")
 	if n := len(v.Alarms); n > 0 {
 		needs = v.needs(n) + "."
 	}
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
 		if v.Cluster.Counts.Sessions == 0 {
-			return v.T("Nobody gets in.") + " " + needs
+			return v.T("New sessions are being refused.") + " " + needs
 		}
-		return v.T("Nobody new gets in; those who are in work on.") + " " + needs
+		return v.T("New sessions are being refused; open sessions continue.") + " " + needs
 	}
-	return v.T("Users are served.") + " " + needs
+	return v.T("The cluster is serving users.") + " " + needs
 }
 
 // needs says how many things need somebody; few of them as one would say it.
 func (v *visit) needs(n int) string {
-	words := []string{"", v.T("One thing needs you"), v.T("Two things need you"), v.T("Three things need you"), v.T("Four things need you"), v.T("Five things need you")}
+	words := []string{"", v.T("One problem needs attention"), v.T("Two problems need attention"), v.T("Three problems need attention"), v.T("Four problems need attention"), v.T("Five problems need attention")}
 	if n < len(words) {
 		return words[n]
 	}
-	return v.T("%s things need you", v.Number(n))
+	return v.T("%s problems need attention", v.Number(n))
 }
 
 // agreed says how servers and engines are, and who schedules.
@@ -88,22 +88,22 @@ func (v *visit) agreed() string {
 	var out []string
 	switch {
 	case s.Voters == 1:
-		out = append(out, v.T("One server decides alone."))
+		out = append(out, v.T("The cluster has a single voter."))
 	case s.Reachable == s.Voters:
-		out = append(out, v.T("All %d servers agree.", s.Voters))
+		out = append(out, v.T("All %d voters are reachable.", s.Voters))
 	default:
-		out = append(out, v.T("%d of %d servers agree.", s.Reachable, s.Voters))
+		out = append(out, v.T("%d of %d voters are reachable.", s.Reachable, s.Voters))
 	}
 	switch {
 	case c.Engines == 0:
-		out = append(out, v.T("There is no engine."))
+		out = append(out, v.T("No engines are configured."))
 	case c.EnginesHealthy < c.Engines:
 		out = append(out, v.T("%d of %d engines are healthy.", c.EnginesHealthy, c.Engines))
 	default:
 		out = append(out, v.Count(c.Engines, "The engine is healthy.", "All %s engines are healthy."))
 	}
 	if v.Cluster.Central != nil {
-		out = append(out, v.T("%s starts the tasks.", v.Cluster.Central.Name))
+		out = append(out, v.T("%s is the central node.", v.Cluster.Central.Name))
 	}
 	return strings.Join(out, " ")
 }
@@ -131,7 +131,7 @@ func (p *homePage) Spread() template.HTML {
 	}
 	each, said := 100/len(all), make([]string, len(all))
 	for i, n := range all {
-		said[i] = p.T("%s from %d %% on", p.Number(n), i*each)
+		said[i] = p.T("%s from %d %%", p.Number(n), i*each)
 	}
 	return spread(p.T("Nodes by CPU")+": "+strings.Join(said, ", "), all)
 }
@@ -185,12 +185,12 @@ func noMajority(v *visit) (*sheet, error) {
 	slices.SortStableFunc(p.Servers, func(a, b api.Node) int {
 		return b2i(a.Status == peer.StatusAlive) - b2i(b.Status == peer.StatusAlive)
 	})
-	title := v.T("Users are served, but nothing can be changed.")
+	title := v.T("The cluster is serving users, but it is read-only.")
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
-		title = v.T("Nobody new gets in, and nothing can be changed.")
+		title = v.T("The cluster is read-only and is refusing new sessions.")
 	}
 	return &sheet{
-		Title: title, Lead: v.T("What %s knew at %s. This page goes on by itself when the others are back.", v.Cluster.Node.Name, v.Second(v.AsOf())),
+		Title: title, Lead: v.T("This is the last state known to %s, as of %s. The page updates automatically when the quorum is restored.", v.Cluster.Node.Name, v.Second(v.AsOf())),
 		Parts: []string{"no-majority"}, Data: p,
 	}, nil
 }

@@ -18,32 +18,32 @@ func libraries(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	s := &sheet{
-		Title: v.T("Every copy is there"), Lead: v.T("Libraries are folders of files that nodes keep equal."),
+		Title: v.T("All replicas are in sync"), Lead: v.T("A library is a folder that is replicated across nodes."),
 		Acts: v.acts(act{Name: v.T("New library"), Href: at("new-library"), Needs: "admin", Colour: "main"}),
 	}
 	var out []table
 	behind, bare := 0, 0
 	for _, l := range all.Items {
 		t := table{
-			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Copy"), v.T("Folder")}, None: v.T("No node carries it."),
+			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Replica"), v.T("Folder")}, None: v.T("No node has a replica of this library."),
 			Note: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes),
 			Acts: v.acts(
 				act{Name: v.T("Files"), Href: at("libraries", l.Name), Page: true},
 				act{Name: v.T("Edit"), Href: at("libraries", l.Name, "edit"), Needs: "admin"},
-				act{Name: v.T("Free space"), Href: at("libraries", l.Name, "clean"), Needs: "admin"},
+				act{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"},
 				act{Name: v.T("Remove"), Href: at("libraries", l.Name, "remove"), Needs: "admin", Colour: "danger"},
 			),
 		}
 		if l.Quota > 0 {
-			t.Note += ", " + v.T("%d %% of what it may have", api.QuotaUsed(l.Bytes, l.Quota))
+			t.Note += ", " + v.T("%d %% of quota", api.QuotaUsed(l.Bytes, l.Quota))
 		}
 		slices.SortStableFunc(l.Carriers, func(a, b api.Carrier) int { return b2i(a.Complete) - b2i(b.Complete) })
 		t.Finder, behind = v.first(l.Whole+l.Behind), behind+l.Behind
 		bare += b2i(len(l.Carriers) == 0)
 		for _, c := range l.Carriers {
-			copied := mark{"", "ok", v.T("whole")}
+			copied := mark{"", "ok", v.T("in sync")}
 			if !c.Complete {
-				copied = mark{"warn", "wait", v.Count(c.Missing, "1 file is on its way", "%s files are on their way")}
+				copied = mark{"warn", "wait", v.Count(c.Missing, "1 file pending", "%s files pending")}
 			}
 			if c.Complete && c.Warning != "" {
 				copied = mark{"warn", "wait", v.T("needs attention")}
@@ -54,11 +54,11 @@ func libraries(v *visit) (*sheet, error) {
 	}
 	switch {
 	case len(all.Items) == 0:
-		s.Title = v.T("There is no library yet")
+		s.Title = v.T("No libraries yet")
 	case bare > 0:
-		s.Title = v.Count(bare, "One library is on no node", "%s libraries are on no node")
+		s.Title = v.Count(bare, "One library has no replicas", "%s libraries have no replicas")
 	case behind > 0:
-		s.Title = v.Count(behind, "One copy is behind", "%s copies are behind")
+		s.Title = v.Count(behind, "One replica is out of sync", "%s replicas are out of sync")
 	}
 	return v.tables(s, out...), nil
 }
@@ -70,16 +70,16 @@ func wholeGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
 
 func askLibrary(v *visit) (*question, error) {
 	q := &question{
-		Title: v.T("New library"), Text: []string{v.T("Every node with an engine gets a folder with a full copy.")},
+		Title: v.T("New library"), Text: []string{v.T("Every node with an engine keeps a full replica in a local folder.")},
 		Command: command("usher", "library", "add", "NAME"), Do: v.T("Save"), Back: at("libraries"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Hint: "documents", Must: true},
-			{Name: "mode", Label: v.T("Its files change"), Kind: "select", Options: []option{{"publish", v.T("by usher alone")}, {"folder", v.T("also by whoever writes to a folder of it")}}},
-			{Name: "copies", Label: v.T("Copies that a change waits for"), Kind: "number", Value: "2"},
-			{Name: "least", Label: v.T("Copies without which there is no change"), Kind: "number", Value: "1"},
-			{Name: "quota", Label: v.T("Most room for its files, in GiB"), Kind: "number", Value: "0", Help: v.T("0: no limit.")},
-			{Name: "tags", Label: v.T("Only nodes with the tags"), Help: v.T("Separated by commas. Empty: all with an engine.")},
-			{Name: "ignore", Label: v.T("Files that it does not take"), Kind: "area", Rows: 3, Hint: "*.tmp", Help: v.T("One pattern a line.")},
+			{Name: "mode", Label: v.T("Mode"), Kind: "select", Options: []option{{"publish", v.T("publish: files are changed only through usher")}, {"folder", v.T("folder: files can also be changed directly in a node's folder")}}},
+			{Name: "copies", Label: v.T("Replicas to wait for on each write"), Kind: "number", Value: "2"},
+			{Name: "least", Label: v.T("Minimum replicas required to write"), Kind: "number", Value: "1"},
+			{Name: "quota", Label: v.T("Quota (GiB)"), Kind: "number", Value: "0", Help: v.T("0 means unlimited.")},
+			{Name: "tags", Label: v.T("Limit to node tags"), Help: v.T("Separate tags with commas. Leave empty for all nodes with an engine.")},
+			{Name: "ignore", Label: v.T("Ignored files"), Kind: "area", Rows: 3, Hint: "*.tmp", Help: v.T("One pattern per line.")},
 		},
 	}
 	name := v.r.PathValue("library")
@@ -128,18 +128,18 @@ func putLibrary(v *visit, form url.Values) (*sheet, error) {
 func askClean(v *visit) (*question, error) {
 	name := v.r.PathValue("library")
 	return &question{
-		Title: v.T("Free space in %s?", name), Text: []string{v.T("Past versions of files are forgotten on all nodes, and cannot be restored. Present files stay.")},
-		Fields: []field{{Name: "older", Label: v.T("Those that were replaced"), Kind: "select", Value: "720h", Options: []option{
+		Title: v.T("Delete old versions in %s?", name), Text: []string{v.T("Previous file versions are permanently deleted on all nodes. Current files are not affected.")},
+		Fields: []field{{Name: "older", Label: v.T("Delete versions replaced"), Kind: "select", Value: "720h", Options: []option{
 			{"24h", v.T("more than a day ago")}, {"168h", v.T("more than a week ago")}, {"720h", v.T("more than 30 days ago")}, {"2160h", v.T("more than 90 days ago")},
 		}}},
-		Command: command("usher", "library", "clean", name, "--older", "AGE"), Try: v.T("How much is that?"), Do: v.T("Forget them"), Leave: v.T("Keep them"), Danger: true, Back: at("libraries"),
+		Command: command("usher", "library", "clean", name, "--older", "AGE"), Try: v.T("Preview"), Do: v.T("Delete versions"), Danger: true, Back: at("libraries"),
 	}, nil
 }
 
 func clean(v *visit, form url.Values) (*sheet, error) {
 	older, err := time.ParseDuration(form.Get("older"))
 	if err != nil {
-		return nil, &fieldError{"older", v.T("Choose one of these.")}
+		return nil, &fieldError{"older", v.T("Select one of the options.")}
 	}
 	dry := form.Get("try") != ""
 	got, err := v.api.CleanLibrary(v.ctx(), v.r.PathValue("library"), api.CleanSpec{Older: api.Duration(older), Dry: dry})
@@ -152,15 +152,15 @@ func clean(v *visit, form url.Values) (*sheet, error) {
 	}
 	q.refill(form)
 	q.Command = command("usher", "library", "clean", v.r.PathValue("library"), "--older", strconv.Itoa(int(older.Hours()/24))+"d")
-	q.Tried = []string{v.T("%s, which are %s on each node at most.", v.Count(got.Versions, "1 version", "%s versions"), v.Size(got.Bytes))}
+	q.Tried = []string{v.T("This would delete %s and free up to %s on each node.", v.Count(got.Versions, "1 version", "%s versions"), v.Size(got.Bytes))}
 	return v.questionSheet(q), nil
 }
 
 func askRemoveLibrary(v *visit) (*question, error) {
 	name := v.r.PathValue("library")
 	return &question{
-		Title: v.T("Remove the library %s?", name), Text: []string{v.T("Its files stay in the folders, but nodes no longer keep them equal, and past versions are lost.")},
-		Command: command("usher", "library", "remove", name), Do: v.T("Remove it"), Leave: v.T("Keep it"), Danger: true, Back: at("libraries"),
+		Title: v.T("Remove the library %s?", name), Text: []string{v.T("The files remain on the nodes but are no longer replicated. Previous versions are lost.")},
+		Command: command("usher", "library", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("libraries"),
 	}, nil
 }
 

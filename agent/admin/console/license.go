@@ -42,10 +42,10 @@ func license(v *visit) (*sheet, error) {
 	if err := p.askPace(); err != nil {
 		return nil, err
 	}
-	acts := []act{{Name: v.T("Apply a license"), Href: at("apply-license"), Needs: "license", Colour: "main"}}
+	acts := []act{{Name: v.T("Apply license"), Href: at("apply-license"), Needs: "license", Colour: "main"}}
 	if l.Standing != "none" {
 		acts = []act{
-			{Name: v.T("Apply the next one"), Href: at("apply-license"), Needs: "license", Colour: "main"}, {Name: v.T("Download"), Href: "/v1/license/file", Page: true},
+			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Colour: "main"}, {Name: v.T("Download"), Href: "/v1/license/file", Page: true},
 			{Name: v.T("Remove"), Href: at("remove-license"), Needs: "license"},
 		}
 	}
@@ -70,9 +70,9 @@ func (p *licensePage) askPace() error {
 			taken += d.Taken
 		}
 	}
-	p.Pace = []string{p.T("Named seats that were taken in the last %d days: %s.", paceDays, p.Number(taken))}
+	p.Pace = []string{p.T("Named seats assigned in the last %d days: %s.", paceDays, p.Number(taken))}
 	if free := p.License.Seats[i].Free; taken > 0 && free > 0 {
-		p.Pace = append(p.Pace, p.T("At this pace the last one goes: %s.", p.Day(p.Now.AddDate(0, 0, free*paceDays/taken))))
+		p.Pace = append(p.Pace, p.T("At this rate, seats will run out: %s.", p.Day(p.Now.AddDate(0, 0, free*paceDays/taken))))
 	}
 	return err
 }
@@ -81,21 +81,21 @@ func (p *licensePage) askPace() error {
 func (v *visit) standing(l api.License) string {
 	switch l.Standing {
 	case "none":
-		return v.T("There is none. Users need no seat.")
+		return v.T("No license is applied. Users do not need seats.")
 	case "expired":
-		return v.T("It ended on %s. Nobody new gets in; those who are in can stay.", v.Day(l.Until))
+		return v.T("The license expired on %s. New sessions are refused; open sessions continue.", v.Day(l.Until))
 	case "not_yet_valid":
-		return v.T("It begins on %s. Until then nobody gets in.", v.Day(l.Begins))
+		return v.T("The license becomes valid on %s. Until then, new sessions are refused.", v.Day(l.Begins))
 	case "ending":
 		if l.Ends.Equal(l.Until) {
-			return v.T("It ends on %s, %s. From then on nobody new gets in; those who are in can stay.", v.Day(l.Until), v.In(l.Until))
+			return v.T("The license expires on %s, %s. After that, new sessions are refused; open sessions continue.", v.Day(l.Until), v.In(l.Until))
 		}
-		return v.T("A part of it ends on %s, %s. Who is in then can stay.", v.Day(l.Ends), v.In(l.Ends))
+		return v.T("Part of the license expires on %s, %s. Open sessions will continue.", v.Day(l.Ends), v.In(l.Ends))
 	}
 	if l.Until.IsZero() {
-		return v.T("It is valid, and does not end.")
+		return v.T("The license is valid and does not expire.")
 	}
-	return v.T("It is valid until %s.", v.Day(l.Until))
+	return v.T("The license is valid until %s.", v.Day(l.Until))
 }
 
 // SeatKind names a kind of seats.
@@ -145,7 +145,7 @@ func (p *licensePage) LastCame(s api.Seat) string {
 
 // House draws the seats of a kind.
 func (p *licensePage) House(s api.SeatUse) template.HTML {
-	return house(p.T("%d seats: %d taken, %d on their way back, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
+	return house(p.T("%d seats: %d used, %d pending release, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
 }
 
 // house draws rows of seats as in a theatre. From 2,500 seats on one drawn seat stands for several.
@@ -191,11 +191,11 @@ func (p *licensePage) ReleaseActs(s api.Seat) []act {
 
 func askApplyLicense(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Apply the next license"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("See what changes"), Back: at("license"),
+		Title: v.T("Apply license"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Preview changes"), Back: at("license"),
 		Fields: []field{
-			{Name: "text", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("You see what it changes before anything is changed.")},
-			{Name: "serial", Label: v.T("Serial number, as it came with the file")},
-			{Name: "control", Label: v.T("Control number, likewise")},
+			{Name: "text", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("You can review the changes before they are applied.")},
+			{Name: "serial", Label: v.T("Serial number (supplied with the file)")},
+			{Name: "control", Label: v.T("Control number (supplied with the file)")},
 		},
 	}, nil
 }
@@ -215,18 +215,18 @@ func applyLicense(v *visit, form url.Values) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &question{Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply it"), Leave: v.T("Keep the present one"), Danger: len(would.Losses) > 0, Back: at("license")}
+	q := &question{Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"), Danger: len(would.Losses) > 0, Back: at("license")}
 	for _, o := range []option{{spec.Text, "text"}, {spec.Serial, "serial"}, {spec.Control, "control"}, {would.Etag, "etag"}, {"yes", "sure"}} {
 		q.Fields = append(q.Fields, field{Name: o.Name, Kind: "hidden", Value: o.Value})
 	}
 	if would.Same {
-		q.Text = []string{v.T("It is in force already.")}
+		q.Text = []string{v.T("This license is already applied.")}
 	}
 	for _, loss := range would.Losses {
 		q.Text = append(q.Text, sentence(loss))
 	}
 	for _, c := range would.Changes {
-		q.Tried = append(q.Tried, strings.TrimSpace(v.T("%s: %s, then %s", c.Field, orDash(c.Before), orDash(c.After))))
+		q.Tried = append(q.Tried, strings.TrimSpace(v.T("%s: from %s to %s", c.Field, orDash(c.Before), orDash(c.After))))
 	}
 	return v.questionSheet(q), nil
 }
@@ -240,13 +240,13 @@ func askRemoveLicense(v *visit) (*question, error) {
 	if err != nil {
 		return nil, err
 	}
-	then := v.T("There are no limits then: anybody gets in, and every node may be active.")
+	then := v.T("Without a license, the number of users and active nodes is unlimited.")
 	if required.Value == "true" {
-		then = v.T("Nobody new gets in then, because license.required is set.")
+		then = v.T("New sessions will be refused, because license.required is set.")
 	}
 	return &question{
-		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the file first if you may want it back.")}, Fields: []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
-		Command: command("usher", "license", "remove"), Do: v.T("Remove it"), Leave: v.T("Keep it"), Danger: true, Back: at("license"),
+		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the license file first if you might need it again.")}, Fields: []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
+		Command: command("usher", "license", "remove"), Do: v.T("Remove"), Danger: true, Back: at("license"),
 	}, nil
 }
 
@@ -258,7 +258,7 @@ func removeLicense(v *visit, form url.Values) (*sheet, error) {
 // Grants sums up what a former license had.
 func (p *licensePage) Grants(e api.LicenseEntry) string {
 	if e.Removed {
-		return p.T("none: it was removed")
+		return p.T("none (license removed)")
 	}
 	var out []string
 	for _, t := range e.Terms {
@@ -276,8 +276,8 @@ func orDash(text string) string {
 
 func askGiveSeat(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Give a seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Give the seat"), Back: at("license"),
-		Fields: []field{{Name: "user", Label: v.T("User"), Must: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all, a named seat")}},
+		Title: v.T("Assign seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Assign seat"), Back: at("license"),
+		Fields: []field{{Name: "user", Label: v.T("User"), Must: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")}},
 	}, nil
 }
 
@@ -293,9 +293,9 @@ func askRelease(v *visit) (*question, error) {
 		words = append(words, "--document", document)
 	}
 	return &question{
-		Title: v.T("Release the seat of %s?", user), Text: []string{v.T("Open sessions go on. Somebody else may have the seat after a while, which the license sets.")},
+		Title: v.T("Release the seat of %s?", user), Text: []string{v.T("Open sessions continue. The seat becomes available to other users after a waiting period set by the license.")},
 		Fields:  []field{{Name: "document", Kind: "hidden", Value: v.Query("document")}},
-		Command: command(words...), Do: v.T("Release it"), Leave: v.T("Leave it"), Back: at("license"),
+		Command: command(words...), Do: v.T("Release"), Back: at("license"),
 	}, nil
 }
 

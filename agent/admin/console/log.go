@@ -28,14 +28,14 @@ func nodeLog(v *visit) (*sheet, error) {
 		p.Log.Lines, p.Cut, p.More = l.Lines[:v.rowsWanted()], true, v.moreRows()
 	}
 	return &sheet{
-		Title: v.T("What %s logged", name), Lead: v.T("The latest line first, without secrets. The audit says who looked."), Up: &link{name, at("nodes", name)},
+		Title: v.T("Log of %s", name), Lead: v.T("Newest entries first, with secrets redacted. Each view is recorded in the audit log."), Up: &link{name, at("nodes", name)},
 		Still: true, Parts: []string{"log"}, Data: p,
 	}, nil
 }
 
 // Levels of lines, with the name of each.
 func (p *logPage) Levels() []option {
-	return []option{{"", p.T("all lines")}, {"info", p.T("info and worse")}, {"warn", p.T("warnings and errors")}, {"error", p.T("errors")}}
+	return []option{{"", p.T("all levels")}, {"info", p.T("info and above")}, {"warn", p.T("warnings and errors")}, {"error", p.T("errors")}}
 }
 
 // LineMark marks lines at which somebody should look.

@@ -19,8 +19,8 @@ func (v *visit) Menu() [][]entry {
 	type place struct{ name, page, needs string }
 	groups := [][]place{
 		{{v.T("Home"), "", ""}, {v.T("Sessions"), "sessions", ""}, {v.T("Documents"), "documents", ""}, {v.T("Nodes"), "nodes", ""}, {v.T("Tasks"), "tasks", ""}},
-		{{v.T("License"), "license", ""}, {v.T("People"), "people", ""}, {v.T("Applications"), "applications", ""}, {v.T("Portal"), "portal", ""}, {v.T("Libraries"), "libraries", ""}, {v.T("Rules"), "rules", ""}, {v.T("Settings"), "settings", ""}},
-		{{v.T("Alarms"), "alarms", ""}, {v.T("Audit"), "audit", "operator"}, {v.T("Access"), "access", "admin"}, {v.T("Safety"), "safety", ""}},
+		{{v.T("License"), "license", ""}, {v.T("Users"), "people", ""}, {v.T("Applications"), "applications", ""}, {v.T("Portal"), "portal", ""}, {v.T("Libraries"), "libraries", ""}, {v.T("Rules"), "rules", ""}, {v.T("Settings"), "settings", ""}},
+		{{v.T("Alarms"), "alarms", ""}, {v.T("Audit log"), "audit", "operator"}, {v.T("Credentials"), "access", "admin"}, {v.T("Resilience"), "safety", ""}},
 	}
 	if v.Partial() { // the API has nothing else for them
 		groups = [][]place{groups[0][1:]}
@@ -62,10 +62,10 @@ func (v *visit) marks() map[string]mark {
 		out["tasks"] = mark{Colour: "bad", Text: v.T("%d failed", failed)}
 	}
 	if away > 0 {
-		out["nodes"] = mark{Colour: "bad", Text: v.T("%d away", away)}
+		out["nodes"] = mark{Colour: "bad", Text: v.T("%d down", away)}
 	}
 	if license {
-		out["license"] = mark{Text: v.T("look")}
+		out["license"] = mark{Text: v.T("warning")}
 	}
 	return out
 }

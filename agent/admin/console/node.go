@@ -51,22 +51,22 @@ func (p *nodePage) lead() string {
 	var out []string
 	switch {
 	case n.Status == peer.StatusFailed && !n.Since.IsZero():
-		return p.T("It has not answered since %s. Its users go on at other nodes.", p.When(n.Since))
+		return p.T("This node has been unreachable since %s. Other nodes are serving its users.", p.When(n.Since))
 	case n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect:
-		return p.T("It does not answer. Its users go on at other nodes.")
+		return p.T("This node is unreachable. Other nodes are serving its users.")
 	case len(n.Engines) == 0:
-		out = append(out, p.T("It has no engine."))
+		out = append(out, p.T("This node has no engine."))
 	default:
-		out = append(out, p.Count(n.Load.Sessions, "Serves 1 session.", "Serves %s sessions."))
+		out = append(out, p.Count(n.Load.Sessions, "This node is serving 1 session.", "This node is serving %s sessions."))
 	}
 	switch n.State {
 	case peer.StateDraining:
-		out = append(out, p.T("It is drained: nobody new comes."))
+		out = append(out, p.T("It is draining and accepts no new sessions."))
 		if !n.StateUntil.IsZero() {
-			out = append(out, p.T("Who is still there moves at %s.", p.When(n.StateUntil)))
+			out = append(out, p.T("Remaining sessions will be moved at %s.", p.When(n.StateUntil)))
 		}
 	case peer.StateStandby:
-		out = append(out, p.T("On standby, it takes nobody until it is activated or another node is lost."))
+		out = append(out, p.T("It is on standby and accepts no sessions until it is activated or another node fails."))
 	}
 	if n.StateReason != "" {
 		out = append(out, p.T("Reason: %s.", strings.TrimSuffix(n.StateReason, ".")))
@@ -93,7 +93,7 @@ func (p *nodePage) all() []act {
 	}
 	return append(out,
 		act{Name: p.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
-		act{Name: p.T("Examine"), Href: at("nodes", name, "examine"), Needs: "operator"},
+		act{Name: p.T("Run diagnostics"), Href: at("nodes", name, "examine"), Needs: "operator"},
 		act{Name: p.T("Edit"), Href: at("nodes", name, "edit"), Needs: "admin"},
 		act{Name: p.T("Remove"), Href: at("nodes", name, "remove"), Needs: "admin", Colour: "danger"},
 	)
@@ -107,10 +107,10 @@ func askEditNode(v *visit) (*question, error) {
 	return &question{
 		Title: v.T("Edit %s", n.Name), Command: command("usher", "node", "set", n.Name, "--weight", strconv.Itoa(n.Weight)), Do: v.T("Save"), Back: at("nodes", n.Name),
 		Fields: []field{
-			{Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number", Help: v.T("Its share of new users, 1 to 1000. 100 is normal.")},
-			{Name: "priority", Label: v.T("Priority"), Value: strconv.Itoa(n.Priority), Kind: "number", Help: v.T("Who takes over from standby first, 0 to 1000. The lowest goes first.")},
-			{Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "), Help: v.T("For tasks and rules, separated by commas.")},
-			{Name: "public", Label: v.T("Public name"), Value: n.PublicName, Help: v.T("The host name by which users reach its door.")},
+			{Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number", Help: v.T("Relative share of new sessions, from 1 to 1000. The default is 100.")},
+			{Name: "priority", Label: v.T("Priority"), Value: strconv.Itoa(n.Priority), Kind: "number", Help: v.T("Order in which standby nodes take over, from 0 to 1000. The lowest number goes first.")},
+			{Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "), Help: v.T("Used by tasks and rules. Separate tags with commas.")},
+			{Name: "public", Label: v.T("Public name"), Value: n.PublicName, Help: v.T("The host name at which users reach this node's door.")},
 			{Name: "etag", Kind: "hidden", Value: n.Etag},
 		},
 	}, nil
@@ -135,7 +135,7 @@ func editNode(v *visit, form url.Values) (*sheet, error) {
 func number(v *visit, form url.Values, name string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSpace(form.Get(name)))
 	if err != nil {
-		return 0, &fieldError{name, v.T("Type a whole number.")}
+		return 0, &fieldError{name, v.T("Enter a whole number.")}
 	}
 	return n, nil
 }
@@ -168,15 +168,15 @@ func askRemoveNode(v *visit) (*question, error) {
 		return nil, err
 	}
 	q := &question{
-		Title: v.T("Remove %s for good?", n.Name), Danger: true, Text: []string{v.T("It can never come back as the same node. To use the machine again, let it join anew.")},
-		Fields:  []field{{Name: "force", Label: v.T("Also if the servers that remain are no majority: nothing can be changed then"), Kind: "check"}},
-		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Leave: v.T("Keep it"), Back: at("nodes", n.Name),
+		Title: v.T("Permanently remove %s?", n.Name), Danger: true, Text: []string{v.T("This cannot be undone. To use the machine again, join it as a new node.")},
+		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses its quorum and becomes read-only"), Kind: "check"}},
+		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Back: at("nodes", n.Name),
 	}
 	if s := n.Load.Sessions; s > 0 {
-		q.Text = append(q.Text, v.Count(s, "The session on it is lost. To avoid that, drain it first.", "The %s sessions on it are lost. To avoid that, drain it first."))
+		q.Text = append(q.Text, v.Count(s, "One open session will be lost. To avoid that, drain the node first.", "%s open sessions will be lost. To avoid that, drain the node first."))
 	}
 	if s, err := v.api.Setting(v.ctx(), "sign_in.provider"); err == nil && s.Value != "" {
-		q.Text = append(q.Text, v.T("Everybody who is signed in has to sign in again, because it knows the keys."))
+		q.Text = append(q.Text, v.T("All users must sign in again, because this node knows the sign-in keys."))
 	}
 	return q, nil
 }

@@ -26,11 +26,11 @@ func nodes(v *visit) (*sheet, error) {
 	f.state("active", v.T("Active"), false)
 	f.state("draining", v.T("Draining"), false)
 	f.state("standby", v.T("Standby"), false)
-	f.state("away", v.T("Away"), true)
-	s := &sheet{Title: v.T("Nodes"), Acts: v.acts(act{Name: v.T("Add a node"), Href: at("new-join-token"), Needs: "admin", Colour: "main"}), Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list}}
+	f.state("away", v.T("Down"), true)
+	s := &sheet{Title: v.T("Nodes"), Acts: v.acts(act{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Colour: "main"}), Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list}}
 	if !v.Partial() {
 		c := v.Cluster.Counts
-		s.Lead = v.T("%d of %d answer. They have %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
+		s.Lead = v.T("%d of %d nodes are up, serving %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
 		s.Parts = append(s.Parts, "voters")
 	}
 	return s, nil
@@ -63,9 +63,9 @@ func (v *visit) Reach(n api.Node) mark {
 	case peer.StatusAlive:
 		return mark{"on", "on", v.T("up")}
 	case peer.StatusSuspect:
-		return mark{"warn", "warn", v.T("silent")}
+		return mark{"warn", "warn", v.T("not responding")}
 	}
-	return mark{"bad", "bad", v.T("does not answer")}
+	return mark{"bad", "bad", v.T("unreachable")}
 }
 
 // Reports is false for a node that is gone, whose load is therefore not known.
@@ -92,13 +92,13 @@ func (p *nodesPage) Spare() int {
 func (p *nodesPage) Note(n api.Node) string {
 	switch {
 	case n.Status == peer.StatusFailed && !n.Since.IsZero():
-		return p.T("Away since %s", p.When(n.Since))
+		return p.T("Down since %s", p.When(n.Since))
 	case n.StateReason != "":
 		return p.T("Reason: %s.", n.StateReason)
 	case n.State == peer.StateStandby:
-		return p.T("Takes over when one is lost")
+		return p.T("Takes over if a node fails")
 	case len(n.Engines) == 0 && n.Voter:
-		return p.T("Votes, has no engine")
+		return p.T("Voter without an engine")
 	}
 	return ""
 }
@@ -146,24 +146,24 @@ func askDrain(v *visit) (*question, error) {
 	}
 	q := &question{
 		Title: v.T("Drain %s?", n.Name), Command: command("usher", "node", "drain", n.Name), Back: at("nodes", n.Name),
-		Do: v.T("Drain %s", n.Name), Leave: v.T("Leave it active"),
+		Do: v.T("Drain %s", n.Name),
 		Fields: []field{
-			{Name: "reason", Label: v.T("Reason, for the others"), Hint: v.T("Windows updates")},
-			{Name: "deadline", Label: v.T("Who is still there moves to another node"), Kind: "select", Help: v.T("Users who move lose what they have not saved."), Options: []option{
-				{"", v.T("never, I wait")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
+			{Name: "reason", Label: v.T("Reason"), Hint: v.T("Windows updates")},
+			{Name: "deadline", Label: v.T("Move remaining sessions to other nodes"), Kind: "select", Help: v.T("Users lose unsaved work when their session is moved."), Options: []option{
+				{"", v.T("never")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
 			}},
-			{Name: "standby", Label: v.T("Put it on standby when it is empty"), Kind: "check"},
+			{Name: "standby", Label: v.T("Put the node on standby after draining"), Kind: "check"},
 		},
 	}
-	q.Text = []string{v.T("New users go to %s.", v.Some(others))}
+	q.Text = []string{v.T("New sessions will go to %s.", v.Some(others))}
 	if len(others) == 0 {
-		q.Danger, q.Text = true, []string{v.T("No other node takes new users: nobody new gets in until one is active.")}
+		q.Danger, q.Text = true, []string{v.T("No other node is available. New sessions will be refused until you activate one.")}
 	}
 	if s := n.Load.Sessions; s > 0 {
-		q.Text = append(q.Text, v.Count(s, "The session on it stays until it ends.", "The %s sessions on it stay until they end."))
+		q.Text = append(q.Text, v.Count(s, "The open session continues until it ends.", "The %s open sessions continue until they end."))
 	}
 	if len(n.Runs) > 0 {
-		q.Text = append(q.Text, v.T("These runs of tasks continue until they end: %s.", v.Some(n.Runs)))
+		q.Text = append(q.Text, v.T("These task runs continue until they finish: %s.", v.Some(n.Runs)))
 	}
 	return q, nil
 }
@@ -174,7 +174,7 @@ func drain(v *visit, form url.Values) (*sheet, error) {
 	if text := form.Get("deadline"); text != "" {
 		d, err := time.ParseDuration(text)
 		if err != nil {
-			return nil, &fieldError{"deadline", v.T("Choose one of these.")}
+			return nil, &fieldError{"deadline", v.T("Select one of the options.")}
 		}
 		change.Deadline = api.Duration(d)
 	}
@@ -188,8 +188,8 @@ func drain(v *visit, form url.Values) (*sheet, error) {
 func askActivate(v *visit) (*question, error) {
 	name := v.r.PathValue("node")
 	return &question{
-		Title: v.T("Activate %s?", name), Text: []string{v.T("It gets new users at once.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others")}},
+		Title: v.T("Activate %s?", name), Text: []string{v.T("It starts accepting new sessions immediately.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
 		Command: command("usher", "node", "activate", name), Do: v.T("Activate %s", name), Back: at("nodes", name),
 	}, nil
 }
@@ -203,9 +203,9 @@ func activate(v *visit, form url.Values) (*sheet, error) {
 func askStandby(v *visit) (*question, error) {
 	name := v.r.PathValue("node")
 	return &question{
-		Title: v.T("Put %s on standby?", name), Text: []string{v.T("It takes no users until it is activated, or takes the place of a node that is lost.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others")}},
-		Command: command("usher", "node", "standby", name), Do: v.T("Put it on standby"), Back: at("nodes", name),
+		Title: v.T("Put %s on standby?", name), Text: []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
+		Command: command("usher", "node", "standby", name), Do: v.T("Put on standby"), Back: at("nodes", name),
 	}, nil
 }
 
@@ -220,14 +220,14 @@ func (p *nodesPage) VoterActs() []act {
 	if p.Cluster.Servers.Voters < 2 {
 		return nil
 	}
-	return p.acts(act{Name: p.T("Move the central role"), Href: at("move-central"), Needs: "operator"})
+	return p.acts(act{Name: p.T("Change central node"), Href: at("move-central"), Needs: "operator"})
 }
 
 func askMoveCentral(v *visit) (*question, error) {
 	q := &question{
-		Title: v.T("Move the central role?"), Text: []string{v.T("The central node starts tasks and keeps the cluster in order. Sessions are not affected.")},
-		Fields:  []field{{Name: "to", Label: v.T("To"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("whichever suits best")}}}},
-		Command: command("usher", "central", "move"), Do: v.T("Move it"), Leave: v.T("Leave it"), Back: at("nodes"),
+		Title: v.T("Change the central node?"), Text: []string{v.T("The central node schedules tasks and coordinates the cluster. Sessions are not affected.")},
+		Fields:  []field{{Name: "to", Label: v.T("Move to"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("choose automatically")}}}},
+		Command: command("usher", "central", "move"), Do: v.T("Move"), Back: at("nodes"),
 	}
 	if to := v.Query("to"); to != "" {
 		q.Command = command("usher", "central", "move", to)

@@ -30,8 +30,8 @@ func people(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	return v.tables(&sheet{
-		Title: v.T("People"), Lead: v.T("Users are known by a provider that signs them in, by a proxy in front, or not at all: see the setting user.source."),
-		Acts: v.acts(v.accessesAct(), act{Name: v.T("Sign a user out"), Href: at("sign-user-out"), Needs: "admin"}),
+		Title: v.T("Users"), Lead: v.T("Users are authenticated by an identity provider or an upstream proxy, or are anonymous. See the setting user.source."),
+		Acts: v.acts(v.accessesAct(), act{Name: v.T("Sign out user"), Href: at("sign-user-out"), Needs: "admin"}),
 	}, slices.Concat(granted, away, roles, []table{by})...), nil
 }
 
@@ -43,8 +43,8 @@ func (v *visit) administrators() ([]table, error) {
 		return nil, nil
 	}
 	t := table{
-		Title: v.T("Roles"), Note: v.T("in this console, with the company's account"), Of: v.T("Setting"), Head: []string{v.T("Who")},
-		None: v.T("Nobody has one. Give a group a role, as group:bi-admins=admin."), Acts: v.acts(act{Name: v.T("Change roles"), Href: at("settings", key, "set"), Needs: "admin"}),
+		Title: v.T("Roles"), Note: v.T("for console access with single sign-on"), Of: v.T("Setting"), Head: []string{v.T("Users and groups")},
+		None: v.T("No roles are assigned. Assign one to a group, e.g. group:bi-admins=admin."), Acts: v.acts(act{Name: v.T("Edit roles"), Href: at("settings", key, "set"), Needs: "admin"}),
 	}
 	if s.Value != "" {
 		t.Rows = []row{{Name: key, Cells: []cell{{Text: strings.ReplaceAll(s.Value, ",", ", "), Code: true}}}}
@@ -55,7 +55,7 @@ func (v *visit) administrators() ([]table, error) {
 // where has the provider's address, if there is one.
 func where(v *visit, p api.Provider) cell {
 	if p.Kind == "local" {
-		return cell{Text: v.T("the cluster's own users")}
+		return cell{Text: v.T("local users")}
 	}
 	return cell{Text: cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL), Code: true}
 }
@@ -63,11 +63,11 @@ func where(v *visit, p api.Provider) cell {
 // turnedAway has who asked for a document in the last day and did not get in.
 func (v *visit) turnedAway() ([]table, error) {
 	all, err := v.api.TurnedAway(v.ctx(), api.Page(rowsAtOnce, ""), api.Soon())
-	t := table{Title: v.T("Turned away"), Note: v.T("in the last 24 hours"), Of: v.T("User"), Head: []string{v.T("Document"), v.T("Why"), v.T("How often"), v.T("Last")}, None: v.T("Nobody.")}
+	t := table{Title: v.T("Denied"), Note: v.T("in the last 24 hours"), Of: v.T("User"), Head: []string{v.T("Document"), v.T("Reason"), v.T("Count"), v.T("Last attempt")}, None: v.T("No entries.")}
 	for _, a := range all.Items {
 		name := a.User
 		if name == "" {
-			name = v.T("nobody known")
+			name = v.T("anonymous")
 		}
 		t.Rows = append(t.Rows, row{Key: a.User + "\n" + a.Document + "\n" + a.Reason, Name: name, Cells: text(a.Document, sentence(a.Reason), strconv.Itoa(a.Count), v.When(a.Last))})
 	}
@@ -77,7 +77,7 @@ func (v *visit) turnedAway() ([]table, error) {
 
 func askSignUserOut(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Sign a user out"), Text: []string{v.T("All their sessions end within two seconds; what is not saved is lost. The provider may sign them in again without a password: lock the account there.")},
+		Title: v.T("Sign out user"), Text: []string{v.T("All of the user's sessions end within two seconds, and unsaved work is lost. The identity provider may sign the user in again without a password, so disable the account there too.")},
 		Fields:  []field{{Name: "user", Label: v.T("User"), Value: v.Query("user"), Must: true}},
 		Command: command("usher", "user", "sign-out", "USER"), Do: v.T("Sign out everywhere"), Danger: true, Back: at("people"),
 	}, nil

@@ -21,25 +21,25 @@ func portal(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	s := &sheet{
-		Title: v.T("Portal"), Lead: v.T("Users find the documents that they may open on a page of their own. Here you say how it shows them."), Parts: []string{"finder", "tables"},
-		Acts: v.acts(act{Name: v.T("Describe a document"), Href: at("describe-document"), Needs: "operator", Colour: "main"}),
+		Title: v.T("Portal"), Lead: v.T("The portal shows users the documents that they can open. Customize how documents appear in it."), Parts: []string{"finder", "tables"},
+		Acts: v.acts(act{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Colour: "main"}),
 	}
 	if enabled.Value != "true" {
-		s.Lead = v.T("The portal is off: users have no page with the documents that they may open.")
-		s.Acts = append(v.acts(act{Name: v.T("Switch it on"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}), s.Acts...)
+		s.Lead = v.T("The portal is disabled. Enable it to show users the documents that they can open.")
+		s.Acts = append(v.acts(act{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}), s.Acts...)
 	}
 	list, f, err := find(v, v.api.Catalogue, "document", v.T("Document"))
 	if err != nil {
 		return nil, err
 	}
-	f.state("shown", v.T("Shown"), false)
+	f.state("shown", v.T("Visible"), false)
 	f.state("hidden", v.T("Hidden"), false)
 	t := table{
-		Title: v.T("Documents"), Note: v.T("that somebody has described"), Of: v.T("Document"), Head: []string{v.T("Title"), v.T("Category"), v.T("Picture"), v.T("State")},
-		None: v.T("Nobody has described any. Users read the names of documents, which the portal knows from tasks, libraries and engines."),
+		Title: v.T("Documents"), Note: v.T("with custom details"), Of: v.T("Document"), Head: []string{v.T("Title"), v.T("Category"), v.T("Image"), v.T("State")},
+		None: v.T("No documents have custom details. The portal shows the document names that it finds in tasks, libraries and engines."),
 	}
 	for _, e := range list {
-		state := cell{Mark: mark{"on", "on", v.T("shown")}}
+		state := cell{Mark: mark{"on", "on", v.T("visible")}}
 		if e.Hidden {
 			state = cell{Text: v.T("hidden")}
 		}
@@ -47,7 +47,7 @@ func portal(v *visit) (*sheet, error) {
 			Name: e.Document, Cells: []cell{{Text: e.Title, More: e.Text}, {Text: e.Category}, {Text: strings.ToUpper(strings.TrimPrefix(e.PictureType, "image/"))}, state},
 			Acts: v.acts(
 				act{Name: v.T("Edit"), Href: at("portal", e.Document, "edit"), Needs: "operator", Colour: "quiet"},
-				act{Name: v.T("Forget"), Href: at("portal", e.Document, "forget"), Needs: "operator", Colour: "quiet"},
+				act{Name: v.T("Remove"), Href: at("portal", e.Document, "forget"), Needs: "operator", Colour: "quiet"},
 			),
 		})
 	}
@@ -58,15 +58,15 @@ func portal(v *visit) (*sheet, error) {
 func askDescribe(v *visit) (*question, error) {
 	name := v.r.PathValue("document")
 	q := &question{
-		Title: v.T("Describe a document"), Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"), Do: v.T("Save"), Back: at("portal"),
+		Title: v.T("Add document details"), Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"), Do: v.T("Save"), Back: at("portal"),
 		Fields: []field{
-			{Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("Its name, as engines know it."), Must: true},
-			{Name: "title", Label: v.T("Title"), Help: v.T("What users read in place of the name.")},
-			{Name: "text", Label: v.T("A line about it")},
+			{Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."), Must: true},
+			{Name: "title", Label: v.T("Title"), Help: v.T("Shown to users instead of the document name.")},
+			{Name: "text", Label: v.T("Description")},
 			{Name: "category", Label: v.T("Category")},
-			{Name: "picture", Label: v.T("Picture"), Kind: "file", Help: v.T("PNG, JPEG, GIF or WebP of at most 32 KiB. Without a file the former one stays.")},
-			{Name: "none", Label: v.T("No picture"), Kind: "check"},
-			{Name: "hidden", Label: v.T("Leave it out of the portal; it opens all the same"), Kind: "check"},
+			{Name: "picture", Label: v.T("Image"), Kind: "file", Help: v.T("PNG, JPEG, GIF or WebP, up to 32 KiB. Leave empty to keep the current image.")},
+			{Name: "none", Label: v.T("Remove image"), Kind: "check"},
+			{Name: "hidden", Label: v.T("Hide from the portal (users can still open it)"), Kind: "check"},
 		},
 	}
 	if name == "" {
@@ -104,8 +104,8 @@ func describe(v *visit, form url.Values) (*sheet, error) {
 func askForget(v *visit) (*question, error) {
 	name := v.r.PathValue("document")
 	return &question{
-		Title: v.T("Forget what was said of %s?", name), Text: []string{v.T("Users read its name then, and see no picture. The document itself stays.")},
-		Command: command("usher", "catalogue", "remove", name), Do: v.T("Forget it"), Leave: v.T("Keep it"), Danger: true, Back: at("portal"),
+		Title: v.T("Remove the portal details of %s?", name), Text: []string{v.T("The portal will show the document's name without an image. The document itself is not deleted.")},
+		Command: command("usher", "catalogue", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("portal"),
 	}, nil
 }
 

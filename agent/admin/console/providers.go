@@ -11,20 +11,20 @@ import (
 // providers says who signs users in, and whom they let in.
 func (v *visit) providers() (table, error) {
 	t := table{
-		Title: v.T("Providers"), Note: v.T("that sign users in"), Of: v.T("Provider"), Head: []string{v.T("Address"), v.T("Who may come in"), v.T("State")},
-		None: v.T("There is none. Add one to have users sign in with the company's account."),
-		Acts: v.acts(act{Name: v.T("Add a provider"), Href: at("new-provider"), Needs: "admin"}),
+		Title: v.T("Identity providers"), Note: v.T("for user sign-in"), Of: v.T("Provider"), Head: []string{v.T("Address"), v.T("Allowed users"), v.T("State")},
+		None: v.T("No identity providers. Add one so that users can sign in with their company account."),
+		Acts: v.acts(act{Name: v.T("Add provider"), Href: at("new-provider"), Needs: "admin"}),
 	}
 	all, err := v.api.Providers(v.ctx(), api.Page(api.MaxPage, ""))
 	for _, p := range all.Items {
-		state, use := cell{Text: v.T("not in use")}, []act{{Name: v.T("Use it"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(), Needs: "admin", Colour: "quiet"}}
+		state, use := cell{Text: v.T("not in use")}, []act{{Name: v.T("Activate"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(), Needs: "admin", Colour: "quiet"}}
 		remove := []act{{Name: v.T("Remove"), Href: at("providers", p.Name, "remove"), Needs: "admin", Colour: "quiet"}}
 		if p.InUse {
 			state, use, remove = cell{Mark: mark{"on", "on", v.T("in use")}}, nil, nil
 		}
 		allow := cell{Text: strings.Join(p.Allow, ", ")}
 		if slices.Contains(p.Allow, "everybody") {
-			allow.More = v.T("all who have an account there")
+			allow.More = v.T("anyone with an account at this provider")
 		}
 		edit := []act{{Name: v.T("Edit"), Href: at("providers", p.Name, "edit"), Needs: "admin", Colour: "quiet"}}
 		if p.Kind == "local" { // there is nothing to say of it
@@ -42,22 +42,22 @@ func (v *visit) providers() (table, error) {
 
 func askProvider(v *visit) (*question, error) {
 	q := &question{
-		Title: v.T("Add a provider"), Do: v.T("Save"), Back: at("people"),
+		Title: v.T("Add provider"), Do: v.T("Save"), Back: at("people"),
 		Command: command("usher", "provider", "add", "NAME", "--issuer", "URL", "--client-id", "ID", "--secret-file", "FILE", "--allow", "WHO"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Hint: "corp", Must: true},
-			{Name: "issuer", Label: v.T("Address"), Hint: "https://login.example.com", Code: true, Must: true, Help: v.T("As the provider's tokens name it.")},
-			{Name: "client", Label: v.T("Client ID"), Must: true, Help: v.T("By which the provider knows this cluster.")},
-			{Name: "secret", Label: v.T("Client secret"), Kind: "password", Help: v.T("The cluster keeps it encrypted and never shows it.")},
-			{Name: "allow", Label: v.T("Who may come in"), Kind: "area", Rows: 3, Help: v.T("One a line. group:NAME lets in its members, domain:corp.example those with a checked e-mail address there, and everybody all who have an account at the provider.")},
-			{Name: "scopes", Label: v.T("What it is asked for beside openid"), Hint: "email, profile"},
-			{Name: "name-claim", Label: v.T("Claim that names the user"), Hint: "preferred_username"},
-			{Name: "groups-claim", Label: v.T("Claim with the user's groups"), Hint: "groups"},
+			{Name: "issuer", Label: v.T("Issuer URL"), Hint: "https://login.example.com", Code: true, Must: true, Help: v.T("Must match the issuer in the provider's tokens.")},
+			{Name: "client", Label: v.T("Client ID"), Must: true, Help: v.T("The ID under which this cluster is registered with the provider.")},
+			{Name: "secret", Label: v.T("Client secret"), Kind: "password", Help: v.T("The secret is stored encrypted and is never shown.")},
+			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Help: v.T("One per line: group:NAME (members of a group), domain:corp.example (verified email addresses in a domain) or everybody (all accounts at the provider).")},
+			{Name: "scopes", Label: v.T("Scopes (in addition to openid)"), Hint: "email, profile"},
+			{Name: "name-claim", Label: v.T("User name claim"), Hint: "preferred_username"},
+			{Name: "groups-claim", Label: v.T("Groups claim"), Hint: "groups"},
 		},
 	}
 	name := v.r.PathValue("provider")
 	if name == "" {
-		q.Text = []string{v.T("Register this cluster there first, as a web application."), v.callback("")}
+		q.Text = []string{v.T("First register this cluster as a web application with the identity provider."), v.callback("")}
 		return q, nil
 	}
 	p, err := v.api.Provider(v.ctx(), name)
@@ -72,13 +72,13 @@ func askProvider(v *visit) (*question, error) {
 		return v.askDirectory(p), nil
 	}
 	q.Title, q.Command = v.T("Edit the provider %s", name), command("usher", "provider", "set", name, "--allow", "WHO")
-	q.Text = []string{v.T("If you change anything but the secret and what it is asked for, all users sign in again, mostly without a password."), v.callback(p.Callback)}
+	q.Text = []string{v.T("If you change anything other than the secret or the scopes, all users must sign in again, usually without entering a password."), v.callback(p.Callback)}
 	for i, value := range []string{"", p.Issuer, p.ClientID, "", strings.Join(p.Allow, "\n"), strings.Join(p.Scopes, ", "), p.NameClaim, p.GroupsClaim} {
 		q.Fields[i].Value = value
 	}
 	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: p.Etag}
 	if p.HasSecret {
-		q.Fields[3].Help = v.T("Empty: the present one stays. It is never shown.")
+		q.Fields[3].Help = v.T("Leave empty to keep the current value, which is never shown.")
 	}
 	return q, nil
 }
@@ -89,13 +89,13 @@ func (v *visit) askDirectory(p api.Provider) *question {
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"),
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
-			{Name: "urls", Label: v.T("Servers of the directory"), Kind: "area", Rows: 2, Value: strings.Join(p.URLs, "\n"), Help: v.T("One a line, as ldaps://dc1.corp.example. They are tried in this order.")},
-			{Name: "bind", Label: v.T("Account that searches"), Value: p.BindName},
-			{Name: "secret", Label: v.T("Its password"), Kind: "password", Help: v.T("Empty: the present one stays. It is never shown.")},
-			{Name: "allow", Label: v.T("Who may come in"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"), Help: v.T("One a line, as group:NAME.")},
-			{Name: "base", Label: v.T("Users are below"), Value: p.BaseDN, Code: true, Help: v.T("Empty: where the directory says.")},
-			{Name: "filter", Label: v.T("They are found by"), Value: p.Filter, Hint: "(mail={name})", Code: true, Help: v.T("Empty: their user name.")},
-			{Name: "name-claim", Label: v.T("Attribute that names the user"), Value: p.NameClaim},
+			{Name: "urls", Label: v.T("LDAP servers"), Kind: "area", Rows: 2, Value: strings.Join(p.URLs, "\n"), Help: v.T("One per line, e.g. ldaps://dc1.corp.example. Servers are tried in this order.")},
+			{Name: "bind", Label: v.T("Bind account"), Value: p.BindName},
+			{Name: "secret", Label: v.T("Bind password"), Kind: "password", Help: v.T("Leave empty to keep the current value, which is never shown.")},
+			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"), Help: v.T("One per line, e.g. group:NAME.")},
+			{Name: "base", Label: v.T("Base DN"), Value: p.BaseDN, Code: true, Help: v.T("Leave empty to use the directory's default.")},
+			{Name: "filter", Label: v.T("User search filter"), Value: p.Filter, Hint: "(mail={name})", Code: true, Help: v.T("Leave empty to search by user name.")},
+			{Name: "name-claim", Label: v.T("User name attribute"), Value: p.NameClaim},
 		},
 	}
 }
@@ -106,9 +106,9 @@ func (v *visit) askSAML(p api.Provider) *question {
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"), Text: []string{v.callback(p.Callback)},
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
-			{Name: "allow", Label: v.T("Who may come in"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"), Help: v.T("One a line, as group:NAME.")},
-			{Name: "name-claim", Label: v.T("Attribute that names the user"), Value: p.NameClaim, Hint: "NameID"},
-			{Name: "groups-claim", Label: v.T("Attribute with the user's groups"), Value: p.GroupsClaim, Hint: "groups"},
+			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"), Help: v.T("One per line, e.g. group:NAME.")},
+			{Name: "name-claim", Label: v.T("User name attribute"), Value: p.NameClaim, Hint: "NameID"},
+			{Name: "groups-claim", Label: v.T("Groups attribute"), Value: p.GroupsClaim, Hint: "groups"},
 		},
 	}
 }
@@ -121,9 +121,9 @@ func (v *visit) callback(address string) string {
 		}
 	}
 	if address == "" {
-		return v.T("It sends users back to https://YOUR-HOST/usher/sign-in/callback. The setting sign_in.url names that host.")
+		return v.T("The redirect URI is https://YOUR-HOST/usher/sign-in/callback. Set the host in sign_in.url.")
 	}
-	return v.T("It sends users back to %s.", address)
+	return v.T("The redirect URI is %s.", address)
 }
 
 func putProvider(v *visit, form url.Values) (*sheet, error) {
@@ -149,7 +149,7 @@ func putProvider(v *visit, form url.Values) (*sheet, error) {
 		change.URLs, change.BindName, change.BaseDN, change.Filter = lines(form.Get("urls")), text("bind"), text("base"), text("filter")
 	}
 	if len(change.Allow) == 0 {
-		return nil, &fieldError{"allow", v.T("Say who may come in: an account at the provider is not enough.")}
+		return nil, &fieldError{"allow", v.T("Specify who may sign in. An account at the provider is not enough.")}
 	}
 	_, err := v.api.PutProvider(v.ctx(), name, change, only)
 	return goTo(at("people")), err
@@ -158,8 +158,8 @@ func putProvider(v *visit, form url.Values) (*sheet, error) {
 func askRemoveProvider(v *visit) (*question, error) {
 	name := v.r.PathValue("provider")
 	return &question{
-		Title: v.T("Remove the provider %s?", name), Text: []string{v.T("It signs nobody in. Its secret is forgotten.")},
-		Command: command("usher", "provider", "remove", name), Do: v.T("Remove it"), Leave: v.T("Keep it"), Danger: true, Back: at("people"),
+		Title: v.T("Remove the provider %s?", name), Text: []string{v.T("Users will not be able to sign in with this provider. Its secret will be deleted.")},
+		Command: command("usher", "provider", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, nil
 }
 
@@ -170,8 +170,8 @@ func removeProvider(v *visit, _ url.Values) (*sheet, error) {
 func askTestProvider(v *visit) (*question, error) {
 	name := v.r.PathValue("provider")
 	return &question{
-		Title: v.T("Test the provider %s?", name), Text: []string{v.T("%s asks it whether it knows this cluster. Nobody is signed in.", v.Me.Node.Name)},
-		Command: command("usher", "provider", "test", name), Do: v.T("Test it"), Back: at("people"),
+		Title: v.T("Test the provider %s?", name), Text: []string{v.T("%s checks that the provider accepts this cluster's configuration. The test does not sign in any user.", v.Me.Node.Name)},
+		Command: command("usher", "provider", "test", name), Do: v.T("Test"), Back: at("people"),
 	}, nil
 }
 
@@ -185,13 +185,13 @@ func testProvider(v *visit, _ url.Values) (*sheet, error) {
 		return nil, err
 	}
 	q.Text, q.Leave = nil, v.T("Back")
-	q.Title, q.Do = v.T("The provider %s knows this cluster", v.r.PathValue("provider")), v.T("Test it again")
+	q.Title, q.Do = v.T("The provider %s passed the test", v.r.PathValue("provider")), v.T("Test again")
 	if !got.OK {
-		q.Title, q.Tried = v.T("The provider %s does not sign users in yet", v.r.PathValue("provider")), []string{sentence(got.Problem)}
+		q.Title, q.Tried = v.T("The provider %s failed the test", v.r.PathValue("provider")), []string{sentence(got.Problem)}
 	}
 	q.Tried = append(got.Steps, q.Tried...)
 	if got.Callback != "" {
-		q.Tried = append(q.Tried, v.T("It must also know this address, to which it sends users back: %s", got.Callback))
+		q.Tried = append(q.Tried, v.T("This redirect URI must also be registered with the provider: %s", got.Callback))
 	}
 	for _, problem := range got.HostProblems {
 		q.Tried = append(q.Tried, sentence(problem))

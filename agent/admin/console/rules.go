@@ -16,8 +16,8 @@ func ruleList(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	slices.SortStableFunc(all.Items, func(a, b api.Rule) int { return a.Priority - b.Priority })
-	opens := table{Title: v.T("New sessions"), Note: v.T("which engines may take them"), Of: v.T("Rule"), Head: []string{v.T("Documents"), v.T("Condition"), v.T("Priority")}, None: v.T("There is none: every engine may take everybody.")}
-	runs := table{Title: v.T("Tasks"), Note: v.T("which nodes may run them"), Of: v.T("Rule"), Head: []string{v.T("Tasks"), v.T("Condition"), v.T("Priority")}, None: v.T("There is none: every node may run every task.")}
+	opens := table{Title: v.T("New sessions"), Note: v.T("which engines may accept them"), Of: v.T("Rule"), Head: []string{v.T("Documents"), v.T("Condition"), v.T("Priority")}, None: v.T("No rules. Any engine may accept any session.")}
+	runs := table{Title: v.T("Tasks"), Note: v.T("which nodes may run them"), Of: v.T("Rule"), Head: []string{v.T("Tasks"), v.T("Condition"), v.T("Priority")}, None: v.T("No rules. Any node may run any task.")}
 	for _, r := range all.Items {
 		t := &opens
 		if r.Action == api.RuleRuns {
@@ -29,23 +29,23 @@ func ruleList(v *visit) (*sheet, error) {
 		})
 	}
 	return v.tables(&sheet{
-		Title: v.T("Rules"), Lead: v.T("Of the rules that fit, those with the lowest priority decide. Open sessions stay where they are."),
-		Acts: v.acts(act{Name: v.T("Where would a user go?"), Href: at("route"), Page: true}, act{Name: v.T("New rule"), Href: at("new-rule"), Needs: "admin", Colour: "main"}),
+		Title: v.T("Rules"), Lead: v.T("If several rules match, those with the lowest priority number apply. Open sessions are not moved."),
+		Acts: v.acts(act{Name: v.T("Test routing"), Href: at("route"), Page: true}, act{Name: v.T("New rule"), Href: at("new-rule"), Needs: "admin", Colour: "main"}),
 	}, opens, runs), nil
 }
 
 func askRule(v *visit) (*question, error) {
 	q := &question{
-		Title: v.T("New rule"), Command: command("usher", "rule", "add", "--resource", "PATTERN", "--condition", "EXPRESSION"), Do: v.T("Save"), Try: v.T("Try it out"), Back: at("rules"),
+		Title: v.T("New rule"), Command: command("usher", "rule", "add", "--resource", "PATTERN", "--condition", "EXPRESSION"), Do: v.T("Save"), Try: v.T("Test"), Back: at("rules"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Must: true},
-			{Name: "action", Label: v.T("It decides"), Kind: "select", Options: []option{{api.RuleOpens, v.T("which engines take new sessions")}, {api.RuleRuns, v.T("which nodes run tasks")}}},
-			{Name: "resource", Label: v.T("Of which documents or tasks"), Value: "*", Code: true, Help: v.T("A pattern with * and ?.")},
-			{Name: "condition", Label: v.T("Condition"), Kind: "area", Hint: "'fast' in node.tags", Help: v.T("What must hold for an engine or a node, such as 'fast' in node.tags.")},
+			{Name: "action", Label: v.T("Controls"), Kind: "select", Options: []option{{api.RuleOpens, v.T("which engines accept new sessions")}, {api.RuleRuns, v.T("which nodes run tasks")}}},
+			{Name: "resource", Label: v.T("Applies to documents or tasks"), Value: "*", Code: true, Help: v.T("You can use the wildcards * and ?.")},
+			{Name: "condition", Label: v.T("Condition"), Kind: "area", Hint: "'fast' in node.tags", Help: v.T("An expression that the engine or node must satisfy, e.g. 'fast' in node.tags.")},
 			{Name: "priority", Label: v.T("Priority"), Kind: "number", Value: "100"},
-			{Name: "comment", Label: v.T("Reason, for the others")},
-			{Name: "document", Label: v.T("To try it out: a document or a task"), Value: ""},
-			{Name: "user", Label: v.T("and a user")},
+			{Name: "comment", Label: v.T("Comment")},
+			{Name: "document", Label: v.T("Document or task to test with"), Value: ""},
+			{Name: "user", Label: v.T("User to test with")},
 		},
 	}
 	name := v.r.PathValue("rule")
@@ -114,7 +114,7 @@ func (v *visit) tryRule(form url.Values) (*sheet, error) {
 		}
 	}
 	if !got.Fits {
-		q.Tried = append(q.Tried, v.T("The pattern does not fit: this rule would not decide."))
+		q.Tried = append(q.Tried, v.T("The pattern does not match, so this rule would not apply."))
 	}
 	if len(yes) > 0 {
 		q.Tried = append(q.Tried, v.T("Allowed: %s.", v.Some(yes)))
@@ -129,8 +129,8 @@ func (v *visit) tryRule(form url.Values) (*sheet, error) {
 func askDeleteRule(v *visit) (*question, error) {
 	name := v.r.PathValue("rule")
 	return &question{
-		Title: v.T("Delete the rule %s?", name), Text: []string{v.T("Open sessions stay where they are. New ones go by the rules that remain.")},
-		Command: command("usher", "rule", "remove", name), Do: v.T("Delete it"), Leave: v.T("Keep it"), Danger: true, Back: at("rules"),
+		Title: v.T("Delete the rule %s?", name), Text: []string{v.T("Open sessions are not moved. The remaining rules apply to new sessions.")},
+		Command: command("usher", "rule", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("rules"),
 	}, nil
 }
 
@@ -157,23 +157,23 @@ func route(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	title := v.T("Nobody would get in")
+	title := v.T("A new session would be refused")
 	for _, e := range p.Route.Engines {
 		if e.Verdict == api.RouteChosen {
-			title = v.T("A new user would go to %s", e.Node.Name)
+			title = v.T("A new session would go to %s", e.Node.Name)
 		}
 	}
 	p.All = len(p.Route.Engines) + p.Route.MoreEngines
-	return &sheet{Title: title, Lead: v.T("As the door of %s sees it. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
+	return &sheet{Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
 }
 
 // EngineVerdict is what becomes of an engine on the way.
 func (p *routePage) EngineVerdict(e api.RouteEngine) mark {
 	switch e.Verdict {
 	case api.RouteChosen:
-		return mark{"on", "ok", p.T("chosen")}
+		return mark{"on", "ok", p.T("selected")}
 	case api.RouteIn:
-		return mark{"", "on", p.T("could take it")}
+		return mark{"", "on", p.T("eligible")}
 	}
-	return mark{"", "off", p.T("not")}
+	return mark{"", "off", p.T("excluded")}
 }

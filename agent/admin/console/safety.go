@@ -38,11 +38,11 @@ func (v *visit) survives(libraries []api.Library) *sheet {
 	spare := s.Reachable - s.Voters/2 - 1
 	switch {
 	case s.Voters == 1:
-		return &sheet{Title: v.T("The cluster would not survive a lost disk"), Lead: v.T("One server alone has its settings, tasks, licenses and tokens. Keep a backup elsewhere, or add two servers.")}
+		return &sheet{Title: v.T("The cluster would not survive a disk failure"), Lead: v.T("Settings, tasks, licenses and tokens are stored on a single voter. Keep a backup elsewhere, or add two voters.")}
 	case spare < 0:
-		return &sheet{Title: v.T("Changes have stopped"), Lead: v.T("Too few of the servers that vote answer, and the newest changes may be on the others alone. Bring those back.")}
+		return &sheet{Title: v.T("The cluster is read-only"), Lead: v.T("Too few voters are reachable, and the latest changes may exist only on the unreachable ones. Bring them back online.")}
 	case spare == 0:
-		return &sheet{Title: v.T("One lost disk would stop all changes"), Lead: v.T("Too few of the servers that vote would be left. Bring back those that are away, or add one.")}
+		return &sheet{Title: v.T("One disk failure would make the cluster read-only"), Lead: v.T("The remaining voters would not form a quorum. Bring unreachable voters back online, or add a voter.")}
 	}
 	var alone []string
 	for _, l := range libraries {
@@ -56,25 +56,25 @@ func (v *visit) survives(libraries []api.Library) *sheet {
 	}
 	if len(alone) > 0 {
 		return &sheet{
-			Title: v.T("Files could be lost with one disk"), Lead: v.T("These libraries are whole on fewer than two nodes: %s. Settings, tasks, licenses and tokens would survive.", v.Some(alone)),
+			Title: v.T("One disk failure could lose files"), Lead: v.T("These libraries have fewer than two complete replicas: %s. Settings, tasks, licenses and tokens would survive.", v.Some(alone)),
 			Acts: v.acts(act{Name: v.T("Libraries"), Href: at("libraries"), Page: true, Colour: "main"}),
 		}
 	}
 	out := &sheet{
-		Title: v.Count(spare, "The cluster would survive one lost disk", "The cluster would survive %s lost disks"),
-		Lead:  v.T("Every server that votes has the whole state: settings, tasks, licenses, tokens. What engines hold in memory is not part of it."),
+		Title: v.Count(spare, "The cluster would survive one disk failure", "The cluster would survive %s disk failures"),
+		Lead:  v.T("Every voter stores the full cluster state: settings, tasks, licenses and tokens. Data in the engines' memory is not included."),
 	}
 	if len(libraries) > 0 {
-		out.Lead += " " + v.T("Libraries have enough copies, too.")
+		out.Lead += " " + v.T("All libraries have enough replicas.")
 	}
 	return out
 }
 
 func (v *visit) savedSnapshots() (table, error) {
 	t := table{
-		Title: v.T("Backups"), Note: v.T("for when all disks are lost"), Of: v.T("Saved"), Head: []string{v.T("On"), v.T("Size"), v.T("File")},
-		None: v.T("No server has told of one. They save one a day; keep one elsewhere, too."),
-		Acts: v.acts(act{Name: v.T("Download a new one"), Href: "/v1/snapshot", Needs: "admin", Page: true}),
+		Title: v.T("Backups"), Note: v.T("for disaster recovery"), Of: v.T("Saved"), Head: []string{v.T("Node"), v.T("Size"), v.T("File")},
+		None: v.T("No backups have been reported. Voters save one every day; also keep a copy outside the cluster."),
+		Acts: v.acts(act{Name: v.T("Download backup"), Href: "/v1/snapshot", Needs: "admin", Page: true}),
 	}
 	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(rowsAtOnce, ""), api.Soon())
 	for _, s := range all.Items {
@@ -86,12 +86,12 @@ func (v *visit) savedSnapshots() (table, error) {
 }
 
 func (v *visit) servers() (table, error) {
-	t := table{Title: v.T("Servers"), Of: v.T("Server"), Head: []string{v.T("Votes")}, None: v.T("None is known.")}
+	t := table{Title: v.T("Voters"), Of: v.T("Node"), Head: []string{v.T("Voter")}, None: v.T("No entries.")}
 	add := func(all []api.Ref, votes string) {
 		for _, s := range all {
 			t.Rows = append(t.Rows, row{
 				Name: s.Name, Href: at("nodes", s.Name), Cells: text(votes),
-				Acts: v.acts(act{Name: v.T("Examine"), Href: at("nodes", s.Name, "examine"), Needs: "operator", Colour: "quiet"}),
+				Acts: v.acts(act{Name: v.T("Run diagnostics"), Href: at("nodes", s.Name, "examine"), Needs: "operator", Colour: "quiet"}),
 			})
 		}
 	}
@@ -114,14 +114,14 @@ func (v *visit) servers() (table, error) {
 
 func (v *visit) authority(ca api.Authority) table {
 	t := table{
-		Title: v.T("Certificates"), Note: v.T("they renew themselves"), Of: v.T("Node"), Head: []string{v.T("Good until")}, None: v.T("None is known."),
-		Acts: v.acts(act{Name: v.T("Replace the authority"), Href: at("replace-authority"), Needs: "admin", Off: ca.Phase != "done"}),
+		Title: v.T("Certificates"), Note: v.T("renewed automatically"), Of: v.T("Node"), Head: []string{v.T("Expires")}, None: v.T("No entries."),
+		Acts: v.acts(act{Name: v.T("Rotate CA"), Href: at("replace-authority"), Needs: "admin", Off: ca.Phase != "done"}),
 	}
 	if ca.Phase != "done" {
-		t.Note = v.T("the authority is being replaced: %s", ca.Phase)
+		t.Note = v.T("CA rotation in progress: %s", ca.Phase)
 	}
 	if len(ca.Members) > rowsAtOnce {
-		t.Note += "; " + v.T("those that end first")
+		t.Note += "; " + v.T("showing those that expire first")
 		slices.SortFunc(ca.Members, func(a, b api.Certificate) int {
 			return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Node.Name, b.Node.Name))
 		})
@@ -136,9 +136,9 @@ func (v *visit) authority(ca api.Authority) table {
 
 func askReplaceAuthority(v *visit) (*question, error) {
 	return &question{
-		Title:   v.T("Replace the authority?"),
-		Text:    []string{v.T("Do this if somebody may have had control of a server, after you have removed that server. Every node gets a new certificate; sessions go on. It waits for nodes that are away.")},
-		Command: command("usher", "ca", "rotate"), Do: v.T("Replace it"), Leave: v.T("Leave it"), Danger: true, Back: at("safety"),
+		Title:   v.T("Rotate the certificate authority?"),
+		Text:    []string{v.T("Rotate the CA if a node that holds its key may have been compromised. Remove that node first. Every node gets a new certificate, and sessions continue. The rotation waits for unreachable nodes.")},
+		Command: command("usher", "ca", "rotate"), Do: v.T("Rotate"), Danger: true, Back: at("safety"),
 	}, nil
 }
 
@@ -150,8 +150,8 @@ func replaceAuthority(v *visit, _ url.Values) (*sheet, error) {
 func askExamine(v *visit) (*question, error) {
 	name := v.r.PathValue("node")
 	return &question{
-		Title: v.T("Examine %s?", name), Text: []string{v.T("It checks its disk, clock, certificates and ports, and the way to the others. That takes some ten seconds and disturbs nobody.")},
-		Command: command("usher", "node", "doctor", name), Do: v.T("Examine it"), Back: at("nodes", name),
+		Title: v.T("Run diagnostics on %s?", name), Text: []string{v.T("The node checks its disk, clock, certificates, ports and connections to other nodes. This takes about ten seconds and does not affect users.")},
+		Command: command("usher", "node", "doctor", name), Do: v.T("Run diagnostics"), Back: at("nodes", name),
 	}, nil
 }
 
@@ -161,18 +161,18 @@ func examine(v *visit, _ url.Values) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := table{Title: v.T("Checks"), Of: v.T("Check"), Head: []string{v.T("Verdict"), v.T("Found")}}
+	t := table{Title: v.T("Checks"), Of: v.T("Check"), Head: []string{v.T("Result"), v.T("Details")}}
 	marks := map[api.Verdict]mark{
-		api.VerdictOK: {"", "ok", v.T("well")}, api.VerdictWarning: {"warn", "warn", v.T("look")}, api.VerdictFailed: {"bad", "bad", v.T("failed")}, api.VerdictSkipped: {"", "off", v.T("skipped")},
+		api.VerdictOK: {"", "ok", v.T("passed")}, api.VerdictWarning: {"warn", "warn", v.T("warning")}, api.VerdictFailed: {"bad", "bad", v.T("failed")}, api.VerdictSkipped: {"", "off", v.T("skipped")},
 	}
 	order := []api.Verdict{api.VerdictFailed, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped}
 	slices.SortStableFunc(found.Checks, func(a, b api.Line) int { return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict) })
 	for _, c := range found.Checks {
 		t.Rows = append(t.Rows, row{Name: c.Check, Wants: c.Verdict == api.VerdictFailed, Cells: []cell{{Mark: marks[c.Verdict]}, {Text: c.Seen, More: c.Next}}})
 	}
-	s := &sheet{Title: v.T("%s is well", name), Up: &link{name, at("nodes", name)}}
+	s := &sheet{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}
 	if n := api.Tally(found.Checks); n[api.VerdictFailed]+n[api.VerdictWarning] > 0 {
-		s.Title = v.T("%s: %d failed, %d to look at", name, n[api.VerdictFailed], n[api.VerdictWarning])
+		s.Title = v.T("Checks on %s: %d failed, %d with warnings", name, n[api.VerdictFailed], n[api.VerdictWarning])
 	}
 	return v.tables(s, t), nil
 }

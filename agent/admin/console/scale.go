@@ -58,9 +58,9 @@ func (v *visit) scaleOf(f api.Figures, ahead bool) scale {
 
 func (v *visit) absenceSaid(a api.Absence) string {
 	if a.Until.IsZero() {
-		return v.T("%s is away since %s", a.Node.Name, v.When(a.From))
+		return v.T("%s has been down since %s", a.Node.Name, v.When(a.From))
 	}
-	return v.T("%s was away for %s, %s", a.Node.Name, v.Took(a.Until.Sub(a.From)), v.When(a.From))
+	return v.T("%s was down for %s from %s", a.Node.Name, v.Took(a.Until.Sub(a.From)), v.When(a.From))
 }
 
 // place is where a time is, or the nearer end.

@@ -43,7 +43,7 @@ func sessions(v *visit) (*sheet, error) {
 			p.Open = &s
 		}
 	}
-	lead := v.T("Users whose work an engine holds.")
+	lead := v.T("Open user sessions on the engines.")
 	if !v.Partial() {
 		lead = v.Count(open, "One session is open.", "%s sessions are open.")
 	}
@@ -67,7 +67,7 @@ func names(all []api.Ref) []string {
 // UserOf names the user of a session.
 func (v *visit) UserOf(s api.Session) string {
 	if s.User == "" {
-		return v.T("nobody known")
+		return v.T("anonymous")
 	}
 	return s.User
 }
@@ -89,13 +89,13 @@ func (p *sessionsPage) Rows() []api.Session {
 func (p *sessionsPage) Why() string {
 	switch s := p.Open; {
 	case s.Placed != nil && s.Placed.Code == api.PlacedBest:
-		return p.T("When it began at %s, %d engines took new sessions, and this one came first by the setting placement.strategy.", p.When(s.Created), s.Placed.Engines)
+		return p.T("When the session started at %s, %d engines were available, and placement.strategy ranked this one first.", p.When(s.Created), s.Placed.Engines)
 	case s.Placed != nil:
 		return sentence(s.Placed.Reason)
 	case s.Moved != nil:
-		return p.T("It came from %s at %s: %s.", s.Moved.Node.Name, p.When(s.Moved.At), s.Moved.Reason)
+		return p.T("The session was moved from %s at %s: %s.", s.Moved.Node.Name, p.When(s.Moved.At), s.Moved.Reason)
 	}
-	return p.T("It began there at %s.", p.When(p.Open.Created))
+	return p.T("The session started on this node at %s.", p.When(p.Open.Created))
 }
 
 // SessionActs are what can be done with a session in a list.
@@ -107,7 +107,7 @@ func (v *visit) SessionActs(s api.Session) []act {
 func (p *sessionsPage) OpenActs() []act {
 	route := url.Values{"user": {p.Open.User}, "client": {p.Open.Client}, "document": p.Open.Documents[:min(1, len(p.Open.Documents))]}
 	return p.acts(
-		act{Name: p.T("Where would it go now?"), Href: at("route") + "?" + route.Encode(), Page: true},
+		act{Name: p.T("Test routing"), Href: at("route") + "?" + route.Encode(), Page: true},
 		act{Name: p.T("Move to another node"), Href: at("sessions", p.Open.ID, "move"), Needs: "operator"},
 		act{Name: p.T("End session"), Href: at("sessions", p.Open.ID, "end"), Needs: "operator", Colour: "danger"},
 	)
@@ -118,22 +118,22 @@ func askMoveSession(v *visit) (*question, error) {
 	if err != nil {
 		return nil, err
 	}
-	to := []option{{"", v.T("wherever there is most room")}}
+	to := []option{{"", v.T("choose automatically")}}
 	for _, e := range v.enginesFor(s) {
 		name := v.EngineName(e)
 		to = append(to, option{name, name})
 	}
 	return &question{
-		Title: v.T("Move the session of %s away from %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
+		Title: v.T("Move the session of %s off %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
 		Text: []string{
-			v.T("What the user has selected or not saved is lost: only the engine there has it. The next click comes to the new engine."),
-			v.T("This ends: %s, %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"), v.Count(s.InFlight, "1 request", "%s requests")),
+			v.T("The user's selections and unsaved work will be lost, because only the current engine has them. The next request goes to the new engine."),
+			v.T("Moving the session interrupts %s and %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"), v.Count(s.InFlight, "1 request", "%s requests")),
 		},
 		Fields: []field{
-			{Name: "to", Label: v.T("To"), Kind: "select", Options: to},
+			{Name: "to", Label: v.T("Move to"), Kind: "select", Options: to},
 			{Name: "from", Kind: "hidden", Value: string(s.Engine)},
 		},
-		Command: command("usher", "session", "move", s.ID), Do: v.T("Move the session"), Leave: v.T("Let it stay"), Danger: true, Back: sessionAddress(s.ID),
+		Command: command("usher", "session", "move", s.ID), Do: v.T("Move session"), Danger: true, Back: sessionAddress(s.ID),
 	}, nil
 }
 
@@ -173,8 +173,8 @@ func askEndSession(v *visit) (*question, error) {
 	}
 	return &question{
 		Title:   v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
-		Text:    []string{v.T("Last seen: %s. What is not saved is lost; the next click begins anew.", v.Ago(s.LastSeen))},
-		Command: command("usher", "session", "close", s.ID), Do: v.T("End the session"), Leave: v.T("Let it go on"), Danger: true, Back: at("sessions"),
+		Text:    []string{v.T("Last seen: %s. Unsaved work will be lost. The user's next request starts a new session.", v.Ago(s.LastSeen))},
+		Command: command("usher", "session", "close", s.ID), Do: v.T("End session"), Danger: true, Back: at("sessions"),
 	}, nil
 }
 

@@ -20,7 +20,7 @@ type settingsPage struct {
 func settings(v *visit) (*sheet, error) {
 	p := &settingsPage{visit: v, Open: v.Query("open")}
 	var err error
-	if p.Settings, p.Finder, err = find(v, v.api.Settings, "key", v.T("What do you want to change?")); err != nil {
+	if p.Settings, p.Finder, err = find(v, v.api.Settings, "key", v.T("Search settings")); err != nil {
 		return nil, err
 	}
 	p.Finder.state("changed", v.T("Changed"), false)
@@ -41,8 +41,8 @@ func settings(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	return &sheet{
-		Title: v.T("Settings"), Lead: differ + v.T("A change is in force at once, everywhere, and can be taken back."),
-		Acts: v.acts(act{Name: v.T("Rename the cluster"), Href: at("rename-cluster"), Needs: "admin"}, act{Name: v.T("Take over a file"), Href: at("import-settings"), Needs: "admin"}, act{Name: v.T("Download"), Href: "/v1/settings/export", Page: true}), Parts: []string{"finder", "settings"}, Data: p,
+		Title: v.T("Settings"), Lead: differ + v.T("Changes take effect immediately on all nodes and can be undone."),
+		Acts: v.acts(act{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"}, act{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"}, act{Name: v.T("Download"), Href: "/v1/settings/export", Page: true}), Parts: []string{"finder", "settings"}, Data: p,
 	}, nil
 }
 
@@ -51,7 +51,7 @@ func (v *visit) differing() (string, error) {
 	l, err := v.api.Settings(v.ctx(), api.InState("changed"), api.Page(api.MaxPage, ""))
 	switch {
 	case len(l.Items) == 0:
-		return v.T("All have their defaults.") + " ", err
+		return v.T("All settings have their default values.") + " ", err
 	}
 	keys := make([]string, len(l.Items))
 	for i, s := range l.Items {
@@ -71,7 +71,7 @@ func (v *visit) SettingText(s api.Setting) string {
 		return s.Value
 	}
 	_, text, _ := strings.Cut(s.Value, ",")
-	return v.T("a picture of %s", v.Size(int64(len(text))*3/4))
+	return v.T("image, %s", v.Size(int64(len(text))*3/4))
 }
 
 // SettingActs are what can be done with a setting, apart from giving it another value.
@@ -79,13 +79,13 @@ func (p *settingsPage) SettingActs(s api.Setting) []act {
 	if s.Source == api.SourceDefault {
 		return nil
 	}
-	name := p.T("Back to the default")
+	name := p.T("Reset to default")
 	if s.Default != "" && len(s.Default) < 20 {
-		name = p.T("Back to %s", s.Default)
+		name = p.T("Reset to %s", s.Default)
 	}
 	all := []act{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
 	if before := valueBefore(s, p.History); before != "" {
-		all = append(all, act{Name: p.T("Take the last change back"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(), Needs: "admin"})
+		all = append(all, act{Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(), Needs: "admin"})
 	}
 	return p.acts(all...)
 }
@@ -127,7 +127,7 @@ func askSet(v *visit) (*question, error) {
 		f.Kind, f.Options = "select", append(f.Options, option{value, value})
 	}
 	return &question{
-		Title: v.T("Change %s", s.Key), Text: []string{sentence(s.Help), v.T("In force at once, on all nodes.")},
+		Title: v.T("Change %s", s.Key), Text: []string{sentence(s.Help), v.T("The change takes effect immediately on all nodes.")},
 		Fields:  []field{f, {Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: v.SetCommand(s), Do: v.T("Save"), Back: at("settings"),
 	}, nil
@@ -151,7 +151,7 @@ func (v *visit) afterSetting(key string, warnings []string) *sheet {
 	for i, w := range warnings {
 		warnings[i] = sentence(w)
 	}
-	return &sheet{Title: v.T("%s is changed, but look at this", key), Lead: strings.Join(warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
+	return &sheet{Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
 }
 
 func askUnset(v *visit) (*question, error) {
@@ -160,9 +160,9 @@ func askUnset(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title: v.T("Back to the default of %s?", s.Key), Text: []string{v.T("It is %q now, and %q by default.", v.SettingText(s), s.Default)},
+		Title: v.T("Reset %s to its default?", s.Key), Text: []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), s.Default)},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: s.Etag}},
-		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Take it back"), Leave: v.T("Leave it"), Back: at("settings"),
+		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Reset"), Back: at("settings"),
 	}, nil
 }
 
@@ -178,19 +178,19 @@ func unset(v *visit, form url.Values) (*sheet, error) {
 
 func askImport(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Take over a file of settings"), Text: []string{v.T("All of them are set, or none. In force at once, on all nodes.")},
+		Title: v.T("Import settings"), Text: []string{v.T("The file is applied completely or not at all. It takes effect immediately on all nodes.")},
 		Fields: []field{
-			{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("As the page of settings lets you download it.")},
-			{Name: "reset", Label: v.T("Settings that it does not name get their defaults"), Kind: "check"},
+			{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("Use a file downloaded from the Settings page.")},
+			{Name: "reset", Label: v.T("Reset settings that are not in the file to their defaults"), Kind: "check"},
 		},
-		Command: command("usher", "setting", "import", "FILE"), Do: v.T("Take it over"), Back: at("settings"),
+		Command: command("usher", "setting", "import", "FILE"), Do: v.T("Import"), Back: at("settings"),
 	}, nil
 }
 
 func importSettings(v *visit, form url.Values) (*sheet, error) {
 	var in api.Settings
 	if err := json.Unmarshal([]byte(form.Get("file")), &in); err != nil || len(in.Settings) == 0 {
-		return nil, &fieldError{"file", v.T("This is no file of settings as the page lets you download it.")}
+		return nil, &fieldError{"file", v.T("This is not a valid settings file. Use a file downloaded from the Settings page.")}
 	}
 	in.Reset = form.Get("reset") != ""
 	out, err := v.api.ImportSettings(v.ctx(), in)
@@ -198,15 +198,15 @@ func importSettings(v *visit, form url.Values) (*sheet, error) {
 		for i, w := range out.Warnings {
 			out.Warnings[i] = sentence(w)
 		}
-		return &sheet{Title: v.T("The settings are imported, with exceptions"), Lead: strings.Join(out.Warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: at("settings"), Page: true}}}, nil
+		return &sheet{Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: at("settings"), Page: true}}}, nil
 	}
 	return goTo(at("settings") + "?state=changed"), err
 }
 
 func askRename(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Rename the cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")}, Fields: []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Must: true}},
-		Command: command("usher", "cluster", "rename", "NAME"), Do: v.T("Rename it"), Back: at("settings"),
+		Title: v.T("Rename cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")}, Fields: []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Must: true}},
+		Command: command("usher", "cluster", "rename", "NAME"), Do: v.T("Rename"), Back: at("settings"),
 	}, nil
 }
 

@@ -94,11 +94,11 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 
 func askSignOutEverywhere(v *visit) (*question, error) {
 	q := &question{
-		Title: v.T("Sign out all browsers?"), Text: []string{v.T("Every browser that signed in with the token %s is signed out, also this one. The token stays.", v.Name())},
+		Title: v.T("Sign out all browsers?"), Text: []string{v.T("All browsers that signed in with the token %s will be signed out, including this one. The token remains valid.", v.Name())},
 		Command: command("usher", "token", "sign-out", v.Me.ID), Do: v.T("Sign out everywhere"), Leave: v.T("Stay signed in"), Back: root,
 	}
 	if v.Me.Kind == "user" {
-		q.Text = []string{v.T("%s is signed out in every browser, of all applications, too. What is not saved there is lost.", v.Name())}
+		q.Text = []string{v.T("%s will be signed out of the console and all applications in every browser. Unsaved work will be lost.", v.Name())}
 		q.Command = command("usher", "user", "sign-out", v.Me.Name)
 	}
 	return q, nil

@@ -92,20 +92,20 @@ func (p *taskPage) lead() string {
 	var out []string
 	switch {
 	case t.Error != "":
-		return p.T("It cannot run: %s.", t.Error)
+		return p.T("This task cannot run: %s.", t.Error)
 	case o != nil && o.State == "started" && o.Node != nil:
-		out = append(out, p.T("It runs on %s since %s.", o.Node.Name, p.When(o.Started)), p.left(*o))
+		out = append(out, p.T("This task has been running on %s since %s.", o.Node.Name, p.When(o.Started)), p.left(*o))
 	case t.Waits != "":
-		out = append(out, p.T("It waits: %s.", t.Waits))
+		out = append(out, p.T("This task is waiting: %s.", t.Waits))
 	case len(t.HeldBy) > 0:
-		out = append(out, p.T("It has not started, because %s failed.", p.Some(t.HeldBy)))
+		out = append(out, p.T("This task has not started because %s failed.", p.Some(t.HeldBy)))
 	case o != nil && isFailure(o.State):
 		out = append(out, p.failed(*o), p.afterFailure())
 	default:
-		out = append(out, p.T("It %s, %s.", p.Does(t.TaskSpec), cmp.Or(p.Starts(t.TaskSpec), p.T("when somebody runs it"))))
+		out = append(out, p.T("This task %s, %s.", p.Does(t.TaskSpec), cmp.Or(p.Starts(t.TaskSpec), p.T("when started manually"))))
 	}
 	if t.Paused {
-		out = append(out, p.T("It is paused."))
+		out = append(out, p.T("The task is paused."))
 	}
 	if t.Reason != "" {
 		out = append(out, p.T("Reason: %s.", t.Reason))
@@ -122,19 +122,19 @@ func (p *taskPage) left(o api.Occurrence) string {
 	case left < time.Minute:
 		return p.T("It usually takes %s.", p.Took(usual))
 	default:
-		return p.T("It usually takes %s: about %s are left.", p.Took(usual), p.Took(left))
+		return p.T("It usually takes %s (about %s remaining).", p.Took(usual), p.Took(left))
 	}
 }
 
 // failed says what became of a run, and why.
 func (p *taskPage) failed(o api.Occurrence) string {
 	why, _, _ := strings.Cut(strings.TrimSpace(o.Error), "\n")
-	text := p.T("The run of %s failed.", p.When(o.Due))
+	text := p.T("The run scheduled for %s failed.", p.When(o.Due))
 	switch o.State {
 	case "lost":
-		text = p.T("The run of %s was lost with its node.", p.When(o.Due))
+		text = p.T("The run scheduled for %s was lost when its node failed.", p.When(o.Due))
 	case "missed":
-		text = p.T("The run of %s was missed.", p.When(o.Due))
+		text = p.T("The run scheduled for %s was missed.", p.When(o.Due))
 	}
 	return strings.TrimSpace(text + " " + sentence(why))
 }
@@ -147,10 +147,10 @@ func (p *taskPage) afterFailure() string {
 	}
 	var out []string
 	if waiting > 0 {
-		out = append(out, p.Count(waiting, "One task waits for it.", "%s tasks wait for it."))
+		out = append(out, p.Count(waiting, "One dependent task is waiting.", "%s dependent tasks are waiting."))
 	}
 	if len(p.Task.Next) > 0 {
-		out = append(out, p.T("Its next time is %s, unless you run it before.", p.When(p.Task.Next[0])))
+		out = append(out, p.T("The next run is scheduled for %s, but you can run it sooner.", p.When(p.Task.Next[0])))
 	}
 	return strings.Join(out, " ")
 }
@@ -165,7 +165,7 @@ func (p *taskPage) all() []act {
 		out[0].Colour = ""
 	}
 	if p.Last != nil && p.Last.Ended.IsZero() {
-		out = append(out, act{Name: p.T("Cancel the run"), Href: at("runs", p.Last.ID, "cancel"), Needs: "runner"})
+		out = append(out, act{Name: p.T("Cancel run"), Href: at("runs", p.Last.ID, "cancel"), Needs: "runner"})
 	}
 	if p.Task.Paused {
 		out = append(out, act{Name: p.T("Resume"), Href: at("tasks", name, "resume"), Needs: "scheduler"})

@@ -34,11 +34,11 @@ func (p *taskPage) ChainSteps() [][]api.Link {
 func (v *visit) LinkMark(l api.Link) mark {
 	switch {
 	case len(l.HeldBy) > 0 && !isRunning(l.State) && l.State != "pending":
-		return mark{"warn", "wait", v.T("waits")}
+		return mark{"warn", "wait", v.T("waiting")}
 	case l.Paused && !isRunning(l.State):
 		return mark{"", "pause", v.T("paused")}
 	case l.State == "":
-		return mark{"", "off", v.T("did not run yet")}
+		return mark{"", "off", v.T("never run")}
 	}
 	return v.RunMark(api.Occurrence{State: l.State, Started: l.At})
 }
@@ -50,5 +50,5 @@ func (p *taskPage) Causes() []api.Link {
 
 // CauseActs lead to what failed, and run it again.
 func (p *taskPage) CauseActs(l api.Link) []act {
-	return p.acts(act{Name: p.T("See why"), Href: at("tasks", l.Task), Page: true}, act{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Colour: "main"})
+	return p.acts(act{Name: p.T("Details"), Href: at("tasks", l.Task), Page: true}, act{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Colour: "main"})
 }

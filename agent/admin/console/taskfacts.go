@@ -21,25 +21,25 @@ func (p *taskPage) Facts() []fact {
 			out = append(out, fact{name, value})
 		}
 	}
-	add(p.T("Does"), p.Does(t.TaskSpec))
-	add(p.T("Starts"), cmp.Or(p.Starts(t.TaskSpec), p.T("by hand")))
-	add(p.T("Clock"), t.Zone)
-	add(p.T("Not while"), strings.Join(t.NotWhile, "; "))
+	add(p.T("Action"), p.Does(t.TaskSpec))
+	add(p.T("Trigger"), cmp.Or(p.Starts(t.TaskSpec), p.T("manual")))
+	add(p.T("Time zone"), t.Zone)
+	add(p.T("Blackout windows"), strings.Join(t.NotWhile, "; "))
 	add(p.T("Engine"), t.Engine)
-	add(p.T("Only nodes with the tag"), t.Tag)
+	add(p.T("Required node tag"), t.Tag)
 	if t.Spread != "" {
 		add(p.T("Runs on"), p.named(p.spreads(), t.Spread))
 	}
 	if t.Overlap != "" {
-		add(p.T("Due while it runs"), p.named(p.overlaps(), t.Overlap))
+		add(p.T("If already running"), p.named(p.overlaps(), t.Overlap))
 	}
 	if t.Missed != "" {
-		add(p.T("Missed times"), p.named(p.missed(), t.Missed))
+		add(p.T("Missed runs"), p.named(p.missed(), t.Missed))
 	}
 	if t.Priority != 0 {
-		add(p.T("Order"), strconv.Itoa(t.Priority))
+		add(p.T("Priority"), strconv.Itoa(t.Priority))
 	}
-	add(p.T("Writes"), strings.Join(t.Writes, ", "))
+	add(p.T("Output files"), strings.Join(t.Writes, ", "))
 	add(p.T("Labels"), strings.Join(t.Labels, ", "))
 	add(p.T("Attempts"), strconv.Itoa(t.Attempts))
 	add(p.T("Changed by"), p.Who(t.By))
@@ -58,16 +58,16 @@ func (v *visit) named(all []option, value string) string {
 
 // overlaps are what can become of a due time while an earlier run is not over.
 func (v *visit) overlaps() []option {
-	return []option{{"", v.T("is skipped")}, {"queue-one", v.T("waits; of several the latest runs")}, {"allow", v.T("runs beside the earlier run")}, {"cancel-previous", v.T("ends the earlier run")}}
+	return []option{{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")}, {"cancel-previous", v.T("cancel the previous run")}}
 }
 
 // missed are what can become of times that passed while no node could run the task.
 func (v *visit) missed() []option {
-	return []option{{"", v.T("run the latest")}, {"run-all", v.T("run the latest ten")}, {"skip", v.T("run none")}}
+	return []option{{"", v.T("run the latest")}, {"run-all", v.T("run the latest ten")}, {"skip", v.T("skip them")}}
 }
 
 func (v *visit) spreads() []option {
-	return []option{{"", v.T("one node or engine")}, {"in-turn", v.T("all that can, one after the other")}, {"at-once", v.T("all that can, at the same time")}}
+	return []option{{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")}, {"at-once", v.T("all eligible nodes or engines, in parallel")}}
 }
 
 // moreOfTask are the fields that few tasks need.
@@ -80,14 +80,14 @@ func (v *visit) moreOfTask(t api.TaskSpec) []field {
 		priority = strconv.Itoa(t.Priority)
 	}
 	return []field{
-		{Kind: "fold", Label: v.T("Order, overlaps, missed and quiet times")},
-		{Name: "priority", Label: v.T("Order, if tasks wait for a node"), Value: priority, Hint: "100", Help: v.T("1 to 1000. The lowest goes first.")},
-		{Name: "overlap", Label: v.T("What is due while it runs"), Kind: "select", Value: t.Overlap, Options: v.overlaps()},
-		{Name: "missed", Label: v.T("Of times that no node could run"), Kind: "select", Value: t.Missed, Options: v.missed()},
-		{Name: "catch_up", Label: v.T("If they are no later than"), Value: catchUp, Hint: "1h"},
-		{Name: "not_while", Label: v.T("Quiet times"), Kind: "area", Value: strings.Join(t.NotWhile, "\n"), Help: v.T("One a line: when each begins, and for how long, such as: 0 22 * * sat for 6h.")},
+		{Kind: "fold", Label: v.T("Advanced options")},
+		{Name: "priority", Label: v.T("Priority"), Value: priority, Hint: "100", Help: v.T("From 1 to 1000. When tasks are queued, the lowest number runs first.")},
+		{Name: "overlap", Label: v.T("If already running"), Kind: "select", Value: t.Overlap, Options: v.overlaps()},
+		{Name: "missed", Label: v.T("Missed runs"), Kind: "select", Value: t.Missed, Options: v.missed()},
+		{Name: "catch_up", Label: v.T("Catch-up window"), Value: catchUp, Hint: "1h"},
+		{Name: "not_while", Label: v.T("Blackout windows"), Kind: "area", Value: strings.Join(t.NotWhile, "\n"), Help: v.T("One per line, with a cron start time and a duration, e.g. 0 22 * * sat for 6h.")},
 		{Name: "spread", Label: v.T("Runs on"), Kind: "select", Value: t.Spread, Options: v.spreads()},
-		{Name: "labels", Label: v.T("Labels"), Value: strings.Join(t.Labels, ", "), Help: v.T("For lists and rules, separated by commas.")},
+		{Name: "labels", Label: v.T("Labels"), Value: strings.Join(t.Labels, ", "), Help: v.T("Used in searches and rules. Separate labels with commas.")},
 		{Kind: "end"},
 	}
 }
@@ -102,9 +102,9 @@ func (v *visit) moreOfCall(call *api.HTTPCall) []field {
 		method = ""
 	}
 	return []field{
-		{Kind: "fold", Label: v.T("What a call sends")},
+		{Kind: "fold", Label: v.T("HTTP request")},
 		{Name: "method", Label: v.T("Method"), Value: method, Hint: "GET"},
-		{Name: "header", Label: v.T("Headers"), Kind: "area", Value: headerLines(call.Header), Help: v.T("One a line, such as: Authorization: Bearer ${secret:hook}.")},
+		{Name: "header", Label: v.T("Headers"), Kind: "area", Value: headerLines(call.Header), Help: v.T("One per line, e.g. Authorization: Bearer ${secret:hook}.")},
 		{Name: "body", Label: v.T("Body"), Kind: "area", Value: call.Body},
 		{Kind: "end"},
 	}

@@ -31,15 +31,15 @@ func exportTasks(v *visit) (*sheet, error) {
 
 func askImportTasks(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Take over a file of tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("See what changes"), Back: at("tasks"),
+		Title: v.T("Import tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("Preview changes"), Back: at("tasks"),
 		Fields: fileOfTasks(v),
 	}, nil
 }
 
 func fileOfTasks(v *visit) []field {
 	return []field{
-		{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("As the page of tasks lets you download it. You see what it changes before anything is changed.")},
-		{Name: "remove", Label: v.T("Delete the tasks that it does not name"), Kind: "check"},
+		{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("Use a file downloaded from the Tasks page. You can review the changes before they are applied.")},
+		{Name: "remove", Label: v.T("Delete tasks that are not in the file"), Kind: "check"},
 	}
 }
 
@@ -70,9 +70,9 @@ func importTasks(v *visit, form url.Values) (*sheet, error) {
 	seen := digest(changes)
 	switch {
 	case len(changes) == 0:
-		return nil, &fieldError{"file", v.T("It changes nothing: all its tasks are as it has them.")}
+		return nil, &fieldError{"file", v.T("Nothing to import: all tasks already match this file.")}
 	case len(changes) > mostChanges:
-		return nil, &fieldError{"file", v.T("It changes %s tasks, and a page can change %s. Use the command below.", v.Number(len(changes)), v.Number(mostChanges))}
+		return nil, &fieldError{"file", v.T("This file changes %s tasks, but the console can import at most %s. Use the command below.", v.Number(len(changes)), v.Number(mostChanges))}
 	case refused > 0 || form.Get("seen") != seen:
 		return v.showChanges(changes, refused, form, seen), nil
 	}
@@ -90,7 +90,7 @@ func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
 		var p *api.Problem
 		if errors.As(err, &p) && i > 0 {
 			part := *p
-			part.Detail = sentence(c.Task+": "+p.Error()) + " " + v.T("Before that %s of %s tasks were changed. Choose the file again to go on.", v.Number(i), v.Number(len(changes)))
+			part.Detail = sentence(c.Task+": "+p.Error()) + " " + v.T("%s of %s tasks were changed before this error. Select the file again to continue.", v.Number(i), v.Number(len(changes)))
 			err = &part
 		}
 		if err != nil {
@@ -115,11 +115,11 @@ func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 // showChanges asks once more, with what would change; or for another file, with what is wrong with this one.
 func (v *visit) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *sheet {
 	q := &question{
-		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Take it over"), Leave: v.T("Leave them as they are"), Back: at("tasks"),
+		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Import"), Back: at("tasks"),
 		Fields: []field{{Name: "file", Kind: "hidden", Value: form.Get("file")}, {Name: "remove", Kind: "hidden", Value: form.Get("remove")}, {Name: "seen", Kind: "hidden", Value: seen}},
 	}
 	if refused > 0 {
-		q.Title, q.Do = v.Count(refused, "1 task cannot be taken over", "%s tasks cannot be taken over"), v.T("See what changes")
+		q.Title, q.Do = v.Count(refused, "1 task cannot be imported", "%s tasks cannot be imported"), v.T("Preview changes")
 		q.Text, q.Fields = []string{v.T("Nothing was changed. Correct the file and choose it again.")}, fileOfTasks(v)
 		q.refill(form)
 		changes = slices.DeleteFunc(slices.Clone(changes), func(c taskspec.Change) bool { return c.Does != "refuse" })
@@ -136,17 +136,17 @@ func (v *visit) showChanges(changes []taskspec.Change, refused int, form url.Val
 func (v *visit) changeSaid(c taskspec.Change) string {
 	switch c.Does {
 	case "make":
-		return v.T("%s is new", c.Task)
+		return v.T("%s will be created", c.Task)
 	case "remove":
-		return v.T("%s is deleted", c.Task)
+		return v.T("%s will be deleted", c.Task)
 	case "refuse":
-		return v.T("%s cannot be: %s", c.Task, c.Fields)
+		return v.T("%s is invalid: %s", c.Task, c.Fields)
 	}
 	fields := make([]string, len(c.Differences))
 	for i, d := range c.Differences {
 		fields[i] = v.T("%s %s, now %s", strings.ReplaceAll(d.Field, "_", " "), cmp.Or(d.Was, v.T("none")), cmp.Or(d.Is, v.T("none")))
 	}
-	return v.T("%s changes: %s", c.Task, strings.Join(fields, "; "))
+	return v.T("%s will be updated: %s", c.Task, strings.Join(fields, "; "))
 }
 
 // digest is different for different values, so that nothing else is done than what somebody has seen.

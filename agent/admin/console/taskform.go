@@ -22,7 +22,7 @@ func askTask(v *visit) (*question, error) {
 	t := api.Task{TaskSpec: api.TaskSpec{Zone: v.Zone()}}
 	q := &question{
 		Title: v.T("New task"), Command: command("usher", "task", "add", "NAME", "--document", "DOCUMENT", "--cron", "0 3 * * 1-5"),
-		Do: v.T("Save"), Try: v.T("When would it run?"), Back: at("tasks"),
+		Do: v.T("Save"), Try: v.T("Preview schedule"), Back: at("tasks"),
 	}
 	first := field{Name: "name", Label: v.T("Name"), Must: true}
 	if name := v.r.PathValue("task"); name != "" {
@@ -52,15 +52,15 @@ func askTask(v *visit) (*question, error) {
 	}
 	q.Fields = []field{
 		first,
-		{Name: "does", Label: v.T("What it does"), Kind: "select", Value: does, Options: []option{{doesReload, v.T("reloads a document")}, {doesCall, v.T("calls an address")}, {doesProgram, v.T("runs a program of the nodes")}}},
-		{Name: "what", Label: v.T("Which document, address or program"), Value: what, Must: true},
-		{Name: "cron", Label: v.T("Minute, hour, day, month, weekday"), Value: t.Cron, Code: true, Hint: "0 3 * * 1-5", Help: v.T("0 3 * * 1-5 is Monday to Friday at 03:00.")},
-		{Name: "zone", Label: v.T("By the clock of"), Value: t.Zone, Hint: "Europe/Berlin"},
-		{Name: "every", Label: v.T("Or every"), Value: every, Hint: "1h30m"},
-		{Name: "triggers", Label: v.T("What else starts it"), Kind: "area", Value: strings.Join(t.Triggers, "\n"), Hint: "after nightly", Help: v.T("One a line, such as: after nightly; after nightly failed; external.")},
-		{Name: "tag", Label: v.T("Only nodes with the tag"), Value: t.Tag, Hint: v.T("any node")},
+		{Name: "does", Label: v.T("Action"), Kind: "select", Value: does, Options: []option{{doesReload, v.T("reload a document")}, {doesCall, v.T("call a URL")}, {doesProgram, v.T("run a program configured on the nodes")}}},
+		{Name: "what", Label: v.T("Document, URL or program"), Value: what, Must: true},
+		{Name: "cron", Label: v.T("Cron schedule (minute, hour, day, month, weekday)"), Value: t.Cron, Code: true, Hint: "0 3 * * 1-5", Help: v.T("0 3 * * 1-5 is Monday to Friday at 03:00.")},
+		{Name: "zone", Label: v.T("Time zone"), Value: t.Zone, Hint: "Europe/Berlin"},
+		{Name: "every", Label: v.T("Interval (instead of cron)"), Value: every, Hint: "1h30m"},
+		{Name: "triggers", Label: v.T("Other triggers"), Kind: "area", Value: strings.Join(t.Triggers, "\n"), Hint: "after nightly", Help: v.T("One per line, e.g. after nightly; after nightly failed; external.")},
+		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node")},
 		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: "3"},
-		{Name: "timeout", Label: v.T("Longest time of one"), Value: timeout, Hint: "1h"},
+		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
 		{Name: "seen", Kind: "hidden"}, // the times that somebody has seen before saving
 	}
 	q.Fields = slices.Concat(q.Fields, v.moreOfTask(t.TaskSpec), v.moreOfCall(t.HTTP))
@@ -133,7 +133,7 @@ func (v *visit) taskSpec(form url.Values) (api.TaskSpec, error) {
 		if text := strings.TrimSpace(form.Get(name)); text != "" {
 			d, err := time.ParseDuration(text)
 			if err != nil {
-				return t, &fieldError{name, v.T("Write it as 90s, 30m or 1h30m.")}
+				return t, &fieldError{name, v.T("Enter a duration such as 90s, 30m or 1h30m.")}
 			}
 			*into = api.Duration(d)
 		}

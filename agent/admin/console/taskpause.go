@@ -8,9 +8,9 @@ import (
 func askPause(v *visit) (*question, error) {
 	name := v.r.PathValue("task")
 	return &question{
-		Title: v.T("Pause %s?", name), Text: []string{v.T("Times that pass meanwhile are not made up for. What runs goes on, and you can still run it by hand.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others"), Hint: v.T("month end")}},
-		Command: command("usher", "task", "pause", name), Do: v.T("Pause it"), Leave: v.T("Let it go on"), Back: at("tasks", name),
+		Title: v.T("Pause %s?", name), Text: []string{v.T("Scheduled runs are skipped and are not caught up later. A run in progress continues, and you can still start the task manually.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close")}},
+		Command: command("usher", "task", "pause", name), Do: v.T("Pause"), Back: at("tasks", name),
 	}, nil
 }
 
@@ -23,8 +23,8 @@ func pause(v *visit, form url.Values) (*sheet, error) {
 func askResume(v *visit) (*question, error) {
 	name := v.r.PathValue("task")
 	return &question{
-		Title: v.T("Resume %s?", name), Text: []string{v.T("It runs at its next time.")},
-		Command: command("usher", "task", "resume", name), Do: v.T("Resume it"), Leave: v.T("Leave it paused"), Back: at("tasks", name),
+		Title: v.T("Resume %s?", name), Text: []string{v.T("The task will run at its next scheduled time.")},
+		Command: command("usher", "task", "resume", name), Do: v.T("Resume"), Back: at("tasks", name),
 	}, nil
 }
 
@@ -37,8 +37,8 @@ func resume(v *visit, _ url.Values) (*sheet, error) {
 func askDeleteTask(v *visit) (*question, error) {
 	name := v.r.PathValue("task")
 	return &question{
-		Title: v.T("Delete %s?", name), Text: []string{v.T("What runs goes on to its end, and the history stays.")},
-		Command: command("usher", "task", "remove", name), Do: v.T("Delete it"), Leave: v.T("Keep it"), Danger: true, Back: at("tasks", name),
+		Title: v.T("Delete %s?", name), Text: []string{v.T("Runs in progress will finish, and the run history is kept.")},
+		Command: command("usher", "task", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("tasks", name),
 	}, nil
 }
 
@@ -51,15 +51,15 @@ const pauseSetting = "scheduler.pause"
 
 func askPauseAll(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Pause all tasks?"), Text: []string{v.T("No task runs by its schedule until you resume them. Times that pass are not made up for. What runs goes on, and you can still run one by hand.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others"), Hint: v.T("month end"), Must: true}},
-		Command: command("usher", "task", "pause", "--all", "--reason", "REASON"), Do: v.T("Pause all"), Leave: v.T("Let them go on"), Back: at("tasks"),
+		Title: v.T("Pause all tasks?"), Text: []string{v.T("All scheduled runs are skipped until you resume, and are not caught up later. Runs in progress continue, and you can still start tasks manually.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close"), Must: true}},
+		Command: command("usher", "task", "pause", "--all", "--reason", "REASON"), Do: v.T("Pause all"), Back: at("tasks"),
 	}, nil
 }
 
 func pauseAll(v *visit, form url.Values) (*sheet, error) {
 	if strings.TrimSpace(form.Get("reason")) == "" { // which would pause nothing
-		return nil, &fieldError{"reason", v.T("This is needed.")}
+		return nil, &fieldError{"reason", v.T("This field is required.")}
 	}
 	_, err := v.api.SetSetting(v.ctx(), pauseSetting, form.Get("reason"))
 	return goTo(at("tasks")), err
@@ -67,8 +67,8 @@ func pauseAll(v *visit, form url.Values) (*sheet, error) {
 
 func askResumeAll(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Resume all tasks?"), Text: []string{v.T("They run at their next times. Those that were paused one by one stay paused.")},
-		Command: command("usher", "task", "resume", "--all"), Do: v.T("Resume all"), Leave: v.T("Leave them paused"), Back: at("tasks"),
+		Title: v.T("Resume all tasks?"), Text: []string{v.T("Tasks will run at their next scheduled times. Individually paused tasks stay paused.")},
+		Command: command("usher", "task", "resume", "--all"), Do: v.T("Resume all"), Back: at("tasks"),
 	}, nil
 }
 

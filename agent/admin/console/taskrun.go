@@ -22,15 +22,15 @@ func (v *visit) Why(o api.Occurrence) string {
 		}
 		return v.T("after %s", by)
 	case o.Cause == "external":
-		return v.T("called by %s", v.Who(o.By))
+		return v.T("triggered by %s", v.Who(o.By))
 	case o.Cause == "continuous":
-		return v.T("again, after the last one")
+		return v.T("continuous")
 	case o.Manual && o.By != "":
-		return v.T("asked for by %s", v.Who(o.By))
+		return v.T("started by %s", v.Who(o.By))
 	case o.Manual:
-		return v.T("asked for")
+		return v.T("manual")
 	}
-	return v.T("its time")
+	return v.T("schedule")
 }
 
 // step is something that happened to a run.
@@ -54,17 +54,17 @@ func (p *taskPage) Steps() []step {
 		out = append(out, step{At: a.Ended, Icon: "bad", Bad: true, What: p.T("Attempt %d %s", a.Number, p.word(a.State)), More: p.onNode(a.Name, a.Error), Href: runAt(o.Task, o.ID) + "&attempt=" + strconv.Itoa(a.Number)})
 	}
 	if !o.Claimed.IsZero() && o.Node != nil {
-		out = append(out, step{At: o.Claimed, Icon: "run", What: p.T("Given to %s", o.Node.Name)})
+		out = append(out, step{At: o.Claimed, Icon: "run", What: p.T("Assigned to %s", o.Node.Name)})
 	}
 	switch m := p.RunMark(*o); {
 	case !o.Ended.IsZero():
 		more := o.Error
 		if more == "" && o.Took > 0 {
-			more = p.T("It took %s.", p.Took(o.Took.D()))
+			more = p.T("Duration: %s.", p.Took(o.Took.D()))
 		}
 		out = append(out, step{At: o.Ended, Icon: m.Icon, Bad: m.Colour == "bad", What: capital(m.Text), More: more})
 	case o.Waits != "":
-		out = append(out, step{At: p.Now, Icon: "wait", What: p.T("Waits"), More: o.Waits})
+		out = append(out, step{At: p.Now, Icon: "wait", What: p.T("Waiting"), More: o.Waits})
 	case !o.Started.IsZero():
 		out = append(out, step{At: o.Started, Icon: "run", What: p.T("Started")})
 	}
@@ -85,9 +85,9 @@ func askCancel(v *visit) (*question, error) {
 		return nil, err
 	}
 	return &question{
-		Title: v.T("Cancel this run of %s?", o.Task), Text: []string{v.T("The node that runs it stops within a second, and there is no other attempt. Its next times stay.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others")}},
-		Command: command("usher", "task", "cancel", o.ID), Do: v.T("Cancel the run"), Leave: v.T("Let it go on"), Danger: true, Back: at("tasks", o.Task),
+		Title: v.T("Cancel this run of %s?", o.Task), Text: []string{v.T("The run stops within a second and is not retried. Future runs are not affected.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
+		Command: command("usher", "task", "cancel", o.ID), Do: v.T("Cancel run"), Leave: v.T("Keep running"), Danger: true, Back: at("tasks", o.Task),
 	}, nil
 }
 

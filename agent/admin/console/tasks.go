@@ -30,14 +30,14 @@ func tasks(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	lead := v.T("What reloads documents, calls others and runs programs.")
+	lead := v.T("Tasks reload documents, call URLs and run programs.")
 	if c := v.Cluster.Counts; !v.Partial() && !c.TasksUnknown {
 		lead = v.Count(c.Tasks, "There is one task.", "There are %s tasks.")
 		if n := f.counts["failed"]; n > 0 && v.Query("search") == "" {
 			lead += " " + v.Count(n, "One failed.", "%s failed.")
 		}
 		if c.Running > 0 {
-			lead += " " + v.Count(c.Running, "One runs now.", "%s run now.")
+			lead += " " + v.Count(c.Running, "One is running.", "%s are running.")
 		}
 		if c.TasksPaused > 0 {
 			lead += " " + v.Count(c.TasksPaused, "One is paused.", "%s are paused.")
@@ -48,7 +48,7 @@ func tasks(v *visit) (*sheet, error) {
 		all = act{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
 		lead = v.T("All tasks are paused.") + " " + lead
 	}
-	acts := v.acts(all, act{Name: v.T("Take over a file"), Href: at("import-tasks"), Needs: "scheduler"}, act{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true}, act{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Colour: "main"})
+	acts := v.acts(all, act{Name: v.T("Import"), Href: at("import-tasks"), Needs: "scheduler"}, act{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true}, act{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Colour: "main"})
 	return &sheet{Title: v.T("Tasks"), Lead: lead, Acts: acts, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs}}, nil
 }
 
@@ -93,7 +93,7 @@ func (v *visit) trigger(text string) string {
 		}
 	}
 	if text == "external" {
-		return v.T("when a program calls")
+		return v.T("on an external trigger")
 	}
 	return text
 }
@@ -107,11 +107,11 @@ func (v *visit) RunMark(o api.Occurrence) mark {
 		return mark{"bad", "bad", v.word(o.State)}
 	case "claimed", "started":
 		if o.Started.IsZero() {
-			return mark{"on", "run", v.T("starts")}
+			return mark{"on", "run", v.T("starting")}
 		}
 		return mark{"on", "run", v.T("running, %s", v.Took(max(0, v.Now.Sub(o.Started))))}
 	case "pending":
-		return mark{"warn", "wait", v.T("waits")}
+		return mark{"warn", "wait", v.T("waiting")}
 	}
 	return mark{"", "pause", v.word(o.State)} // skipped, cancelled
 }
@@ -124,13 +124,13 @@ func (v *visit) TaskMark(t api.Task) mark {
 	case t.Paused && t.Open == 0:
 		return mark{"", "pause", v.T("paused")}
 	case t.Open == 0 && len(t.HeldBy) > 0:
-		return mark{"warn", "wait", v.T("waits")}
+		return mark{"warn", "wait", v.T("waiting")}
 	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // because another one goes on
 		return mark{"on", "run", v.T("running")}
 	case t.Last != nil:
 		return v.RunMark(*t.Last)
 	}
-	return mark{"", "off", v.T("did not run yet")}
+	return mark{"", "off", v.T("never run")}
 }
 
 // TaskNote says more about TaskMark.
@@ -163,7 +163,7 @@ func (v *visit) NextTime(t api.Task) string {
 	case len(t.Next) > 0:
 		return v.When(t.Next[0])
 	case t.Paused:
-		return v.T("not while paused")
+		return v.T("paused")
 	case len(t.After) > 0:
 		return v.T("after %s", strings.Join(t.After, ", "))
 	}
@@ -181,17 +181,17 @@ func askRun(v *visit) (*question, error) {
 		return nil, err
 	}
 	q := &question{
-		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("It %s. Its times stay as they are.", v.Does(t.TaskSpec))}, Fields: v.nodesFor(t),
-		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run it now"), Leave: v.T("Leave it"), Back: at("tasks", t.Name),
+		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))}, Fields: v.nodesFor(t),
+		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}
 	if t.Usual > 0 {
 		q.Text = append(q.Text, v.T("It usually takes %s.", v.Took(t.Usual.D())))
 	}
 	if len(t.Starts) > 0 {
-		q.Text = append(q.Text, v.T("When it has succeeded, these follow: %s.", v.Some(t.Starts)))
+		q.Text = append(q.Text, v.T("If it succeeds, these tasks run next: %s.", v.Some(t.Starts)))
 	}
 	if t.Open > 0 {
-		q.Text = append(q.Text, v.T("A run of it is not over yet. With overlap %s, that decides what becomes of this one.", cmp.Or(t.Overlap, "skip")))
+		q.Text = append(q.Text, v.T("A previous run has not finished. The overlap policy (%s) determines what happens to the new run.", cmp.Or(t.Overlap, "skip")))
 	}
 	return q, nil
 }
@@ -203,9 +203,9 @@ func (v *visit) nodesFor(t api.Task) []field {
 	if err != nil || len(would.Nodes) < 2 {
 		return nil // it runs where it can, and says so if it cannot
 	}
-	f := field{Name: "node", Label: v.T("On"), Value: v.Query("node"), Hint: v.T("the least busy")}
+	f := field{Name: "node", Label: v.T("Node"), Value: v.Query("node"), Hint: v.T("least busy node")}
 	if len(would.Nodes) <= most {
-		f.Kind, f.Options = "select", []option{{"", v.T("the least busy")}}
+		f.Kind, f.Options = "select", []option{{"", v.T("least busy node")}}
 		for _, n := range would.Nodes {
 			f.Options = append(f.Options, option{n.Name, n.Name})
 		}
@@ -240,5 +240,5 @@ func (v *visit) RunsSaid(all []api.PastRun) string {
 	for _, r := range all {
 		failed += b2i(isFailure(r.State))
 	}
-	return v.T("%s, %s failed", v.Count(len(all), "The last run", "The last %s runs"), v.Number(failed))
+	return v.T("%s, %s failed", v.Count(len(all), "Last run", "Last %s runs"), v.Number(failed))
 }

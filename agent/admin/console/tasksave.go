@@ -27,7 +27,7 @@ func putTask(v *visit, form url.Values) (*sheet, error) {
 			return nil, err
 		}
 		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // first the form is merged: a preview would be of what it had
-			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Somebody else has changed it meanwhile. Look at it again.")}
+			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Another user has changed this task in the meantime. Review the form and save again.")}
 		}
 		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
 	}
@@ -61,22 +61,22 @@ func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet
 	saved := v.r.PathValue("task") // "": it is new
 	q.Command = taskCommand(cmp.Or(saved, strings.TrimSpace(form.Get("name")), "NAME"), t, saved != "")
 	if asked {
-		q.Text = append(q.Text, v.T("It is not saved yet: this changes when the task runs. See the times below the form."))
+		q.Text = append(q.Text, v.T("Not saved yet, because this changes the schedule. Review the run times below and save again."))
 	}
 	if saved != "" {
 		if was, err := v.api.Task(v.ctx(), saved, api.NextTimes(taskTimes)); err == nil && !slices.EqualFunc(was.Next, would.Next, time.Time.Equal) {
-			q.Tried = append(q.Tried, v.T("Until now: %s.", v.times(was.Next)))
+			q.Tried = append(q.Tried, v.T("Current schedule: %s.", v.times(was.Next)))
 		}
 	}
-	q.Tried = append(q.Tried, v.T("With this: %s.", v.times(would.Next)))
+	q.Tried = append(q.Tried, v.T("New schedule: %s.", v.times(would.Next)))
 	var nodes []string
 	for _, n := range would.Nodes {
 		nodes = append(nodes, n.Name)
 	}
 	if len(nodes) == 0 {
-		q.Tried = append(q.Tried, v.T("No node could run it now."))
+		q.Tried = append(q.Tried, v.T("No node is currently eligible to run this task."))
 	} else {
-		q.Tried = append(q.Tried, v.T("Could run it now: %s.", v.Some(nodes)))
+		q.Tried = append(q.Tried, v.T("Eligible nodes: %s.", v.Some(nodes)))
 	}
 	return v.questionSheet(q), nil
 }
@@ -84,7 +84,7 @@ func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet
 // times are when a task is due, in words.
 func (v *visit) times(all []time.Time) string {
 	if len(all) == 0 {
-		return v.T("no times of its own")
+		return v.T("no scheduled runs")
 	}
 	out := make([]string, len(all))
 	for i, t := range all {

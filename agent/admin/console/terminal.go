@@ -14,24 +14,24 @@ import (
 func askTerminal(v *visit) (*question, error) {
 	if v.Me.Kind != "user" {
 		return nil, &api.Problem{
-			Status: http.StatusForbidden, Code: api.CodeDenied, Detail: v.T("A token gives no rights to a terminal"), Next: v.T("Sign out, and sign in with the company's account."),
+			Status: http.StatusForbidden, Code: api.CodeDenied, Detail: v.T("You cannot authorize a terminal while signed in with a token"), Next: v.T("Sign out, then sign in with your company account."),
 		}
 	}
 	login := v.r.FormValue("login")
 	about := strings.SplitN(login, ",", 3)
 	if len(about) != 3 {
-		return nil, &api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalid, Detail: v.T("This address is not whole"), Next: v.T("Copy all that usher login shows.")}
+		return nil, &api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalid, Detail: v.T("This URL is incomplete"), Next: v.T("Copy the entire URL that usher login prints.")}
 	}
 	started, _ := time.Parse(time.RFC3339, about[2]) // else it is not named
 	return &question{
-		Title:  v.T("Give the terminal on %s your rights for 8 hours?", about[1]),
-		Text:   []string{v.T("It was started at %s. Say yes only if you have just started usher login there yourself.", v.When(started))},
-		Fields: []field{{Name: "login", Kind: "hidden", Value: login}}, Do: v.T("Give it my rights"), Leave: v.T("No"), Danger: true, Back: root,
+		Title:  v.T("Authorize the terminal on %s to act as you for 8 hours?", about[1]),
+		Text:   []string{v.T("The request was made at %s. Authorize it only if you just ran usher login on that machine yourself.", v.When(started))},
+		Fields: []field{{Name: "login", Kind: "hidden", Value: login}}, Do: v.T("Authorize"), Danger: true, Back: root,
 	}, nil
 }
 
 func grantTerminal(v *visit, form url.Values) (*sheet, error) {
 	hash, _, _ := strings.Cut(form.Get("login"), ",")
 	grant, err := v.api.GrantTerminal(v.ctx(), hash)
-	return v.secret(v.T("For the terminal"), v.T("Copy this, and paste it where usher login waits for it."), root, grant.Text), err
+	return v.secret(v.T("Authorization code"), v.T("Copy this code and paste it at the usher login prompt."), root, grant.Text), err
 }

@@ -11,8 +11,8 @@ import (
 func userTokens(v *visit) (table, error) {
 	tokens, err := v.api.UserTokens(v.ctx(), api.Page(api.MaxPage, ""))
 	list := table{
-		Title: v.T("Tokens of users"), Note: v.T("for programs at the door"), Of: v.T("User"), Head: []string{v.T("Application"), v.T("Groups"), v.T("Good until")},
-		None: v.T("There is none. Where users sign in, a program needs one."), Acts: v.acts(act{Name: v.T("New token for a program"), Href: at("new-user-token"), Needs: "admin"}),
+		Title: v.T("User tokens"), Note: v.T("for programs that access applications"), Of: v.T("User"), Head: []string{v.T("Application"), v.T("Groups"), v.T("Expires")},
+		None: v.T("No user tokens. A program needs one to access an application that requires sign-in."), Acts: v.acts(act{Name: v.T("New user token"), Href: at("new-user-token"), Needs: "admin"}),
 	}
 	for _, t := range tokens.Items {
 		if t.State == api.TokenValid {
@@ -27,13 +27,13 @@ func userTokens(v *visit) (table, error) {
 
 func askUserToken(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("New token for a program"), Text: []string{v.T("It is shown once. Whoever has it counts as this user at one application, until it ends.")}, Back: at("access"), Do: v.T("Make it"),
+		Title: v.T("New user token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it can access one application as this user.")}, Back: at("access"), Do: v.T("Create token"),
 		Fields: []field{
 			{Name: "user", Label: v.T("User"), Hint: "ada@corp.example", Must: true},
-			{Name: "groups", Label: v.T("Groups"), Help: v.T("For grants, one on each line."), Kind: "area"},
+			{Name: "groups", Label: v.T("Groups"), Help: v.T("One per line. Grants are checked against these groups."), Kind: "area"},
 			{Name: "application", Label: v.T("Application"), Value: "default", Must: true},
-			{Name: "note", Label: v.T("For whom or what")},
-			{Name: "ttl", Label: v.T("Good for"), Kind: "select", Value: "2160h", Options: v.lives()},
+			{Name: "note", Label: v.T("Note")},
+			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lives()},
 		},
 		Command: command("usher", "user-token", "create", "USER"),
 	}, nil
@@ -47,13 +47,13 @@ func newUserToken(v *visit, form url.Values) (*sheet, error) {
 	t, err := v.api.CreateUserToken(v.ctx(), api.UserTokenSpec{
 		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")), Note: strings.TrimSpace(form.Get("note")), TTL: ttl,
 	})
-	return v.secret(v.T("The token of %s", t.User), v.T("Copy it now: it is never shown again."), at("access"), t.Secret), err
+	return v.secret(v.T("Token for %s", t.User), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
 
 func askRevokeUserToken(v *visit) (*question, error) {
 	return &question{
-		Title: v.T("Revoke this token?"), Text: []string{v.T("The program that uses it is out at once, and its session ends.")},
-		Command: command("usher", "user-token", "revoke", v.r.PathValue("token")), Do: v.T("Revoke it"), Leave: v.T("Keep it"), Danger: true, Back: at("access"),
+		Title: v.T("Revoke this token?"), Text: []string{v.T("The program that uses this token loses access immediately, and its session ends.")},
+		Command: command("usher", "user-token", "revoke", v.r.PathValue("token")), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}, nil
 }
 

@@ -123,14 +123,14 @@ func (v *visit) fail(w http.ResponseWriter, err error) {
 		http.Redirect(w, v.r, address, http.StatusSeeOther)
 		return
 	}
-	title := v.T("This cannot be shown now")
+	title := v.T("This page is unavailable")
 	switch p.Code {
 	case api.CodeNotFound, api.CodeRemoved:
-		title = v.T("This is not there")
+		title = v.T("Not found")
 	case api.CodeDenied:
-		title = v.T("This is not for you")
+		title = v.T("Access denied")
 	case api.CodeNoQuorum:
-		title = v.T("Too few servers reach each other")
+		title = v.T("The cluster has no quorum")
 	}
 	s := &sheet{Code: p.Status, Title: title, Lead: sentence(p.Detail), Parts: []string{"problem"}, Data: &problemPage{v, p}}
 	if v.Me.ID == "" {

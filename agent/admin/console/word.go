@@ -15,7 +15,7 @@ func (v *visit) word(word string) string {
 	case "skipped":
 		return v.T("skipped")
 	case "cancelled":
-		return v.T("cancelled")
+		return v.T("canceled")
 	case "healthy":
 		return v.T("healthy")
 	case "unhealthy":

@@ -15,7 +15,7 @@ var catalogues = map[string]map[string]string{
 }
 
 func germanParts() []map[string]string {
-	return []map[string]string{german(), germanPortal(), germanDoor(), germanConsole(), germanConsoleNodes(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings(), germanConsoleSignIn()}
+	return []map[string]string{german(), germanPortal(), germanDoor(), germanConsole(), germanConsoleNodes(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
 }
 
 func joined(parts []map[string]string) map[string]string {

@@ -61,11 +61,11 @@ func (p *page) FirstFavourites() []*Document { return first(p.Favourites, favour
 func (p *page) Heading() string {
 	switch {
 	case p.Search() != "":
-		return p.T("Found")
+		return p.T("Search results")
 	case p.Category() != "":
 		return p.Category()
 	case p.OnlyFavourites():
-		return p.T("Favourites")
+		return p.T("Favorites")
 	}
 	return p.T("All documents")
 }

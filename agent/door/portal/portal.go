@@ -96,7 +96,7 @@ func (v *Visit) asking(page Page, document string) *Visit {
 
 // notFound is also for documents that are not the visitor's.
 func notFound(v *Visit) *Answer {
-	return &Answer{Status: http.StatusNotFound, Type: plainType, Body: []byte(v.T("There is nothing here.") + "\n")}
+	return &Answer{Status: http.StatusNotFound, Type: plainType, Body: []byte(v.T("Not found.") + "\n")}
 }
 
 func picture(l *List, v *Visit) *Answer {
@@ -159,7 +159,7 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 		if i < 0 || v.EndSession(open[i]) {
 			return leadTo(string(OpenSessions)), nil
 		}
-		pg.Trouble = v.T("The server of this session does not answer. Please try again.")
+		pg.Trouble = v.T("The session could not be ended because its host is not responding. Please try again.")
 	}
 	for _, s := range open {
 		var titles []string
@@ -169,7 +169,7 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 			}
 		}
 		if len(titles) == 0 {
-			titles = []string{v.T("A session")}
+			titles = []string{v.T("Session")}
 		}
 		pg.Open = append(pg.Open, openSession{s, strings.Join(titles, ", ")})
 	}

@@ -12,30 +12,30 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// connections has two lines for each other node: the way there, and the way back.
+// connections returns two report lines for each other node: one for connections to it and one for connections from it.
 func connections(f Facts) []api.Line {
 	if f.Peers == nil {
 		return f.unknown("other nodes")
 	}
 	if len(f.Peers) == 0 {
-		return one(ok("other nodes", "there are none: the cluster is this node alone").As(api.VerdictWarning, "two more servers let the cluster survive the loss of one, if only with --engine none"))
+		return one(ok("other nodes", "none: this is a single-node cluster").As(api.VerdictWarning, "add two voters so that the cluster survives a node failure; they can run with --engine none"))
 	}
 	var out []api.Line
 	for _, p := range f.Peers {
 		there, back := "reach "+p.Name, "reached by "+p.Name
 		tried := strings.Join(p.Addrs, ", ")
 		if p.Err != nil {
-			out = append(out, ok(there, "no connection to %s: %s", tried, oneLine(p.Err)).As(api.VerdictFailed,
-				"is "+p.Name+" running? does a firewall let its cluster port pass from here?"+portCommand(p.Addrs)))
+			out = append(out, ok(there, "cannot connect to %s: %s", tried, oneLine(p.Err)).As(api.VerdictFailed,
+				"is "+p.Name+" running, and does the firewall allow connections from this node to its cluster port?"+portCommand(p.Addrs)))
 		} else {
-			out = append(out, ok(there, "answers at %s", tried))
+			out = append(out, ok(there, "responds at %s", tried))
 		}
 		out = append(out, p.back(f, back))
 	}
 	return out
 }
 
-// portCommand is a command by which a person can try the port.
+// portCommand suggests a shell command that tests the first address, or returns "" if there is no valid address.
 func portCommand(addrs []string) string {
 	if len(addrs) == 0 {
 		return ""
@@ -52,17 +52,17 @@ func (p Peer) back(f Facts, check string) api.Line {
 	case f.Offline != "":
 		return skipped(check, f.Offline)
 	case !p.Asked:
-		return skipped(check, p.Name+" cannot be asked")
+		return skipped(check, p.Name+" is unreachable")
 	case p.AskErr != nil:
-		return skipped(check, p.Name+" gave no answer: "+oneLine(p.AskErr))
+		return skipped(check, p.Name+" did not respond: "+oneLine(p.AskErr))
 	case p.BackErr != nil:
-		return ok(check, "%s gets no connection to this node: %s", p.Name, oneLine(p.BackErr)).As(api.VerdictFailed,
-			"does the firewall of this machine let the cluster port in from "+p.Name+"? is the advertised address right?")
+		return ok(check, "%s cannot connect to this node: %s", p.Name, oneLine(p.BackErr)).As(api.VerdictFailed,
+			"check that this machine's firewall allows connections to the cluster port from "+p.Name+", and that the advertised address is correct")
 	}
-	return ok(check, "%s has a connection to this node", p.Name)
+	return ok(check, "%s can connect to this node", p.Name)
 }
 
-// clock is one line about this machine's clock, from what the others show.
+// clock returns the report line that compares this machine's clock with the clocks of the other nodes.
 func clock(f Facts) []api.Line {
 	const check = "clock"
 	if len(f.WrongClocks) > 0 {
@@ -70,7 +70,7 @@ func clock(f Facts) []api.Line {
 		for _, c := range f.WrongClocks {
 			wrong = append(wrong, c.String())
 		}
-		return one(ok(check, "%s; the cluster does not go by it", strings.Join(wrong, ", and ")).As(api.VerdictFailed, "set the clock there: chronyc makestep, or timedatectl"))
+		return one(ok(check, "%s; the cluster ignores incorrect clocks", strings.Join(wrong, ", and ")).As(api.VerdictFailed, "correct the clock on that machine with chronyc makestep or timedatectl"))
 	}
 	var seen []Peer
 	for _, p := range f.Peers {
@@ -79,7 +79,7 @@ func clock(f Facts) []api.Line {
 		}
 	}
 	if len(seen) == 0 {
-		why := "no other node showed its clock"
+		why := "no other node reported its time"
 		if f.Offline != "" {
 			why = f.Offline
 		}
@@ -91,20 +91,20 @@ func clock(f Facts) []api.Line {
 	if off <= ClockWarning {
 		return one(l)
 	}
-	l.Seen = fmt.Sprintf("the clock of %s is %s %s ours, give or take %s", worst.Name, durationText(worst.Offset.Abs()), direction(worst.Offset), durationText(worst.Within))
+	l.Seen = fmt.Sprintf("the clock of %s is %s %s this machine's, give or take %s", worst.Name, durationText(worst.Offset.Abs()), direction(worst.Offset), durationText(worst.Within))
 	if len(seen) > 1 && slices.MinFunc(seen, func(a, b Peer) int { return cmp.Compare(a.minOffset(), b.minOffset()) }).minOffset() > ClockWarning {
 		l.Seen = "this machine's clock differs from every other node's: " + l.Seen
 	}
 	switch {
 	case off > clockUnfit:
-		l.Seen += "; a node that is so far off cannot be central"
+		l.Seen += "; a node with an offset this large cannot be the central node"
 	case off > ClockFailed:
 		l.Seen += "; the cluster no longer uses this clock"
 	}
-	return one(judged(l, off > ClockFailed, true, "see chronyc tracking or timedatectl timesync-status on both machines, and set the wrong clock"))
+	return one(judged(l, off > ClockFailed, true, "run chronyc tracking or timedatectl timesync-status on both machines, and correct the clock that is wrong"))
 }
 
-// String says whose clock it is, and how wrong.
+// String describes the clock's node and its offset from the cluster's time.
 func (c Clock) String() string {
 	whose := "this machine's clock"
 	if c.Name != "" {
@@ -113,7 +113,7 @@ func (c Clock) String() string {
 	return fmt.Sprintf("%s is %s %s the cluster's time", whose, durationText(c.Ahead.Abs()), direction(c.Ahead))
 }
 
-// minOffset is how far the two clocks are apart at least: the measurement is only good to Within.
+// minOffset returns the smallest possible difference between the two clocks, given the measurement's margin of error.
 func (p Peer) minOffset() time.Duration { return max(p.Offset.Abs()-p.Within, 0) }
 
 func direction(d time.Duration) string {
@@ -130,49 +130,49 @@ func quorum(f Facts) []api.Line {
 		return f.unknown(check)
 	}
 	reached := len(r.Voters) - len(r.Away)
-	servers := fmt.Sprintf("%d of %d voters reached", reached, len(r.Voters))
+	servers := fmt.Sprintf("%d of %d voters reachable", reached, len(r.Voters))
 	switch {
-	case reached <= len(r.Voters)/2: // known a moment before Raft does
-		return one(ok(check, "there is none: %s%s", servers, missing(r.Away)).As(api.VerdictFailed,
-			"start the servers that are away; if most of them are lost for good, disks and all: usher recover on one that is left"))
+	case reached <= len(r.Voters)/2: // failed dials reveal this slightly before Raft notices
+		return one(ok(check, "no quorum: %s%s", servers, missing(r.Away)).As(api.VerdictFailed,
+			"start the unreachable voters; if most voters and their disks are permanently lost, run usher recover on a remaining one"))
 	case !r.Quorum, r.Central == "":
-		return one(ok(check, "%s, and no central node", servers).As(api.VerdictFailed, "wait for an election; if none comes, look at clock, ports and disks of the voters"))
+		return one(ok(check, "%s, but there is no central node", servers).As(api.VerdictFailed, "wait for an election; if no central node is elected, check the clocks, ports and disks of the voters"))
 	case r.LastContact < 0 || r.LastContact > contactWarning:
-		last := "was never heard"
+		last := "has never contacted this node"
 		if r.LastContact >= 0 {
-			last = "was last heard " + durationText(r.LastContact) + " ago"
+			last = "last contacted this node " + durationText(r.LastContact) + " ago"
 		}
-		return one(ok(check, "%s, %s is central, and %s", servers, r.Central, last).As(api.VerdictWarning, "look at the lines about "+r.Central))
+		return one(ok(check, "%s; %s is central, but %s", servers, r.Central, last).As(api.VerdictWarning, "see the other checks that mention "+r.Central))
 	case len(r.Away) > 0:
 		return one(ok(check, "%s%s; %s is central", servers, missing(r.Away), r.Central).As(api.VerdictWarning,
-			"start them again; if a machine is lost for good: usher node remove NODE, and let another one join"))
+			"start the unreachable voters; if one is permanently lost, run usher node remove NODE and join a replacement"))
 	case len(r.Voters) == 2:
-		return one(ok(check, "%s; %s is central; two servers survive no failure", servers, r.Central).As(api.VerdictWarning, "add a third, if only with --engine none"))
+		return one(ok(check, "%s; %s is central; a cluster with two voters cannot tolerate a failure", servers, r.Central).As(api.VerdictWarning, "add a third voter; it can run with --engine none"))
 	}
 	role := r.State
 	if !r.Voter {
-		role += " without a vote"
+		role += " (non-voter)"
 	}
 	return one(ok(check, "%s; %s is central; this node is %s", servers, r.Central, role))
 }
 
-// sameState is the line on what all servers must have in common.
+// sameState returns the report line on whether this node's replicated state matches that of the other Raft members.
 func sameState(f Facts) []api.Line {
 	const check = "replicated state"
 	switch r := f.Raft; {
 	case r == nil:
 		return f.unknown(check)
 	case len(r.Differing) > 0:
-		return one(ok(check, "it is not the same as that of %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed, "see the runbook: servers have different states"))
+		return one(ok(check, "differs from the state on %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed, "see the section on different states in docs/runbook.md"))
 	}
-	return one(ok(check, "no server is known to have another"))
+	return one(ok(check, "no differences between nodes detected"))
 }
 
 func missing(away []string) string {
 	if len(away) == 0 {
 		return ""
 	}
-	return ", away: " + strings.Join(away, ", ")
+	return ", unreachable: " + strings.Join(away, ", ")
 }
 
 func versions(f Facts) []api.Line {
@@ -195,17 +195,18 @@ func versions(f Facts) []api.Line {
 	}
 	slices.Sort(parts)
 	l := ok(check, "%s", strings.Join(parts, "; "))
-	return one(judged(l, false, len(by) > 1, "right during an upgrade; else upgrade the nodes that lag: new commands wait until every server knows them"))
+	return one(judged(l, false, len(by) > 1, "this is expected during an upgrade; otherwise upgrade the older nodes, because new "+
+		"features require support on every Raft member"))
 }
 
-// engines is a line for each engine.
+// engines returns the report lines on the health and load of each local engine.
 func engines(f Facts) []api.Line {
 	const check = "engines"
 	switch {
 	case f.Engines == nil:
 		return f.unknown(check)
 	case len(f.Engines) == 0:
-		return one(ok(check, "none beside this node"))
+		return one(ok(check, "this node has no engines"))
 	}
 	var out []api.Line
 	for _, e := range f.Engines {
@@ -217,7 +218,7 @@ func engines(f Facts) []api.Line {
 			l.Seen += ": " + strings.Join(strings.Fields(e.Err), " ")
 		}
 		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy
-		out = append(out, judged(l, bad, e.Health != peer.Healthy, "is the application server running? ask it as the agent does: "+e.Ask))
+		out = append(out, judged(l, bad, e.Health != peer.Healthy, "check that the engine is running; to repeat the agent's health probe, run: "+e.Ask))
 		out = append(out, engineLoad(e)...)
 	}
 	return out
@@ -237,7 +238,7 @@ func engineLoad(e Engine) []api.Line {
 	return nil
 }
 
-// users are the lines on how users are known, if there is something to say.
+// users returns a warning for each problem in the settings that identify users.
 func users(f Facts) []api.Line {
 	var out []api.Line
 	for _, a := range f.Users {
@@ -246,7 +247,7 @@ func users(f Facts) []api.Line {
 	return out
 }
 
-// licenseLines is the line of the license, if there is something to say.
+// licenseLines returns the report line for the license, or nil if the cluster neither has nor needs one.
 func licenseLines(f Facts) []api.Line {
 	const check = "license"
 	if f.License == nil {
@@ -256,5 +257,5 @@ func licenseLines(f Facts) []api.Line {
 	if w := f.License.Warnings; len(w) > 0 {
 		l.Seen = strings.Join(w, "; ")
 	}
-	return one(judged(l, f.License.Closed, len(f.License.Warnings) > 0, "usher license show has all of it"))
+	return one(judged(l, f.License.Closed, len(f.License.Warnings) > 0, "run usher license show for details"))
 }

@@ -1,10 +1,9 @@
-// Package doctor judges facts about a node, each by itself, into lines that an operator
-// can act on. It looks at nothing: whoever looks hands Facts over.
+// Package doctor evaluates facts about a node and produces a report that an operator can act on. It does no I/O: the caller
+// collects the Facts.
 //
-//	agent that runs    own facts, the others asked --+
-//	                                                 +--> Facts --> Judge --> []Line
-//	command, offline   files, disk, addresses -------+
+//	running agent     local facts, queries to other nodes --+
+//	                                                        +--> Facts --> Judge --> []Line
+//	offline command   files, disk, addresses ---------------+
 //
-// A fact that nobody could find out is a line that was skipped and says why, never one
-// that is well.
+// If a fact could not be collected, its check is reported as skipped, with the reason. It is never reported as passed.
 package doctor

@@ -51,7 +51,7 @@ func library() Library {
 // outside is what can be found out without an agent.
 func outside() Facts {
 	f := well()
-	f.Offline = "no agent answers"
+	f.Offline = "the agent is not responding"
 	f.Raft, f.Versions, f.Engines, f.Files = nil, nil, nil, nil
 	for i := range f.Ports {
 		f.Ports[i].Err = errors.New("connection refused")

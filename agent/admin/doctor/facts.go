@@ -7,16 +7,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Facts are what was found out about a node. A nil part was not looked at; an error in a
-// part is why there is no more in it.
+// Facts holds everything collected about a node. A nil field was not collected. If a field's Err is set, it explains why the rest
+// of that field is incomplete.
 type Facts struct {
 	Now time.Time
-	// Offline says why the agent was not asked; "" when these are its own facts.
+	// Offline explains why the agent could not be queried. It is empty if the agent collected these facts itself.
 	Offline string
 
 	Dir      *Dir
 	Identity *Identity
-	// Certificates are the files that the configuration names; none: there is no line of them.
+	// Certificates lists the configured certificate files. If it is empty, the report does not mention them.
 	Certificates []Certificate
 	Ports        []Port
 	Address      *Address
@@ -29,57 +29,57 @@ type Facts struct {
 
 	Raft  *Raft
 	Peers []Peer // the other nodes
-	// WrongClocks are those of voters that are off the cluster's time.
+	// WrongClocks lists the voters whose clocks deviate from the cluster's time.
 	WrongClocks []Clock
-	Versions    []Version // of all nodes
+	Versions    []Version // one for each node
 	Engines     []Engine
-	Libraries   []Library // that this node carries
+	Libraries   []Library // the replicas on this node
 
-	License *License // nil: there is none, and none is needed
-	Users   []Advice // on how the settings know them
+	License *License // nil if no license is applied or required
+	Users   []Advice // warnings about the settings that identify users
 }
 
 // Config is a configuration file.
 type Config struct {
-	Path string // "" when none was named and none is at the usual place
-	Err  error  // what is wrong with it, or why it could not be read
+	Path string // empty if no file was specified and the default file does not exist
+	Err  error  // why the file is invalid or unreadable
 }
 
-// Dir is the data directory. Modes are looked at only where they mean something.
+// Dir describes the data directory. File modes are checked only on systems that use them.
 type Dir struct {
 	Path  string
 	Err   error
 	Mode  fs.FileMode
-	Loose []File // what others may read, the directory itself included
-	// Foreign are files of another user than the directory's; Owner is that user.
+	Loose []File // secret files, or the directory itself, that other users can access
+	// Foreign lists the files that do not belong to Owner, the user who owns the directory.
 	Foreign []string
 	Owner   string
-	// Unfinished says that usher recover was cut short right before its end.
+	// Unfinished reports that usher recover was interrupted just before it finished.
 	Unfinished bool
-	// Holder is the process that the directory's lock names and that lives; 0 for none.
+	// Holder is the process ID in the directory's lock file, or 0 if no such process is running.
 	Holder int
 }
 
-// File is a file with a mode that it should not have.
+// File is a file whose mode is too permissive.
 type File struct {
 	Path string
 	Mode fs.FileMode
 }
 
-// Identity is the node's certificate and the CA's.
+// Identity describes the node's certificate and the CA certificates.
 type Identity struct {
 	Err     error
 	ID      peer.ID
 	Cluster string // UUID
 	Ends    time.Time
-	CAEnds  time.Time // of the CA that ends first
+	CAEnds  time.Time // earliest expiration among the CA certificates
 }
 
-// Certificate is a file with a certificate by which users or operators know this node.
+// Certificate is a certificate file that this node serves to users or operators.
 type Certificate struct {
-	Name string // of the line
+	Name string // name of the check in the report
 	Path string
-	Flag string // that names the file
+	Flag string // the flag that specifies the file
 	Ends time.Time
 	Err  error
 }
@@ -87,21 +87,21 @@ type Certificate struct {
 // Port is a port of this node.
 type Port struct {
 	Name string // "cluster port" or "door"
-	Addr string // where it was looked for
-	Flag string // that chooses another one
-	Err  error  // of a connection to it; nil: somebody listens
+	Addr string // the address that was checked
+	Flag string // the flag that changes the address
+	Err  error  // the dial error; nil if a process is listening
 }
 
-// Address is what this node advertises.
+// Address is the address that this node advertises to other nodes.
 type Address struct {
-	Addr string // host:port; "" with Err
+	Addr string // host:port; empty if Err is set
 	Err  error  // no address could be found
-	Here bool   // it is on one of the machine's interfaces
+	Here bool   // whether a local network interface has the address
 }
 
-// Name is a host name of the configuration.
+// Name is a host name in the configuration, with the result of resolving it.
 type Name struct {
-	Key  string // of the configuration
+	Key  string // the configuration key that contains the name
 	Host string
 	Err  error
 }
@@ -110,10 +110,10 @@ type Name struct {
 type Disk struct {
 	Path        string
 	Err         error
-	Free, Total uint64 // bytes; free to whoever is not root
+	Free, Total uint64 // in bytes; Free excludes space reserved for root
 }
 
-// Sync is how long small writes took to be on disk.
+// Sync holds the measured latency of small synchronous writes.
 type Sync struct {
 	Path          string
 	Err           error
@@ -121,109 +121,109 @@ type Sync struct {
 	Writes        int
 }
 
-// Files are the file descriptors of the agent.
+// Files describes the agent's use of file descriptors.
 type Files struct {
 	Err   error
 	Limit uint64
-	Open  int // -1: not known
+	Open  int // -1 if unknown
 }
 
-// Memory is the machine's, and the agent's part of it.
+// Memory describes the machine's memory and how much of it the agent uses.
 type Memory struct {
 	Err         error
-	Free, Total uint64 // bytes; what programs can have without swapping
-	Own         uint64 // resident; 0: not known
+	Free, Total uint64 // in bytes; Free is available without swapping
+	Own         uint64 // the agent's resident set size; 0 if unknown
 }
 
-// Raft is what this node knows of consensus.
+// Raft is this node's view of the Raft cluster.
 type Raft struct {
 	State       string
-	Central     string // name; "" for none
+	Central     string // name of the leader; empty if there is none
 	Quorum      bool
-	Voter       bool          // this node votes
+	Voter       bool          // whether this node is a voter
 	Voters      []string      // names
-	Away        []string      // those of them that are not reached
-	LastContact time.Duration // negative: never
-	Differing   []string      // names of servers whose state is not this one's
+	Away        []string      // names of the unreachable voters
+	LastContact time.Duration // time since the last contact with the leader; negative if there was none
+	Differing   []string      // names of the nodes whose state differs from this node's
 }
 
-// Peer is another node, as it is reached and as it reaches this one.
+// Peer holds the results of testing connections to and from another node.
 type Peer struct {
 	Name  string
-	Addrs []string // that were tried
-	Err   error    // of a fresh connection to it
+	Addrs []string // the addresses that were dialed
+	Err   error    // error from opening a new connection to the peer
 
-	Asked   bool  // it was asked whether it reaches this node
-	AskErr  error // it gave no answer
-	BackErr error // of its own fresh connection to this node
+	Asked   bool  // whether the peer was asked to connect back
+	AskErr  error // set if the peer did not respond to that request
+	BackErr error // the peer's error from opening a new connection to this node
 
-	Timed  bool          // its clock was looked at
-	Offset time.Duration // its clock ahead of ours
-	Within time.Duration // the offset may be wrong by so much
+	Timed  bool          // whether the peer's clock was read
+	Offset time.Duration // how far the peer's clock is ahead of the local one
+	Within time.Duration // margin of error of Offset
 }
 
-// Clock is one that is wrong: it is off the cluster's time.
+// Clock describes a node's clock that deviates from the cluster's time.
 type Clock struct {
-	Name  string // of the node; "" for this one
+	Name  string // node name; empty for this node
 	Ahead time.Duration
 }
 
-// Version is what a node runs.
+// Version is the software version of a node.
 type Version struct {
 	Node    string
 	Version string
-	Feature uint32 // commands that it knows
+	Feature uint32 // feature level, which determines the commands that the node supports
 }
 
-// Advice is about something that works, and is not as it should be.
+// Advice is a warning about a configuration that works but is not recommended.
 type Advice struct {
-	About string // a word or two, which no other check has
+	About string // unique name of the check, in one or two words
 	Seen  string
 	Next  string // what to do
 }
 
-// License is that of the cluster.
+// License describes the cluster's license.
 type License struct {
-	Standing string   // in words
-	Closed   bool     // no new session opens
-	Warnings []string // sentences with the next step in them
+	Standing string   // human-readable status
+	Closed   bool     // whether new sessions are refused
+	Warnings []string // each one includes what to do
 }
 
-// Engine is an application server beside this node.
+// Engine describes one of this node's engines.
 type Engine struct {
 	Name, URL string
 	Health    peer.Health
 	Since     time.Time
-	Err       string // of the last probe
-	Ask       string // a command that asks as the probe does
+	Err       string // error from the last health probe
+	Ask       string // a shell command that repeats the health probe
 
-	Driver   string // that reports the load; empty if none does
+	Driver   string // the driver that reports the load; empty if none does
 	Permille int    // the load that it reports
 	LoadErr  string // why a driver has failed, or why a local engine cannot be measured
 }
 
-// Library is this node's copy of a library.
+// Library describes this node's replica of a library.
 type Library struct {
 	Name, Folder string
-	Err          error  // of a look at the folder
-	Problem      string // the copy is not kept up to date
-	// Closed is what only the folder's owner can read, or a directory on the way that only its owner can pass; "" when there
-	// is none, or no engine that may run as another user.
+	Err          error  // error from inspecting the folder
+	Problem      string // why replication has stopped; empty if it has not
+	// Closed is a path that only its owner can read, or a parent directory that only its owner can traverse. It is empty if there
+	// is no such path, or if no engine can be running as a different user.
 	Closed      string
-	Free, Total uint64 // bytes of its file system
-	BesideLog   bool   // the data directory is on the same one
-	Bytes       int64  // of its files
-	Quota       int64  // 0: none
+	Free, Total uint64 // space on the folder's file system, in bytes
+	BesideLog   bool   // whether the data directory is on the same file system
+	Bytes       int64  // total size of the current files
+	Quota       int64  // 0 means unlimited
 	Past        uint64 // bytes of past versions
 }
 
-// Unit is the service of systemd. A nil *Unit: systemd is not in charge.
+// Unit describes the systemd service. A nil *Unit means that the machine does not run systemd.
 type Unit struct {
 	Err      error
 	Load     string // loaded, not-found, ...
 	Active   string // active, failed, ...
-	Result   string // of the last run: success, exit-code, ...
+	Result   string // result of the last run: success, exit-code, ...
 	File     string // enabled, disabled, ...
 	Restarts int
-	Limit    uint64 // LimitNOFILE; 0: not known
+	Limit    uint64 // LimitNOFILE; 0 if unknown
 }

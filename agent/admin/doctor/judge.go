@@ -8,18 +8,18 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// Bounds of what is well. They are part of the command's help.
+// Thresholds of the checks. The help text of usher doctor quotes them.
 const (
-	// CertificateWarning is for the CA, and for certificates that users and operators see: those of
-	// public authorities are renewed before.
+	// CertificateWarning is the remaining validity below which the CA, door and API certificates cause a warning. Certificates from
+	// public authorities are normally renewed earlier than that.
 	CertificateWarning = 14 * 24 * time.Hour
-	// RenewalWarning is for nodes' own certificates, which are renewed at the latest when a fifth
-	// of their 30 days is left.
+	// RenewalWarning is the same threshold for node certificates. They are valid for 30 days and are renewed while at least a fifth
+	// of that time remains.
 	RenewalWarning = 5 * 24 * time.Hour
 
 	ClockWarning = 500 * time.Millisecond
-	ClockFailed  = 2 * time.Second  // from here on the state's time is the other clocks'
-	clockUnfit   = 30 * time.Second // from here on the central role is given up
+	ClockFailed  = 2 * time.Second  // above this offset, the cluster takes its time from the other clocks
+	clockUnfit   = 30 * time.Second // above this offset, the central node steps down
 
 	DiskFailed         = 256 << 20 // bytes
 	DiskWarning        = 1 << 30
@@ -40,8 +40,8 @@ const (
 	manyRestarts   = 3
 )
 
-// Judge makes lines of facts, in the order in which people mend things: the node itself,
-// its machine, the way to the others, the cluster.
+// Judge evaluates the facts and returns the report. The lines are in the order in which problems should be fixed: the node, its
+// machine, its connections to other nodes, and the cluster.
 func Judge(f Facts) []api.Line {
 	var out []api.Line
 	for _, part := range []func(Facts) []api.Line{
@@ -54,19 +54,18 @@ func Judge(f Facts) []api.Line {
 	return out
 }
 
-// one is a list of one line.
 func one(l api.Line) []api.Line { return []api.Line{l} }
 
-// unknown is the line of a fact that is missing.
+// unknown reports a check as skipped because its facts were not collected.
 func (f Facts) unknown(check string) []api.Line {
 	why := f.Offline
 	if why == "" {
-		why = "it was not looked at"
+		why = "not checked"
 	}
 	return one(skipped(check, why))
 }
 
-// bytesText is a size in binary units.
+// bytesText formats a size in binary units.
 func bytesText(n uint64) string {
 	v, unit := float64(n), "B"
 	for _, u := range []string{"KiB", "MiB", "GiB", "TiB"} {
@@ -81,7 +80,7 @@ func bytesText(n uint64) string {
 	return fmt.Sprintf("%.1f %s", v, unit)
 }
 
-// durationText is a duration, rounded for people.
+// durationText formats a duration, rounded for display.
 func durationText(d time.Duration) string {
 	switch a := d.Abs(); {
 	case a < time.Millisecond:
@@ -105,7 +104,7 @@ func days(d time.Duration) string {
 	return fmt.Sprintf("%d days", n)
 }
 
-// oneLine keeps an error of several lines from breaking the table.
+// oneLine collapses the whitespace in an error message so that it fits in one table row.
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
 func plural(n int, thing string) string {
@@ -123,7 +122,7 @@ func skipped(check, why string) api.Line {
 	return api.Line{Check: check, Verdict: api.VerdictSkipped, Seen: why}
 }
 
-// judged makes a line Failed or a Warning if that condition holds. next is what to do then.
+// judged marks l as failed or as a warning if the corresponding argument is true, and attaches next as the advice.
 func judged(l api.Line, failed, warning bool, next string) api.Line {
 	switch {
 	case failed:

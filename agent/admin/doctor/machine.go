@@ -13,7 +13,7 @@ func disk(f Facts) []api.Line {
 	case d == nil:
 		return f.unknown(check)
 	case d.Err != nil:
-		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, "look at the disk and its mount: findmnt -T "+d.Path+", dmesg"))
+		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, "check the disk and its mount: findmnt -T "+d.Path+", dmesg"))
 	}
 	percent := uint64(100)
 	if d.Total > 0 {
@@ -21,7 +21,7 @@ func disk(f Facts) []api.Line {
 	}
 	l := ok(check, "%s free of %s (%d %%) at %s", bytesText(d.Free), bytesText(d.Total), percent, d.Path)
 	return one(judged(l, d.Free < DiskFailed, d.Free < DiskWarning || percent < diskWarningPercent,
-		"make room or grow the file system: an agent whose log finds no room ends"))
+		"free up space or grow the file system: the agent exits if it cannot write its Raft log"))
 }
 
 func syncTime(f Facts) []api.Line {
@@ -31,11 +31,11 @@ func syncTime(f Facts) []api.Line {
 	case s == nil:
 		return f.unknown(check)
 	case s.Err != nil:
-		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, "look at the disk and its mount: findmnt -T "+s.Path+", dmesg"))
+		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, "check the disk and its mount: findmnt -T "+s.Path+", dmesg"))
 	}
-	l := ok(check, "a write of 4 KiB is on disk after %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
+	l := ok(check, "syncing a 4 KiB write takes %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
 	return one(judged(l, s.Median > SyncFailed, s.Median > SyncWarning,
-		"give the data directory a disk that is faster, or shared with less: every change waits for it"))
+		"move the data directory to a faster or less busy disk: every change to the cluster waits for this disk"))
 }
 
 func files(f Facts) []api.Line {
@@ -47,7 +47,8 @@ func files(f Facts) []api.Line {
 	case n.Err != nil:
 		return one(skipped(check, oneLine(n.Err)))
 	}
-	const next = "set LimitNOFILE=262144 (systemctl edit usher), or ulimit -n before the start: each user's connection takes one, and one more to the engine"
+	const next = "set LimitNOFILE=262144 (systemctl edit usher), or raise ulimit -n before starting: each user connection needs one " +
+		"descriptor, plus one for the engine connection"
 	if n.Open < 0 {
 		return one(judged(ok(check, "limit %d", n.Limit), n.Limit < filesFailed, n.Limit < FilesWarning, next))
 	}
@@ -67,20 +68,20 @@ func memory(f Facts) []api.Line {
 	}
 	own := ""
 	if m.Own > 0 {
-		own = "; the agent has " + bytesText(m.Own)
+		own = "; the agent uses " + bytesText(m.Own)
 	}
 	l := ok(check, "%s free of %s%s", bytesText(m.Free), bytesText(m.Total), own)
 	return one(judged(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
-		"see what takes it: ps aux --sort=-rss | head; drain the node if its engines need more"))
+		"find out what is using memory: ps aux --sort=-rss | head; drain the node if its engines need more"))
 }
 
-// JudgeUnit is the line of the service; u is nil where systemd is not in charge.
-// running says that an agent answers.
+// JudgeUnit returns the report line for the systemd service. u is nil on a machine without systemd. running is true if an agent
+// responds.
 func JudgeUnit(u *Unit, running bool) api.Line {
 	const check = "service"
 	switch {
 	case u == nil:
-		return skipped(check, "systemd is not in charge here")
+		return skipped(check, "this machine does not run systemd")
 	case u.Err != nil:
 		return skipped(check, oneLine(u.Err))
 	case u.Load != "loaded":
@@ -92,14 +93,14 @@ func JudgeUnit(u *Unit, running bool) api.Line {
 		l.Seen += " (" + u.Result + ")"
 		return l.As(api.VerdictFailed, "journalctl -u usher -n 50 shows the reason; correct it, then systemctl start usher")
 	case u.Active != "active" && running:
-		return l.As(api.VerdictWarning, "the agent that answers was started by somebody else: stop that, then systemctl start usher")
+		return l.As(api.VerdictWarning, "the running agent was not started by systemd: stop it, then run systemctl start usher")
 	case u.Active != "active":
 		return l.As(api.VerdictFailed, "systemctl start usher")
 	case !strings.HasPrefix(u.File, "enabled"):
-		return l.As(api.VerdictWarning, "systemctl enable usher, or the machine comes back without it")
+		return l.As(api.VerdictWarning, "run systemctl enable usher so that the agent starts after a reboot")
 	case u.Restarts >= manyRestarts:
-		l.Seen += ", and was started again " + plural(u.Restarts, "time")
-		return l.As(api.VerdictWarning, "journalctl -u usher says why it ended")
+		l.Seen += ", and was restarted " + plural(u.Restarts, "time")
+		return l.As(api.VerdictWarning, "run journalctl -u usher to see why the agent exited")
 	}
 	return l
 }

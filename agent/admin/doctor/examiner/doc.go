@@ -1,5 +1,5 @@
-// Package examiner finds out about a node what package doctor judges.
+// Package examiner collects the facts about a node that package doctor evaluates.
 //
-//	Examiner.Examine  the agent runs: own facts, the way to the others and back
-//	Offline           it does not: configuration, data directory, disk, addresses
+//	Examiner.Examine   with a running agent: local facts, and connections to and from other nodes
+//	Offline            without one: configuration, data directory, disk and addresses
 package examiner

@@ -25,39 +25,39 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Time limits. A dead node costs only the limit of Nodes.CheckReachable; that and askBound together stay
-// below the whole.
+// Timeouts. An unreachable node costs only the timeout of Nodes.CheckReachable. That timeout plus askBound is less than
+// examineBound, which limits the whole examination.
 const (
 	examineBound = 8 * time.Second
-	askBound     = 4 * time.Second // of what that node is asked then
-	localBound   = 4 * time.Second // of what is looked at on this machine
+	askBound     = 4 * time.Second // for queries to a node that turned out to be reachable
+	localBound   = 4 * time.Second // for checks on this machine
 )
 
-// Nodes is the way to other nodes.
+// Nodes provides the addresses and reachability of other nodes.
 type Nodes interface {
 	Addresses(peer.ID) []string
 	Reachable(peer.ID) bool
-	// CheckReachable makes a connection that proves who is there, and ends it. where is the address that led there.
+	// CheckReachable opens an authenticated connection to the node and closes it. It returns the address that worked.
 	CheckReachable(ctx context.Context, id peer.ID) (where string, err error)
 }
 
-// Config is what an Examiner looks at, beside the machine.
+// Config holds the parts of the agent that an Examiner inspects.
 type Config struct {
 	Node      *node.Node
 	Config    config.Config
 	Identity  pki.Node
 	Network   transport.Network
 	Advertise string
-	Cluster   string // the cluster port, as it is bound
-	Door      string // the door, likewise
+	Cluster   string // listen address of the cluster port
+	Door      string // listen address of the door
 	Store     *consensus.Store
 	Engines   []*engine.Engine
 	Nodes     Nodes
 	Calls     *rpc.Client
-	License   func(fsm.View, time.Time) *doctor.License // nil where there is none and none is needed
+	License   func(fsm.View, time.Time) *doctor.License // returns nil if no license is applied or required
 }
 
-// Examiner examines a node whose agent runs. One examination runs at a time.
+// Examiner runs diagnostics inside a running agent, one examination at a time.
 type Examiner struct {
 	Config
 	machine *probe.Machine
@@ -69,7 +69,8 @@ func New(c Config) *Examiner {
 	return &Examiner{Config: c, machine: &probe.Machine{Dir: c.Config.DataDir}, running: make(chan struct{}, 1)}
 }
 
-// Examine examines the node. It fails only when ctx ends before it is its turn.
+// Examine runs all checks and returns the report. It fails only if it is canceled or times out while waiting for another
+// examination.
 func (e *Examiner) Examine(ctx context.Context) ([]api.Line, error) {
 	ctx, cancel := context.WithTimeout(ctx, examineBound)
 	defer cancel()
@@ -82,7 +83,7 @@ func (e *Examiner) Examine(ctx context.Context) ([]api.Line, error) {
 	return doctor.Judge(e.facts(ctx)), nil
 }
 
-// facts collects all facts at the same time.
+// facts collects all facts concurrently.
 func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	f := doctor.Facts{Now: e.Node.Now(), Files: probe.Files(), Identity: identityFacts(e.Identity, nil)}
 	local, cancel := context.WithTimeout(ctx, localBound)
@@ -116,15 +117,15 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	all.Wait()
 	if !slices.ContainsFunc(e.Engines, func(o *engine.Engine) bool { return !o.Config().Builtin }) {
 		for i := range f.Libraries {
-			f.Libraries[i].Closed = "" // the agent itself is who reads them
+			f.Libraries[i].Closed = "" // built-in engines run inside the agent, so they can read the files
 		}
 	}
-	f.Raft = e.raftFacts(v) // now: the dials have told who is away
+	f.Raft = e.raftFacts(v) // must follow the dials above, which detect unreachable nodes
 	f.WrongClocks = e.wrongClocks(v)
 	return f
 }
 
-// peerFacts tries the way to another node, and asks that node about the way back.
+// peerFacts connects to another node, has that node connect back, and compares the two clocks.
 func (e *Examiner) peerFacts(ctx context.Context, n *fsm.Node) doctor.Peer {
 	out := doctor.Peer{Name: n.Name, Addrs: e.Nodes.Addresses(n.ID)}
 	where, err := e.Nodes.CheckReachable(ctx, n.ID)
@@ -142,8 +143,7 @@ func (e *Examiner) peerFacts(ctx context.Context, n *fsm.Node) doctor.Peer {
 	return out
 }
 
-// ownPorts connects to this node's own listeners, on loopback where they listen on all
-// addresses.
+// ownPorts connects to this node's own listeners. It uses loopback for a listener that is bound to all addresses.
 func (e *Examiner) ownPorts(ctx context.Context) []doctor.Port {
 	out := []doctor.Port{{Name: "cluster port", Addr: e.Cluster, Flag: "--bind"}, {Name: "door", Addr: e.Door, Flag: "--door"}}
 	for i := range out {
@@ -163,7 +163,7 @@ func tryPort(ctx context.Context, nw transport.Network, addr string) error {
 	return c.Close()
 }
 
-// dialable is a listener's address as this machine reaches it.
+// dialable replaces a wildcard host in a listen address with loopback.
 func dialable(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -287,7 +287,7 @@ func (e *Examiner) engineFacts() []doctor.Engine {
 	return out
 }
 
-// carried are the libraries that this node has a copy of, as the cluster knows them.
+// carried returns the libraries that have a replica on this node, according to the cluster state.
 func (e *Examiner) carried(v fsm.View) []doctor.Library {
 	var out []doctor.Library
 	for _, l := range v.Libraries() {
@@ -298,7 +298,7 @@ func (e *Examiner) carried(v fsm.View) []doctor.Library {
 	return out
 }
 
-// pastBytes is what a library's past versions take, each content once.
+// pastBytes returns the total size of a library's previous file versions. Identical content is counted once.
 func pastBytes(v fsm.View, l *fsm.Library) (bytes uint64) {
 	seen := map[fsm.Content]bool{}
 	for f := range v.FilesSince(l.ID(), 0) {
@@ -312,7 +312,7 @@ func pastBytes(v fsm.View, l *fsm.Library) (bytes uint64) {
 	return bytes
 }
 
-// publicURL is an engine's URL without what may be secret in it.
+// publicURL returns the URL without its credentials, query and fragment, which may contain secrets.
 func publicURL(u *url.URL) string {
 	clean := *u
 	clean.User, clean.RawQuery, clean.Fragment = nil, "", ""

@@ -26,16 +26,15 @@ import (
 
 // Options replace the network and the clock in tests. The zero value is the real machine.
 type Options struct {
-	Network transport.Network // nil: the system's
-	Now     func() time.Time  // nil: time.Now
+	Network transport.Network // nil means the real network
+	Now     func() time.Time  // nil means time.Now
 }
 
-const noAgent = "no agent answers"
+const noAgent = "the agent is not responding"
 
-// Offline finds out about a node whose agent does not answer, from its configuration and
-// its data directory. It takes no lock and changes nothing; a few blocks are written to a
-// file without a name, to see how long that takes. It takes no longer than ctx, and at
-// most eight seconds.
+// Offline collects facts about a node whose agent is not responding, using its configuration and data directory. It takes no lock
+// and changes nothing, apart from writing a few blocks to an unlinked file to measure disk latency. It returns when ctx ends, or
+// after eight seconds at most.
 func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 	if o.Network == nil {
 		o.Network = transport.System{}
@@ -52,7 +51,7 @@ func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 	var all sync.WaitGroup
 	all.Go(func() {
 		f.Dir = m.Directory(local)
-		f.Dir.Unfinished, _ = setup.RecoveryUnfinished(cfg.DataDir) // what cannot be read is said already
+		f.Dir.Unfinished, _ = setup.RecoveryUnfinished(cfg.DataDir) // Directory has already reported read errors
 	})
 	all.Go(func() { f.Certificates = m.Certificates(local, certificateFiles(cfg)) })
 	all.Go(func() { f.Disk = m.Space(local) })
@@ -72,14 +71,14 @@ func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 		})
 	}
 	all.Wait()
-	if f.Dir.Holder > 0 { // an agent that hangs has its ports still
+	if f.Dir.Holder > 0 { // a hung agent still holds its ports
 		f.Ports = nil
 	}
 	return f
 }
 
-// readIdentity reads who a node is without touching its directory: pki.OpenDir makes
-// a missing one and closes an open one.
+// readIdentity loads the node's identity. It checks first that the directory exists and is not empty, because pki.OpenDir would
+// otherwise create it or tighten its permissions.
 func readIdentity(dataDir string) (pki.Node, error) {
 	info, err := os.Stat(dataDir)
 	if err != nil {
@@ -112,7 +111,7 @@ func identityFacts(n pki.Node, err error) *doctor.Identity {
 	return out
 }
 
-// certificateFiles are those that the configuration names.
+// certificateFiles returns the door and API certificate files listed in the configuration.
 func certificateFiles(cfg config.Config) []doctor.Certificate {
 	var out []doctor.Certificate
 	for i, path := range cfg.Door.TLSCerts {
@@ -128,7 +127,7 @@ func certificateFiles(cfg config.Config) []doctor.Certificate {
 	return out
 }
 
-// freePorts tries the ports where the agent would listen: they should be free.
+// freePorts dials the ports that the agent would listen on. With the agent stopped, they should be free.
 func freePorts(ctx context.Context, nw transport.Network, cfg config.Config) []doctor.Port {
 	out := []doctor.Port{{Name: "cluster port", Addr: cfg.Cluster.Bind, Flag: "--bind"}, {Name: "door", Addr: cfg.Door.Listen, Flag: "--door"}}
 	for i := range out {
@@ -137,7 +136,8 @@ func freePorts(ctx context.Context, nw transport.Network, cfg config.Config) []d
 	return out
 }
 
-// previousAddress returns this node's address by state.cache, as a start would see it after waiting for it.
+// previousAddress returns the address that state.cache records for this node. The result models a starting agent that has given up
+// waiting for that address to appear.
 func previousAddress(cfg config.Config, self pki.Node) (prev config.Previous) {
 	if v, err := readCache(filepath.Join(cfg.DataDir, datadir.Cache)); err == nil && v.Node(self.Identity.ID) != nil {
 		prev = config.PreviousAt(v.Node(self.Identity.ID).Addr)
@@ -146,8 +146,8 @@ func previousAddress(cfg config.Config, self pki.Node) (prev config.Previous) {
 	return prev
 }
 
-// cachedPeers are the other nodes by state.cache, or else the contacts of the configuration. own is
-// this node's address.
+// cachedPeers returns the other nodes listed in state.cache or, if there are none, the configured join addresses. own is this
+// node's address, which is omitted.
 func cachedPeers(cfg config.Config, self pki.Node, own string) []doctor.Peer {
 	out := []doctor.Peer{}
 	if v, err := readCache(filepath.Join(cfg.DataDir, datadir.Cache)); err == nil {
@@ -168,10 +168,10 @@ func cachedPeers(cfg config.Config, self pki.Node, own string) []doctor.Peer {
 	return out
 }
 
-// maxCache bounds what is read of state.cache.
+// maxCache is the maximum number of bytes read from state.cache.
 const maxCache = 1 << 30
 
-// readCache reads state.cache and leaves it where it is, even if it is damaged.
+// readCache reads state.cache. It never moves or deletes the file, even if it is damaged.
 func readCache(path string) (fsm.View, error) {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -184,12 +184,12 @@ func readCache(path string) (fsm.View, error) {
 	return fsm.ReadCache(io.LimitReader(file, maxCache))
 }
 
-// CachedCluster is what a node remembers of its cluster while its agent is down.
+// CachedCluster summarizes the cluster state in state.cache, which is available while the agent is stopped.
 type CachedCluster struct {
 	Cluster  string             `json:"cluster"`
 	ID       string             `json:"id"`
 	Revision uint64             `json:"revision"`
-	At       time.Time          `json:"at"` // of the newest change
+	At       time.Time          `json:"at"` // time of the latest change
 	Nodes    []RememberedMember `json:"nodes"`
 }
 
@@ -204,7 +204,7 @@ type RememberedMember struct {
 	Boot    uint64 `json:"boot"`
 }
 
-// Remembered reads state.cache, and leaves it where it is.
+// Remembered returns a summary of state.cache without modifying the file.
 func Remembered(cfg config.Config) (CachedCluster, error) {
 	v, err := readCache(filepath.Join(cfg.DataDir, datadir.Cache))
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
-// maxCertificate bounds what is read of a file; the leaf stands first in it.
+// maxCertificate is the maximum number of bytes read from a certificate file. The leaf certificate comes first.
 const maxCertificate = 1 << 20
 
-// Certificates are these with the end of each, or why it is not known.
+// Certificates returns a copy of files in which each entry has either its expiration time or an error.
 func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) []doctor.Certificate {
 	if len(files) == 0 {
 		return nil
@@ -27,7 +27,7 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 		for i, c := range files {
 			c.Ends, c.Err = leafEnds(c.Path)
 			if p := (*fs.PathError)(nil); errors.As(c.Err, &p) {
-				c.Err = p.Err // the line names the file
+				c.Err = p.Err // the report line already includes the path
 			}
 			read[i] = c
 		}
@@ -43,11 +43,11 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 	return out
 }
 
-// leafEnds is until when the first certificate of a PEM file is valid.
+// leafEnds returns the expiration time of the first certificate in a PEM file.
 func leafEnds(path string) (time.Time, error) {
 	info, err := os.Stat(path)
-	if err == nil && !info.Mode().IsRegular() { // a pipe would wait
-		err = errors.New("it is no file")
+	if err == nil && !info.Mode().IsRegular() { // opening a pipe would block
+		err = errors.New("not a regular file")
 	}
 	if err != nil {
 		return time.Time{}, err
@@ -64,14 +64,14 @@ func leafEnds(path string) (time.Time, error) {
 	for {
 		var block *pem.Block
 		if block, text = pem.Decode(text); block == nil {
-			return time.Time{}, errors.New("it holds no certificate in PEM form")
+			return time.Time{}, errors.New("the file contains no PEM certificate")
 		}
 		if block.Type != "CERTIFICATE" {
 			continue
 		}
 		leaf, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return time.Time{}, fmt.Errorf("the first certificate in it: %w", err)
+			return time.Time{}, fmt.Errorf("parse the first certificate: %w", err)
 		}
 		return leaf.NotAfter, nil
 	}

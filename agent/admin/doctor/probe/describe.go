@@ -17,8 +17,8 @@ import (
 	"github.com/shirou/gopsutil/v4/mem"
 )
 
-// Description is a process and its machine, for whoever looks at them from afar. It holds
-// no environment, no command line and no content of files.
+// Description describes this process and its machine for remote troubleshooting. It contains no environment variables, command line
+// or file contents.
 type Description struct {
 	OS       string `json:"os"`
 	Arch     string `json:"arch"`
@@ -40,7 +40,7 @@ type Description struct {
 	Entries []Entry `json:"data_directory"`
 }
 
-// Process is the one that describes itself.
+// Process describes the current process.
 type Process struct {
 	PID         int    `json:"pid"`
 	Go          string `json:"go"`
@@ -56,13 +56,13 @@ type Process struct {
 
 // Entry is a file in the data directory.
 type Entry struct {
-	Path     string    `json:"path"` // below the directory
+	Path     string    `json:"path"` // relative to the data directory
 	Mode     string    `json:"mode"`
 	Bytes    int64     `json:"bytes"`
 	Modified time.Time `json:"modified"`
 }
 
-// Describe is the Description as JSON. What cannot be found out is left out.
+// Describe returns a Description as JSON. It omits values that it cannot determine.
 func Describe(ctx context.Context, dataDir string) ([]byte, error) {
 	d := Description{OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: runtime.NumCPU(), Process: ownProcess(), Entries: entries(dataDir)}
 	if h, err := host.InfoWithContext(ctx); err == nil {
@@ -99,7 +99,7 @@ func ownProcess() Process {
 
 func entries(dir string) []Entry {
 	out := []Entry{}
-	_ = filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error { // what cannot be read is left out
+	_ = filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error { // unreadable entries are omitted
 		if len(out) >= maxEntries {
 			return filepath.SkipAll
 		}

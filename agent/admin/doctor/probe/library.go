@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
-// Libraries looks at the folders of libraries. What the caller knows of them stays.
+// Libraries inspects the folder of each library and returns a copy of all with the results added.
 func (m *Machine) Libraries(ctx context.Context, all []doctor.Library) []doctor.Library {
 	if len(all) == 0 {
 		return nil
@@ -34,7 +34,7 @@ func (m *Machine) Libraries(ctx context.Context, all []doctor.Library) []doctor.
 	if err == nil {
 		return out
 	}
-	out = make([]doctor.Library, len(all)) // not all itself: the look that hangs still reads it
+	out = make([]doctor.Library, len(all)) // a copy, because the hung goroutine may still read all
 	for i, l := range all {
 		out[i], out[i].Err = l, err
 	}
@@ -55,8 +55,8 @@ func look(l *doctor.Library, data fs.FileInfo) error {
 	return err
 }
 
-// closedPart is what keeps other users than the owner from a folder's files: a directory above it, the folder, or one of the
-// files at its top.
+// closedPart returns the path whose permissions prevent users other than the owner from reading a folder's files, or "" if there is
+// none. It checks the parent directories, the folder, and the folder's top-level entries.
 func closedPart(folder string, info fs.FileInfo) (string, error) {
 	way := ""
 	for dir := filepath.Dir(folder); ; dir = filepath.Dir(dir) {
@@ -65,7 +65,7 @@ func closedPart(folder string, info fs.FileInfo) (string, error) {
 			return "", err
 		}
 		if impassable(above.Mode()) {
-			way = dir // the highest counts: it has to be opened first
+			way = dir // report the topmost directory, which must be fixed first
 		}
 		if dir == filepath.Dir(dir) {
 			break

@@ -1,9 +1,8 @@
-// Package probe looks at this machine for package doctor: the data directory, its disk,
-// memory, file descriptors, and the service of systemd. It writes nothing that stays.
+// Package probe inspects the local machine for package doctor: the data directory, its disk, memory, file descriptors and the
+// systemd service. It leaves no files behind.
 //
-// What a machine in trouble does not answer in time is left behind: a system call on a
-// disk that hangs cannot be taken back. A Machine never leaves behind more than one of a
-// kind.
+// A system call on a hung disk cannot be canceled, so a check that times out is abandoned in its goroutine. A Machine has at most
+// one such goroutine for each kind of check.
 package probe
 
 import (
@@ -24,18 +23,17 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-// Machine looks at the machine that it runs on, for one data directory. It is safe for
-// concurrent use; the zero value but for Dir is ready.
+// Machine inspects the local machine and one data directory. Only Dir needs to be set. It is safe for concurrent use.
 type Machine struct {
 	Dir string // data directory
 
-	space, sync, listing, certificates, libraries atomic.Bool // one is under way
+	space, sync, listing, certificates, libraries atomic.Bool // set while a check of that kind is running
 }
 
-// errHangs means that an earlier look has not come back yet.
-var errHangs = errors.New("the file system does not answer: an earlier look at it still waits")
+// errHangs means that a previous check of the same kind has not returned yet.
+var errHangs = errors.New("the file system is not responding: a previous check is still blocked")
 
-// bounded runs look, which cannot be interrupted, until ctx ends.
+// bounded runs an uninterruptible function in a goroutine and waits until it returns or ctx ends.
 func bounded[T any](ctx context.Context, busy *atomic.Bool, look func() (T, error)) (T, error) {
 	type result struct {
 		v   T
@@ -48,18 +46,18 @@ func bounded[T any](ctx context.Context, busy *atomic.Bool, look func() (T, erro
 	done := make(chan result, 1)
 	go func() {
 		v, err := look()
-		busy.Store(false) // before the answer: whoever has it may look again
+		busy.Store(false) // before sending the result, so that the caller can check again immediately
 		done <- result{v, err}
 	}()
 	select {
 	case r := <-done:
 		return r.v, r.err
 	case <-ctx.Done():
-		return none, fmt.Errorf("the file system does not answer: %w", ctx.Err())
+		return none, fmt.Errorf("the file system is not responding: %w", ctx.Err())
 	}
 }
 
-// Space is how much room the file system has.
+// Space returns the free and total space of the data directory's file system.
 func (m *Machine) Space(ctx context.Context) *doctor.Disk {
 	out := &doctor.Disk{Path: m.Dir}
 	u, err := bounded(ctx, &m.space, func() (*disk.UsageStat, error) { return disk.Usage(m.Dir) })
@@ -76,8 +74,8 @@ const (
 	syncBytes  = 4 << 10
 )
 
-// Sync measures how long a few small writes take to be on disk. The file that it takes
-// for that is gone afterwards, even if the process is killed in between (not on Windows).
+// Sync measures the latency of a few small synchronous writes. Except on Windows, its temporary file disappears even if the process
+// is killed.
 func (m *Machine) Sync(ctx context.Context) *doctor.Sync {
 	out := &doctor.Sync{Path: m.Dir, Writes: syncWrites}
 	took, err := bounded(ctx, &m.sync, func() ([]time.Duration, error) { return syncTimes(ctx, m.Dir) })
@@ -95,7 +93,7 @@ func syncTimes(ctx context.Context, dir string) (took []time.Duration, err error
 	if err != nil {
 		return nil, err
 	}
-	early := os.Remove(f.Name()) == nil // an open file needs no name
+	early := os.Remove(f.Name()) == nil // an open file stays usable after it is unlinked
 	defer func() {
 		if e := f.Close(); err == nil {
 			err = e
@@ -107,7 +105,7 @@ func syncTimes(ctx context.Context, dir string) (took []time.Duration, err error
 	block := make([]byte, syncBytes)
 	for range syncWrites {
 		if ctx.Err() != nil && len(took) > 0 {
-			break // a slow disk is judged by what there is
+			break // on a slow disk, use the samples collected so far
 		}
 		began := time.Now()
 		if _, err := f.Write(block); err != nil {
@@ -121,7 +119,7 @@ func syncTimes(ctx context.Context, dir string) (took []time.Duration, err error
 	return took, nil
 }
 
-// Memory is the machine's, with what the process pid has of it; 0 leaves that out.
+// Memory returns the machine's memory statistics and, unless pid is 0, the resident size of that process.
 func Memory(ctx context.Context, pid int) *doctor.Memory {
 	v, err := mem.VirtualMemoryWithContext(ctx)
 	if err != nil {
@@ -138,7 +136,7 @@ func Memory(ctx context.Context, pid int) *doctor.Memory {
 	return out
 }
 
-// Directory looks at modes and owners in the data directory, as deep as the agent writes.
+// Directory checks the modes and owners of the files in the data directory and its subdirectories.
 func (m *Machine) Directory(ctx context.Context) *doctor.Dir {
 	out, err := bounded(ctx, &m.listing, func() (*doctor.Dir, error) { return directory(m.Dir), nil })
 	if err != nil {
@@ -147,14 +145,14 @@ func (m *Machine) Directory(ctx context.Context) *doctor.Dir {
 	return out
 }
 
-// maxEntries bounds how much of a directory is looked at.
+// maxEntries limits the number of directory entries that are inspected.
 const maxEntries = 2000
 
 func directory(path string) *doctor.Dir {
 	out := &doctor.Dir{Path: path}
 	info, err := os.Stat(path)
 	if err == nil && !info.IsDir() {
-		err = errors.New("it is no directory")
+		err = errors.New("not a directory")
 	}
 	if err != nil {
 		out.Err = err
@@ -175,7 +173,7 @@ func directory(path string) *doctor.Dir {
 			return err
 		}
 		if name == path || err != nil {
-			return nil // what is gone by now, or not ours to enter, is the agent's business
+			return nil // skip entries that have been deleted or are inaccessible
 		}
 		if seen > maxEntries {
 			return filepath.SkipAll
@@ -197,8 +195,8 @@ func directory(path string) *doctor.Dir {
 	return out
 }
 
-// secret reports whether a file of that name holds what others must not read. The
-// directory's own mode keeps them away from everything; these refuse to be read even so.
+// secret reports whether the data file with this name contains secrets. The directory's mode already keeps other users out, but
+// these files must be private themselves as well.
 func secret(name string) bool {
 	e, ours := datadir.Of(name)
 	return ours && e.Secret

@@ -9,22 +9,22 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
-// Access is a matter of lists here, which the directory hands down.
+// These systems use access control lists inherited from the directory, so file modes are not checked.
 func loose(fs.FileMode) bool { return false }
 
 func closed(fs.FileMode) bool { return false }
 
 func impassable(fs.FileMode) bool { return false }
 
-func sameVolume(fs.FileInfo, fs.FileInfo) bool { return false } // not known
+func sameVolume(fs.FileInfo, fs.FileInfo) bool { return false } // unknown
 
 func ownerOf(fs.FileInfo) (uint32, bool) { return 0, false }
 
 func userName(uint32) string { return "" }
 
-func holder(string) int { return 0 } // a lock that is held cannot be read here
+func holder(string) int { return 0 } // a locked file cannot be read on these systems
 
-// Files are the descriptors of this process.
+// Files returns this process's file descriptor limit and usage.
 func Files() *doctor.Files {
-	return &doctor.Files{Err: errors.New("this system has no limit of file descriptors")}
+	return &doctor.Files{Err: errors.New("this system has no file descriptor limit")}
 }

@@ -26,8 +26,8 @@ func ownerOf(info fs.FileInfo) (uid uint32, ok bool) {
 	return st.Uid, true
 }
 
-// closed reports whether only the owner can read a file, or list a directory. With an access control list the group's
-// bits are the most that anybody in it has.
+// closed reports whether only the owner can read a file or list a directory. If the file has an access control list, the group bits
+// are the upper limit for all of its entries.
 func closed(m fs.FileMode) bool {
 	want := fs.FileMode(0o4)
 	if m.IsDir() {
@@ -36,7 +36,7 @@ func closed(m fs.FileMode) bool {
 	return m.Perm()>>3&want != want && m.Perm()&want != want
 }
 
-// impassable reports whether only the owner of a directory can go through it.
+// impassable reports whether only the owner can traverse a directory.
 func impassable(m fs.FileMode) bool { return m.Perm()&0o011 == 0 }
 
 // sameVolume reports whether two files are on one file system.
@@ -54,7 +54,7 @@ func userName(uid uint32) string {
 	return id
 }
 
-// holder is the process that a lock file names, if it lives.
+// holder returns the process ID in a lock file, or 0 if that process is not running.
 func holder(path string) int {
 	b, err := os.ReadFile(path)
 	if err != nil || len(b) > 32 {
@@ -70,7 +70,7 @@ func holder(path string) int {
 	return pid
 }
 
-// Files are the descriptors of this process.
+// Files returns this process's file descriptor limit and usage.
 func Files() *doctor.Files {
 	var l unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l); err != nil {
@@ -80,7 +80,7 @@ func Files() *doctor.Files {
 	for _, dir := range []string{"/proc/self/fd", "/dev/fd"} {
 		if d, err := os.Open(dir); err == nil {
 			if names, err := d.Readdirnames(1 << 20); err == nil {
-				out.Open = len(names) - 1 // the directory itself
+				out.Open = len(names) - 1 // exclude the descriptor opened for this listing
 			}
 			_ = d.Close()
 			break

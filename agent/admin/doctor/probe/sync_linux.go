@@ -6,5 +6,5 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// datasync is what the log waits for.
+// datasync flushes f to disk in the same way as the Raft log does.
 func datasync(f *os.File) error { return unix.Fdatasync(int(f.Fd())) }

@@ -4,5 +4,5 @@ package probe
 
 import "os"
 
-// datasync is what the log waits for.
+// datasync flushes f to disk in the same way as the Raft log does.
 func datasync(f *os.File) error { return f.Sync() }

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
-// Unit asks systemd about the service usher; nil where systemd is not in charge.
+// Unit queries systemd for the state of usher.service. It returns nil on a machine without systemd.
 func Unit(ctx context.Context) *doctor.Unit {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return nil
@@ -41,7 +41,7 @@ func Unit(ctx context.Context) *doctor.Unit {
 // journalLines is how many lines of the journal are read.
 const journalLines = "2000"
 
-// Journal is what the service usher logged last; nothing where systemd is not in charge.
+// Journal returns the latest journal entries of usher.service, or nil on a machine without systemd.
 func Journal(ctx context.Context) ([]byte, error) {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return nil, nil
@@ -74,7 +74,7 @@ func parseUnit(text string) *doctor.Unit {
 		case "UnitFileState":
 			u.File = value
 		case "NRestarts":
-			u.Restarts, _ = strconv.Atoi(value) // nought if it makes no sense
+			u.Restarts, _ = strconv.Atoi(value) // 0 if malformed
 		case "LimitNOFILE":
 			u.Limit, _ = strconv.ParseUint(value, 10, 64)
 		}

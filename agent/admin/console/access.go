@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// access says who may come in: people and programs by API tokens, machines by join tokens, programs at the door by those of users; and which secrets tasks send.
+// access builds the Credentials page, which lists API tokens, join tokens, user tokens and the secrets that tasks use.
 func access(v *visit) (*sheet, error) {
 	tokens, err := api.All(v.ctx(), v.api.Tokens)
 	if err != nil {
@@ -75,12 +75,12 @@ func access(v *visit) (*sheet, error) {
 	return v.tables(&sheet{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
 }
 
-// lives are for how long something can be good.
+// lives returns the choices for a token's lifetime.
 func (v *visit) lives() []option {
 	return []option{{"24h", v.T("1 day")}, {"720h", v.T("30 days")}, {"2160h", v.T("90 days")}, {"8760h", v.T("1 year")}}
 }
 
-// life reads one of lives.
+// life parses the token lifetime selected in the form.
 func (v *visit) life(form url.Values) (api.Duration, error) {
 	d, err := time.ParseDuration(form.Get("ttl"))
 	if err != nil {
@@ -89,7 +89,7 @@ func (v *visit) life(form url.Values) (api.Duration, error) {
 	return api.Duration(d), nil
 }
 
-// roles of tokens, the least first.
+// roles returns the choices for a token's role, least privileged first.
 func (v *visit) roles() []option {
 	return []option{
 		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")}, {"author", v.T("author: manages library files")},
@@ -123,7 +123,7 @@ func newToken(v *visit, form url.Values) (*sheet, error) {
 	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
 
-// secretPage shows what is shown once.
+// secretPage displays a secret, such as a new token, that is shown only once.
 type secretPage struct {
 	*visit
 	Text, Back string
@@ -131,7 +131,7 @@ type secretPage struct {
 }
 
 func (v *visit) secret(title, text, back string, codes ...string) *sheet {
-	v.r.Header.Del("Accept-Encoding") // the length of a compressed page tells of secrets in it (BREACH)
+	v.r.Header.Del("Accept-Encoding") // the size of a compressed page can leak the secrets in it (BREACH)
 	return &sheet{Title: title, Parts: []string{"secret"}, Data: &secretPage{v, text, back, codes}}
 }
 

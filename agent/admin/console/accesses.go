@@ -2,14 +2,14 @@ package console
 
 import "github.com/ushercluster/usher/agent/api"
 
-// accessesPage says who signed in, opened documents or was refused, and why. It follows the cluster only until all nodes have
-// answered: every look has them read their files.
+// accessesPage is the sign-in log: sign-ins, opened documents and denials. Live updates stop once all nodes have responded, because
+// each refresh makes every node read its log files.
 type accessesPage struct {
 	*visit
 	Filter   api.AccessFilter
 	Rows     []api.Access
 	Gathered gathered
-	More     string // address with older rows
+	More     string // URL of the page with older rows
 }
 
 func accesses(v *visit) (*sheet, error) {
@@ -19,7 +19,7 @@ func accesses(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	p.Rows, p.Gathered = l.Items, gatheredOf(v, l)
-	if l.Renewing { // an open page learns by this that it has ended
+	if l.Renewing { // the text changes when the refresh ends, which updates open pages
 		p.Gathered.Said += " " + v.T("Collecting data from the nodes.")
 	}
 	if l.Next != "" && !l.Gathering {
@@ -35,7 +35,7 @@ func (v *visit) accessesAct() act {
 	return act{Name: v.T("Sign-in log"), Href: at("audit", "access"), Needs: "operator", Page: true}
 }
 
-// Kinds of rows to choose from.
+// Kinds returns the choices for the event filter.
 func (p *accessesPage) Kinds() []option {
 	all := []option{{"", p.T("All")}}
 	for _, kind := range []string{api.AccessSignedIn, api.AccessOpened, api.AccessRefused} {
@@ -44,7 +44,7 @@ func (p *accessesPage) Kinds() []option {
 	return all
 }
 
-// KindMark is what happened.
+// KindMark returns the badge for a kind of event.
 func (p *accessesPage) KindMark(kind string) mark {
 	switch kind {
 	case api.AccessSignedIn:

@@ -8,22 +8,22 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// alarm is a warning with the step that comes next.
+// alarm is a warning prepared for display, with the suggested next step.
 type alarm struct {
 	api.Warning
-	Line, Step string // what has happened; why, or what to do
+	Line, Step string // Line says what happened; Step gives the cause or what to do
 	Bad        bool
 	Acts       []act
 }
 
-// isBad reports whether something is broken, not only about to be.
+// isBad reports whether a warning describes an actual failure rather than an impending one.
 func isBad(w api.Warning) bool {
 	return w.Severity == api.SeverityCritical || w.Code == api.WarnTaskFailed || w.Code == api.WarnNodeFailed
 }
 
 func (v *visit) alarm(w api.Warning) alarm {
 	a := alarm{Warning: w, Line: sentence(w.Text), Step: sentence(w.Next), Bad: isBad(w)}
-	if w.Code == api.WarnTaskFailed && w.Reason != "" { // the API's sentence has a time in UTC, and the buttons are the next step
+	if w.Code == api.WarnTaskFailed && w.Reason != "" { // The API's text shows the time in UTC, and the buttons replace its advice.
 		a.Line, a.Step = v.T("%s failed %s at %s.", w.Object.Name, v.Day(w.Since), w.Since.In(v.Location).Format("15:04")), sentence(w.Reason)
 	}
 	look := act{Name: v.T("Details"), Page: true}
@@ -62,11 +62,11 @@ func (v *visit) alarm(w api.Warning) alarm {
 	return a
 }
 
-// alarmsPage lists what needs attention, also what somebody has seen.
+// alarmsPage lists the active, acknowledged and silenced alarms.
 type alarmsPage struct {
 	*visit
 	Open, Seen, Silent []alarm
-	Finder             *finder // of the longest of them
+	Finder             *finder // pagination, based on the longest of the three lists
 }
 
 func alarms(v *visit) (*sheet, error) {
@@ -124,7 +124,7 @@ func acknowledge(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("alarms")), err
 }
 
-// SilentFor says how long nobody hears of a warning.
+// SilentFor describes when a silence ends.
 func (v *visit) SilentFor(s *api.Silence) string {
 	if s.Until.IsZero() {
 		return v.T("until resolved")

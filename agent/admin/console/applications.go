@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// applications says what is served where.
+// applications builds the page that lists the applications with their hosts and engines.
 func applications(v *visit) (*sheet, error) {
 	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
@@ -39,7 +39,7 @@ func applications(v *visit) (*sheet, error) {
 	}, t), nil
 }
 
-// logoSetting is a picture in some thousand letters, which forms of text leave as it is.
+// logoSetting holds an image encoded in thousands of characters, so the application form hides it and preserves its value.
 const logoSetting = "site.logo"
 
 func firstLine(text string) string {
@@ -90,7 +90,7 @@ func putApplication(v *visit, form url.Values) (*sheet, error) {
 	if name == "" {
 		name = strings.TrimSpace(form.Get("name"))
 	} else {
-		a, err := v.api.Application(v.ctx(), name) // what the form does not have stays
+		a, err := v.api.Application(v.ctx(), name) // preserve the fields that the form does not show
 		if err != nil {
 			return nil, err
 		}
@@ -119,7 +119,7 @@ func putApplication(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("applications")), err
 }
 
-// headers reads a field with one a line.
+// headers parses a form field that contains one "Name: value" header per line.
 func headers(v *visit, form url.Values, field string) (map[string]string, error) {
 	out := map[string]string{}
 	for _, line := range lines(form.Get(field)) {

@@ -8,12 +8,12 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// auditPage says who changed what.
+// auditPage shows the audit log.
 type auditPage struct {
 	*visit
 	Filter api.AuditFilter
 	Rows   []api.Audit
-	More   string // address with older rows
+	More   string // URL of the page with older rows
 }
 
 func audit(v *visit) (*sheet, error) {
@@ -32,13 +32,13 @@ func audit(v *visit) (*sheet, error) {
 	}, nil
 }
 
-// changeInWords is a row of the audit as people read it.
+// changeInWords is an audit entry formatted for display.
 type changeInWords struct {
 	Action, Name, Detail string
-	Href                 string // of what was changed; "": it has no page, or is gone
+	Href                 string // URL of the changed object; empty if it has no page or was deleted
 }
 
-// Change says what a row of the audit has done, with so many of its values at most.
+// Change formats an audit entry. most limits the number of changed fields that are listed.
 func (v *visit) Change(a api.Audit, most int) changeInWords {
 	out := changeInWords{Action: a.Action, Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
 	switch kind, did, _ := strings.Cut(a.Action, "."); {
@@ -93,10 +93,10 @@ func compareAudits(v *visit, _ url.Values) (*sheet, error) {
 	return v.tables(&sheet{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
 }
 
-// Who is whoever did something, as the API names them: token:ID, user:PROVIDER/NAME, local:USER. Tokens have a name for those who
-// may see tokens, until they are removed.
+// Who formats an actor that the API identifies as token:ID, user:PROVIDER/NAME or local:USER. It shows a token's name instead of
+// its ID if the token still exists and the caller may view tokens.
 func (v *visit) Who(actor string) string {
-	if actor == "none" { // what a new cluster begins with
+	if actor == "none" { // the actor of a new cluster's initial state
 		return v.T("the cluster")
 	}
 	kind, name, ok := strings.Cut(actor, ":")

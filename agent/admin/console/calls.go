@@ -12,32 +12,33 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// calls brings the requests of an api.Client to the API's handlers in this process, in the name of the browser whose
-// request this is. It belongs to that request.
+// calls is an http.RoundTripper that passes an api.Client's requests to the API handlers in this process, using the browser's
+// credentials. Each browser request has its own.
 type calls struct {
 	api     http.Handler
 	browser *http.Request
-	cookies func(string) // hands a cookie that the API sets to the browser
+	cookies func(string) // forwards a Set-Cookie header from the API to the browser
 
-	// confirmed says that a majority has confirmed this node's state since the request began. What is read after that
-	// is no older, and needs no more questions to others.
+	// confirmed is true once a quorum has confirmed this node's state during this request. Later reads are at least as fresh, so
+	// they need not contact other nodes.
 	confirmed bool
-	gathered  bool     // other nodes were asked, and waited for
-	kept      keptList // the last one that was read; zero: none
-	key       string   // names the change that follows, so that it is done once however often it is sent
+	gathered  bool     // whether a call waited for responses from other nodes
+	kept      keptList // the last cached list that was read, if any
+	key       string   // idempotency key for the next change
 	widen     bool     // the user has agreed that this change widens access
 }
 
-// keptList is a gathered list that the API answers with for a while, and then renews when it is next asked for it.
+// keptList identifies a list that the API collects from all nodes and caches. The first request after the cache expires triggers a
+// refresh.
 type keptList struct {
 	address *url.URL
-	left    time.Duration // of that while
+	left    time.Duration // time until the cache expires
 }
 
-// renew asks for a list so that the API renews it. What goes wrong with that, the next look finds, too.
+// renew requests a list to make the API refresh it. It ignores errors, because the next rendering of the page will report them.
 func (c *calls) renew(ctx context.Context, l keptList) {
 	address := *l.address
-	address.RawQuery += "&stale" // it has ?soon; nobody reads the answer, so no majority is asked
+	address.RawQuery += "&stale" // the query already has ?soon; the response is discarded, so no quorum is needed
 	c.serve((&http.Request{Method: http.MethodGet, URL: &address, Header: http.Header{}}).WithContext(ctx))
 }
 
@@ -92,8 +93,8 @@ func (c *calls) serve(r *http.Request) *answer {
 	return w
 }
 
-// mayBringPass reports whether a request counts as the user's own. A page may be opened from anywhere, as by a link in an
-// alarm, and changes nothing; everything else comes from our own pages.
+// mayBringPass reports whether the request's sign-in cookie may be used. Other sites may navigate to a page, for example from a
+// link in an alert, because that changes nothing. All other requests must come from the console itself.
 func mayBringPass(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "", "same-origin", "none":
@@ -102,7 +103,7 @@ func mayBringPass(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
 }
 
-// answer is a http.ResponseWriter that keeps what is written.
+// answer is an http.ResponseWriter that records the response in memory.
 type answer struct {
 	header http.Header
 	status int

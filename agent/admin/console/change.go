@@ -12,52 +12,53 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// A change is a form with an address. ask says what would happen, do does it and says where to go on.
+// A change is a form with its own URL. Its first function builds the dialog for a GET. The second applies a POST and returns the
+// page to show next.
 type change struct {
 	ask func(*visit) (*question, error)
 	do  func(*visit, url.Values) (*sheet, error)
 }
 
-// question is what somebody reads before something is changed.
+// question is the form or confirmation that the user sees before making a change.
 type question struct {
 	Title   string
-	Text    []string // what follows from it, for whom
+	Text    []string // paragraphs that explain the consequences
 	Fields  []field
-	Command string // that does the same
-	Do      string // what the button says that does it
-	Leave   string // and the one that does not
+	Command string // the equivalent command line
+	Do      string // label of the submit button
+	Leave   string // label of the cancel button; empty means "Cancel"
 	Danger  bool
-	Back    string   // address of the page that it is about
-	Try     string   // what the button says that tries it out; do gets "try" then
-	Tried   []string // and what came of it
+	Back    string   // URL that the cancel button returns to
+	Try     string   // label of the optional preview button, which submits the form with "try" set
+	Tried   []string // results of the preview
 
-	Key     string // names the change, so that it is done once however often it is sent
+	Key     string // idempotency key, so that a resubmitted form is applied only once
 	Problem *api.Problem
 }
 
-// field is something to type or to choose.
+// field is an input control in a form.
 type field struct {
 	Name, Label, Value string
 	Kind               string // text, area, password, file, check, select or hidden
-	Hint, Help         string // in it, and below it
+	Hint, Help         string // the placeholder, and the help text below the field
 	Options            []option
 	Code, Must         bool
-	Rows               int    // of an area; 0: 6
-	Wrong              string // what is not right about the value
-	Contested          bool   // Value was typed, and somebody else has stored another one meanwhile
+	Rows               int    // height of a text area; 0 means 6
+	Wrong              string // validation error
+	Contested          bool   // the user edited Value while another user saved a different one
 
-	stored *string // the value that there is, if Value is another one: see propose
+	stored *string // the saved value, if Value has been replaced; see propose
 }
 
 type option struct{ Value, Name string }
 
-// fieldError says what is wrong with what was typed into a field.
+// fieldError is a validation error for one form field.
 type fieldError struct{ Field, Text string }
 
 // Error implements error.
 func (e *fieldError) Error() string { return e.Field + ": " + e.Text }
 
-// maxForm bounds a form; its longest field is a file of tasks.
+// maxForm is the size limit of a form in bytes. The largest field is an uploaded task file.
 const maxForm = 8 << 20
 
 func (c *console) serveQuestion(ch change) http.HandlerFunc {
@@ -118,7 +119,7 @@ func (c *console) serveChange(ch change) http.HandlerFunc {
 	}
 }
 
-// readForm reads a form with its files, which become values.
+// readForm parses a form. It returns the contents of uploaded files as ordinary values.
 func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/form-data") {
@@ -143,7 +144,7 @@ func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	return r.PostForm, nil
 }
 
-// askAgain shows the question with what was typed, and what is wrong with it.
+// askAgain shows the form again with the user's input and the error.
 func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err error) {
 	q, askErr := ch.ask(v)
 	if askErr != nil {
@@ -161,7 +162,7 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 		}
 	}
 	switch blank := q.blankField(form); {
-	case blank != nil: // browsers let spaces pass, and what the API says to no name is of no help
+	case blank != nil: // browsers accept spaces in required fields, and the API's error is unhelpful
 		blank.Wrong = v.T("This field is required.")
 	case ofField:
 	case !errors.As(err, &p) || p.Code == api.CodeUnauthenticated:
@@ -177,7 +178,7 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 	v.show(w, s)
 }
 
-// blankField is the first one that must be filled in and was sent without a word; nil if there is none.
+// blankField returns the first required field that was submitted blank, or nil.
 func (q *question) blankField(form url.Values) *field {
 	for i, f := range q.Fields {
 		if f.Must && f.Kind != "file" && form.Has(f.Name) && strings.TrimSpace(form.Get(f.Name)) == "" {
@@ -187,7 +188,7 @@ func (q *question) blankField(form url.Values) *field {
 	return nil
 }
 
-// Opened reports whether the fields behind the one that folds them are shown: something is in them.
+// Opened reports whether the collapsible section at index fold starts expanded, because a field in it has a value or an error.
 func (q *question) Opened(fold int) bool {
 	for _, f := range q.Fields[fold+1:] {
 		if f.Kind == "end" {
@@ -216,10 +217,10 @@ type questionPage struct {
 	*question
 }
 
-// Action is where the form goes.
+// Action returns the URL to which the form is submitted.
 func (p *questionPage) Action() string { return p.r.URL.EscapedPath() }
 
-// Encoding of the form.
+// Encoding returns the form's enctype attribute.
 func (p *questionPage) Encoding() string {
 	if slices.ContainsFunc(p.Fields, func(f field) bool { return f.Kind == "file" }) {
 		return "multipart/form-data"
@@ -227,7 +228,7 @@ func (p *questionPage) Encoding() string {
 	return "application/x-www-form-urlencoded"
 }
 
-// command writes a command as one types it into a shell.
+// command joins words into a shell command line, quoting them where necessary.
 func command(words ...string) string {
 	out := make([]string, len(words))
 	for i, w := range words {

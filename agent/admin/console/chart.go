@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// meter is a bar that is full by so many thousandths; half of them more are on their way back. From warn on it has the colour
-// of what somebody should look at; 0: never.
+// meter draws a usage bar. All arguments are in thousandths. full is the solid part, and half is an additional lighter part, used
+// for seats that are pending release. If warn is positive and full reaches it, the bar gets the warning color.
 func meter(full, half, warn int) template.HTML {
 	class := "fill"
 	if warn > 0 && full >= warn {
@@ -22,10 +22,10 @@ func meter(full, half, warn int) template.HTML {
 	if half = min(half, 1000-full); half > 0 {
 		s += fmt.Sprintf(`<rect class="half" x="%s%%" width="%s%%" height="6"/>`, tenths(full), tenths(half))
 	}
-	return template.HTML(s + "</svg>") //nolint:gosec // of numbers alone
+	return template.HTML(s + "</svg>") //nolint:gosec // contains only numbers
 }
 
-// tenths writes thousandths as percent, as short as it goes.
+// tenths formats n/10, omitting a zero decimal. It converts thousandths to percent.
 func tenths(n int) string {
 	if n%10 == 0 {
 		return fmt.Sprint(n / 10)
@@ -33,8 +33,8 @@ func tenths(n int) string {
 	return fmt.Sprintf("%d.%d", n/10, n%10)
 }
 
-// runs are the past runs of a task: a bar each, as high as it took long compared to the others; those that failed are
-// marked. said is the same in words.
+// runs draws one bar for each recent run of a task, with a height proportional to its duration, and highlights failed runs. altText
+// describes the chart for screen readers.
 func runs(said string, all []api.PastRun) template.HTML {
 	const places, height = 14, 24
 	var longest time.Duration
@@ -60,12 +60,13 @@ func runs(said string, all []api.PastRun) template.HTML {
 		fmt.Fprintf(&b, `<rect%s x="%s%%" y="%d" width="5%%" height="%d" rx="1"/>`, class, tenths(i*1000/places), height-high, high)
 	}
 	b.WriteString("</svg>")
-	return template.HTML(b.String()) //nolint:gosec // of numbers, and one text that is escaped
+	return template.HTML(b.String()) //nolint:gosec // contains only numbers and escaped text
 }
 
 func isFailure(state string) bool { return state == "failed" || state == "lost" || state == "missed" }
 
-// took draws how long the past runs took, in a band around what is usual. said is the same in words.
+// took draws the durations of recent runs over a band that marks the usual duration. altText describes the chart for screen
+// readers.
 func took(said string, all []api.PastRun, usual time.Duration) template.HTML {
 	const height = 72
 	longest := usual
@@ -91,11 +92,11 @@ func took(said string, all []api.PastRun, usual time.Duration) template.HTML {
 		h := max(3, high(r.Took.D()))
 		fmt.Fprintf(&b, `<rect class="%s" x="%s%%" y="%d" width="2.4%%" height="%d" rx="1"/>`, class, tenths((api.MaxRuns-len(all)+i)*1000/api.MaxRuns), height-h, h)
 	}
-	return template.HTML(b.String() + "</svg>") //nolint:gosec // of numbers, and one text that is escaped
+	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
 }
 
-// spread draws counts of equal ranges from 0 to 100 %, each with its number. The last range has the colour of what somebody
-// should look at. said is the same in words.
+// spread draws a histogram of equal ranges from 0 to 100% and labels each bar with its count. The highest range has the error
+// color. altText describes the chart for screen readers.
 func spread(said string, counts []int) template.HTML {
 	const height, base = 80, 62
 	var b strings.Builder
@@ -114,13 +115,13 @@ func spread(said string, counts []int) template.HTML {
 			fmt.Fprintf(&b, `<text x="%s%%" y="%d">%d %%</text>`, tenths(i*wide), height-4, i*wide/10)
 		}
 	}
-	return template.HTML(b.String() + "</svg>") //nolint:gosec // of numbers, and one text that is escaped
+	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
 }
 
-// miniSteps is how many values a small picture needs: with fewer it looks empty.
+// miniSteps is the minimum number of values in a sparkline. With fewer, it would look empty.
 const miniSteps = 5
 
-// mini draws values as a small area beside other values of a row.
+// mini draws values as a sparkline for a table row.
 func mini(values []int) template.HTML {
 	const height = 24
 	known := 0
@@ -132,10 +133,10 @@ func mini(values []int) template.HTML {
 	if known < miniSteps || slices.Max(values) <= 0 {
 		return ""
 	}
-	return template.HTML(`<svg class="mini" viewBox="0 0 1000 24" preserveAspectRatio="none" aria-hidden="true">` + area(values, height, height-2) + "</svg>") //nolint:gosec // of numbers alone
+	return template.HTML(`<svg class="mini" viewBox="0 0 1000 24" preserveAspectRatio="none" aria-hidden="true">` + area(values, height, height-2) + "</svg>") //nolint:gosec // contains only numbers
 }
 
-// area is the path of values, up to high where they are highest. Where nothing is known there is none.
+// area returns the SVG paths of an area chart, scaled so that the largest value has the height high. Unknown values leave gaps.
 func area(values []int, height, high int) string {
 	var b strings.Builder
 	top := max(1, slices.Max(values))
@@ -147,7 +148,7 @@ func area(values []int, height, high int) string {
 		}
 		switch {
 		case i != first+1:
-		case i < len(values): // one alone would have no width
+		case i < len(values): // widen an isolated point so that it is visible
 			line.WriteString("h4")
 		default:
 			line.WriteString("h-4")

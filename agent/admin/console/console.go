@@ -1,16 +1,16 @@
-// Package console is the web pages on which people see a cluster and change it.
+// Package console implements the web interface for monitoring and managing a cluster.
 //
-//	browser --> page or change --> api.Client --> the admin API's own handlers, in this process, as whoever signed in
+//	browser --> page or change --> api.Client --> the admin API's handlers, in this process, as the signed-in user
 //
-// A page asks the API for what it shows, and hands it to templates: nodes.go and pages/nodes.html, and so on. A change is
-// a form with an address of its own: GET says what would happen, POST does it. All of that works without script. With it
-// forms open as dialogs, and pages follow the cluster (live.go).
+// A page fetches its data from the API and passes it to templates; for example, nodes.go goes with pages/nodes.html. A change is a
+// form with its own URL: GET explains what will happen, and POST applies it. Everything works without JavaScript. With JavaScript,
+// forms open as dialogs and pages update live (see live.go).
 //
-// Browsers that sign in with the company's account leave these pages for /console/sign-in, which package admin serves.
+// Single sign-on starts at /console/sign-in, which package admin serves.
 //
-// Nothing here knows more than the API tells, or may do more than the caller. Texts that come from the API become text
-// and nothing else: html/template escapes them, and the policy below has the browser hold that no script but the one
-// file runs, and that none turns text into elements.
+// The console knows only what the API returns and has only the caller's permissions. Strings from the API are never interpreted as
+// markup: html/template escapes them, and the Content-Security-Policy allows only the console's script file and forbids scripts
+// from turning strings into elements.
 package console
 
 import (
@@ -39,28 +39,30 @@ var files embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types 'none'"
 
-// root is the address below which all pages are.
+// root is the path prefix of all pages.
 const root = "/console/"
 
-// Config is what the pages work with.
+// Config holds the console's dependencies.
 type Config struct {
-	// API answers the requests of the admin API, those of browsers by their pass.
+	// API serves the admin API. It authenticates browsers by their sign-in cookie.
 	API  http.Handler
-	Now  func() time.Time // nil: time.Now
-	Rand io.Reader        // of the keys under which changes are repeated; nil: crypto/rand
+	Now  func() time.Time // nil means time.Now
+	Rand io.Reader        // source of idempotency keys; nil means crypto/rand
 
-	// ValidateTask finds what is wrong with a task of a file before any of it is changed; nil: the API does when it is.
+	// ValidateTask checks each task of an imported file before any task is changed. If it is nil, errors appear only when the API
+	// saves the task.
 	ValidateTask func(fsm.Task) error
 }
 
 type console struct {
 	cfg           Config
 	templates     *template.Template
-	style, script string // addresses of the two files
+	style, script string // URLs of the style sheet and the script
 	open          openPages
 }
 
-// New serves everything below /console/. Other sites' forms must have been refused before: see http.CrossOriginProtection.
+// New returns the handler for all paths under /console/. The caller must reject cross-site form submissions first; see
+// http.CrossOriginProtection.
 func New(cfg Config) http.Handler {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -98,11 +100,11 @@ func New(cfg Config) http.Handler {
 	})
 }
 
-// serveFile serves a file that everybody may see, and returns its address. That changes with the file, so browsers keep it.
+// serveFile registers a public static file and returns its URL. The URL includes a hash of the content, so browsers can cache it.
 func serveFile(mux *http.ServeMux, name, contentType string) string {
 	text, err := files.ReadFile("pages/" + name)
 	if err != nil {
-		panic(err) // it was there when this was built
+		panic(err) // the file is embedded at build time
 	}
 	text = shorten(name, text)
 	sum := sha256.Sum256(text)
@@ -117,13 +119,13 @@ func serveFile(mux *http.ServeMux, name, contentType string) string {
 	return root + name + "?" + version
 }
 
-var ( // what browsers do not read
+var ( // text that minification removes
 	comments    = regexp.MustCompile(`(?s:/\*.*?\*/)|(?m:^\s*//.*$)`)
 	indentation = regexp.MustCompile(`\n\s+`)
 	aroundSigns = regexp.MustCompile(`\s*([{};,])\s*`)
 )
 
-// shorten leaves comments and indentation out of style and script, and most of the other spaces out of style.
+// shorten strips comments and indentation from a style sheet or script. It also strips most other whitespace from a style sheet.
 func shorten(name string, text []byte) []byte {
 	text = indentation.ReplaceAll(comments.ReplaceAll(text, nil), []byte("\n"))
 	if path.Ext(name) == ".css" {
@@ -132,7 +134,7 @@ func shorten(name string, text []byte) []byte {
 	return text
 }
 
-// write sends an answer, compressed if the browser takes that and it is worth it.
+// write sends a response. It compresses the body if the browser accepts gzip and the body is large enough.
 func write(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte) {
 	send(w, r, status, contentType, body, func() []byte { return compress(body, gzip.BestSpeed) })
 }
@@ -147,13 +149,13 @@ func send(w http.ResponseWriter, r *http.Request, status int, contentType string
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // the browser may have gone
+	_, _ = w.Write(body) // the browser may have disconnected
 }
 
 func compress(text []byte, level int) []byte {
 	var b bytes.Buffer
-	z, _ := gzip.NewWriterLevel(&b, level) // it is one
-	_, _ = z.Write(text)                   // a buffer takes everything
+	z, _ := gzip.NewWriterLevel(&b, level) // the level is valid
+	_, _ = z.Write(text)                   // writing to a buffer cannot fail
 	_ = z.Close()
 	return b.Bytes()
 }

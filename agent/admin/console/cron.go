@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// cron says in words when a cron expression is due, if it is one of the usual kinds; else it is the expression.
+// cron describes a common cron expression in words. It returns other expressions unchanged.
 func (v *visit) cron(expression string) string {
 	f := strings.Fields(expression)
 	if len(f) != 5 || f[3] != "*" {

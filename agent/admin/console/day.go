@@ -12,48 +12,50 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// day is a chart of one day: lanes under each other on one axis, to show what happened together.
+// day is a chart of the last 24 hours. Its lanes are stacked on one time axis so that simultaneous events line up.
 type day struct {
 	Title string
-	Said  string // what it is, for who does not see it
+	Said  string // description for screen readers
 	Steps int
 	Step  int // minutes
-	From  int // minutes after midnight at which it begins
-	Share int // percent of the width that the steps take; the rest is the future
+	From  int // start of the chart, in minutes after midnight
+	Share int // percentage of the width that shows the past; the rest shows the future
 	Lanes []lane
 	Axis  template.HTML
-	Table string // address of the same figures as a table
+	Table string // URL of the same statistics as a table
 
 	scale scale
-	due   []api.Task // whose next runs are drawn
+	due   []api.Task // tasks whose upcoming runs are drawn
 }
 
-// lane is one series of figures.
+// lane is one time series in a chart.
 type lane struct {
 	Name, Now, Unit string
-	Note            string // what else there is to say
-	Values          string // of each step, separated by spaces: the script shows them under its cursor
+	Note            string // optional caption
+	Values          string // space-separated value of each step, which the script shows at the cursor
 	Picture         template.HTML
 }
 
-// dayStep makes 144 values of a day.
+// dayStep is the resolution of a chart, which gives 144 values per day.
 const dayStep = 10 * time.Minute
 
-// askFigures asks for the day of the cluster or of a node. Where nothing is known but its last hour, it is that hour, minute
-// by minute: a day would be empty. It has no steps where the API has no figures.
+// askFigures fetches 24 hours of statistics for a node, or for the cluster if node is empty. If only the last hour has data, it
+// returns that hour at one-minute resolution, so that the chart is not almost empty. The result is empty if the API has no
+// statistics.
 func (v *visit) askFigures(node string) (api.Figures, error) {
 	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Step: api.Duration(dayStep)})
 	before := f.Sessions[:max(0, len(f.Sessions)-int(time.Hour/dayStep))]
 	if err == nil && len(before) > 0 && slices.Max(before) == api.Unknown {
 		f, err = v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Since: "1h"})
 	}
-	if hasStatus(err, http.StatusNotFound) { // the node keeps none
+	if hasStatus(err, http.StatusNotFound) { // the node does not record statistics
 		return api.Figures{}, nil
 	}
 	return f, err
 }
 
-// askDay draws the figures of the cluster or of a node, and the next runs of the tasks in due; nil where the API has none.
+// askDay builds the chart for the cluster or a node, including the upcoming runs of the tasks in due. It returns nil if there are
+// no statistics.
 func (v *visit) askDay(node string, due []api.Task) (*day, error) {
 	f, err := v.askFigures(node)
 	if err != nil || len(f.Sessions) < 2 {
@@ -82,7 +84,7 @@ func (v *visit) newDay(f api.Figures, table string, due []api.Task) *day {
 
 func (v *visit) addFigures(d *day, f api.Figures) {
 	add := func(name, unit string, height int, values []int, shapes func([]int, int) string) {
-		if slices.Max(values) <= 0 && unit != "" { // nothing was there to count
+		if slices.Max(values) <= 0 && unit != "" { // omit lanes without data
 			return
 		}
 		text, now := steps(values)
@@ -102,7 +104,7 @@ func (v *visit) addFigures(d *day, f api.Figures) {
 	add(v.T("Memory"), " %", 50, per(f.Memory, 10), curve)
 }
 
-// steps writes values for the script, and the last one.
+// steps formats values as a space-separated list for the script, and also returns the last value.
 func steps(values []int) (all, last string) {
 	text := make([]string, len(values))
 	for i, n := range values {
@@ -116,7 +118,7 @@ func steps(values []int) (all, last string) {
 	return strings.Join(text, " "), last
 }
 
-// per divides what is known.
+// per returns the values divided by n. Unknown values stay unknown.
 func per(values []int, n int) []int {
 	out := slices.Clone(values)
 	for i := range out {
@@ -127,7 +129,7 @@ func per(values []int, n int) []int {
 	return out
 }
 
-// figures has the same as a table, an hour a row.
+// figures builds the page that shows the chart's statistics as a table with one row per hour.
 func figures(v *visit) (*sheet, error) {
 	node := v.Query("node")
 	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Step: api.Duration(time.Hour)})
@@ -157,7 +159,7 @@ func figures(v *visit) (*sheet, error) {
 	return v.tables(s, v.absences(f.Absences), t), nil
 }
 
-// absences is a table of them, the latest first.
+// absences returns a table of node outages, newest first.
 func (v *visit) absences(all []api.Absence) table {
 	t := table{Title: v.T("Outages"), Note: v.T("as seen from %s", v.Cluster.Node.Name), Of: v.T("Node"), Head: []string{v.T("From"), v.T("Until"), v.T("State")}}
 	for _, a := range slices.Backward(all) {

@@ -9,17 +9,17 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// The runs of a day stand in rows, so that those that went on together stand under each other.
+// The chart arranges task runs in rows so that concurrent runs do not cover each other.
 const (
 	runRows   = 5
 	rowHeight = 12
 
-	leastRunsHeight = 56 // as other lanes
+	leastRunsHeight = 56 // the height of the other lanes
 )
 
-// askDayOfRuns asks for the runs of the last day alone; nil where nothing is known.
+// askDayOfRuns builds a chart that shows only the task runs of the last 24 hours. It returns nil if there is no data.
 func (v *visit) askDayOfRuns() (*day, error) {
-	if v.Partial() { // figures are the whole cluster's
+	if v.Partial() { // a scoped token cannot read cluster-wide statistics
 		return nil, nil
 	}
 	f, err := v.askFigures("")
@@ -33,7 +33,7 @@ func (v *visit) askDayOfRuns() (*day, error) {
 	return d, nil
 }
 
-// addRuns adds the runs of tasks to a day, if there were any.
+// addRuns adds a lane of task runs to the chart, if there are past or upcoming runs.
 func (v *visit) addRuns(d *day, f api.Figures, node string) error {
 	all, err := v.api.DayRuns(v.ctx(), node)
 	if err != nil || len(all.Runs)+len(d.due) == 0 {
@@ -49,11 +49,11 @@ func (v *visit) addRuns(d *day, f api.Figures, node string) error {
 	return nil
 }
 
-// drawRuns draws a bar for each run, as long as it took, and an outline for those that are due. Those that failed lead to what
-// happened, and the last one has its name beside it.
+// drawRuns draws a bar spanning each run and an outline for each upcoming run. Failed runs link to their details, and the latest
+// failure is labeled with the task's name.
 func (v *visit) drawRuns(said string, all []api.DayRun, d *day) template.HTML {
 	s := d.scale
-	var free [runRows]int // from where on each row is free
+	var free [runRows]int // the position from which each row is free
 	var bars strings.Builder
 	used, label := 0, ""
 	for _, r := range all {
@@ -62,7 +62,7 @@ func (v *visit) drawRuns(said string, all []api.DayRun, d *day) template.HTML {
 			to = min(s.place(r.Ended), s.now)
 		}
 		if to == 0 {
-			continue // it ended before the first step
+			continue // the run ended before the chart starts
 		}
 		from = min(from, s.now-3)
 		to = max(to, from+3)
@@ -92,7 +92,7 @@ func (v *visit) drawRuns(said string, all []api.DayRun, d *day) template.HTML {
 	return s.draw("group", said, max(used*rowHeight+9, leastRunsHeight), bars.String()+label)
 }
 
-// rowFrom is the first row that is free from a place on, or else the one that is soonest.
+// rowFrom returns the first row that is free at position from, or else the row that becomes free soonest.
 func rowFrom(free [runRows]int, from int) int {
 	best := 0
 	for row, at := range free {
@@ -106,7 +106,7 @@ func rowFrom(free [runRows]int, from int) int {
 	return best
 }
 
-// failureLabel stands on the side of a bar where there is more room.
+// failureLabel draws text next to a bar, on the side that has more space.
 func failureLabel(text string, from, to, y int) string {
 	x, anchor := to+5, "start"
 	if from > 600 {
@@ -115,7 +115,7 @@ func failureLabel(text string, from, to, y int) string {
 	return fmt.Sprintf(`<text class="note bad over wide" x="%s%%" y="%d" text-anchor="%s">%s</text>`, tenths(x), y+rowHeight-4, anchor, template.HTMLEscapeString(text))
 }
 
-// runSaid is a run in words.
+// runSaid describes a run for its tooltip.
 func (v *visit) runSaid(r api.DayRun) string {
 	if r.Ended.IsZero() {
 		return v.T("%s, running since %s", r.Task, v.When(r.Began))
@@ -123,5 +123,5 @@ func (v *visit) runSaid(r api.DayRun) string {
 	return v.T("%s %s, %s to %s", r.Task, v.word(r.State), v.When(r.Began), v.When(r.Ended))
 }
 
-// runAt is the address of one run.
+// runAt returns the URL of a run.
 func runAt(task, id string) string { return at("tasks", task) + "?run=" + url.QueryEscape(id) }

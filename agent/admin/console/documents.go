@@ -5,7 +5,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// documentsPage says who holds which document, and what reloads it.
+// documentsPage lists the documents, the engines that have them loaded, and their reload tasks.
 type documentsPage struct {
 	*visit
 	Finder    *finder
@@ -27,15 +27,15 @@ func documents(v *visit) (*sheet, error) {
 	}, nil
 }
 
-// documentPage is one document: where it is, how fresh it is, and who has it open.
+// documentPage shows one document's engines, reloads and open sessions.
 type documentPage struct {
 	*visit
 	Document api.Document
-	Tasks    []api.Task      // the first of them
-	Engines  []peer.EngineID // likewise
+	Tasks    []api.Task      // at most documentTasks
+	Engines  []peer.EngineID // at most rowsAtOnce
 }
 
-// documentTasks is how many of its tasks a document's page shows: each is asked for.
+// documentTasks limits the tasks shown on a document's page, because each one requires an API call.
 const documentTasks = 12
 
 func document(v *visit) (*sheet, error) {
@@ -46,7 +46,7 @@ func document(v *visit) (*sheet, error) {
 	v.know(d.Nodes...)
 	p := &documentPage{visit: v, Document: d, Engines: d.Engines[:min(len(d.Engines), rowsAtOnce)]}
 	for _, name := range d.Tasks[:min(len(d.Tasks), documentTasks)] {
-		if t, err := v.api.Task(v.ctx(), name); err == nil { // else it has just been removed
+		if t, err := v.api.Task(v.ctx(), name); err == nil { // an error means that the task was just deleted
 			p.Tasks = append(p.Tasks, t)
 		}
 	}
@@ -63,7 +63,8 @@ func document(v *visit) (*sheet, error) {
 	return &sheet{Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Acts: v.reloadActs(d.Tasks, "main"), Parts: []string{"document-page"}, Data: p}, nil
 }
 
-// reloadActs run the tasks that reload a document; with several, somebody has to choose on the document's page.
+// reloadActs returns a Reload button if exactly one task reloads the document. If several do, the user picks one on the document's
+// page.
 func (v *visit) reloadActs(tasks []string, colour string) []act {
 	if len(tasks) != 1 {
 		return nil
@@ -71,5 +72,5 @@ func (v *visit) reloadActs(tasks []string, colour string) []act {
 	return v.acts(act{Name: v.T("Reload"), Href: at("tasks", tasks[0], "run"), Needs: "runner", Colour: colour})
 }
 
-// Reload is for rows.
+// Reload returns the Reload button for a table row.
 func (v *visit) Reload(tasks []string) []act { return v.reloadActs(tasks, "quiet") }

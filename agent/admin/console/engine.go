@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// EngineMark is how an engine is: what is wrong goes before what is wanted.
+// EngineMark returns an engine's status badge. Health problems take precedence over the administrative state.
 func (v *visit) EngineMark(e api.Engine) mark {
 	switch {
 	case e.Health == "":
@@ -49,7 +49,7 @@ func (v *visit) UsageText(u api.Usage) string {
 	return v.Percent(u.Permille) + " (" + signal + ")"
 }
 
-// EngineActs are what can be done with one engine of a node.
+// EngineActs returns the buttons for one of the node's engines.
 func (p *nodePage) EngineActs(e api.Engine) []act {
 	to := func(what string) string { return at("nodes", p.Node.Name, "engines", e.Name, what) }
 	state := act{Name: p.T("Drain"), Href: to("drain"), Needs: "operator"}
@@ -59,12 +59,12 @@ func (p *nodePage) EngineActs(e api.Engine) []act {
 	return p.acts(state, act{Name: p.T("Weight"), Href: to("weigh"), Needs: "operator"})
 }
 
-// engineAsked is the engine that an address names.
+// engineAsked fetches the engine identified by the URL path.
 func (v *visit) engineAsked() (api.Engine, error) {
 	return v.api.Engine(v.ctx(), peer.MakeEngineID(peer.ID(v.r.PathValue("node")), v.r.PathValue("engine")))
 }
 
-// engineCommand does with one engine what the command does with its node.
+// engineCommand returns a "usher node" command line that is limited to one engine.
 func engineCommand(do string, e api.Engine, more ...string) string {
 	return command(append([]string{"usher", "node", do, e.Node.Name, "--engine", e.Name}, more...)...)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// findAll looks for a text in everything that has a name.
+// findAll builds the global search page, which covers nodes, tasks, documents, settings and sessions.
 func findAll(v *visit) (*sheet, error) {
 	text := v.Query("search")
 	s := &sheet{Title: v.T("Search")}
@@ -52,7 +52,7 @@ func findAll(v *visit) (*sheet, error) {
 	return v.tables(s, out...), err
 }
 
-// look searches one list.
+// searchList searches one list and returns the first few matches as a table.
 func look[T any](v *visit, text string, list func(context.Context, ...api.Option) (api.List[T], error), t table, make func(T) row) (table, error) {
 	const few = 8
 	l, err := list(v.ctx(), api.Search(text), api.Page(few, ""))

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// libraryPage is a folder of a library, or the files below it that somebody searches.
+// libraryPage lists one folder of a library, or the search results in that folder and its subfolders.
 func libraryPage(v *visit) (*sheet, error) {
 	l, err := v.api.Library(v.ctx(), v.r.PathValue("library"), api.FewCarriers(1))
 	if err != nil {
@@ -55,7 +55,7 @@ func folderAddress(library, folder string) string {
 	return at("libraries", library) + "?" + url.Values{"folder": {folder}}.Encode()
 }
 
-// cutLast cuts a path before its last name.
+// cutLast splits a path into its parent and its last element.
 func cutLast(path string) (above, name string, nested bool) {
 	if i := strings.LastIndexByte(path, '/'); i >= 0 {
 		return path[:i], path[i+1:], true
@@ -78,12 +78,12 @@ func (v *visit) entry(l api.Library, folder string, e api.Entry) row {
 	return r
 }
 
-// holds reports whether the node that answers has a copy of a library, and so files to download.
+// holds reports whether the node that serves the console has a replica of the library, which downloads require.
 func (v *visit) holds(l api.Library) bool {
 	return slices.ContainsFunc(l.Carriers, func(c api.Carrier) bool { return c.Node.ID == v.Me.Node.ID && c.Folder != "" })
 }
 
-// download is the address of a file's bytes; revision 0 is the present version.
+// download returns the URL of a file's content. Revision 0 means the current version.
 func download(library, path string, revision uint64) string {
 	names := strings.Split(path, "/")
 	for i, name := range names {
@@ -96,7 +96,7 @@ func download(library, path string, revision uint64) string {
 	return address
 }
 
-// filePage has the versions of a file.
+// filePage lists the versions of a file.
 func filePage(v *visit) (*sheet, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
 	l, err := v.api.Library(v.ctx(), library, api.FewCarriers(1))

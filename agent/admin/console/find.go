@@ -13,36 +13,36 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// finder is what stands around a list: what to search, states with their counts, and how many rows there are. The page's
-// address says what was asked for: ?search=, ?sort=, ?state= and ?rows=.
+// finder holds the controls of a list: search field, filters with their counts, sorting and pagination. The query parameters
+// search, sort, state and rows hold the user's selection.
 type finder struct {
-	Hint        string // in the search field
+	Hint        string // placeholder of the search field
 	States      []chip
 	Shown, Rows int
-	More        string         // address with more rows; "": all are there
-	Able        bool           // the list can be searched: not where nodes of an older version have a part in it
-	counts      map[string]int // by state
+	More        string         // URL that shows more rows; empty if there is none
+	Able        bool           // whether the list is searchable; false if nodes of an older version contribute to it
+	counts      map[string]int // number of rows in each state
 	sort        string
 	v           *visit
 }
 
-// chip is a state by which a list can be narrowed.
+// chip is a link that filters a list by state.
 type chip struct {
 	Name, Href string
 	Count      int
 	Here, Bad  bool
 }
 
-// rowsAtOnce is how many rows a list has, and gets more.
+// rowsAtOnce is the initial number of rows in a list, and the number that "Show more" adds.
 const rowsAtOnce = 50
 
-// find asks for the rows of a list that the page's address names.
+// find fetches the rows of a list, applying the search, sort order and filter in the page's URL.
 func find[T any](v *visit, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option) ([]T, *finder, error) {
 	rows := v.rowsWanted()
 	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: v}
 	also = slices.Clip(append(slices.Clone(also), api.Page(rows, ""), api.Search(v.Query("search"))))
 	l, err := list(v.ctx(), append(also, api.Sort(f.sort), api.InState(v.Query("state")))...)
-	if hasStatus(err, http.StatusBadRequest) && v.Query("sort")+v.Query("state") != "" { // a bookmark may name a node that is gone
+	if hasStatus(err, http.StatusBadRequest) && v.Query("sort")+v.Query("state") != "" { // a bookmark may refer to a removed node
 		f.sort = sort
 		l, err = list(v.ctx(), append(also, api.Sort(sort))...)
 	}
@@ -60,7 +60,7 @@ func find[T any](v *visit, list func(context.Context, ...api.Option) (api.List[T
 	return l.Items, f, nil
 }
 
-// rowsWanted is how many the page's address asks for.
+// rowsWanted returns the number of rows requested in the page's URL.
 func (v *visit) rowsWanted() int {
 	rows, err := strconv.Atoi(v.Query("rows"))
 	if err != nil || rows < 1 || rows > api.MaxPage {
@@ -69,7 +69,7 @@ func (v *visit) rowsWanted() int {
 	return rows
 }
 
-// moreRows is the address with more; "" when a page has no room for them.
+// moreRows returns the URL that shows more rows, or "" if the page already shows the maximum.
 func (v *visit) moreRows() string {
 	if rows := v.rowsWanted(); rows < api.MaxPage {
 		return v.With("rows", strconv.Itoa(min(rows+rowsAtOnce, api.MaxPage)))
@@ -77,7 +77,7 @@ func (v *visit) moreRows() string {
 	return ""
 }
 
-// narrow is find for a list that the API gives whole. A short one stays as it is.
+// narrow adds search and pagination to a table whose rows the API returns all at once. It leaves a short table unchanged.
 func (v *visit) narrow(t table) table {
 	if len(t.Rows) <= rowsAtOnce {
 		return t
@@ -92,7 +92,7 @@ func (v *visit) narrow(t table) table {
 	return t
 }
 
-// first says how many of so many rows are shown.
+// first returns the pagination for a list with the given total number of rows.
 func (v *visit) first(rows int) *finder {
 	f := &finder{Shown: min(rows, v.rowsWanted()), Rows: rows, v: v}
 	if f.Shown < rows {
@@ -101,7 +101,7 @@ func (v *visit) first(rows int) *finder {
 	return f
 }
 
-// hasStatus reports whether the API has refused so.
+// hasStatus reports whether err is an API error with the given HTTP status.
 func hasStatus(err error, status int) bool {
 	var p *api.Problem
 	return errors.As(err, &p) && p.Status == status
@@ -111,7 +111,7 @@ func (f *finder) chip(state, name string, count int) chip {
 	return chip{Name: name, Href: f.v.With("state", state), Count: count, Here: f.v.Query("state") == state}
 }
 
-// state adds a state to choose; a bad one is marked if anything is in it.
+// state adds a filter for a state. If bad is true, the filter is highlighted whenever it matches any rows.
 func (f *finder) state(state, name string, bad bool) {
 	if f.Able {
 		c := f.chip(state, name, f.counts[state])
@@ -120,10 +120,10 @@ func (f *finder) state(state, name string, bad bool) {
 	}
 }
 
-// names are the states of a list whose states are names.
+// names returns the sorted filter values of a list that is filtered by name, such as sessions by node.
 func (f *finder) names() []string { return slices.Sorted(maps.Keys(f.counts)) }
 
-// fullest are the n names with the most rows, and the chosen one, in the order of names.
+// fullest returns the n filter values with the most rows, plus the selected one, in alphabetical order.
 func (f *finder) fullest(n int) []string {
 	all := f.names()
 	slices.SortStableFunc(all, func(a, b string) int { return cmp.Compare(f.counts[b], f.counts[a]) })
@@ -135,14 +135,14 @@ func (f *finder) fullest(n int) []string {
 	return out
 }
 
-// column is the head of a table's column.
+// column is the heading of a table column.
 type column struct {
 	Name, Href string
-	Order      string // ascending or descending; "": it is not sorted by this one
+	Order      string // "ascending" or "descending"; empty if the list is not sorted by this column
 	Num        bool
 }
 
-// Column sorts by a column of the API.
+// Column returns a heading that sorts the list by the API's sort key when it is clicked.
 func (f *finder) Column(key, name string) column {
 	c := column{Name: name}
 	if f.Able {
@@ -157,7 +157,7 @@ func (f *finder) Column(key, name string) column {
 	return c
 }
 
-// NumberColumn is a column of numbers: the highest come first.
+// NumberColumn is like Column for numbers. The first click sorts the highest first.
 func (f *finder) NumberColumn(key, name string) column {
 	c := f.Column(key, name)
 	c.Num = true
@@ -167,17 +167,17 @@ func (f *finder) NumberColumn(key, name string) column {
 	return c
 }
 
-// TimeColumn is a column of times: the latest come first.
+// TimeColumn is like Column for times. The first click sorts the newest first.
 func (f *finder) TimeColumn(key, name string) column {
 	c := f.NumberColumn(key, name)
 	c.Num = false
 	return c
 }
 
-// Text is what was searched.
+// Text returns the current search text.
 func (f *finder) Text() string { return f.v.Query("search") }
 
-// Kept is what a new search keeps of the address.
+// Kept returns the query parameters that a new search preserves.
 func (f *finder) Kept() map[string]string {
 	out := map[string]string{}
 	for _, name := range []string{"sort", "state", "folder", "deleted"} {

@@ -6,11 +6,11 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// gathered says how whole and how old a list is of which each node has a part. The zero value says nothing.
+// gathered describes the completeness and age of a list that is collected from all nodes. The zero value displays nothing.
 type gathered struct {
-	Asking  bool   // not all nodes have had their time, so that a list without rows means nothing
-	Missing string // names those that did not answer in it
-	Said    string // that they are being asked, or when they were, unless that was just now
+	Asking  bool   // collection is still in progress, so an empty list is inconclusive
+	Missing string // message that lists the nodes that did not respond in time
+	Said    string // message that collection is in progress, or when it happened; empty for fresh data
 }
 
 func gatheredOf[T any](v *visit, l api.List[T]) gathered {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// grants says who may open what.
+// grants returns the table of grants for the Users page.
 func (v *visit) grants() ([]table, error) {
 	all, f, err := find(v, v.api.Grants, "name", v.T("Group, user or document"))
 	if err != nil {
@@ -22,7 +22,7 @@ func (v *visit) grants() ([]table, error) {
 		f.state(name, name, false)
 	}
 	if len(f.States) < 3 {
-		f.States = nil // there is one application
+		f.States = nil // a single application needs no filter
 	}
 	t := table{
 		Title: v.T("Grants"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("Users and groups"), v.T("Application")}, Finder: f,
@@ -47,7 +47,7 @@ func (v *visit) grantActs(g api.Grant, colour string) []act {
 	)
 }
 
-// grantPage is one grant, with what it does not do although one may think so.
+// grantPage shows one grant, with warnings about ways in which it may not work as expected.
 type grantPage struct {
 	*visit
 	Notes []string
@@ -97,7 +97,7 @@ func askGrant(v *visit) (*question, error) {
 	return q, nil
 }
 
-// applicationOptions are all applications to choose from, the default one first.
+// applicationOptions returns all applications as options for a select field, starting with the default application.
 func (v *visit) applicationOptions() ([]option, error) {
 	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
 	out := []option{{fsm.DefaultApplication, fsm.DefaultApplication}}
@@ -145,7 +145,7 @@ func putGrant(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("people", "grants", name)), err
 }
 
-// firstGrant asks before an application is closed, and says to what.
+// firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.
 func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) {
 	documents, err := api.All(v.ctx(), v.api.Documents)
 	if err != nil {
@@ -174,7 +174,7 @@ func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) 
 	return v.questionSheet(q), nil
 }
 
-// closes says what nobody can open any more.
+// closes returns the sentence that lists the documents that will become inaccessible.
 func (v *visit) closes(documents []string) string {
 	const most = 10
 	switch more := len(documents) - most; {
@@ -222,7 +222,7 @@ func removeGrant(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
 }
 
-// mayPage tries out what somebody may open.
+// mayPage is the "Check access" page, which tests whether a user may open a document or path.
 type mayPage struct {
 	*visit
 	Applications []option
@@ -268,7 +268,7 @@ func may(v *visit) (*sheet, error) {
 	return s, nil
 }
 
-// hostOf is a host that leads to an application; "" for the default one.
+// hostOf returns a host name that is routed to the application, or "" for the default application.
 func (v *visit) hostOf(application string) (string, error) {
 	if application == "" || application == fsm.DefaultApplication {
 		return "", nil
@@ -283,14 +283,14 @@ func (v *visit) hostOf(application string) (string, error) {
 // widenField is the check box with which the user agrees that a change widens access.
 const widenField = "widen"
 
-// askToWiden adds that check box to a form whose change was refused because it widens access.
+// askToWiden adds the widenField check box to a form whose change was rejected because it widens access.
 func (v *visit) askToWiden(q *question, form url.Values) {
 	if q.Problem.Code != api.CodeWidensAccess {
 		return
 	}
 	q.Danger, q.Problem.Next = true, ""
 	for i, f := range q.Fields {
-		if f.Kind == "file" { // a browser would make the user choose it again
+		if f.Kind == "file" { // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}

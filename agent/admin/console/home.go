@@ -9,33 +9,33 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// homePage answers whether users are served, and what needs somebody.
+// homePage is the dashboard. It shows whether the cluster is serving users and what needs attention.
 type homePage struct {
 	*visit
 	Todo  []alarm
-	Day   *day // nil: the API has no figures
+	Day   *day // nil if there are no statistics
 	Nodes []api.Node
-	All   bool // these are all nodes
+	All   bool // whether Nodes contains every node
 
 	Running []api.Occurrence
-	Next    []api.Task // that are due soonest
+	Next    []api.Task // the tasks that are due next
 
 	Changes []api.Audit
-	License *api.License // nil: no seats are needed
+	License *api.License // nil if users need no seats
 }
 
-// Limits of what home shows.
+// Limits on the number of items on the home page.
 const (
 	homeAlarms  = 5
-	homeNodes   = 12 // with more nodes, only those that are away and the busiest three
+	homeNodes   = 12 // larger clusters show only unreachable nodes and the three busiest
 	homeTasks   = 5
-	homeTimes   = 6 // of each of them, in the day
+	homeTimes   = 6 // upcoming runs per task in the chart
 	homeChanges = 5
 )
 
 func home(v *visit) (*sheet, error) {
 	switch {
-	case v.Query("login") != "": // usher login leads here
+	case v.Query("login") != "": // the URL that usher login prints
 		return goTo(at("terminal") + "?" + v.r.URL.RawQuery), nil
 	case v.Partial():
 		return goTo(at("tasks")), nil
@@ -58,7 +58,7 @@ func home(v *visit) (*sheet, error) {
 	return &sheet{Title: v.served(), Lead: v.agreed(), Parts: []string{"home-todo", "day", "home"}, Data: p}, nil
 }
 
-// served is the first line: whether users are served, and whether somebody is needed.
+// served returns the page's headline: whether users are being served, and the number of problems.
 func (v *visit) served() string {
 	needs := v.T("No problems.")
 	if n := len(v.Alarms); n > 0 {
@@ -73,7 +73,7 @@ func (v *visit) served() string {
 	return v.T("The cluster is serving users.") + " " + needs
 }
 
-// needs says how many things need somebody; few of them as one would say it.
+// needs returns the text for n problems. Small numbers are spelled out.
 func (v *visit) needs(n int) string {
 	words := []string{"", v.T("One problem needs attention"), v.T("Two problems need attention"), v.T("Three problems need attention"), v.T("Four problems need attention"), v.T("Five problems need attention")}
 	if n < len(words) {
@@ -82,7 +82,7 @@ func (v *visit) needs(n int) string {
 	return v.T("%s problems need attention", v.Number(n))
 }
 
-// agreed says how servers and engines are, and who schedules.
+// agreed summarizes the health of the voters and engines, and names the central node.
 func (v *visit) agreed() string {
 	s, c := v.Cluster.Servers, v.Cluster.Counts
 	var out []string
@@ -123,7 +123,7 @@ func (p *homePage) askNodes() error {
 	return err
 }
 
-// Spread draws how busy many nodes are; nothing where they are few.
+// Spread draws a histogram of the nodes by CPU usage. It is empty for a small cluster.
 func (p *homePage) Spread() template.HTML {
 	all := p.Cluster.NodesByCPU
 	if len(all) == 0 {
@@ -164,10 +164,10 @@ func (p *homePage) askLicense() error {
 	return err
 }
 
-// quorumPage says what goes on and what waits while too few servers reach each other.
+// quorumPage replaces the home page while the cluster has no quorum. It shows what still works and what is suspended.
 type quorumPage struct {
 	*visit
-	Servers []api.Node // those that are away first
+	Servers []api.Node // the voters, unreachable ones first
 	Must    int
 }
 

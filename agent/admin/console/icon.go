@@ -2,7 +2,7 @@ package console
 
 import "html/template"
 
-// icons are drawn in a square of 16, by lines of the text's colour.
+// icons are 16x16 line drawings in the current text color.
 var icons = map[string]template.HTML{
 	"bad":   `<path d="M5.3 1.8h5.4l3.5 3.5v5.4l-3.5 3.5H5.3l-3.5-3.5V5.3Z"/><path d="m6 6 4 4M10 6l-4 4"/>`,
 	"warn":  `<path d="M8 2.2 14.4 13.4H1.6Z"/><path d="M8 6.6v3M8 11.5v.1"/>`,
@@ -19,7 +19,7 @@ func icon(name string) template.HTML {
 	return `<svg class="i" viewBox="0 0 16 16" aria-hidden="true">` + icons[name] + `</svg>`
 }
 
-// mark is a state: a shape, a word, and a colour only where somebody has to look.
+// badge shows a status as an icon and a word. Color is reserved for statuses that deserve attention.
 type mark struct {
 	Colour string // bad, warn, on or ""
 	Icon   string

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// libraries says whether every copy is there.
+// libraries builds the page that shows whether each library's replicas are in sync.
 func libraries(v *visit) (*sheet, error) {
 	all, err := v.api.Libraries(v.ctx(), api.Page(api.MaxPage, ""), api.FewCarriers(v.rowsWanted()))
 	if err != nil {
@@ -65,7 +65,7 @@ func libraries(v *visit) (*sheet, error) {
 
 const gib = 1 << 30
 
-// wholeGiB rounds up, so that no limit looks like none.
+// wholeGiB converts bytes to GiB. It rounds up so that a small quota does not become 0, which means unlimited.
 func wholeGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
 
 func askLibrary(v *visit) (*question, error) {
@@ -112,7 +112,7 @@ func putLibrary(v *visit, form url.Values) (*sheet, error) {
 	}
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
-	} else { // a quota that the form cannot show exactly stays, unless somebody has typed another one
+	} else { // the form rounds the quota, so keep the exact value unless the user changed it
 		was, err := v.api.Library(v.ctx(), name, api.FewCarriers(1))
 		if err != nil {
 			return nil, err

@@ -12,14 +12,14 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// licensePage says when the license ends, and which seats are free.
+// licensePage shows the license's validity and the use of its seats.
 type licensePage struct {
 	*visit
 	License api.License
 	Seats   []api.Seat
-	More    string // address of the seats that follow
+	More    string // URL of the next page of seats
 	History []api.LicenseEntry
-	Pace    []string // how fast seats are taken
+	Pace    []string // sentences about the rate at which seats are being assigned
 }
 
 func license(v *visit) (*sheet, error) {
@@ -54,10 +54,10 @@ func license(v *visit) (*sheet, error) {
 	}, nil
 }
 
-// paceDays is how far back the pace looks at which seats are taken.
+// paceDays is the number of past days on which the seat forecast is based.
 const paceDays = 30
 
-// askPace says whether named seats will soon be too few.
+// askPace forecasts when the named seats will run out, and stores the text in p.Pace.
 func (p *licensePage) askPace() error {
 	i := slices.IndexFunc(p.License.Seats, func(s api.SeatUse) bool { return s.Kind == "named" && s.Owned > 0 })
 	if i < 0 {
@@ -77,7 +77,7 @@ func (p *licensePage) askPace() error {
 	return err
 }
 
-// standing says what the license means for users.
+// standing describes the license's status and its effect on users.
 func (v *visit) standing(l api.License) string {
 	switch l.Standing {
 	case "none":
@@ -98,7 +98,7 @@ func (v *visit) standing(l api.License) string {
 	return v.T("The license is valid until %s.", v.Day(l.Until))
 }
 
-// SeatKind names a kind of seats.
+// SeatKind returns the display name of a seat type.
 func (v *visit) SeatKind(kind string) string {
 	switch kind {
 	case "named":
@@ -113,7 +113,7 @@ func (v *visit) SeatKind(kind string) string {
 	return kind
 }
 
-// SeatMeter is how full the seats of a kind are.
+// SeatMeter draws the usage bar for a seat type.
 func (v *visit) SeatMeter(s api.SeatUse) template.HTML {
 	if s.Owned == 0 {
 		return ""
@@ -121,7 +121,7 @@ func (v *visit) SeatMeter(s api.SeatUse) template.HTML {
 	return meter((s.Taken-s.Returning)*1000/s.Owned, s.Returning*1000/s.Owned, 950)
 }
 
-// ByGroup is the group that has brought a seat, "" for none.
+// ByGroup returns the group through which a seat was assigned, or "" if there is none.
 func (p *licensePage) ByGroup(s api.Seat) string {
 	group, ok := strings.CutPrefix(s.By, "group:")
 	if !ok {
@@ -130,7 +130,7 @@ func (p *licensePage) ByGroup(s api.Seat) string {
 	return group
 }
 
-// LastCame is when a seat's user was there last; "" where that is not known.
+// LastCame returns when the seat was last used, or "" if that is unknown.
 func (p *licensePage) LastCame(s api.Seat) string {
 	switch {
 	case s.Sessions > 0:
@@ -143,12 +143,12 @@ func (p *licensePage) LastCame(s api.Seat) string {
 	return ""
 }
 
-// House draws the seats of a kind.
+// House draws the seat map for a seat type.
 func (p *licensePage) House(s api.SeatUse) template.HTML {
 	return house(p.T("%d seats: %d used, %d pending release, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
 }
 
-// house draws rows of seats as in a theatre. From 2,500 seats on one drawn seat stands for several.
+// house draws rows of seats, as in a theater. Above 2,500 seats, each drawn seat represents several.
 func house(said string, s api.SeatUse) template.HTML {
 	const inRow, most = 25, 2500
 	each := (s.Owned + most - 1) / most
@@ -178,10 +178,10 @@ func house(said string, s api.SeatUse) template.HTML {
 		fmt.Fprintf(&b, `<path class="%s" d="M%d %.1fh16v8a5 5 0 0 1-5 5h-6a5 5 0 0 1-5-5z"/>`, class, x, 8+float64(i/inRow*21)+math.Round(120*(1-bow*bow))/10)
 	}
 	b.WriteString("</svg>")
-	return template.HTML(b.String()) //nolint:gosec // of numbers, and one text that is escaped
+	return template.HTML(b.String()) //nolint:gosec // contains only numbers and escaped text
 }
 
-// ReleaseActs take a seat from its user.
+// ReleaseActs returns the Release button if the seat can be released.
 func (p *licensePage) ReleaseActs(s api.Seat) []act {
 	if s.User == "" || s.State == api.SeatReleased || s.State == api.SeatReturning || s.Kind != "named" && s.Kind != "document" {
 		return nil
@@ -200,7 +200,7 @@ func askApplyLicense(v *visit) (*question, error) {
 	}, nil
 }
 
-// applyLicense asks once more, with what would change.
+// applyLicense previews the changes on the first submission, and applies the license once the user confirms them.
 func applyLicense(v *visit, form url.Values) (*sheet, error) {
 	spec := api.LicenseSpec{Text: form.Get("text"), Serial: form.Get("serial"), Control: form.Get("control")}
 	if form.Get("sure") != "" {
@@ -255,7 +255,7 @@ func removeLicense(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("license")), err
 }
 
-// Grants sums up what a former license had.
+// Grants summarizes the entitlements of a license in the history.
 func (p *licensePage) Grants(e api.LicenseEntry) string {
 	if e.Removed {
 		return p.T("none (license removed)")

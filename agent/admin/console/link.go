@@ -6,7 +6,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// linkPage says as whom a link would sign the browser in. A button does it: whatever only looks at the link uses nothing up.
+// linkPage shows the identity that a sign-in link grants. The user must press a button to sign in, so that a program that merely
+// fetches the link does not use it up.
 type linkPage struct {
 	*visit
 	Who api.Whoami

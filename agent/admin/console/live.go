@@ -11,23 +11,24 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// Open pages follow the cluster without a protocol of their own. Their script asks for the page's address again, and names
-// the parts that it has with their versions. The answer waits until one of them is different. It names all parts in their
-// order, and has those that are different:
+// Pages update live by long polling. The script requests the page's own URL again and lists the parts that it has, with their
+// versions. The response is delayed until a part changes. It lists the names of all parts in order, and contains only the changed
+// ones:
 //
-//	GET /console/nodes?poll=0.7071          200 OK
-//	Usher-Parts: head=1a2b3c4d list=...     <body data-parts="state menu head list"><div data-part="list" data-version="..."> ...
+//	GET /console/nodes?poll=0.7071        200 OK
+//	Usher-Parts: head=1a2b3c4d list=...   <body data-parts="state menu head list"><div data-part="list" data-version="..."> ...
 //
-// Such requests do not count as use: who leaves a page open is signed out. What they cost stands in openpage.go.
+// Polls do not count as activity, so a user who leaves a page open is still signed out. The refresh intervals below limit their
+// cost.
 const partsHeader = "Usher-Parts"
 
 // pollParameter matches what the script appends to make the address of each request unique.
 var pollParameter = regexp.MustCompile(`(^|&)poll=[^&]*$`)
 
-// liveWait is less than connections may be silent.
+// liveWait is the maximum duration of a poll. It is shorter than the idle timeout of connections.
 const liveWait = 25 * time.Second
 
-// A page asks the API for what it shows.
+// A page fetches its data from the API and returns the model to render.
 type page func(*visit) (*sheet, error)
 
 func (c *console) servePage(p page) http.HandlerFunc {
@@ -44,7 +45,7 @@ func (c *console) servePage(p page) http.HandlerFunc {
 			return
 		}
 		followed := r.URL.Query()
-		followed.Del("done") // as the script does
+		followed.Del("done") // the script removes it before polling
 		c.open.noteLoad(v.audienceOf(followed))
 		s, err := p(v)
 		if err != nil {
@@ -56,8 +57,8 @@ func (c *console) servePage(p page) http.HandlerFunc {
 	}
 }
 
-// serveNews answers when a part of the page is not what the browser has. An error has no page: the script asks again, or for
-// the whole page if nobody is signed in any more.
+// serveNews handles a poll. It responds when a part of the page differs from the browser's version. Errors are returned as a bare
+// status: the script retries, or reloads the page if the user is no longer signed in.
 func (c *console) serveNews(w http.ResponseWriter, r *http.Request, p page, has []string) {
 	v := c.begin(w, r)
 	v.calls.cookies = nil
@@ -75,7 +76,7 @@ func (c *console) serveNews(w http.ResponseWriter, r *http.Request, p page, has 
 	v.write(w, http.StatusOK, "news", f)
 }
 
-// follow waits until a browser does not have all parts of a page, or until over ends, and returns those that it lacks.
+// follow waits until the page differs from the parts listed in has, or until the context ends. It returns the changed parts.
 func (v *visit) follow(over context.Context, p page, has []string) (*frame, error) {
 	if err := v.recognize(); err != nil {
 		return nil, err
@@ -84,7 +85,8 @@ func (v *visit) follow(over context.Context, p page, has []string) (*frame, erro
 	o := v.console.open.join(audience)
 	defer v.console.open.leave(o)
 	last, loaded := o.latest(), o.lastLoad()
-	old := last != nil && last.Cluster.Revision < v.Me.Revision // the browser may have seen what changed since, such as by its own doing
+	// The browser may already show a newer revision, for example after making a change itself.
+	old := last != nil && last.Cluster.Revision < v.Me.Revision
 	for ; ; old = false {
 		if last != nil && (!old && !last.began.Before(loaded) || over.Err() != nil) {
 			if f := last.without(has); len(f.Made) > 0 || over.Err() != nil {
@@ -93,7 +95,7 @@ func (v *visit) follow(over context.Context, p page, has []string) (*frame, erro
 		}
 		var err error
 		if last, err = o.next(over, v, p, last); err == nil {
-			err = v.recognize() // somebody else may have looked, and this browser be signed out
+			err = v.recognize() // another request may have rendered the page, so check that this user is still signed in
 		}
 		switch {
 		case err != nil:

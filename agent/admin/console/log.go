@@ -8,12 +8,12 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// logPage is the end of what a node logged. It does not follow the node: the audit has a row for each look.
+// logPage shows the end of a node's log. It does not update live, because each read creates an audit entry.
 type logPage struct {
 	*visit
 	Log  api.NodeLog
-	Cut  bool   // the node has more that are wanted
-	More string // address with more of them
+	Cut  bool   // whether the node has more matching lines
+	More string // URL that shows more lines
 }
 
 func nodeLog(v *visit) (*sheet, error) {
@@ -33,12 +33,12 @@ func nodeLog(v *visit) (*sheet, error) {
 	}, nil
 }
 
-// Levels of lines, with the name of each.
+// Levels returns the choices for the log level filter.
 func (p *logPage) Levels() []option {
 	return []option{{"", p.T("all levels")}, {"info", p.T("info and above")}, {"warn", p.T("warnings and errors")}, {"error", p.T("errors")}}
 }
 
-// LineMark marks lines at which somebody should look.
+// LineMark returns the badge for a log line's level. Warnings and errors are highlighted.
 func (p *logPage) LineMark(l api.LogLine) mark {
 	switch l.Level {
 	case "error", "fatal", "panic":
@@ -49,7 +49,7 @@ func (p *logPage) LineMark(l api.LogLine) mark {
 	return mark{"", "off", l.Level}
 }
 
-// Facts are the fields of a line.
+// Facts formats the fields of a log line as key=value pairs.
 func (p *logPage) Facts(l api.LogLine) string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(l.Fields)) {

@@ -6,15 +6,15 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// entry leads to a page from the menu.
+// entry is a menu item.
 type entry struct {
 	Name, Href string
 	Here       bool
-	Mark       string // why to look there
+	Mark       string // badge text, if the page needs attention
 	Bad        bool
 }
 
-// Menu has the pages that the caller may see, in groups.
+// Menu returns the menu items that the caller may see, in groups.
 func (v *visit) Menu() [][]entry {
 	type place struct{ name, page, needs string }
 	groups := [][]place{
@@ -22,7 +22,7 @@ func (v *visit) Menu() [][]entry {
 		{{v.T("License"), "license", ""}, {v.T("Users"), "people", ""}, {v.T("Applications"), "applications", ""}, {v.T("Portal"), "portal", ""}, {v.T("Libraries"), "libraries", ""}, {v.T("Rules"), "rules", ""}, {v.T("Settings"), "settings", ""}},
 		{{v.T("Alarms"), "alarms", ""}, {v.T("Audit log"), "audit", "operator"}, {v.T("Credentials"), "access", "admin"}, {v.T("Resilience"), "safety", ""}},
 	}
-	if v.Partial() { // the API has nothing else for them
+	if v.Partial() { // the API denies all other pages to a scoped token
 		groups = [][]place{groups[0][1:]}
 	}
 	marks := v.marks()
@@ -43,7 +43,7 @@ func (v *visit) Menu() [][]entry {
 	return out
 }
 
-// marks say at which pages somebody has to look.
+// marks returns the menu badges of the pages that need attention, keyed by page.
 func (v *visit) marks() map[string]mark {
 	var failed, away int
 	license := false

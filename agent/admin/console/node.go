@@ -9,13 +9,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// nodePage is one node: what it serves, and what it is.
+// nodePage shows one node's engines, sessions and properties.
 type nodePage struct {
 	*visit
 	Node     api.Node
-	Engines  []api.Engine // with what their own agent knows, if it answers
+	Engines  []api.Engine // includes details from the node's agent, if it responds
 	Sessions []api.Session
-	Day      *day // nil: nothing is known of it
+	Day      *day // nil if there are no statistics
 }
 
 func node(v *visit) (*sheet, error) {
@@ -38,9 +38,9 @@ func node(v *visit) (*sheet, error) {
 		p.Node.Load.Sessions = sessions.Totals.States[n.Name]
 	}
 	if !v.Partial() && n.Status == peer.StatusAlive {
-		p.Day, _ = v.askDay(n.Name, nil) // else it does not answer, which the page says
+		p.Day, _ = v.askDay(n.Name, nil) // fails if the node is unreachable, which the page already shows
 		if p.Day != nil {
-			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // as the first line has it; figures are a minute or two behind
+			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // match the summary; statistics lag by a minute or two
 		}
 	}
 	return &sheet{Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Acts: p.acts(p.all()...), Parts: []string{"day", "node"}, Data: p}, nil
@@ -131,7 +131,7 @@ func editNode(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("nodes", name)), err
 }
 
-// number reads a whole number that somebody typed.
+// number parses an integer form field.
 func number(v *visit, form url.Values, name string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSpace(form.Get(name)))
 	if err != nil {
@@ -140,7 +140,7 @@ func number(v *visit, form url.Values, name string) (int, error) {
 	return n, nil
 }
 
-// words are what stands between commas and at ends of lines.
+// words splits text at commas and newlines, and returns the trimmed, non-empty items.
 func words(text string) []string {
 	out := []string{}
 	for _, w := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == '\n' }) {
@@ -151,7 +151,7 @@ func words(text string) []string {
 	return out
 }
 
-// lines are those of a text, without empty ones.
+// lines returns the trimmed, non-empty lines of text.
 func lines(text string) []string {
 	out := []string{}
 	for line := range strings.Lines(text) {

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// nodesPage says who is away and who is full.
+// nodesPage lists the nodes with their status and load.
 type nodesPage struct {
 	*visit
 	Finder *finder
@@ -36,7 +36,7 @@ func nodes(v *visit) (*sheet, error) {
 	return s, nil
 }
 
-// NodeMark is how a node is: what is wrong goes before what is wanted.
+// NodeMark returns a node's status badge. Reachability problems take precedence over the administrative state.
 func (v *visit) NodeMark(n api.Node) mark {
 	switch {
 	case n.Status != peer.StatusAlive:
@@ -49,7 +49,7 @@ func (v *visit) NodeMark(n api.Node) mark {
 	return mark{"on", "on", v.T("active")}
 }
 
-// DayOf are the sessions of a node since yesterday, if there is nothing else to say of it.
+// DayOf draws a sparkline of a node's sessions over the last 24 hours. It is empty unless the node is up and active.
 func (v *visit) DayOf(n api.Node) template.HTML {
 	if n.Status != peer.StatusAlive || n.State != peer.StateActive {
 		return ""
@@ -57,7 +57,7 @@ func (v *visit) DayOf(n api.Node) template.HTML {
 	return mini(n.DaySessions)
 }
 
-// Reach is whether a node answers the others.
+// Reach returns the badge that shows whether a node is reachable.
 func (v *visit) Reach(n api.Node) mark {
 	switch n.Status {
 	case peer.StatusAlive:
@@ -68,12 +68,12 @@ func (v *visit) Reach(n api.Node) mark {
 	return mark{"bad", "bad", v.T("unreachable")}
 }
 
-// Reports is false for a node that is gone, whose load is therefore not known.
+// Reports is false for a node that is down, whose load is therefore unknown.
 func (v *visit) Reports(n api.Node) bool {
 	return n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect
 }
 
-// Memory is how much of a node's memory is in use, in thousandths.
+// Memory returns the node's memory usage in thousandths.
 func (v *visit) Memory(n api.Node) int {
 	total := n.Load.MemTotalBytes
 	if total == 0 {
@@ -82,13 +82,13 @@ func (v *visit) Memory(n api.Node) int {
 	return int(float64(total-min(n.Load.MemFreeBytes, total)) / float64(total) * 1000)
 }
 
-// Spare is how many servers may be lost before nothing can be changed.
+// Spare returns how many more voters can fail without the cluster losing its quorum.
 func (p *nodesPage) Spare() int {
 	s := p.Cluster.Servers
 	return max(0, s.Reachable-s.Voters/2-1)
 }
 
-// Note is what is worth to know of a node beside its state.
+// Note returns a short remark to show next to a node's state, or "".
 func (p *nodesPage) Note(n api.Node) string {
 	switch {
 	case n.Status == peer.StatusFailed && !n.Since.IsZero():
@@ -103,7 +103,7 @@ func (p *nodesPage) Note(n api.Node) string {
 	return ""
 }
 
-// NodeActs are what can be done with a node in a list.
+// NodeActs returns the buttons for a node's row in a list.
 func (v *visit) NodeActs(n api.Node) []act {
 	if n.State == peer.StateActive {
 		if len(n.Engines) == 0 {
@@ -114,7 +114,7 @@ func (v *visit) NodeActs(n api.Node) []act {
 	return v.acts(act{Name: v.T("Activate"), Href: at("nodes", n.Name, "activate"), Needs: "operator", Colour: "quiet"})
 }
 
-// others are the other nodes that take new users now.
+// others returns the names of the nodes other than n that currently accept new sessions.
 func (v *visit) others(n api.Node) ([]string, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	var out []string
@@ -126,7 +126,7 @@ func (v *visit) others(n api.Node) ([]string, error) {
 	return out, err
 }
 
-// Some names a few of many.
+// Some joins the first three names and summarizes the rest as "and N more".
 func (v *visit) Some(all []string) string {
 	const few = 3
 	if len(all) > few {
@@ -215,7 +215,7 @@ func standby(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("nodes", name)), err
 }
 
-// VoterActs are what can be done with the servers that decide.
+// VoterActs returns the buttons of the Quorum section.
 func (p *nodesPage) VoterActs() []act {
 	if p.Cluster.Servers.Voters < 2 {
 		return nil

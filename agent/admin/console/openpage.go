@@ -10,47 +10,48 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// How often a page is looked at that browsers follow. While the state rests, that takes less than a hundredth of a core, however much
-// there is to show: after a look that took 5 ms the page is left alone for half a second at least.
+// Refresh intervals for pages that browsers are polling. The interval grows with the rendering time, so that a page uses less than
+// 1% of a core while the cluster state is unchanged. For example, a page that took 5 ms to render is not rendered again for at
+// least 500 ms.
 const (
-	liveLeast  = 200 * time.Millisecond // between looks, while the state changes all the time
-	liveSoon   = 800 * time.Millisecond // a change of the state is visible within a second, on a busy machine, too
-	liveMost   = time.Second            // for what changes without the state, such as load
-	liveTired  = 5 * time.Second        // likewise, on a busy machine
-	gatherLook = 10 * time.Second       // for pages that wait for other nodes, if those take their time
+	liveLeast  = 200 * time.Millisecond // minimum interval, used while the state changes constantly
+	liveSoon   = 800 * time.Millisecond // ensures that a state change appears within a second, even on a busy machine
+	liveMost   = time.Second            // interval for data outside the replicated state, such as load
+	liveTired  = 5 * time.Second        // upper limit of that interval on a busy machine
+	gatherLook = 10 * time.Second       // upper limit for pages that wait for slow responses from other nodes
 
-	// Renewing a kept list takes a part of that hundredth for each node, so the more there are, the less is left for looks in between.
+	// Refreshing a cached list uses part of the 1% budget for each node, so larger clusters render less often between refreshes.
 	restPerNode = 10 * time.Millisecond
 
-	partialLook = 5 * time.Second // for who may not wait for changes
+	partialLook = 5 * time.Second // interval for scoped tokens, which may not wait for state changes
 	keepLook    = 10 * time.Second
 )
 
-// openPages are the pages that browsers follow.
+// openPages tracks the pages that browsers are polling.
 type openPages struct {
 	mu  sync.Mutex
-	all map[string]*openPage // by their audience
+	all map[string]*openPage // keyed by audience
 }
 
-// openPage is a page as everybody sees it who may see the same. A request of one of them looks at the cluster for all; when
-// its browser goes, another one's does.
+// openPage is a page shared by all browsers that see identical content. One of their requests renders it for all of them. If that
+// browser disconnects, another request takes over.
 type openPage struct {
-	turn     chan struct{} // holds one while somebody looks
+	turn     chan struct{} // semaphore held by the request that renders the page
 	browsers int           // guarded by openPages.mu
-	left     time.Time     // likewise: when the last one went
+	left     time.Time     // when a browser last left; guarded by openPages.mu
 
 	mu     sync.Mutex
 	last   *moment
-	loaded time.Time // when a browser last got the whole page, which is made for it alone
+	loaded time.Time // time of the last full page load, which is not shared between browsers
 }
 
-// moment is a page as it was at one.
+// moment is a page as rendered at one point in time.
 type moment struct {
 	*frame
-	began, at time.Time // the look; at is when it was done
-	gathered  bool      // as calls has it
+	began, at time.Time // when rendering started and finished
+	gathered  bool      // whether rendering waited for other nodes
 	kept      keptList
-	newer     chan struct{} // closed when there is another one
+	newer     chan struct{} // closed when a newer snapshot exists
 }
 
 func (a *openPages) join(audience string) *openPage {
@@ -80,7 +81,7 @@ func (a *openPages) leave(o *openPage) {
 	o.left = time.Now()
 }
 
-// noteLoad says that a browser is getting a whole page.
+// noteLoad records that a browser is loading the full page.
 func (a *openPages) noteLoad(audience string) {
 	a.mu.Lock()
 	o := a.all[audience]
@@ -92,15 +93,15 @@ func (a *openPages) noteLoad(audience string) {
 	}
 }
 
-// lastLoad is when a browser last got the whole page. Looks that began before are not for one that begins to follow: not all
-// that changes is in the state, and who has ended a session must not get it back.
+// lastLoad returns the time of the last full page load. A browser that starts polling must not receive an older snapshot. Comparing
+// revisions is not enough, because some data is outside the replicated state: a session that the user just ended could reappear.
 func (o *openPage) lastLoad() time.Time {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.loaded
 }
 
-// latest is the last look, unless it is too old to show.
+// latest returns the most recent snapshot, or nil if it is too old to show.
 func (o *openPage) latest() *moment {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -112,8 +113,8 @@ func (o *openPage) latest() *moment {
 	return nil
 }
 
-// next waits for a look that is newer than seen, or takes it for all. Without one it looks at once. When over ends, it
-// returns what there is.
+// next returns a snapshot newer than seen, either by waiting for another request to render one or by rendering it. If seen is nil,
+// there is no delay before rendering. If the context ends first, next returns seen.
 func (o *openPage) next(over context.Context, v *visit, p page, seen *moment) (*moment, error) {
 	var newer chan struct{}
 	if seen != nil {
@@ -150,7 +151,7 @@ func (o *openPage) next(over context.Context, v *visit, p page, seen *moment) (*
 	return l, nil
 }
 
-// rest is for how long a page is left alone after a look: at least, and if the state does not change.
+// rest returns the delay before the next rendering. least always applies; most applies if the cluster state does not change.
 func (l *moment) rest() (least, most time.Duration) {
 	if l.Partial() {
 		return partialLook, partialLook
@@ -164,13 +165,13 @@ func (l *moment) rest() (least, most time.Duration) {
 	if left := l.kept.left; left > 0 {
 		most = max(most, restPerNode*time.Duration(l.Cluster.Counts.Nodes))
 		if left < most+liveMost {
-			most = max(left, least) + liveMost // a second for the nodes to answer: see pause
+			most = max(left, least) + liveMost // allow the nodes a second to respond; see pause
 		}
 	}
 	return least, most
 }
 
-// pause waits until it is time for another look.
+// pause waits until the page should be rendered again.
 func (v *visit) pause(over context.Context, seen *moment) error {
 	least, most := seen.rest()
 	t := time.NewTimer(time.Until(seen.at.Add(least)))
@@ -180,7 +181,7 @@ func (v *visit) pause(over context.Context, seen *moment) error {
 	case <-over.Done():
 		return v.ctx().Err()
 	}
-	if left := seen.kept.left; left > 0 && left < most { // a look that only sets off the renewal would show nothing new
+	if left := seen.kept.left; left > 0 && left < most { // refresh the list first; rendering now would show nothing new
 		if stop, err := v.awaitChange(over, seen, left); stop || err != nil {
 			return err
 		}
@@ -190,7 +191,8 @@ func (v *visit) pause(over context.Context, seen *moment) error {
 	return err
 }
 
-// awaitChange waits until a look is so old. It stops earlier, and says so, when the state changes or over ends.
+// awaitChange waits until the snapshot reaches the given age. It returns early, with stopped set, if the cluster state changes or
+// the context ends.
 func (v *visit) awaitChange(over context.Context, seen *moment, age time.Duration) (stopped bool, err error) {
 	wait := age - time.Since(seen.at)
 	end, ends := over.Deadline()
@@ -203,13 +205,13 @@ func (v *visit) awaitChange(over context.Context, seen *moment, age time.Duratio
 		}
 	}
 	if ends && time.Until(end) <= 0 {
-		<-over.Done() // its timer may be a moment behind
+		<-over.Done() // the context's timer may fire slightly late
 		return true, nil
 	}
 	return v.Me.Revision > seen.Cluster.Revision, nil
 }
 
-// lookAt makes a page for all who may see the same.
+// lookAt renders a snapshot of the page for the caller's whole audience.
 func (v *visit) lookAt(p page) (*moment, error) {
 	began := time.Now()
 	all := v.shared()
@@ -228,10 +230,10 @@ func (v *visit) lookAt(p page) (*moment, error) {
 	return &moment{frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
 }
 
-// audience names all who see the same page as this browser.
+// audience returns a key that is equal for all browsers that see the same content as this one.
 func (v *visit) audience() string { return v.audienceOf(v.r.URL.Query()) }
 
-// audienceOf is audience for another query.
+// audienceOf is like audience, but uses the given query.
 func (v *visit) audienceOf(query url.Values) string {
 	who := v.Me.Role
 	if v.isAlone() {
@@ -240,13 +242,14 @@ func (v *visit) audienceOf(query url.Values) string {
 	return strings.Join([]string{who, v.Language, v.Zone(), v.r.URL.EscapedPath(), query.Encode()}, "\n")
 }
 
-// isAlone reports whether the API tells the caller something else than others of the same role.
+// isAlone reports whether the API's responses to this caller differ from those to other callers with the same role.
 func (v *visit) isAlone() bool {
-	endsSoon := !v.Me.Expires.IsZero() && v.Me.Expires.Sub(v.console.cfg.Now()) < api.ExpirySoon // it warns of that
+	endsSoon := !v.Me.Expires.IsZero() && v.Me.Expires.Sub(v.console.cfg.Now()) < api.ExpirySoon // the API warns the token's holder
 	return v.Partial() || v.Me.Kind == "token" && endsSoon
 }
 
-// shared is a visit of nobody in particular, with the caller's rights.
+// shared returns a copy of v for rendering a shared page. It keeps the caller's permissions but drops the identity, unless the page
+// is specific to the caller.
 func (v *visit) shared() *visit {
 	all := &visit{Locale: v.Locale, console: v.console, r: v.r, calls: v.calls, api: v.api, Me: v.Me}
 	if !v.isAlone() {

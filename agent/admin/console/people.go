@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// people says who may open what, who did not get in and why, and by which providers users sign in.
+// people builds the Users page, which lists grants, recent denials, console roles and identity providers.
 func people(v *visit) (*sheet, error) {
 	granted, err := v.grants()
 	if err != nil {
@@ -35,11 +35,11 @@ func people(v *visit) (*sheet, error) {
 	}, slices.Concat(granted, away, roles, []table{by})...), nil
 }
 
-// administrators has who may operate the cluster with the company's account.
+// administrators returns the table of console roles for users who sign in through single sign-on.
 func (v *visit) administrators() ([]table, error) {
 	const key = "sign_in.roles"
 	s, err := v.api.Setting(v.ctx(), key)
-	if hasStatus(err, http.StatusNotFound) { // not all servers know it yet
+	if hasStatus(err, http.StatusNotFound) { // some nodes run a version without this setting
 		return nil, nil
 	}
 	t := table{
@@ -52,7 +52,7 @@ func (v *visit) administrators() ([]table, error) {
 	return []table{t}, err
 }
 
-// where has the provider's address, if there is one.
+// where returns the table cell that shows a provider's address.
 func where(v *visit, p api.Provider) cell {
 	if p.Kind == "local" {
 		return cell{Text: v.T("local users")}
@@ -60,7 +60,7 @@ func where(v *visit, p api.Provider) cell {
 	return cell{Text: cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL), Code: true}
 }
 
-// turnedAway has who asked for a document in the last day and did not get in.
+// turnedAway returns the table of users who were denied a document in the last 24 hours.
 func (v *visit) turnedAway() ([]table, error) {
 	all, err := v.api.TurnedAway(v.ctx(), api.Page(rowsAtOnce, ""), api.Soon())
 	t := table{Title: v.T("Denied"), Note: v.T("in the last 24 hours"), Of: v.T("User"), Head: []string{v.T("Document"), v.T("Reason"), v.T("Count"), v.T("Last attempt")}, None: v.T("No entries.")}

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// portalPage is what users see of documents.
+// portalPage lists the catalog entries, which control how documents appear in the portal.
 type portalPage struct {
 	*visit
 	Finder *finder
@@ -17,7 +17,7 @@ type portalPage struct {
 
 func portal(v *visit) (*sheet, error) {
 	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
-	if err != nil && !hasStatus(err, http.StatusNotFound) { // not before all servers know the setting
+	if err != nil && !hasStatus(err, http.StatusNotFound) { // the setting is missing until the cluster is fully upgraded
 		return nil, err
 	}
 	s := &sheet{

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// providers says who signs users in, and whom they let in.
+// providers returns the table of identity providers and their allowed users.
 func (v *visit) providers() (table, error) {
 	t := table{
 		Title: v.T("Identity providers"), Note: v.T("for user sign-in"), Of: v.T("Provider"), Head: []string{v.T("Address"), v.T("Allowed users"), v.T("State")},
@@ -27,7 +27,7 @@ func (v *visit) providers() (table, error) {
 			allow.More = v.T("anyone with an account at this provider")
 		}
 		edit := []act{{Name: v.T("Edit"), Href: at("providers", p.Name, "edit"), Needs: "admin", Colour: "quiet"}}
-		if p.Kind == "local" { // there is nothing to say of it
+		if p.Kind == "local" { // the local provider has nothing to edit
 			edit = nil
 		}
 		t.Rows = append(t.Rows, row{
@@ -83,7 +83,7 @@ func askProvider(v *visit) (*question, error) {
 	return q, nil
 }
 
-// askDirectory is about a provider that is a directory; its certificates stay as they are.
+// askDirectory builds the edit form for an LDAP provider. The form does not change the provider's certificates.
 func (v *visit) askDirectory(p api.Provider) *question {
 	return &question{
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"),
@@ -100,7 +100,7 @@ func (v *visit) askDirectory(p api.Provider) *question {
 	}
 }
 
-// askSAML is about a provider by SAML; its metadata comes by the command line, and stays as it is.
+// askSAML builds the edit form for a SAML provider. Its metadata can be changed only from the command line.
 func (v *visit) askSAML(p api.Provider) *question {
 	return &question{
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"), Text: []string{v.callback(p.Callback)},
@@ -113,7 +113,7 @@ func (v *visit) askSAML(p api.Provider) *question {
 	}
 }
 
-// callback says where the provider has to send users back to.
+// callback returns the sentence that states the redirect URI to register with the provider.
 func (v *visit) callback(address string) string {
 	if address == "" {
 		if s, err := v.api.Setting(v.ctx(), "sign_in.url"); err == nil && s.Value != "" {
@@ -137,7 +137,7 @@ func putProvider(v *visit, form url.Values) (*sheet, error) {
 		if err != nil {
 			return nil, err
 		}
-		change.ProviderSpec = p.ProviderSpec // what the form does not have stays
+		change.ProviderSpec = p.ProviderSpec // preserve the fields that the form does not show
 	}
 	change.Allow, change.NameClaim = lines(form.Get("allow")), text("name-claim")
 	switch change.Kind {

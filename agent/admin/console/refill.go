@@ -6,23 +6,23 @@ import (
 	"strings"
 )
 
-// A form comes back after a mistake, a try or a conflict, and then has the etag of now. So that saving it takes back nobody's
-// change unseen, it tells which values it began with (sawField), and each field is merged:
+// When a form is shown again after an error, a preview or a conflict, it carries the current etag. Saving it must not silently
+// overwrite another user's change, so the form records its initial values in sawField, and each field is merged:
 //
-//	not touched             gets the value of now
-//	typed                   stays
-//	typed, and changed too  stays, and the other value is shown beside it
+//	not edited                      gets the current value
+//	edited                          keeps the user's input
+//	edited, and changed elsewhere   keeps the user's input and shows the other value next to it
 
-// sawField has a digest of each value, as a query.
+// sawField is the hidden field that holds a digest of each initial value, encoded as a query string.
 const sawField = "saw"
 
-// propose shows a value in place of the one that there is.
+// propose displays value in the field and remembers the saved value.
 func (f *field) propose(value string) {
 	stored := f.Stored()
 	f.Value, f.stored = value, &stored
 }
 
-// Stored is the value that there is.
+// Stored returns the value that is currently saved in the cluster.
 func (f field) Stored() string {
 	if f.stored != nil {
 		return *f.stored
@@ -30,12 +30,12 @@ func (f field) Stored() string {
 	return f.Value
 }
 
-// typed reports whether the field shows a value that people can change.
+// typed reports whether the field displays a value that the user can edit.
 func (f field) typed() bool {
 	return !slices.Contains([]string{"hidden", "password", "file", "fold", "end"}, f.Kind)
 }
 
-// mark is the same for a value and for what a browser sends of it untouched.
+// fingerprint returns a digest of value that ignores the ways in which browsers alter an unedited field when they submit it.
 func (f field) mark(value string) string {
 	if f.Kind == "check" && value != "" {
 		value = "yes"
@@ -43,10 +43,10 @@ func (f field) mark(value string) string {
 	return digest(withLF(value))
 }
 
-// withLF undoes that browsers end all lines with CR LF.
+// withLF converts the CRLF line endings that browsers submit to LF.
 func withLF(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
-// etag is that of what the question changes; false if it has none.
+// etag returns the etag of the object that the form edits, and whether the form has one.
 func (q *question) etag() (string, bool) {
 	i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == "etag" })
 	if i < 0 {
@@ -55,7 +55,7 @@ func (q *question) etag() (string, bool) {
 	return q.Fields[i].Value, true
 }
 
-// Saw is the value of sawField; "" where nobody else can change the fields.
+// Saw returns the value of sawField, or "" for a form without an etag, which cannot have edit conflicts.
 func (q *question) Saw() string {
 	if _, ok := q.etag(); !ok {
 		return ""
@@ -69,11 +69,11 @@ func (q *question) Saw() string {
 	return saw.Encode()
 }
 
-// refill keeps what somebody has typed.
+// refill merges the submitted values into the form.
 func (q *question) refill(form url.Values) {
 	etag, ok := q.etag()
 	changed := ok && form.Get("etag") != etag
-	saw, _ := url.ParseQuery(form.Get(sawField)) // without it everything counts as typed
+	saw, _ := url.ParseQuery(form.Get(sawField)) // if it is missing, every field is treated as edited
 	for i := range q.Fields {
 		f := &q.Fields[i]
 		sent, before := form.Get(f.Name), saw.Get(f.Name)

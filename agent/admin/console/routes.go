@@ -1,6 +1,6 @@
 package console
 
-// pages are all pages, by their address below /console/.
+// pages returns all pages, keyed by their path under /console/.
 func pages() map[string]page {
 	return map[string]page{
 		"access":                           access,
@@ -35,7 +35,7 @@ func pages() map[string]page {
 	}
 }
 
-// changes are all that can be changed, by the address of their forms.
+// changes returns all forms, keyed by their path under /console/.
 func changes() map[string]change {
 	return map[string]change{
 		"alarms/{alarm}/acknowledge":                          {askAcknowledge, acknowledge},

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// ruleList says which engines may take what, and which nodes may run what.
+// ruleList builds the page that lists the placement rules for sessions and tasks.
 func ruleList(v *visit) (*sheet, error) {
 	all, err := v.api.Rules(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
@@ -57,7 +57,7 @@ func askRule(v *visit) (*question, error) {
 		return nil, err
 	}
 	q.Title = v.T("Edit the rule %s", name)
-	q.Command = command("usher", "rule", "add", name, "--replace", // which keeps nothing of it
+	q.Command = command("usher", "rule", "add", name, "--replace", // --replace resets any field that is omitted
 		"--action", r.Action, "--resource", r.Resource, "--priority", strconv.Itoa(r.Priority), "--comment", r.Comment, "--condition", "EXPRESSION")
 	q.Fields[0] = field{Name: "etag", Kind: "hidden", Value: r.Etag}
 	for i, value := range []string{r.Action, r.Resource, r.Condition, strconv.Itoa(r.Priority), r.Comment} {
@@ -84,7 +84,7 @@ func putRule(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("rules")), err
 }
 
-// tryRule says what a rule would decide, and saves nothing.
+// tryRule previews which engines or nodes a rule would allow, without saving it.
 func (v *visit) tryRule(form url.Values) (*sheet, error) {
 	ask := api.RuleTest{Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")), RouteQuery: api.RouteQuery{User: form.Get("user")}}
 	if ask.Document = form.Get("document"); ask.Action == api.RuleRuns {
@@ -138,12 +138,12 @@ func deleteRule(v *visit, _ url.Values) (*sheet, error) {
 	return goTo(at("rules")), v.api.RemoveRule(v.ctx(), v.r.PathValue("rule"))
 }
 
-// routePage says where a user would go, and why.
+// routePage shows where a new session would be placed, and why.
 type routePage struct {
 	*visit
 	Host  string
 	Route api.Route
-	All   int // engines, of which Route may have the first alone
+	All   int // total number of engines; Route may list only the first ones
 }
 
 func route(v *visit) (*sheet, error) {
@@ -167,7 +167,7 @@ func route(v *visit) (*sheet, error) {
 	return &sheet{Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
 }
 
-// EngineVerdict is what becomes of an engine on the way.
+// EngineVerdict returns the badge that shows whether placement selected, considered or excluded an engine.
 func (p *routePage) EngineVerdict(e api.RouteEngine) mark {
 	switch e.Verdict {
 	case api.RouteChosen:

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// safety answers whether the cluster could lose a disk tonight.
+// safety builds the Resilience page, which shows whether the cluster would survive a disk failure.
 func safety(v *visit) (*sheet, error) {
 	ca, err := v.api.Authority(v.ctx())
 	if err != nil {
@@ -32,7 +32,8 @@ func safety(v *visit) (*sheet, error) {
 	return v.tables(page, saved, servers, v.authority(ca)), nil
 }
 
-// survives says how many disks the cluster can do without: the servers must keep their majority, and each library a copy.
+// survives returns a heading that says how many disk failures the cluster can tolerate. The voters must keep a quorum, and each
+// library must keep a complete replica.
 func (v *visit) survives(libraries []api.Library) *sheet {
 	s := v.Cluster.Servers
 	spare := s.Reachable - s.Voters/2 - 1
@@ -81,7 +82,7 @@ func (v *visit) savedSnapshots() (table, error) {
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, {Text: s.Name, Code: true}}})
 	}
 	t.Gathered = gatheredOf(v, all)
-	v.calls.kept = keptList{} // few nodes have a part in it, and the rest of the page must not wait
+	v.calls.kept = keptList{} // few nodes contribute to this list, so it must not slow down the page's updates
 	return t, err
 }
 
@@ -100,7 +101,7 @@ func (v *visit) servers() (table, error) {
 		for i, voter := range v.Cluster.Raft.Voters {
 			n, err := v.api.Node(v.ctx(), voter.Name)
 			switch p, refused := errors.AsType[*api.Problem](err); {
-			case refused && (p.Code == api.CodeNotFound || p.Code == api.CodeRemoved): // just now
+			case refused && (p.Code == api.CodeNotFound || p.Code == api.CodeRemoved): // the node was just removed
 			case err != nil:
 				return t, err
 			case n.Status != peer.StatusAlive:

@@ -11,25 +11,25 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// scale is the axis that all lanes of a day share. Places on it are thousandths of its width.
+// scale is the time axis that all lanes of a chart share. Positions are in thousandths of its width.
 type scale struct {
 	from   time.Time
 	length time.Duration
-	now    int // where the past ends; behind it stands what is due
+	now    int // position of the current time; upcoming runs are drawn after it
 	ticks  []tick
-	losses []tick // when nodes went away, the latest last
+	losses []tick // starts of node outages, oldest first
 }
 
-// tick is a time on the axis.
+// tick is a labeled position on the axis.
 type tick struct {
 	At   int
 	Text string
 }
 
-// mostLosses are marked in a day: more lines would hide the figures.
+// mostLosses limits the outages marked in a chart, because more lines would hide the data.
 const mostLosses = 8
 
-// scaleOf is the axis of figures. With ahead, its last fifth is the future.
+// scaleOf returns the axis for the statistics f. If ahead is true, the last fifth of the axis shows the future.
 func (v *visit) scaleOf(f api.Figures, ahead bool) scale {
 	past := time.Duration(max(1, len(f.Sessions)-1)) * f.Step.D()
 	s := scale{from: f.From.In(v.Location), length: past, now: 1000}
@@ -63,28 +63,29 @@ func (v *visit) absenceSaid(a api.Absence) string {
 	return v.T("%s was down for %s from %s", a.Node.Name, v.Took(a.Until.Sub(a.From)), v.When(a.From))
 }
 
-// place is where a time is, or the nearer end.
+// place returns the position of t, clamped to the ends of the axis.
 func (s scale) place(t time.Time) int {
 	return int(min(max(t.Sub(s.from), 0), s.length) * 1000 / s.length)
 }
 
-// axis names the times.
+// axis draws the time labels.
 func (s scale) axis() template.HTML {
 	var b strings.Builder
 	b.WriteString(`<svg class="chart axis" height="18" aria-hidden="true">`)
 	for i, t := range s.ticks {
 		class := ""
-		if i%2 == 1 { // narrow screens have no room for it
+		if i%2 == 1 { // narrow screens hide every other label
 			class = ` class="wide"`
 		}
 		if t.At > 20 && t.At < 980 {
 			fmt.Fprintf(&b, `<text x="%s%%" y="13" text-anchor="middle"%s>%s</text>`, tenths(t.At), class, template.HTMLEscapeString(t.Text))
 		}
 	}
-	return template.HTML(b.String() + "</svg>") //nolint:gosec // of numbers and escaped texts
+	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
 }
 
-// draw puts shapes, which must be safe markup, between what all lanes have behind and before them. said is the same in words.
+// draw wraps shapes, which must be safe markup, in an SVG element with the grid lines and the cursor that all lanes share. altText
+// describes the lane for screen readers.
 func (s scale) draw(role, said string, height int, shapes string) template.HTML {
 	var b strings.Builder
 	line := func(class string, at int) {
@@ -102,15 +103,16 @@ func (s scale) draw(role, said string, height int, shapes string) template.HTML 
 		line("flag", t.At)
 	}
 	fmt.Fprintf(&b, `%s<line class="cursor" y2="%d"/></svg>`, shapes, height)
-	return template.HTML(b.String()) //nolint:gosec // of numbers and escaped texts
+	return template.HTML(b.String()) //nolint:gosec // contains only numbers and escaped text
 }
 
-// curve is values as an area. Where nothing is known there is none.
+// curve draws values as an area chart. Unknown values leave gaps.
 func (s scale) curve(values []int, height int) string {
 	return fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none">%s</svg>`, tenths(s.now), height, area(values, height, height-8))
 }
 
-// failures is a bar for each step that had any, in one path, and the last loss of a node in words: it is the likeliest cause.
+// failures draws a bar for each step with failed requests, as a single path. It also labels the latest node outage, which is the
+// most likely cause.
 func (s scale) failures(values []int, height int) string {
 	var bars strings.Builder
 	top, steps := slices.Max(values), max(1, len(values)-1)
@@ -126,7 +128,7 @@ func (s scale) failures(values []int, height int) string {
 	return out + s.lastLoss()
 }
 
-// lastLoss says who went away last.
+// lastLoss draws the label of the latest node outage.
 func (s scale) lastLoss() string {
 	if len(s.losses) == 0 {
 		return ""

@@ -9,16 +9,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// sessionsPage finds users, and says why they are where they are.
+// sessionsPage lists the sessions and explains their placement.
 type sessionsPage struct {
 	*visit
 	Finder   *finder
 	Sessions []api.Session
-	Open     *api.Session // with all that is known of it
+	Open     *api.Session // details of the expanded row, if any
 	Gathered gathered
 }
 
-// nodeChips is by how many nodes the list can be narrowed with a click. The page of a node leads to its own.
+// nodeChips limits the node filters above the list. Any other node's sessions can be reached from that node's page.
 const nodeChips = 12
 
 func sessions(v *visit) (*sheet, error) {
@@ -39,7 +39,7 @@ func sessions(v *visit) (*sheet, error) {
 		p.Finder.state(node, node, false)
 	}
 	if id := v.Query("open"); id != "" {
-		if s, err := v.api.Session(v.ctx(), id); err == nil { // else it has ended
+		if s, err := v.api.Session(v.ctx(), id); err == nil { // an error means that the session has ended
 			p.Open = &s
 		}
 	}
@@ -50,8 +50,8 @@ func sessions(v *visit) (*sheet, error) {
 	return &sheet{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
 }
 
-// isCounted reports whether a list has the count of every node, and of this moment. A page then tells that number, so that it does not
-// contradict itself: load reports are a moment behind.
+// isCounted reports whether a list has current totals from every node. If so, a page shows those totals rather than the slightly
+// older load reports, so that its numbers agree with each other.
 func isCounted(l api.List[api.Session]) bool {
 	return l.Totals != nil && !l.Gathering && !l.Renewing && l.Age == 0 && len(l.Missing) == 0
 }
@@ -64,7 +64,7 @@ func names(all []api.Ref) []string {
 	return out
 }
 
-// UserOf names the user of a session.
+// UserOf returns the display name of a session's user.
 func (v *visit) UserOf(s api.Session) string {
 	if s.User == "" {
 		return v.T("anonymous")
@@ -72,7 +72,7 @@ func (v *visit) UserOf(s api.Session) string {
 	return s.User
 }
 
-// Rows are the sessions of the list, with the open one first if it is not among them.
+// Rows returns the sessions to display. If the expanded session is not in the list, it is added at the top.
 func (p *sessionsPage) Rows() []api.Session {
 	if p.Open == nil {
 		return p.Sessions
@@ -85,7 +85,7 @@ func (p *sessionsPage) Rows() []api.Session {
 	return append([]api.Session{*p.Open}, p.Sessions...)
 }
 
-// Why says why the open session is at its engine.
+// Why explains why the expanded session was placed on its engine.
 func (p *sessionsPage) Why() string {
 	switch s := p.Open; {
 	case s.Placed != nil && s.Placed.Code == api.PlacedBest:
@@ -98,12 +98,12 @@ func (p *sessionsPage) Why() string {
 	return p.T("The session started on this node at %s.", p.When(p.Open.Created))
 }
 
-// SessionActs are what can be done with a session in a list.
+// SessionActs returns the buttons for a session's row in a list.
 func (v *visit) SessionActs(s api.Session) []act {
 	return v.acts(act{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Colour: "quiet"})
 }
 
-// OpenActs are what can be done with the open session.
+// OpenActs returns the buttons for the expanded session.
 func (p *sessionsPage) OpenActs() []act {
 	route := url.Values{"user": {p.Open.User}, "client": {p.Open.Client}, "document": p.Open.Documents[:min(1, len(p.Open.Documents))]}
 	return p.acts(
@@ -141,14 +141,14 @@ func sessionAddress(id string) string {
 	return at("sessions") + "?" + url.Values{"open": {id}}.Encode()
 }
 
-// enginesFor are some of the engines that could take a session now, the best first.
+// enginesFor returns up to rowsAtOnce other engines that could accept the session now, best first.
 func (v *visit) enginesFor(s api.Session) []peer.EngineID {
 	q := api.RouteQuery{User: s.User, Client: s.Client}
 	if len(s.Documents) > 0 {
 		q.Document = s.Documents[0]
 	}
 	r, err := v.api.ExplainRoute(v.ctx(), q, s.ID)
-	if err != nil { // placement can choose all the same
+	if err != nil { // the user can still choose automatic placement
 		return nil
 	}
 	var out []peer.EngineID
@@ -182,11 +182,11 @@ func endSession(v *visit, _ url.Values) (*sheet, error) {
 	return goTo(at("sessions")), v.api.CloseSession(v.ctx(), v.r.PathValue("session"))
 }
 
-// EngineName is NODE/ENGINE as people know it.
+// EngineName formats an engine ID as NODE/ENGINE, using the node's name.
 func (v *visit) EngineName(id peer.EngineID) string {
 	name, known := v.nodes[id.Node()]
 	if !known {
-		if n, err := v.api.Node(v.ctx(), string(id.Node())); err == nil { // else its ID has to do
+		if n, err := v.api.Node(v.ctx(), string(id.Node())); err == nil { // on error, fall back to the ID
 			name = n.Name
 		}
 		v.know(api.Ref{ID: id.Node(), Name: name})
@@ -197,7 +197,7 @@ func (v *visit) EngineName(id peer.EngineID) string {
 	return string(id)
 }
 
-// know saves EngineName its questions for these nodes.
+// know caches node names so that EngineName does not have to fetch them.
 func (v *visit) know(nodes ...api.Ref) {
 	if v.nodes == nil {
 		v.nodes = map[peer.ID]string{}

@@ -8,12 +8,12 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// settingsPage says what differs from the defaults, and changes it.
+// settingsPage lists the settings and lets the user edit one inline.
 type settingsPage struct {
 	*visit
 	Finder   *finder
 	Settings []api.Setting
-	Open     string // key
+	Open     string // key of the expanded setting
 	History  []api.Audit
 }
 
@@ -46,7 +46,7 @@ func settings(v *visit) (*sheet, error) {
 	}, nil
 }
 
-// differing says which settings somebody has set, with a space behind it.
+// differing returns a sentence that lists the changed settings, followed by a space.
 func (v *visit) differing() (string, error) {
 	l, err := v.api.Settings(v.ctx(), api.InState("changed"), api.Page(api.MaxPage, ""))
 	switch {
@@ -60,12 +60,13 @@ func (v *visit) differing() (string, error) {
 	return v.T("Changed: %s.", v.Some(keys)) + " ", nil
 }
 
-// settingAt is the address of the page on which a setting is open. The search brings it into sight: the list is long.
+// settingAt returns the URL of the settings page with one setting expanded. It also searches for the key, so that the setting is
+// visible in the long list.
 func settingAt(key string) string {
 	return at("settings") + "?" + url.Values{"open": {key}, "search": {key}}.Encode()
 }
 
-// SettingText is the value for people.
+// SettingText formats a setting's value for display.
 func (v *visit) SettingText(s api.Setting) string {
 	if s.Type != "picture" || s.Value == "" {
 		return s.Value
@@ -74,7 +75,7 @@ func (v *visit) SettingText(s api.Setting) string {
 	return v.T("image, %s", v.Size(int64(len(text))*3/4))
 }
 
-// SettingActs are what can be done with a setting, apart from giving it another value.
+// SettingActs returns the buttons that reset a setting or undo its last change.
 func (p *settingsPage) SettingActs(s api.Setting) []act {
 	if s.Source == api.SourceDefault {
 		return nil
@@ -90,8 +91,8 @@ func (p *settingsPage) SettingActs(s api.Setting) []act {
 	return p.acts(all...)
 }
 
-// valueBefore is what a setting was before its last change; "" if that is its default, or if the history, the latest first, does
-// not have it whole: it hides secrets and shortens what is long.
+// valueBefore returns a setting's value before its last change, given its history, newest first. It returns "" if that value was
+// the default or may not be recorded in full: the history hides secrets and truncates long values.
 func valueBefore(s api.Setting, history []api.Audit) string {
 	if len(history) == 0 || len(history[0].Changes) != 1 || s.Type == "secret" || s.Type == "picture" {
 		return ""
@@ -103,7 +104,7 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 	return c.Before
 }
 
-// SetCommand does what the form of a setting does.
+// SetCommand returns the command line that is equivalent to the setting's form.
 func (v *visit) SetCommand(s api.Setting) string {
 	if s.Type == "secret" || s.Type == "picture" {
 		return command("usher", "setting", "set", s.Key, "--file", "FILE")
@@ -117,7 +118,7 @@ func askSet(v *visit) (*question, error) {
 		return nil, err
 	}
 	f := field{Name: "value", Label: v.T("New value"), Value: s.Value, Code: true, Help: sentence(s.Accepts)}
-	if value := v.Query("value"); value != "" { // that another page proposes
+	if value := v.Query("value"); value != "" { // a link from another page prefills the value
 		f.propose(value)
 	}
 	if s.Type == "secret" {
@@ -136,14 +137,14 @@ func askSet(v *visit) (*question, error) {
 func set(v *visit, form url.Values) (*sheet, error) {
 	key := v.r.PathValue("key")
 	only := api.IfAbsent()
-	if etag := form.Get("etag"); etag != "" { // one with its default has none
+	if etag := form.Get("etag"); etag != "" { // a setting that has its default value has no etag
 		only = api.IfMatch(etag)
 	}
 	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), only)
 	return v.afterSetting(key, s.Warnings), err
 }
 
-// afterSetting leads back to a setting that was changed, or first says what that does which its author may not want.
+// afterSetting redirects to the changed setting. If the change produced warnings, it shows those first.
 func (v *visit) afterSetting(key string, warnings []string) *sheet {
 	if len(warnings) == 0 {
 		return goTo(settingAt(key))

@@ -12,38 +12,38 @@ import (
 	"strings"
 )
 
-// sheet is what a page shows beside the menu.
+// sheet describes the main content of a page, which is everything except the menu.
 type sheet struct {
-	Code  int    // of HTTP; 0 is 200
-	Title string // the first line: it answers
-	Lead  string // what follows from it
-	Up    *link  // the page above
+	Code  int    // HTTP status; 0 means 200
+	Title string // the heading, which often states the page's main finding
+	Lead  string // the summary below the heading
+	Up    *link  // the parent page
 	Acts  []act
-	Bare  bool     // the parts have a title of their own
-	Still bool     // it does not follow the cluster
-	Parts []string // templates that get Data, each of which is renewed when it changes
+	Bare  bool     // omit the heading, because the parts have their own
+	Still bool     // disable live updates
+	Parts []string // templates to execute with Data; each one is updated separately in the browser
 	Data  any
 
-	Elsewhere string // in place of all that: the address to go on with
-	File      string // in place of all that: the name of a file to download, which Data holds as text
+	Elsewhere string // if set, redirect to this URL instead of rendering
+	File      string // if set, send Data as a download with this file name instead of rendering
 }
 
-// goTo has the browser go on with another page.
+// goTo returns a model that redirects the browser.
 func goTo(address string) *sheet { return &sheet{Elsewhere: address} }
 
-// link leads to another page.
+// link is a hyperlink to another page.
 type link struct{ Name, Href string }
 
-// act is a button that leads to a question, or to a page.
+// act is a button that opens a dialog or links to a page.
 type act struct {
 	Name, Href string
 	Colour     string // main, danger, quiet or ""
-	Needs      string // role
-	Page       bool   // it leads to a page, which opens no dialog and changes nothing
-	Off        bool   // it cannot be done now
+	Needs      string // the required role
+	Page       bool   // links to a page instead of opening a dialog, and changes nothing
+	Off        bool   // the action is currently unavailable
 }
 
-// acts are those that the caller may do. Without a majority none of them can be done.
+// acts returns the buttons that the caller's role allows. Without a quorum, it disables those that make changes.
 func (v *visit) acts(all ...act) []act {
 	var out []act
 	for _, a := range all {
@@ -55,7 +55,7 @@ func (v *visit) acts(all ...act) []act {
 	return out
 }
 
-// at is the address of a page: names below /console/, each escaped.
+// at returns the URL path under /console/ that consists of the given segments, each escaped.
 func at(names ...string) string {
 	out := make([]string, len(names))
 	for i, n := range names {
@@ -70,39 +70,39 @@ func parseTemplates() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{"icon": icon, "at": at, "join": strings.Join, "meter": meter, "mini": mini, "runs": runs, "took": took}).ParseFS(files, "pages/*.html"))
 }
 
-// frame is what the templates of the frame get.
+// frame is the data for the layout templates.
 type frame struct {
 	*visit
 	*sheet
-	Names string // of all parts, in their order
+	Names string // space-separated names of all parts, in order
 	Made  []part
 }
 
-// without leaves out parts that a browser has, as NAME=VERSION.
+// without returns a copy of f that omits the parts that the browser already has. has lists them as NAME=VERSION.
 func (f *frame) without(has []string) *frame {
 	out := *f
 	out.Made = slices.DeleteFunc(slices.Clone(f.Made), func(p part) bool { return slices.Contains(has, p.Name+"="+p.Version) })
 	return &out
 }
 
-// part is a part of a page, as it was made.
+// part is a rendered section of a page.
 type part struct {
 	Name, Version string
 	HTML          template.HTML
 }
 
-// Part is the part of that name.
+// Part returns the part with the given name.
 func (f *frame) Part(name string) part {
 	return f.Made[slices.IndexFunc(f.Made, func(p part) bool { return p.Name == name })]
 }
 
-// Main are the parts beside the menu.
+// Main returns the parts of the main content area.
 func (f *frame) Main() []part { return f.Made[slices.Index(frameParts, "head"):] }
 
-// frameParts are the parts of every page: those of the menu, then the first one beside it.
+// frameParts are the parts that every page has: two in the sidebar, followed by the page heading.
 var frameParts = []string{"state", "menu", "head"}
 
-// render makes the parts of a page.
+// render executes the templates of all parts of a page.
 func (v *visit) render(s *sheet) (*frame, error) {
 	names := slices.Concat(frameParts, s.Parts)
 	f := &frame{visit: v, sheet: s, Names: strings.Join(names, " ")}
@@ -116,12 +116,12 @@ func (v *visit) render(s *sheet) (*frame, error) {
 			return nil, fmt.Errorf("render %s: %w", name, err)
 		}
 		sum := sha256.Sum256(b.Bytes())
-		f.Made = append(f.Made, part{name, hex.EncodeToString(sum[:4]), template.HTML(b.String())}) //nolint:gosec // a template has just made it
+		f.Made = append(f.Made, part{name, hex.EncodeToString(sum[:4]), template.HTML(b.String())}) //nolint:gosec // template output
 	}
 	return f, nil
 }
 
-// show answers with a whole page.
+// show responds with a full page, a redirect or a download, as s specifies.
 func (v *visit) show(w http.ResponseWriter, s *sheet) {
 	if s.Elsewhere != "" {
 		http.Redirect(w, v.r, s.Elsewhere, http.StatusSeeOther)
@@ -134,7 +134,7 @@ func (v *visit) show(w http.ResponseWriter, s *sheet) {
 	}
 	f, err := v.render(s)
 	if err != nil {
-		panic(err) // a template does not fit its data: the API's server logs it
+		panic(err) // the template does not match its data; the API server logs the panic
 	}
 	v.write(w, max(s.Code, http.StatusOK), "frame", f)
 }

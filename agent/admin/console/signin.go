@@ -10,15 +10,15 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// signInPage is for who has no pass yet, or no longer.
+// signInPage is shown to users without a valid sign-in cookie.
 type signInPage struct {
 	*visit
-	To       string // the page to go on with
-	Provider string // with which users can sign in here, too: the API has a page for that at /console/sign-in
+	To       string // the page to open after signing in
+	Provider string // the provider for single sign-on, which the API serves at /console/sign-in
 	Problem  string
 }
 
-// Login is what a terminal asks for, where the sign-in is for one.
+// Login returns the query string that carries a pending usher login request through the sign-in, or "" if there is none.
 func (p *signInPage) Login() string {
 	to, err := url.Parse(p.To)
 	if err != nil || to.Query().Get("login") == "" {
@@ -33,22 +33,22 @@ func (c *console) serveSignIn(w http.ResponseWriter, r *http.Request) {
 }
 
 func (v *visit) showSignIn(w http.ResponseWriter, status int, to, problem string) {
-	offer, _ := v.api.SignInOffer(v.ctx()) // without one there is the token
+	offer, _ := v.api.SignInOffer(v.ctx()) // on error, the page still offers sign-in with a token
 	v.write(w, status, "sign-in", &signInPage{v, to, offer.Provider, problem})
 }
 
-// maxKeptForm bounds a form that is read although its sender is not signed in.
+// maxKeptForm is the size limit, in bytes, of a form whose sender is not signed in.
 const maxKeptForm = 256 << 10
 
-// keptFormPage holds a form that was sent after the sign-in had ended.
+// keptFormPage holds a form that was submitted after the sign-in had expired.
 type keptFormPage struct {
 	*visit
 	Action string
 	Form   url.Values // nil if it could not be kept
 }
 
-// keepForm returns a form to a browser whose sign-in has ended, so that it can be sent again. The user signs in from another
-// tab, because a sign-in at a provider leaves this site. Forms of other sites never get here: see New.
+// keepForm returns a submitted form to a browser whose sign-in has expired, so that the user can submit it again. The user signs in
+// from another tab, because single sign-on navigates away from this site. Cross-site forms never get here; see New.
 func (v *visit) keepForm(w http.ResponseWriter) {
 	v.r.Body = http.MaxBytesReader(w, v.r.Body, maxKeptForm)
 	form, err := readForm(w, v.r)
@@ -118,7 +118,7 @@ func signOutEverywhere(v *visit, _ url.Values) (*sheet, error) {
 	return goTo(at("enter")), v.api.SignOut(v.ctx())
 }
 
-// Name is what the caller is called.
+// Name returns the caller's display name.
 func (v *visit) Name() string {
 	if v.Me.Name != "" {
 		return v.Me.Name

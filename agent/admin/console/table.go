@@ -1,38 +1,38 @@
 package console
 
-// tablesPage is a page of plain lists: all that most pages need.
+// tablesPage is a page that consists only of tables, as most pages do.
 type tablesPage struct {
 	*visit
 	Tables []table
 }
 
-// table is a list whose rows are texts, states and buttons.
+// table is a list whose rows contain text, badges and buttons.
 type table struct {
 	Title, Note string
-	Of          string   // what a row is: the head of the first column
-	Head        []string // of the other columns
+	Of          string   // heading of the first column
+	Head        []string // headings of the other columns
 	Rows        []row
-	None        string   // what would be there, and how to make the first
-	Gathered    gathered // where nodes have their parts of the rows
-	Finder      *finder  // nil: all rows are there
+	None        string   // text to show if there are no rows
+	Gathered    gathered // set if the rows are collected from all nodes
+	Finder      *finder  // nil if the table has no search or pagination
 	Acts        []act
 }
 
 type row struct {
-	Key              string // tells it from the others; "": its name does
+	Key              string // identifies the row in live updates; defaults to Name
 	Name, Href, More string
 	Cells            []cell
 	Acts             []act
-	Wants            bool // somebody has to look at it
+	Wants            bool // the row needs attention
 }
 
 type cell struct {
 	Text, More string
-	Mark       mark // in front of the text
+	Mark       mark // shown before the text
 	Code       bool
 }
 
-// text makes plain cells.
+// text returns a plain text cell for each string.
 func text(all ...string) []cell {
 	out := make([]cell, len(all))
 	for i, s := range all {
@@ -41,16 +41,16 @@ func text(all ...string) []cell {
 	return out
 }
 
-// found is a list with what stands around it.
+// found is the data for the templates that render a list's controls.
 type found struct {
 	*visit
 	Finder *finder
 }
 
-// Around is for the templates of list.html.
+// Around returns the data that the templates in list.html need for t.
 func (p *tablesPage) Around(t table) found { return found{p.visit, t.Finder} }
 
-// tables is a page of lists alone.
+// tables sets the content of s to the given tables and returns s.
 func (v *visit) tables(s *sheet, all ...table) *sheet {
 	s.Parts, s.Data = []string{"tables"}, &tablesPage{v, all}
 	return s

@@ -10,16 +10,16 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// taskPage is one task: how it is, what its last run did and printed, what it waits for, and when the next ones are.
+// taskPage shows one task: its status, its latest run and output, its dependencies and its upcoming runs.
 type taskPage struct {
 	*visit
 	Task    api.Task
-	Last    *api.Occurrence // that the page is about, with its attempts
+	Last    *api.Occurrence // the displayed run, including its attempts
 	Output  *api.Output
 	History []api.Occurrence
 }
 
-// Limits of what a task's page shows.
+// Limits on the content of a task's page.
 const (
 	taskTimes   = 5
 	taskHistory = 30
@@ -43,7 +43,7 @@ func task(v *visit) (*sheet, error) {
 	return &sheet{Title: t.Name, Lead: p.lead(), Up: &link{v.T("Tasks"), at("tasks")}, Acts: p.acts(p.all()...), Parts: []string{"task-causes", "task-run", "task"}, Data: p}, nil
 }
 
-// latest is the run that says most of the task: one that goes on, else the last one that was not skipped.
+// latest returns the task's most relevant run: one in progress, or else the latest one that was not skipped.
 func (p *taskPage) latest() *api.Occurrence {
 	for _, wanted := range []func(api.Occurrence) bool{
 		func(o api.Occurrence) bool { return isRunning(o.State) },
@@ -56,7 +56,7 @@ func (p *taskPage) latest() *api.Occurrence {
 	return p.Task.Last
 }
 
-// askRun reads the run that the page is about: the one in ?run=, or the latest.
+// askRun fetches the run to display, with its output. That is the run given by ?run=, or else the latest one.
 func (p *taskPage) askRun() error {
 	id := p.Query("run")
 	if id == "" {
@@ -77,7 +77,7 @@ func (p *taskPage) askRun() error {
 	}
 	out, err := p.api.Output(p.ctx(), id, attempt, 0)
 	if err != nil {
-		return nil //nolint:nilerr // the node that ran it is away, or has forgotten it: the rest of the page is worth as much
+		return nil //nolint:nilerr // the node is unreachable or has discarded the output; the rest of the page is still useful
 	}
 	if cut := len(out.Text) - taskOutput; cut > 0 {
 		out.Text = out.Text[cut:]
@@ -86,7 +86,7 @@ func (p *taskPage) askRun() error {
 	return nil
 }
 
-// lead answers how the task is, and what comes next.
+// lead summarizes the task's status and what happens next.
 func (p *taskPage) lead() string {
 	t, o := p.Task, p.latest()
 	var out []string
@@ -113,7 +113,7 @@ func (p *taskPage) lead() string {
 	return strings.Join(slices.DeleteFunc(out, func(s string) bool { return s == "" }), " ")
 }
 
-// left is how long a run is likely to go on.
+// left returns a sentence that estimates the run's remaining time.
 func (p *taskPage) left(o api.Occurrence) string {
 	usual := p.Task.Usual.D()
 	switch left := usual - p.Now.Sub(o.Started); {
@@ -126,7 +126,7 @@ func (p *taskPage) left(o api.Occurrence) string {
 	}
 }
 
-// failed says what became of a run, and why.
+// failed describes an unsuccessful run and its cause.
 func (p *taskPage) failed(o api.Occurrence) string {
 	why, _, _ := strings.Cut(strings.TrimSpace(o.Error), "\n")
 	text := p.T("The run scheduled for %s failed.", p.When(o.Due))
@@ -139,7 +139,7 @@ func (p *taskPage) failed(o api.Occurrence) string {
 	return strings.TrimSpace(text + " " + sentence(why))
 }
 
-// afterFailure says who waits for a run that succeeds, and when there is one by itself.
+// afterFailure says how many tasks are waiting for this one to succeed, and when its next scheduled run is.
 func (p *taskPage) afterFailure() string {
 	waiting := 0
 	for _, l := range p.Task.Chain {
@@ -161,7 +161,7 @@ func (p *taskPage) all() []act {
 	if o != nil && isFailure(o.State) {
 		out[0].Name = p.T("Run again")
 	}
-	if len(p.Task.HeldBy) > 0 { // what it waits for is to run first
+	if len(p.Task.HeldBy) > 0 { // de-emphasize the button, because the failed dependency should run first
 		out[0].Colour = ""
 	}
 	if p.Last != nil && p.Last.Ended.IsZero() {
@@ -175,7 +175,7 @@ func (p *taskPage) all() []act {
 	return append(out, act{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"}, act{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Colour: "danger"})
 }
 
-// TookSaid is what the bars of past runs show.
+// TookSaid describes the chart of run durations for screen readers.
 func (p *taskPage) TookSaid() string {
 	if p.Task.Usual == 0 {
 		return p.RunsSaid(p.Task.Runs)

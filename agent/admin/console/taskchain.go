@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// ChainSteps are the tasks before and after this one, in the order in which they run: those of one step stand together.
+// ChainSteps returns this task with its predecessors and successors, grouped by step in execution order.
 func (p *taskPage) ChainSteps() [][]api.Link {
 	if len(p.Task.Chain) == 0 {
 		return nil
@@ -30,7 +30,7 @@ func (p *taskPage) ChainSteps() [][]api.Link {
 	return out
 }
 
-// LinkMark is how a task of a chain is.
+// LinkMark returns the status badge of a task in a chain.
 func (v *visit) LinkMark(l api.Link) mark {
 	switch {
 	case len(l.HeldBy) > 0 && !isRunning(l.State) && l.State != "pending":
@@ -43,12 +43,12 @@ func (v *visit) LinkMark(l api.Link) mark {
 	return v.RunMark(api.Occurrence{State: l.State, Started: l.At})
 }
 
-// Causes are the failed tasks for which this one waits.
+// Causes returns the failed tasks that block this one.
 func (p *taskPage) Causes() []api.Link {
 	return slices.DeleteFunc(slices.Clone(p.Task.Chain), func(l api.Link) bool { return !slices.Contains(p.Task.HeldBy, l.Task) })
 }
 
-// CauseActs lead to what failed, and run it again.
+// CauseActs returns the buttons that open and rerun a failed dependency.
 func (p *taskPage) CauseActs(l api.Link) []act {
 	return p.acts(act{Name: p.T("Details"), Href: at("tasks", l.Task), Page: true}, act{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Colour: "main"})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
-// taskCommand is the command that makes a task like this, or with exists changes one. What is as usual is left out.
+// taskCommand returns the command line that creates the task, or replaces it if exists is true. It omits default values.
 func taskCommand(name string, t api.TaskSpec, exists bool) string {
 	words := []string{"usher", "task", "add", name}
 	if exists {

@@ -9,10 +9,10 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
-// fact is something that the task's page says of how the task was made.
+// fact is one name and value in the Configuration section of a task's page.
 type fact struct{ Name, Value string }
 
-// Facts leave out what is as usual.
+// Facts returns the task's configuration, omitting options that are not set.
 func (p *taskPage) Facts() []fact {
 	t := p.Task
 	var out []fact
@@ -46,7 +46,7 @@ func (p *taskPage) Facts() []fact {
 	return out
 }
 
-// named is what a choice says.
+// named returns the label of the option with the given value, or the value itself if there is no such option.
 func (v *visit) named(all []option, value string) string {
 	for _, o := range all {
 		if o.Value == value {
@@ -56,12 +56,12 @@ func (v *visit) named(all []option, value string) string {
 	return value
 }
 
-// overlaps are what can become of a due time while an earlier run is not over.
+// overlaps returns the policies for a run that becomes due while the previous one is unfinished.
 func (v *visit) overlaps() []option {
 	return []option{{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")}, {"cancel-previous", v.T("cancel the previous run")}}
 }
 
-// missed are what can become of times that passed while no node could run the task.
+// missed returns the policies for runs that were due while no node could run the task.
 func (v *visit) missed() []option {
 	return []option{{"", v.T("run the latest")}, {"run-all", v.T("run the latest ten")}, {"skip", v.T("skip them")}}
 }
@@ -70,7 +70,7 @@ func (v *visit) spreads() []option {
 	return []option{{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")}, {"at-once", v.T("all eligible nodes or engines, in parallel")}}
 }
 
-// moreOfTask are the fields that few tasks need.
+// moreOfTask returns the collapsible "Advanced options" fields of the task form.
 func (v *visit) moreOfTask(t api.TaskSpec) []field {
 	catchUp, priority := "", ""
 	if t.CatchUp > 0 && t.CatchUp != taskspec.WithDefaults(api.TaskSpec{}).CatchUp {
@@ -92,7 +92,7 @@ func (v *visit) moreOfTask(t api.TaskSpec) []field {
 	}
 }
 
-// moreOfCall are the fields of a task that calls an address.
+// moreOfCall returns the collapsible "HTTP request" fields of the task form.
 func (v *visit) moreOfCall(call *api.HTTPCall) []field {
 	if call == nil {
 		call = &api.HTTPCall{}

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
-// exportTasks has the browser save all tasks, as usher task export prints them.
+// exportTasks returns all tasks as a download, in the format of usher task export.
 func exportTasks(v *visit) (*sheet, error) {
 	all, err := api.All(v.ctx(), v.api.Tasks)
 	if err != nil {
@@ -44,11 +44,11 @@ func fileOfTasks(v *visit) []field {
 }
 
 const (
-	shownChanges = 50  // of a file
-	mostChanges  = 500 // that a browser waits for: they are made one by one
+	shownChanges = 50  // maximum number of changes listed in the preview
+	mostChanges  = 500 // maximum per import, because the browser waits while they are applied one by one
 )
 
-// importTasks shows what a file changes, and changes it when somebody has seen that.
+// importTasks previews the changes in an uploaded file, and applies them once the user has confirmed that preview.
 func importTasks(v *visit, form url.Values) (*sheet, error) {
 	text := form.Get("file")
 	f, err := taskspec.ParseFile([]byte(text))
@@ -79,12 +79,12 @@ func importTasks(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("tasks")), v.changeTasks(changes, f)
 }
 
-// changeTasks makes the changes one by one. If one fails, it says how many were made.
+// changeTasks applies the changes one by one. If one fails, the error says how many were applied.
 func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
 	key := v.calls.key
 	for i, c := range changes {
 		if key != "" {
-			v.calls.key = key + "-" + strconv.Itoa(i) // each is a change of its own
+			v.calls.key = key + "-" + strconv.Itoa(i) // each change needs its own idempotency key
 		}
 		err := v.changeTask(c, f.Tasks[c.Task])
 		var p *api.Problem
@@ -112,7 +112,7 @@ func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 	return err
 }
 
-// showChanges asks once more, with what would change; or for another file, with what is wrong with this one.
+// showChanges requests confirmation of the changes. If any task is invalid, it lists the errors and requests another file instead.
 func (v *visit) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *sheet {
 	q := &question{
 		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Import"), Back: at("tasks"),
@@ -149,11 +149,11 @@ func (v *visit) changeSaid(c taskspec.Change) string {
 	return v.T("%s will be updated: %s", c.Task, strings.Join(fields, "; "))
 }
 
-// digest is different for different values, so that nothing else is done than what somebody has seen.
+// digest returns a short hash of a value. Forms use it to check that what is applied is what the user reviewed.
 func digest(seen any) string {
 	text, err := json.Marshal(seen)
 	if err != nil {
-		panic(err) // they are texts
+		panic(err) // callers pass only values that can be marshaled
 	}
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:8])

@@ -10,14 +10,15 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// What a task does, in the form.
+// Values of the Action field in the task form.
 const (
 	doesReload  = "reload"
 	doesCall    = "call"
 	doesProgram = "program"
 )
 
-// askTask makes a task or, with a name in the address, changes one. What the form does not have stays as it is.
+// askTask builds the form that creates a task, or edits the one named in the URL. Options that the form does not show are
+// preserved.
 func askTask(v *visit) (*question, error) {
 	t := api.Task{TaskSpec: api.TaskSpec{Zone: v.Zone()}}
 	q := &question{
@@ -61,14 +62,14 @@ func askTask(v *visit) (*question, error) {
 		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node")},
 		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: "3"},
 		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
-		{Name: "seen", Kind: "hidden"}, // the times that somebody has seen before saving
+		{Name: "seen", Kind: "hidden"}, // digest of the schedule that the user has previewed
 	}
 	q.Fields = slices.Concat(q.Fields, v.moreOfTask(t.TaskSpec), v.moreOfCall(t.HTTP))
 	return q, nil
 }
 
-// taskSpec is what somebody typed, on top of what the task was. While nodes are upgraded, an older one's form may lack fields:
-// they stay as they are.
+// taskSpec applies the submitted form to the task's current definition. During a rolling upgrade, a form from an older node may
+// lack some fields; those keep their values.
 func (v *visit) taskSpec(form url.Values) (api.TaskSpec, error) {
 	t := api.TaskSpec{}
 	if name := v.r.PathValue("task"); name != "" {

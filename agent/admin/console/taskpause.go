@@ -46,7 +46,7 @@ func deleteTask(v *visit, _ url.Values) (*sheet, error) {
 	return goTo(at("tasks")), v.api.RemoveTask(v.ctx(), v.r.PathValue("task"))
 }
 
-// pauseSetting says why no task runs by its schedule; empty: they do.
+// pauseSetting holds the reason why all schedules are paused. If it is empty, tasks run normally.
 const pauseSetting = "scheduler.pause"
 
 func askPauseAll(v *visit) (*question, error) {
@@ -58,7 +58,7 @@ func askPauseAll(v *visit) (*question, error) {
 }
 
 func pauseAll(v *visit, form url.Values) (*sheet, error) {
-	if strings.TrimSpace(form.Get("reason")) == "" { // which would pause nothing
+	if strings.TrimSpace(form.Get("reason")) == "" { // an empty reason would not pause anything
 		return nil, &fieldError{"reason", v.T("This field is required.")}
 	}
 	_, err := v.api.SetSetting(v.ctx(), pauseSetting, form.Get("reason"))

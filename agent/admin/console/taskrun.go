@@ -12,12 +12,12 @@ import (
 
 func isRunning(state string) bool { return state == "started" || state == "claimed" }
 
-// Why says what made a run.
+// Why describes what triggered a run.
 func (v *visit) Why(o api.Occurrence) string {
 	switch {
 	case o.Cause == "after", o.Cause == "all-of":
 		by := o.By
-		if at := strings.LastIndexByte(by, '@'); at > 0 { // the run that ended; of several tasks their names
+		if at := strings.LastIndexByte(by, '@'); at > 0 { // By is the ID of the preceding run, or a list of task names
 			by = by[:at]
 		}
 		return v.T("after %s", by)
@@ -33,20 +33,20 @@ func (v *visit) Why(o api.Occurrence) string {
 	return v.T("schedule")
 }
 
-// step is something that happened to a run.
+// step is an event in a run's timeline.
 type step struct {
 	At         time.Time
 	Icon       string
 	Bad        bool
 	What, More string
-	Href       string // what was printed then
+	Href       string // URL of the attempt's output
 }
 
-// Steps are what happened to the run, in order.
+// Steps returns the timeline of the displayed run, oldest first.
 func (p *taskPage) Steps() []step {
 	o := p.Last
 	due := step{At: o.Due, Icon: "wait", What: p.T("Due")}
-	if o.Manual { // else it was its time
+	if o.Manual { // a scheduled run needs no explanation
 		due.More = p.Why(*o)
 	}
 	out := []step{due}
@@ -68,7 +68,7 @@ func (p *taskPage) Steps() []step {
 	case !o.Started.IsZero():
 		out = append(out, step{At: o.Started, Icon: "run", What: p.T("Started")})
 	}
-	slices.SortStableFunc(out, func(a, b step) int { return a.At.Compare(b.At) }) // a run is given to a node again for each attempt
+	slices.SortStableFunc(out, func(a, b step) int { return a.At.Compare(b.At) }) // each attempt assigns the run again
 	return out
 }
 

@@ -9,12 +9,12 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// tasksPage says what failed, what runs and what is due.
+// tasksPage lists the tasks with their last and next runs.
 type tasksPage struct {
 	*visit
 	Finder *finder
 	Tasks  []api.Task
-	Day    *day // nil: nothing is known of it
+	Day    *day // nil if there are no statistics
 }
 
 func tasks(v *visit) (*sheet, error) {
@@ -52,7 +52,7 @@ func tasks(v *visit) (*sheet, error) {
 	return &sheet{Title: v.T("Tasks"), Lead: lead, Acts: acts, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs}}, nil
 }
 
-// Does is what a task does, in short.
+// Does returns a short description of a task's action.
 func (v *visit) Does(t api.TaskSpec) string {
 	switch {
 	case t.HTTP != nil:
@@ -67,7 +67,7 @@ func (v *visit) Does(t api.TaskSpec) string {
 	return v.T("reloads %s", t.Document)
 }
 
-// Starts is what starts a task.
+// Starts describes a task's schedule and other triggers.
 func (v *visit) Starts(t api.TaskSpec) string {
 	var out []string
 	if t.Cron != "" {
@@ -85,7 +85,7 @@ func (v *visit) Starts(t api.TaskSpec) string {
 	return strings.Join(out, "; ")
 }
 
-// trigger is one of the usual kinds in words; others are as they were written.
+// trigger describes a common trigger in words. It returns other triggers unchanged.
 func (v *visit) trigger(text string) string {
 	if other, ok := strings.CutPrefix(text, "after "); ok {
 		if other, ok = strings.CutSuffix(other, " succeeded"); ok {
@@ -98,7 +98,7 @@ func (v *visit) trigger(text string) string {
 	return text
 }
 
-// RunMark is how a run is.
+// RunMark returns a run's status badge.
 func (v *visit) RunMark(o api.Occurrence) mark {
 	switch o.State {
 	case "succeeded":
@@ -113,10 +113,10 @@ func (v *visit) RunMark(o api.Occurrence) mark {
 	case "pending":
 		return mark{"warn", "wait", v.T("waiting")}
 	}
-	return mark{"", "pause", v.word(o.State)} // skipped, cancelled
+	return mark{"", "pause", v.word(o.State)} // skipped or canceled
 }
 
-// TaskMark is how a task's latest run is, or why there will be none.
+// TaskMark returns a task's status badge, which shows the state of its latest run or why it will not run.
 func (v *visit) TaskMark(t api.Task) mark {
 	switch {
 	case t.Error != "":
@@ -125,7 +125,7 @@ func (v *visit) TaskMark(t api.Task) mark {
 		return mark{"", "pause", v.T("paused")}
 	case t.Open == 0 && len(t.HeldBy) > 0:
 		return mark{"warn", "wait", v.T("waiting")}
-	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // because another one goes on
+	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // skipped because another run is in progress
 		return mark{"on", "run", v.T("running")}
 	case t.Last != nil:
 		return v.RunMark(*t.Last)
@@ -133,7 +133,7 @@ func (v *visit) TaskMark(t api.Task) mark {
 	return mark{"", "off", v.T("never run")}
 }
 
-// TaskNote says more about TaskMark.
+// TaskNote returns the detail text below the task's status badge.
 func (v *visit) TaskNote(t api.Task) string {
 	switch {
 	case t.Error != "":
@@ -154,10 +154,10 @@ func (v *visit) TaskNote(t api.Task) string {
 	return ""
 }
 
-// Wants reports whether somebody has to look at a task.
+// Wants reports whether a task needs attention.
 func (v *visit) Wants(t api.Task) bool { return v.TaskMark(t).Colour == "bad" }
 
-// NextTime is when a task is due.
+// NextTime describes when a task runs next.
 func (v *visit) NextTime(t api.Task) string {
 	switch {
 	case len(t.Next) > 0:
@@ -170,7 +170,7 @@ func (v *visit) NextTime(t api.Task) string {
 	return ""
 }
 
-// TaskActs are what can be done with a task in a list.
+// TaskActs returns the buttons for a task's row in a list.
 func (v *visit) TaskActs(t api.Task) []act {
 	return v.acts(act{Name: v.T("Run"), Href: at("tasks", t.Name, "run"), Needs: "runner", Colour: "quiet"})
 }
@@ -196,12 +196,12 @@ func askRun(v *visit) (*question, error) {
 	return q, nil
 }
 
-// nodesFor lets somebody choose where a task runs, if it could run on several nodes.
+// nodesFor returns a field for choosing the node that runs the task, or nil unless several nodes are eligible.
 func (v *visit) nodesFor(t api.Task) []field {
-	const most = 50 // to choose from; with more the name is typed
+	const most = 50 // with more nodes, the field is a text input instead of a list
 	would, err := v.api.PreviewTask(v.ctx(), t.TaskSpec, api.NextTimes(1))
 	if err != nil || len(would.Nodes) < 2 {
-		return nil // it runs where it can, and says so if it cannot
+		return nil // the scheduler picks a node, or reports that none is eligible
 	}
 	f := field{Name: "node", Label: v.T("Node"), Value: v.Query("node"), Hint: v.T("least busy node")}
 	if len(would.Nodes) <= most {
@@ -221,7 +221,7 @@ func run(v *visit, form url.Values) (*sheet, error) {
 	} else {
 		_, err = v.api.RunTask(v.ctx(), name)
 	}
-	return goTo(at("tasks", name) + "?done=started"), err // the page says what comes of it
+	return goTo(at("tasks", name) + "?done=started"), err // the task's page shows the outcome
 }
 
 // HasRuns reports whether any of the tasks has past runs.
@@ -234,7 +234,7 @@ func (p *tasksPage) HasRuns() bool {
 	return false
 }
 
-// RunsSaid is what the bars of past runs show.
+// RunsSaid describes the chart of recent runs for screen readers.
 func (v *visit) RunsSaid(all []api.PastRun) string {
 	failed := 0
 	for _, r := range all {

@@ -26,7 +26,7 @@ func putTask(v *visit, form url.Values) (*sheet, error) {
 		if err != nil {
 			return nil, err
 		}
-		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // first the form is merged: a preview would be of what it had
+		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // merge the form first, or the preview would use stale values
 			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Another user has changed this task in the meantime. Review the form and save again.")}
 		}
 		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
@@ -38,13 +38,15 @@ func putTask(v *visit, form url.Values) (*sheet, error) {
 	return goTo(at("tasks", name)), err
 }
 
-// timing is different for tasks that run at different times.
+// timing returns a digest of the fields that determine when a task runs.
 func timing(t api.TaskSpec) string {
 	t = taskspec.WithDefaults(t)
-	return digest([]any{t.Cron, t.Zone, t.Every, append([]string{}, t.Triggers...), append([]string{}, t.NotWhile...)}) // none is none, nil or not
+	// Copying makes nil and empty slices hash the same.
+	return digest([]any{t.Cron, t.Zone, t.Every, append([]string{}, t.Triggers...), append([]string{}, t.NotWhile...)})
 }
 
-// previewTask says when a task would run and where, and saves nothing. asked: somebody wanted to save a change of its times.
+// previewTask shows when and where a task would run, without saving it. saving is true if the user tried to save a changed schedule
+// without previewing it.
 func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet, error) {
 	would, err := v.api.PreviewTask(v.ctx(), t, api.NextTimes(taskTimes))
 	if err != nil {
@@ -58,7 +60,7 @@ func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet
 	if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == "seen" }); i >= 0 {
 		q.Fields[i].Value = timing(t)
 	}
-	saved := v.r.PathValue("task") // "": it is new
+	saved := v.r.PathValue("task") // empty for a new task
 	q.Command = taskCommand(cmp.Or(saved, strings.TrimSpace(form.Get("name")), "NAME"), t, saved != "")
 	if asked {
 		q.Text = append(q.Text, v.T("Not saved yet, because this changes the schedule. Review the run times below and save again."))
@@ -81,7 +83,7 @@ func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet
 	return v.questionSheet(q), nil
 }
 
-// times are when a task is due, in words.
+// times formats a list of run times.
 func (v *visit) times(all []time.Time) string {
 	if len(all) == 0 {
 		return v.T("no scheduled runs")

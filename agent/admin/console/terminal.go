@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// askTerminal asks whether a terminal gets the user's rights. usher login leads here with the hash of its secret, the machine,
-// and when it was started.
+// askTerminal asks the user to authorize a terminal. usher login prints a URL for this form that contains the hash of its secret,
+// the machine's name and its start time.
 func askTerminal(v *visit) (*question, error) {
 	if v.Me.Kind != "user" {
 		return nil, &api.Problem{
@@ -22,7 +22,7 @@ func askTerminal(v *visit) (*question, error) {
 	if len(about) != 3 {
 		return nil, &api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalid, Detail: v.T("This URL is incomplete"), Next: v.T("Copy the entire URL that usher login prints.")}
 	}
-	started, _ := time.Parse(time.RFC3339, about[2]) // else it is not named
+	started, _ := time.Parse(time.RFC3339, about[2]) // an invalid time is left out of the text
 	return &question{
 		Title:  v.T("Authorize the terminal on %s to act as you for 8 hours?", about[1]),
 		Text:   []string{v.T("The request was made at %s. Authorize it only if you just ran usher login on that machine yourself.", v.When(started))},

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// userTokens are those by which programs come to the door.
+// userTokens returns the table of tokens with which programs authenticate at the door.
 func userTokens(v *visit) (table, error) {
 	tokens, err := v.api.UserTokens(v.ctx(), api.Page(api.MaxPage, ""))
 	list := table{

@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// visit is one request of a browser: who asks, and what all pages show. Templates call its methods. It belongs to one
-// goroutine.
+// visit holds the state of one browser request: the caller, and the data that every page shows. Templates call its methods. It is
+// not safe for concurrent use.
 type visit struct {
 	locale.Locale
 	console *console
@@ -26,15 +26,15 @@ type visit struct {
 	api     *api.Client
 
 	Me      api.Whoami
-	Cluster api.Status    // empty for who may see only a part of the cluster
-	Alarms  []api.Warning // that nobody has acknowledged; likewise
+	Cluster api.Status    // empty for callers with a scoped token
+	Alarms  []api.Warning // neither acknowledged nor silenced; empty for callers with a scoped token
 
-	Live   bool               // the page follows the cluster
-	nodes  map[peer.ID]string // names, once somebody needs them
-	tokens map[string]string  // likewise, by ID
+	Live   bool               // whether the page updates live
+	nodes  map[peer.ID]string // cache of node names
+	tokens map[string]string  // cache of token names, by ID
 }
 
-// begin makes the visit of a request before it is known who asks.
+// begin creates the state for a request without authenticating the caller.
 func (c *console) begin(w http.ResponseWriter, r *http.Request) *visit {
 	v := &visit{Locale: locale.InLanguageOf(r, c.cfg.Now()), console: c, r: r}
 	v.calls = &calls{api: c.cfg.API, browser: r, cookies: func(line string) { w.Header().Add("Set-Cookie", line) }}
@@ -42,7 +42,7 @@ func (c *console) begin(w http.ResponseWriter, r *http.Request) *visit {
 	return v
 }
 
-// enter finds out who asks, and how the cluster is.
+// enter authenticates the caller and loads the cluster's status.
 func (c *console) enter(w http.ResponseWriter, r *http.Request) (*visit, error) {
 	v := c.begin(w, r)
 	if err := v.recognize(); err != nil {
@@ -56,7 +56,7 @@ func (v *visit) recognize(opts ...api.Option) (err error) {
 	return err
 }
 
-// look reads how the cluster is. A majority confirms that, if there is one, and with it all that is read afterwards.
+// loadStatus fetches the cluster's status. If there is a quorum, this read is confirmed by it, so later reads need no confirmation.
 func (v *visit) look() error {
 	if v.Partial() {
 		return nil
@@ -74,13 +74,13 @@ func (v *visit) look() error {
 
 func (v *visit) ctx() context.Context { return v.r.Context() }
 
-// Partial reports whether the caller may see only a part of the cluster.
+// Partial reports whether the caller has a scoped token and can therefore see only part of the cluster.
 func (v *visit) Partial() bool { return len(v.Me.Documents)+len(v.Me.Tags)+len(v.Me.Tasks) > 0 }
 
-// NoQuorum reports that nothing can be changed, as far as is known.
+// NoQuorum reports whether the cluster is known to have no quorum, which makes it read-only.
 func (v *visit) NoQuorum() bool { return !v.Partial() && !v.Cluster.Quorum }
 
-// May reports whether the caller's role includes another one; all include "".
+// May reports whether the caller has the permissions of role. An empty role requires no permissions.
 func (v *visit) May(role string) bool {
 	switch has := v.Me.Role; {
 	case role == "" || role == has || has == "admin":
@@ -93,10 +93,10 @@ func (v *visit) May(role string) bool {
 	return false
 }
 
-// Query is a parameter of the page's address.
+// Query returns a query parameter of the page's URL.
 func (v *visit) Query(name string) string { return v.r.URL.Query().Get(name) }
 
-// With is the page's address with another value for a parameter; "" leaves it out.
+// With returns the page's URL with one query parameter replaced. An empty value removes the parameter.
 func (v *visit) With(name, value string) string {
 	q := v.r.URL.Query()
 	q.Del("done")
@@ -109,7 +109,7 @@ func (v *visit) With(name, value string) string {
 	return v.r.URL.EscapedPath() + "?" + q.Encode()
 }
 
-// fail answers a request that came to nothing.
+// fail responds with an error page, or redirects to the sign-in page if the caller is not authenticated.
 func (v *visit) fail(w http.ResponseWriter, err error) {
 	var p *api.Problem
 	if !errors.As(err, &p) {
@@ -117,7 +117,7 @@ func (v *visit) fail(w http.ResponseWriter, err error) {
 	}
 	if p.Code == api.CodeUnauthenticated {
 		address := at("enter")
-		if v.r.URL.RequestURI() != root { // a form's address shows it again
+		if v.r.URL.RequestURI() != root { // return to this page or form after signing in
 			address += "?" + url.Values{"to": {v.r.URL.RequestURI()}}.Encode()
 		}
 		http.Redirect(w, v.r, address, http.StatusSeeOther)
@@ -145,13 +145,13 @@ type problemPage struct {
 	Problem *api.Problem
 }
 
-// Sentence is for templates.
+// Sentence makes the sentence function available to templates.
 func (v *visit) Sentence(text string) string { return sentence(text) }
 
-// AsOf is when a majority last confirmed what is shown.
+// AsOf returns the time at which a quorum last confirmed the displayed state.
 func (v *visit) AsOf() time.Time { return v.Now.Add(-v.Cluster.Age.D()) }
 
-// Theme is the one that somebody has chosen in this browser; "": the system's.
+// Theme returns the theme selected in this browser, or "" for the system's theme.
 func (v *visit) Theme() string {
 	if k, err := v.r.Cookie("usher_theme"); err == nil && (k.Value == "light" || k.Value == "dark") {
 		return k.Value
@@ -159,12 +159,12 @@ func (v *visit) Theme() string {
 	return ""
 }
 
-// Style and Script are the addresses of the two files.
+// Style and Script return the URLs of the style sheet and the script.
 func (v *visit) Style() string  { return v.console.style }
 func (v *visit) Script() string { return v.console.script }
 
-// sentence makes one of what the API says: its texts begin in lower case and have no full stop. Commands stay as they are, and
-// so do names of settings.
+// sentence turns an API message into a sentence by capitalizing it and adding a period. It leaves commands unchanged and does not
+// capitalize setting names.
 func sentence(text string) string {
 	if strings.HasPrefix(text, "usher ") {
 		return text
@@ -178,7 +178,7 @@ func sentence(text string) string {
 	return text + "."
 }
 
-// capital begins a text with a capital letter.
+// capital capitalizes the first letter of text.
 func capital(text string) string {
 	first, size := utf8.DecodeRuneInString(text)
 	if size == 0 {
@@ -187,7 +187,7 @@ func capital(text string) string {
 	return string(unicode.ToUpper(first)) + text[size:]
 }
 
-// serveNothing answers for addresses without a page.
+// serveNothing responds with the "Not found" page.
 func (c *console) serveNothing(w http.ResponseWriter, r *http.Request) {
 	c.begin(w, r).fail(w, &api.Problem{Status: http.StatusNotFound, Code: api.CodeNotFound, Detail: "there is no page at this address"})
 }

@@ -1,7 +1,7 @@
 package console
 
-// word is a word of the API in the reader's language: how a run, an engine or a copy of the audit is, what kind of seat there is, or
-// what kind of actor.
+// word translates an enumeration value from the API: the state of a run, an engine or an audit log copy, a seat type, or an actor
+// type.
 func (v *visit) word(word string) string {
 	switch word {
 	case "succeeded":

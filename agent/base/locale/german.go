@@ -1,6 +1,6 @@
 package locale
 
-// german has the texts of this package: numbers, dates and times.
+// german returns the translations that this package uses to format numbers, dates and times.
 func german() map[string]string {
 	return map[string]string{
 		",": ".", ".": ",",

@@ -1,21 +1,23 @@
 package locale
 
-// The words of the German console. One thing has one name on all pages:
+// Glossary of the German console. Use the same word for a concept on all pages:
 //
-//	alarm          der Alarm            provider       der Anbieter
-//	application    die Anwendung        reload         neu laden
-//	away           offline              rule           die Regel
-//	door           der Eingang          run            der Lauf
+//	acknowledge    quittieren           provider       der Anbieter
+//	alarm          der Alarm            reload         neu laden
+//	application    die Anwendung        replica        das Replikat
+//	door           der Eingang          rule           die Regel
+//	down           offline              run            der Lauf
 //	drain          auslaufen lassen     seat           der Platz
-//	engine         die Engine           secret         das Geheimnis
+//	engine         die Engine           secret         das Secret
 //	grant          die Berechtigung     session        die Sitzung
 //	library        die Bibliothek       setting        die Einstellung
 //	license        die Lizenz           silence        stummschalten
 //	log            das Protokoll        task           die Aufgabe
-//	node           der Knoten           to pause       anhalten
-//	on standby     in Standby           token          das Token
+//	node           der Knoten           token          das Token
+//	on standby     in Standby           voter          der Voter
+//	pause          anhalten
 
-// germanConsole has texts that several pages of agent/admin/console share, and those of their frame.
+// germanConsole returns the translations for the console's layout and for texts that several of its pages share.
 func germanConsole() map[string]string {
 	return map[string]string{
 		"%d down":                         "%d offline",

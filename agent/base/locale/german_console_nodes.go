@@ -1,6 +1,6 @@
 package locale
 
-// germanConsoleNodes has the texts of the pages of agent/admin/console on nodes, their alarms and the files that they hold.
+// germanConsoleNodes returns the translations for the console's pages on nodes, alarms and libraries.
 func germanConsoleNodes() map[string]string {
 	return map[string]string{
 		"%d %% of quota":                      "%d %% des Kontingents",

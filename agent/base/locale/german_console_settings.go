@@ -1,6 +1,6 @@
 package locale
 
-// germanConsoleSettings has the texts of the pages of agent/admin/console on settings, applications, rules and the audit.
+// germanConsoleSettings returns the translations for the console's pages on settings, applications, rules and the audit log.
 func germanConsoleSettings() map[string]string {
 	return map[string]string{
 		"%s matching engines":                     "%s passende Engines",

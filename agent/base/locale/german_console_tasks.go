@@ -1,6 +1,6 @@
 package locale
 
-// germanConsoleTasks has the texts of the pages of agent/admin/console on tasks.
+// germanConsoleTasks returns the translations for the console's task pages.
 func germanConsoleTasks() map[string]string {
 	return map[string]string{
 		"%s %s, %s to %s":                       "%s %s, %s bis %s",

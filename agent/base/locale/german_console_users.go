@@ -1,6 +1,6 @@
 package locale
 
-// germanConsoleUsers has the texts of the pages of agent/admin/console on who may do what: users, their sessions, seats and tokens.
+// germanConsoleUsers returns the translations for the console's pages on sign-in, users, sessions, seats and tokens.
 func germanConsoleUsers() map[string]string {
 	return map[string]string{
 		"%d active":                "%d aktiv",

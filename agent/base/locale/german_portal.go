@@ -1,6 +1,6 @@
 package locale
 
-// germanPortal has the texts of agent/door/portal.
+// germanPortal returns the translations for agent/door/portal.
 func germanPortal() map[string]string {
 	return map[string]string{
 		"%s documents":                         "%s Dokumente",

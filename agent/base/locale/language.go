@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// catalogues have the texts of the languages beside English, by the English ones. Each part of the product has a file of its own:
-// see german_portal.go.
+// catalogues maps each language other than English to its translations, which are keyed by the English text. Each part of the
+// product has its own section, such as germanPortal.
 var catalogues = map[string]map[string]string{
 	"de": joined(germanParts()),
 }
@@ -26,8 +26,8 @@ func joined(parts []map[string]string) map[string]string {
 	return all
 }
 
-// InLanguageOf is Of in the language that the browser asks for, if there is a catalogue of it. It is for pages whose texts all are in
-// the catalogues.
+// InLanguageOf is like Of, but uses the browser's preferred language if it has a catalog. Use it only for pages that are fully
+// translated.
 func InLanguageOf(r *http.Request, now time.Time) Locale {
 	out := Of(r, now)
 	out.Language = preferred(strings.Join(r.Header["Accept-Language"], ","))
@@ -35,7 +35,7 @@ func InLanguageOf(r *http.Request, now time.Time) Locale {
 	return out
 }
 
-// preferred chooses by an Accept-Language field (RFC 9110 12.5.4) among English and the catalogues. English is what remains.
+// preferred returns the supported language that best matches an Accept-Language header (RFC 9110 12.5.4). The default is English.
 func preferred(accept string) string {
 	best, weight := "en", 0.0
 	for entry := range strings.SplitSeq(accept, ",") {
@@ -46,9 +46,9 @@ func preferred(accept string) string {
 		}
 		q := 1.0
 		if value, ok := strings.CutPrefix(strings.TrimSpace(parameters), "q="); ok {
-			q, _ = strconv.ParseFloat(value, 64) // 0 for what is none
+			q, _ = strconv.ParseFloat(value, 64) // 0 if malformed
 		}
-		if q > weight { // of several the first one
+		if q > weight { // on a tie, the first language wins
 			best, weight = language, q
 		}
 	}

@@ -16,7 +16,7 @@ func TestLanguages(t *testing.T) {
 		if got := InLanguageOf(r, time.Now()); got.Language != want {
 			t.Errorf("%q: %s, want %s", accept, got.Language, want)
 		}
-		if got := Of(r, time.Now()); got.Language != "en" { // whose texts may not all be there
+		if got := Of(r, time.Now()); got.Language != "en" { // Of serves pages that may not be fully translated
 			t.Errorf("%q, on a page that does not ask: %s", accept, got.Language)
 		}
 	}

@@ -1,7 +1,7 @@
-// Package locale is how somebody reads a page: the language of its texts, its numbers, and its time zone. The console and the
-// users' pages share it.
+// Package locale adapts pages to the user's language, number format and time zone. The console and the pages for end users share
+// it.
 //
-// Texts stand in English where they are used. The catalogue of another language has its own by the English ones.
+// Source code and templates contain the English texts. The catalog of each other language is keyed by those texts.
 package locale
 
 import (
@@ -13,21 +13,21 @@ import (
 	"time"
 )
 
-// Locale is what one reader has. Templates call its methods.
+// Locale holds one user's language and time zone. Templates call its methods.
 type Locale struct {
 	Language string
-	texts    map[string]string // by their English ones; nil: English
+	texts    map[string]string // translations, keyed by the English text; nil for English
 	Now      time.Time
 	Location *time.Location
 }
 
-// ZoneCookie holds the browser's time zone: only its script knows that.
+// ZoneCookie is the name of the cookie in which a script stores the browser's time zone. Browsers do not send it otherwise.
 const ZoneCookie = "usher_zone"
 
-// Of is the locale of who sent a request.
+// Of returns an English locale with the time zone of the browser that sent r.
 func Of(r *http.Request, now time.Time) Locale {
 	out := Locale{Language: "en", Now: now, Location: time.UTC}
-	if k, err := r.Cookie(ZoneCookie); err == nil && k.Value != "Local" { // that would be this machine's
+	if k, err := r.Cookie(ZoneCookie); err == nil && k.Value != "Local" { // "Local" would select this machine's zone
 		if zone, err := time.LoadLocation(k.Value); err == nil {
 			out.Location = zone
 		}
@@ -35,7 +35,7 @@ func Of(r *http.Request, now time.Time) Locale {
 	return out
 }
 
-// T is a text in the reader's language, with values in it as by fmt.Sprintf.
+// T translates text into the user's language and formats the values into it, as fmt.Sprintf does.
 func (l Locale) T(text string, values ...any) string {
 	if own, ok := l.texts[text]; ok {
 		text = own
@@ -46,7 +46,7 @@ func (l Locale) T(text string, values ...any) string {
 	return fmt.Sprintf(text, values...)
 }
 
-// Count is a text with a number: one for 1, many with %s for others: "1 day", "%s days".
+// Count translates a text that contains a number. It uses one if n is 1 and many otherwise, as in "1 day" and "%s days".
 func (l Locale) Count(n int, one, many string) string {
 	if n == 1 {
 		return l.T(one)
@@ -54,7 +54,7 @@ func (l Locale) Count(n int, one, many string) string {
 	return l.T(many, l.Number(n))
 }
 
-// Number is a whole number with its thousands apart.
+// Number formats an integer with thousands separators.
 func (l Locale) Number(n int) string {
 	s := strconv.Itoa(n)
 	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
@@ -63,15 +63,15 @@ func (l Locale) Number(n int) string {
 	return s
 }
 
-// Uint is Number of what only grows.
+// Uint is like Number for unsigned counters.
 func (l Locale) Uint(n uint64) string { return l.Number(int(min(n, math.MaxInt))) } //nolint:gosec // it fits
 
-// Percent writes a number of thousandths.
+// Percent formats a value in thousandths as a rounded percentage.
 func (l Locale) Percent(permille int) string {
 	return strconv.Itoa(int(math.Round(float64(permille)/10))) + " %"
 }
 
-// Size writes a number of bytes.
+// Size formats a number of bytes in binary units.
 func (l Locale) Size(bytes int64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
 	n, i := float64(bytes), 0
@@ -84,10 +84,10 @@ func (l Locale) Size(bytes int64) string {
 	return strings.Replace(strconv.FormatFloat(n, 'f', 1, 64), ".", l.T("."), 1) + " " + units[i]
 }
 
-// Zone names the time zone of all times.
+// Zone returns the name of the time zone in which times are shown.
 func (l Locale) Zone() string { return l.Location.String() }
 
-// Offset is by how much the zone is ahead of UTC now.
+// Offset returns the time zone's current offset, such as "UTC+2".
 func (l Locale) Offset() string {
 	_, seconds := l.Now.In(l.Location).Zone()
 	if seconds == 0 {
@@ -103,7 +103,7 @@ func (l Locale) Offset() string {
 	return fmt.Sprintf("UTC%s%d:%02d", sign, minutes/60, minutes%60)
 }
 
-// daysAway is how many days a time is after today, by the calendar.
+// daysAway returns the number of calendar days from today to t.
 func (l Locale) daysAway(t time.Time) int {
 	day := func(t time.Time) time.Time {
 		y, m, d := t.In(l.Location).Date()
@@ -112,7 +112,7 @@ func (l Locale) daysAway(t time.Time) int {
 	return int(day(t).Sub(day(l.Now)) / (24 * time.Hour))
 }
 
-// Day is the date of a time.
+// Day formats the date of t, using "yesterday", "today" or "tomorrow" where possible.
 func (l Locale) Day(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -133,13 +133,13 @@ func (l Locale) Day(t time.Time) string {
 	return text
 }
 
-// Weekday names a day of the week.
+// Weekday returns the translated name of a day of the week.
 func (l Locale) Weekday(d time.Weekday) string { return l.T(d.String()) }
 
-// ShortWeekday is Weekday in two or three letters.
+// ShortWeekday is like Weekday, but abbreviates the name to two or three letters.
 func (l Locale) ShortWeekday(d time.Weekday) string { return l.T(d.String()[:3]) }
 
-// When is a time to the minute, with its date unless that is today.
+// When formats t to the minute. It includes the date unless t is today.
 func (l Locale) When(t time.Time) string {
 	switch {
 	case t.IsZero():
@@ -150,7 +150,7 @@ func (l Locale) When(t time.Time) string {
 	return l.Day(t) + " " + t.In(l.Location).Format("15:04")
 }
 
-// Second is a time of day to the second.
+// Second formats the time of day of t, including seconds.
 func (l Locale) Second(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -158,13 +158,13 @@ func (l Locale) Second(t time.Time) string {
 	return t.In(l.Location).Format("15:04:05")
 }
 
-// Ago is how long ago something was, to the minute: pages would change every second otherwise.
+// Ago formats the time elapsed since t. It truncates to minutes so that pages do not change every second.
 func (l Locale) Ago(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
 	switch d := l.Now.Sub(t); {
-	case d >= 2*24*time.Hour: // for languages where days change with the word before them
+	case d >= 2*24*time.Hour: // a separate text, because some languages inflect "days" after a preposition
 		return l.T("%s days ago", l.Number(int(d/(24*time.Hour))))
 	case d >= time.Minute:
 		return l.T("%s ago", l.Took(d.Truncate(time.Minute)))
@@ -172,7 +172,7 @@ func (l Locale) Ago(t time.Time) string {
 	return l.T("now")
 }
 
-// In is how long it is until something happens.
+// In formats the time remaining until t, such as "in 5 min".
 func (l Locale) In(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -186,7 +186,7 @@ func (l Locale) In(t time.Time) string {
 	return l.T("now")
 }
 
-// Took is how long something takes, in one or two units.
+// Took formats a duration using one or two units.
 func (l Locale) Took(d time.Duration) string {
 	days := int(d / (24 * time.Hour))
 	switch {

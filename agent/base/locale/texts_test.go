@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// TestTexts: the catalogue has every text that a page can show, once, with the same values, and no others.
+// TestTexts checks that the catalog translates every text that a page can show exactly once, with the same format verbs, and that
+// it has no unused entries.
 func TestTexts(t *testing.T) {
 	used := map[string]bool{}
 	for d := range time.Weekday(7) {
@@ -70,7 +71,7 @@ func TestValues(t *testing.T) {
 
 var verb = regexp.MustCompile(`%(?:%|(?:\[(\d+)\])?\d*([a-z]))`)
 
-// values are those that fmt puts into a text, by their order in the call: "1s", "2d".
+// values returns the format verbs in text, each prefixed with its argument's position, such as "1s" and "2d".
 func values(text string) []string {
 	var out []string
 	next := 1
@@ -79,7 +80,7 @@ func values(text string) []string {
 			continue // %%
 		}
 		if found[1] != "" {
-			next, _ = strconv.Atoi(found[1]) // it has digits alone
+			next, _ = strconv.Atoi(found[1]) // the pattern matches only digits
 		}
 		out = append(out, strconv.Itoa(next)+found[2])
 		next++
@@ -88,7 +89,8 @@ func values(text string) []string {
 	return out
 }
 
-// shownBy collects the texts that a file has translated, with their places: v.T("All"), {{.T "All"}}, Count(n, "1 day", "%s days").
+// shownBy calls add with each translatable text in a file and its position. It recognizes v.T("All"), {{.T "All"}} and Count(n, "1
+// day", "%s days").
 func shownBy(t *testing.T, file string, add func(place, text string)) {
 	t.Helper()
 	b, err := os.ReadFile(file)
@@ -135,7 +137,7 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 		default:
 			return true
 		}
-		if len(call.Args) < to || file == "locale.go" && !isLiteral(call.Args[from]) { // its own methods hand texts on
+		if len(call.Args) < to || file == "locale.go" && !isLiteral(call.Args[from]) { // Locale's methods pass variables to T
 			return true
 		}
 		for _, arg := range call.Args[from:to] {

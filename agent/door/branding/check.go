@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Check judges a value of one of the settings, in its canonical form; others are not its business.
+// Check validates the canonical value of a branding setting. It returns nil for all other keys.
 func Check(key, value string) error {
 	switch key {
 	case Colour:
@@ -16,11 +16,11 @@ func Check(key, value string) error {
 	return nil
 }
 
-// checkColour accepts #rrggbb, #rgb and nothing, also without the #, which begins a comment in shells.
+// checkColour accepts #rrggbb, #rgb and the empty string. The # is optional, because it starts a comment in shells.
 func checkColour(s string) error {
 	digits := strings.TrimPrefix(s, "#")
 	if s == "" || (len(digits) == 3 || len(digits) == 6) && strings.Trim(digits, "0123456789abcdefABCDEF") == "" {
 		return nil
 	}
-	return fmt.Errorf("%.16q is no colour: write it like 1a6b8c", s)
+	return fmt.Errorf("%.16q is not a valid color: use a hexadecimal value such as 1a6b8c", s)
 }

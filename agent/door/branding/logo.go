@@ -11,17 +11,18 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// A logo is part of each page, as a data: address in <img>. So a page needs no second request, which a door that refuses its user
-// or is about to stop might not answer, and an SVG has no address of its own at which a browser would run its scripts.
+// The logo is embedded in each page as a data: URL in an <img> element. This avoids a second request, which might fail if the door
+// has denied the user or is shutting down. It also means that an SVG logo has no URL of its own, at which a browser would run its
+// scripts.
 
-// maxLogoSide bounds width and height: a few bytes may unpack to a picture that no browser can hold.
+// maxLogoSide limits the width and height in pixels, because a small file can decompress to an image too large for a browser.
 const maxLogoSide = 4096
 
-// ReadLogo makes the value of the setting from the bytes of a picture.
+// ReadLogo validates an image and encodes it as a value for the logo setting.
 func ReadLogo(b []byte) (string, error) {
 	spec, _ := fsm.SchemaOf(Logo)
 	if int64(len(b)) > spec.Max {
-		return "", fmt.Errorf("the picture has over %d KiB: make it smaller", spec.Max>>10)
+		return "", fmt.Errorf("the image is larger than %d KiB: use a smaller one", spec.Max>>10)
 	}
 	kind, err := kindOf(b)
 	if err != nil {
@@ -30,7 +31,7 @@ func ReadLogo(b []byte) (string, error) {
 	return "data:image/" + kind + ";base64," + base64.StdEncoding.EncodeToString(b), nil
 }
 
-// checkLogo makes sure that the bytes are what the address says: others than ReadLogo may have made it.
+// checkLogo verifies that a data: URL contains an image of the declared type. The value may not have come from ReadLogo.
 func checkLogo(value string) error {
 	if value == "" {
 		return nil
@@ -38,16 +39,16 @@ func checkLogo(value string) error {
 	said, text, _ := strings.Cut(strings.TrimPrefix(value, "data:image/"), ";base64,")
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return fmt.Errorf("it is no picture in base64: %w", err)
+		return fmt.Errorf("the value is not a base64-encoded image: %w", err)
 	}
 	kind, err := kindOf(b)
 	if err == nil && kind != said {
-		err = fmt.Errorf("it says image/%s, and the picture is image/%s", said, kind)
+		err = fmt.Errorf("the declared type is image/%s, but the content is image/%s", said, kind)
 	}
 	return err
 }
 
-// kindOf is the kind of a picture that may be a logo, by its bytes.
+// kindOf detects an image's MIME subtype from its content. It returns an error if the image is not acceptable as a logo.
 func kindOf(b []byte) (string, error) {
 	kind, read := "", png.DecodeConfig
 	switch {
@@ -61,9 +62,9 @@ func kindOf(b []byte) (string, error) {
 	c, err := read(bytes.NewReader(b))
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("the picture is broken: %w", err)
+		return "", fmt.Errorf("the image is corrupt: %w", err)
 	case c.Width > maxLogoSide || c.Height > maxLogoSide:
-		return "", fmt.Errorf("the picture is %d by %d pixels, and at most %d by %[3]d are possible", c.Width, c.Height, maxLogoSide)
+		return "", fmt.Errorf("the image is %d by %d pixels, but the maximum is %d by %[3]d", c.Width, c.Height, maxLogoSide)
 	}
 	return kind, nil
 }

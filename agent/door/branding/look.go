@@ -1,4 +1,4 @@
-// Package branding knows how a site looks to its users, on the door's own pages and wherever else they meet usher.
+// Package branding defines a site's appearance on the pages that usher shows to end users.
 package branding
 
 import (
@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// The settings that a Look is made of.
+// Keys of the branding settings.
 const (
 	Title  = "site.title"
 	Logo   = "site.logo"
@@ -16,22 +16,22 @@ const (
 	Notice = "site.notice"
 )
 
-// Look is what people know a site by: that of the cluster, or of an application that has its own. The zero Look is none.
+// Look is the branding of the cluster, or of an application that overrides it. The zero value means no branding.
 type Look struct {
 	Title  string       // plain text
-	Logo   template.URL // a data: address for <img>; "": there is none
-	Colour string       // as #1a6b8c; "": there is none
-	Notice string       // plain text in the language of the site, such as whom to call
+	Logo   template.URL // a data: URL for <img>; empty if there is no logo
+	Colour string       // such as #1a6b8c; empty if not set
+	Notice string       // plain, untranslated text, such as a support contact
 }
 
-// In is the Look that the settings of a state have: see fsm.View.For.
+// In returns the branding defined by the settings in v. Use fsm.View.For to get an application's settings.
 func In(v fsm.View) Look {
 	l := Look{Title: v.Text(Title), Notice: v.Text(Notice)}
-	if c := v.Text(Colour); c != "" && checkColour(c) == nil { // it stands in a style sheet
+	if c := v.Text(Colour); c != "" && checkColour(c) == nil { // check again, because it is inserted into a style sheet
 		l.Colour = "#" + strings.TrimPrefix(c, "#")
 	}
 	if logo := v.Text(Logo); strings.HasPrefix(logo, "data:image/") {
-		l.Logo = template.URL(logo) //nolint:gosec // the state takes only such addresses, in base64
+		l.Logo = template.URL(logo) //nolint:gosec // the setting accepts only base64 data: URLs
 	}
 	return l
 }

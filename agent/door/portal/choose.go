@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// How many a page shows.
+// Limits on the number of items on a page.
 const (
 	rowsAtOnce       = 60 // documents
-	favouritesAtOnce = 12 // before the others
-	categoriesAtOnce = 12 // more open with a click
+	favouritesAtOnce = 12 // shown above the other documents
+	categoriesAtOnce = 12 // a longer list is collapsed
 )
 
-// choice are the documents that a visitor sees.
+// choice holds the documents that one user sees.
 type choice struct {
-	All        int // that they may open
+	All        int // number of documents that the user may open
 	Found      []*Document
 	Categories []category
 	Favourites []*Document
@@ -27,7 +27,7 @@ type category struct {
 	Count int
 }
 
-// choose finds what is on the page, from what the visitor may open alone.
+// choose applies the page's search and filters. It considers only documents that the user may open.
 func choose(l *List, v *Visit, m marks) choice {
 	may := make([]*Document, 0, len(l.all))
 	for _, d := range l.all {
@@ -60,7 +60,7 @@ func choose(l *List, v *Visit, m marks) choice {
 	return c
 }
 
-// marked are favourites by title, and recents by when they were opened.
+// marked returns the user's favorites, sorted by title, and recently opened documents, newest first.
 func marked(may []*Document, user string, m marks) (favourites, recents []*Document) {
 	if len(m.favourites)+len(m.recents) == 0 {
 		return nil, nil

@@ -1,12 +1,12 @@
-// Package portal makes the page on which users find their documents.
+// Package portal renders the pages on which users find their documents.
 //
-//	catalogue, tasks, libraries, engines ──► List
-//	                                          │
-//	browser ──► door: who asks, and what ──► Visit ──► Portal.Answer ──► page, picture, or where to go on
-//	            they may open
+//	catalog, tasks, libraries, engines ──► List ───────────┐
+//	                                                       ▼
+//	browser ──► door: the user's identity ──► Visit ──► Portal.Answer ──► page, image or redirect
+//	            and permissions
 //
-// It decides nothing about access. Whoever asks brings Visit.May, and what that refuses leaves no trace: no title, no count, no
-// picture, and the same answer as for a document that does not exist.
+// The portal makes no access decisions; the caller supplies them as Visit.May. A denied document is invisible: it contributes no
+// title, count or image, and requests for it get the same response as requests for a document that does not exist.
 //
-// All of it works without script, which only tells the browser's time zone.
+// Everything works without JavaScript. The script only reports the browser's time zone.
 package portal

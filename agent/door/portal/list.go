@@ -12,31 +12,31 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// Document is one that users may find.
+// Document is a document that the portal can list.
 type Document struct {
-	Key      string // in the whole cluster
-	Name     string // as its engines call it
-	Address  string // where it opens: path and query, as browsers send them
-	Title    string // "": Name
+	Key      string // unique across the cluster
+	Name     string // the name that its engines use
+	Address  string // the URL-encoded path and query that open it
+	Title    string // defaults to Name
 	Text     string
 	Category string
-	Picture  []byte   // nil: none
-	Tasks    []string // that reload it
+	Picture  []byte   // nil if there is no image
+	Tasks    []string // the tasks that reload it
 
-	// GrantDocument and GrantPath are what a request for Address asks for, in the form in which grants compare it.
+	// GrantDocument and GrantPath are the document and path that Address refers to, normalized for matching against grants.
 	GrantDocument, GrantPath []byte
 
-	folded  string // what is searched
-	version string // of the picture
+	folded  string // normalized text for searching
+	version string // hash of the image
 }
 
-// List are the documents of an application, sorted by title. It is immutable.
+// List holds the documents of an application, sorted by title. It is immutable.
 type List struct {
 	all   []*Document
 	index map[string]*Document // by key
 }
 
-// NewList takes each document once, and owns them from then on.
+// NewList returns a list of the documents, which must have distinct keys. It takes ownership of them.
 func NewList(all []*Document) *List {
 	l := &List{all: all, index: make(map[string]*Document, len(all))}
 	order := make(map[*Document]string, len(all))
@@ -55,7 +55,7 @@ func NewList(all []*Document) *List {
 	return l
 }
 
-// find is a document by its key, if the visitor may open it; nil otherwise.
+// find returns the document with the given key, or nil if it does not exist or the user may not open it.
 func (l *List) find(v *Visit, key string) *Document {
 	if d := l.index[key]; d != nil && v.May(d) {
 		return d
@@ -63,7 +63,7 @@ func (l *List) find(v *Visit, key string) *Document {
 	return nil
 }
 
-// fold is the form in which words are compared and sorted: without the case and the accents of letters.
+// fold normalizes text for searching and sorting by lowercasing it and removing accents.
 func fold(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Mn, r) {
@@ -73,10 +73,11 @@ func fold(s string) string {
 	}, norm.NFKD.String(strings.ToLower(s)))
 }
 
-// matches reports whether each word, as fold has it, stands in what a document says of itself.
+// matches reports whether every word occurs in the document's title, name, category or description. The words must be normalized by
+// fold.
 func (d *Document) matches(words []string) bool {
 	return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(d.folded, w) })
 }
 
-// All are the documents, by title.
+// All returns the documents in title order.
 func (l *List) All() iter.Seq[*Document] { return slices.Values(l.all) }

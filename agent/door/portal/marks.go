@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-// MarksCookie is the name of the cookie that holds marks.
+// MarksCookie is the name of the cookie that stores favorites and recently opened documents.
 const MarksCookie = "usher_portal"
 
-// Bounds of marks. Browsers keep cookies of up to 4 KB.
+// These limits keep the cookie below the 4 KB that browsers allow.
 const (
 	maxFavourites = 200
 	maxRecents    = 8
 )
 
-// mark stands for a document in a browser's memory. It is a hash of the user, too, so that two users of one browser have marks
-// of their own, and nobody reads a name from them.
+// mark identifies a document in the cookie. It is a hash of the user and the document, so that users who share a browser have
+// separate lists and the cookie reveals no names.
 type mark [6]byte
 
 func markOf(user, document string) (m mark) {
@@ -28,12 +28,12 @@ func markOf(user, document string) (m mark) {
 
 func (m mark) String() string { return base64.RawURLEncoding.EncodeToString(m[:]) }
 
-// marks are the documents that a user has marked, and those that they opened last; of both the latest first. The cookie has
+// marks holds a user's favorites and recently opened documents, each newest first. In the cookie, a period separates the two lists:
 //
 //	AbCdEfGhIjKlMnOp.QrStUvWx
 type marks struct{ favourites, recents []mark }
 
-// readMarks leaves out what is none.
+// readMarks parses the cookie's value, skipping malformed entries.
 func readMarks(cookie string) marks {
 	favourites, recents, _ := strings.Cut(cookie, ".")
 	return marks{splitMarks(favourites, maxFavourites), splitMarks(recents, maxRecents)}
@@ -62,7 +62,7 @@ func (m marks) String() string {
 	return b.String()
 }
 
-// toggle marks a document as a favourite, or takes the mark back. The oldest ones give way.
+// toggle adds a document to the favorites or removes it. If the list is full, the oldest favorite is dropped.
 func (m *marks) toggle(of mark) {
 	if i := slices.Index(m.favourites, of); i >= 0 {
 		m.favourites = slices.Delete(m.favourites, i, i+1)
@@ -71,7 +71,7 @@ func (m *marks) toggle(of mark) {
 	m.favourites = first(append([]mark{of}, m.favourites...), maxFavourites)
 }
 
-// opened notes what was opened just now.
+// opened moves a document to the front of the recently opened list.
 func (m *marks) opened(of mark) {
 	others := slices.DeleteFunc(slices.Clone(m.recents), func(o mark) bool { return o == of })
 	m.recents = first(append([]mark{of}, others...), maxRecents)

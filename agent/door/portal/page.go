@@ -7,32 +7,32 @@ import (
 	"unicode"
 )
 
-// page is what templates show.
+// page is the data for the templates.
 type page struct {
 	*Visit
 	choice
 	Title         string
-	Style, Script string // addresses
-	At, LastPage  int    // from 1
+	Style, Script string // URLs
+	At, LastPage  int    // current and last page number, starting at 1
 	Rows          []*Document
 	Open          []openSession
-	Trouble       string // why a session goes on that the visitor has ended
+	Trouble       string // error message if a session could not be ended
 	marks         marks
 }
 
 func newPage(v *Visit, c choice, m marks) *page {
 	p := &page{Visit: v, choice: c, Title: v.T("Documents"), marks: m, LastPage: max((len(c.Found)+rowsAtOnce-1)/rowsAtOnce, 1)}
-	p.At, _ = strconv.Atoi(v.Query.Get("page")) // 0 for none
+	p.At, _ = strconv.Atoi(v.Query.Get("page")) // 0 if absent or malformed
 	p.At = min(max(p.At, 1), p.LastPage)
 	begin := (p.At - 1) * rowsAtOnce
 	p.Rows = c.Found[begin:min(begin+rowsAtOnce, len(c.Found))]
 	return p
 }
 
-// IsDocuments reports whether it is the list, not that of sessions.
+// IsDocuments reports whether this is the document list rather than the session list.
 func (p *page) IsDocuments() bool { return p.Visit.Page == Documents }
 
-// Window is what the browser calls the page. Whoever hears it learns what a search has found.
+// Window returns the browser window's title. It includes the number of search results so that screen readers announce it.
 func (p *page) Window() string {
 	if !p.IsDocuments() || p.All == 0 || p.IsStart() {
 		return p.Title
@@ -40,24 +40,24 @@ func (p *page) Window() string {
 	return p.Heading() + ": " + p.Count(len(p.Found), "1 document", "%s documents")
 }
 
-// Search is what the visitor looks for.
+// Search returns the current search text.
 func (p *page) Search() string { return p.Query.Get("search") }
 
-// Category is the one that the visitor has chosen; "" for all.
+// Category returns the selected category, or "" for all categories.
 func (p *page) Category() string { return p.Query.Get("category") }
 
-// IsStart reports whether nothing narrows the list.
+// IsStart reports whether this is the first page of the unfiltered list.
 func (p *page) IsStart() bool {
 	return p.Search() == "" && p.Category() == "" && !p.OnlyFavourites() && p.At == 1
 }
 
-// OnlyFavourites reports whether the visitor wants these alone.
+// OnlyFavourites reports whether the list is filtered to favorites.
 func (p *page) OnlyFavourites() bool { return p.Query.Has("favourites") }
 
-// FirstFavourites are as many as the start has room for.
+// FirstFavourites returns the favorites that fit on the start page.
 func (p *page) FirstFavourites() []*Document { return first(p.Favourites, favouritesAtOnce) }
 
-// Heading names the documents below it.
+// Heading returns the heading of the document list.
 func (p *page) Heading() string {
 	switch {
 	case p.Search() != "":
@@ -70,10 +70,10 @@ func (p *page) Heading() string {
 	return p.T("All documents")
 }
 
-// HasManyCategories reports whether they would push the documents off a phone.
+// HasManyCategories reports whether the category list is long enough to push the documents off a phone's screen.
 func (p *page) HasManyCategories() bool { return len(p.Categories) > categoriesAtOnce }
 
-// with is the address of the list with another value; "" leaves it out.
+// with returns the list's URL with one query parameter replaced. An empty value removes the parameter.
 func (p *page) with(name, value string) string {
 	q := url.Values{}
 	for _, keep := range []string{"search", "category", "favourites"} {
@@ -85,18 +85,18 @@ func (p *page) with(name, value string) string {
 		q.Del(name)
 	}
 	if len(q) == 0 {
-		return "./?all=1" // which shows the list also where it has one document
+		return "./?all=1" // shows the list instead of redirecting, even if there is only one document
 	}
 	return "./?" + q.Encode()
 }
 
-// InCategory is the address of a category's documents.
+// InCategory returns the URL that lists a category's documents.
 func (p *page) InCategory(name string) string { return p.with("category", name) }
 
-// Before is the address of the page before this one; "": there is none.
+// Before returns the URL of the previous page, or "" if there is none.
 func (p *page) Before() string { return p.turned(-1) }
 
-// After is that of the next one.
+// After returns the URL of the next page, or "" if there is none.
 func (p *page) After() string { return p.turned(1) }
 
 func (p *page) turned(by int) string {
@@ -107,7 +107,7 @@ func (p *page) turned(by int) string {
 	return p.with("page", strconv.Itoa(at))
 }
 
-// Back is the query of this page, for forms that lead back to it.
+// Back returns this page's query string, so that forms can redirect back to it.
 func (p *page) Back() string { return p.Query.Encode() }
 
 // card is a document in a list.
@@ -119,7 +119,7 @@ type card struct {
 	Favourite bool
 }
 
-// Cards are documents with all that the page shows of them.
+// Cards adds the reload times and the favorite status to each document.
 func (p *page) Cards(all []*Document) []card {
 	out := make([]card, len(all))
 	for i, d := range all {
@@ -129,10 +129,10 @@ func (p *page) Cards(all []*Document) []card {
 	return out
 }
 
-// Version of the picture.
+// Version returns the hash of the document's image, for use in its URL.
 func (c card) Version() string { return c.version }
 
-// Letter stands in place of a picture.
+// Letter returns the initial that is shown if the document has no image.
 func (c card) Letter() string {
 	for _, r := range c.Title {
 		if unicode.IsLetter(r) || unicode.IsNumber(r) {

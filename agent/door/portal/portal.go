@@ -19,7 +19,8 @@ import (
 //go:embed portal.html portal.css portal.js
 var files embed.FS
 
-// Policy is the Content-Security-Policy of all pages: whatever a title says, no script runs but the one file.
+// Policy is the Content-Security-Policy of all pages. It allows only the portal's script file, so a document's title cannot inject
+// a script.
 const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 const (
@@ -27,14 +28,14 @@ const (
 	plainType = "text/plain; charset=utf-8"
 )
 
-// Portal answers visits. It is safe for concurrent use.
+// Portal handles portal requests. It is safe for concurrent use.
 type Portal struct {
 	templates     *template.Template
 	style, script []byte
-	versions      map[Page]string // of these two
+	versions      map[Page]string // content hashes of the style sheet and the script
 }
 
-// New reads the templates.
+// New parses the embedded templates and returns a Portal.
 func New() (*Portal, error) {
 	t, err := template.ParseFS(files, "portal.html")
 	if err != nil {
@@ -51,7 +52,7 @@ func New() (*Portal, error) {
 	return p, nil
 }
 
-// Answer makes what a visitor gets. The list may be nil for a page that is Public.
+// Answer returns the response to a request. The list may be nil if the requested page is Public.
 func (p *Portal) Answer(l *List, v *Visit) (*Answer, error) {
 	switch v.Page {
 	case Style:
@@ -71,7 +72,7 @@ func (p *Portal) Answer(l *List, v *Visit) (*Answer, error) {
 	return p.documents(l, v)
 }
 
-// documents is the page with the list. Who may open one document alone is led there.
+// documents renders the document list. A user who may open only one document is redirected to it.
 func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	m := readMarks(v.Marks)
 	c := choose(l, v, m)
@@ -87,14 +88,14 @@ func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	return p.render("documents", newPage(v, c, m))
 }
 
-// asking is the same visitor with another wish.
+// asking returns a copy of v that requests a different page for the given document.
 func (v *Visit) asking(page Page, document string) *Visit {
 	other := *v
 	other.Page, other.Query = page, url.Values{"document": {document}}
 	return &other
 }
 
-// notFound is also for documents that are not the visitor's.
+// notFound returns the response for a document that does not exist or that the user may not open.
 func notFound(v *Visit) *Answer {
 	return &Answer{Status: http.StatusNotFound, Type: plainType, Body: []byte(v.T("Not found.") + "\n")}
 }
@@ -113,7 +114,7 @@ func open(l *List, v *Visit) *Answer {
 	case d == nil && v.User == "" && v.CanSignIn:
 		return &Answer{SignIn: true}
 	case d == nil:
-		return leadTo("./") // an old link: the list says what there is
+		return leadTo("./") // the link is outdated, so show the current list
 	}
 	m := readMarks(v.Marks)
 	m.opened(markOf(v.User, d.Key))
@@ -126,7 +127,7 @@ func leadTo(address string) *Answer {
 	return &Answer{Status: http.StatusSeeOther, Type: plainType, Location: address}
 }
 
-// toggle makes a document a favourite, or takes that back, and leads to where the list was.
+// toggle adds or removes a favorite and redirects back to the same position in the list.
 func toggle(l *List, v *Visit) *Answer {
 	a := leadTo("./")
 	if back, err := url.ParseQuery(v.Form.Get("back")); err == nil && len(back) > 0 {
@@ -164,7 +165,7 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	for _, s := range open {
 		var titles []string
 		for _, key := range s.Documents {
-			if d := l.find(v, key); d != nil { // what is not theirs any more is not named
+			if d := l.find(v, key); d != nil { // omit documents that the user may no longer open
 				titles = append(titles, d.Title)
 			}
 		}
@@ -180,7 +181,8 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	return a, err
 }
 
-// styleFor is the style sheet with the site's colour. That marks the page, and no text has it: nobody knows how it reads.
+// styleFor returns the style sheet with the site's color. The color is used only as an accent, never for text, because its contrast
+// is unknown.
 func (p *Portal) styleFor(l *branding.Look) (css []byte, version string) {
 	if l.Colour == "" {
 		return p.style, p.versions[Style]
@@ -193,7 +195,7 @@ func (p *Portal) render(name string, pg *page) (*Answer, error) {
 	pg.Style, pg.Script = string(Style)+"?v="+version, string(Script)+"?v="+p.versions[Script]
 	var b bytes.Buffer
 	if err := p.templates.ExecuteTemplate(&b, name, pg); err != nil {
-		return nil, fmt.Errorf("make the portal's page: %w", err)
+		return nil, fmt.Errorf("render the portal's page: %w", err)
 	}
 	return &Answer{Status: http.StatusOK, Type: htmlType, Body: b.Bytes()}, nil
 }

@@ -1,5 +1,5 @@
 'use strict';
-// Times are in the browser's zone, which the server learns by a cookie. Nothing else needs this.
+// This script only sets the cookie that tells the server the browser's time zone.
 const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
 const told = () => document.cookie.includes('usher_zone=' + zone);
 if (zone && zone !== document.documentElement.dataset.zone && !told()) {

@@ -8,13 +8,13 @@ import (
 	"github.com/ushercluster/usher/agent/door/branding"
 )
 
-// Page is what a visitor asks for: the path below that of the portal.
+// Page identifies a portal page by its path relative to the portal's root.
 type Page string
 
-// The pages. All but Documents, OpenSessions, Style and Script do one thing and lead back.
+// The portal's pages. Open, Mark and End perform an action and then redirect.
 const (
 	Documents    Page = ""
-	Open         Page = "open"    // ?document=KEY leads to the document, and remembers it
+	Open         Page = "open"    // ?document=KEY redirects to the document and records it as recently opened
 	Picture      Page = "picture" // ?document=KEY
 	Mark         Page = "mark"    // POST
 	OpenSessions Page = "sessions"
@@ -23,53 +23,53 @@ const (
 	Script       Page = "portal.js"
 )
 
-// Pages are all of them.
+// Pages returns all of the portal's pages.
 func Pages() []Page { return []Page{Documents, Open, Picture, Mark, OpenSessions, End, Style, Script} }
 
-// Public reports whether a page is the same for everybody and tells nothing.
+// Public reports whether a page is the same for all users and contains nothing confidential.
 func (p Page) Public() bool { return p == Style || p == Script }
 
-// Changes reports whether a page is for forms alone.
+// Changes reports whether a page accepts only form submissions.
 func (p Page) Changes() bool { return p == Mark || p == End }
 
-// Visit is a request for the portal, as the door has understood it.
+// Visit is a portal request that the door has parsed and authenticated.
 type Visit struct {
 	locale.Locale
 	Page  Page
 	Query url.Values
-	Form  url.Values // of a page that Changes
+	Form  url.Values // set if Page.Changes is true
 	Marks string     // value of MarksCookie
 	Look  *branding.Look
 
-	User       string // "": nobody is known
-	CanSignIn  bool   // whoever is not known can sign in
+	User       string // empty for an anonymous user
+	CanSignIn  bool   // whether sign-in is available to anonymous users
 	CanSignOut bool
-	MustSignIn bool                       // nobody who is not known comes in, unless something is granted to anyone
-	May        func(*Document) bool       // the user may open it; called for each document
-	Reloads    func(*Document) Reload     // called for those on the page
-	Sessions   func() []Session           // that the user has open; it may take a while
-	EndSession func(Session) (ended bool) // likewise
+	MustSignIn bool                       // anonymous users may open only what is granted to "anyone"
+	May        func(*Document) bool       // reports whether the user may open a document; called for every document
+	Reloads    func(*Document) Reload     // called only for the displayed documents
+	Sessions   func() []Session           // returns the user's open sessions; may be slow
+	EndSession func(Session) (ended bool) // may be slow
 }
 
-// Reload is how fresh a document is. Zero times are not known.
+// Reload holds the times of a document's last and next reload. A zero time means unknown.
 type Reload struct{ Last, Next time.Time }
 
-// Session is one of the user's.
+// Session is one of the user's open sessions.
 type Session struct {
 	ID        string
 	Documents []string // keys
 	Opened    time.Time
-	Used      time.Time // zero: not known
-	Here      bool      // this browser has it
+	Used      time.Time // zero if unknown
+	Here      bool      // whether the session belongs to this browser
 }
 
-// Answer is what the browser gets.
+// Answer is the response to send to the browser.
 type Answer struct {
-	Status   int // of HTTP
+	Status   int // HTTP status code
 	Type     string
 	Body     []byte
-	Location string // where to go on, as the portal's pages would link to it; Body is empty then
-	Marks    string // new value of MarksCookie; "": it stays
-	Keep     bool   // the browser may keep it for good, because its address changes with it
-	SignIn   bool   // in place of all that: the visitor has to sign in first
+	Location string // redirect target, which may be relative to the portal; if set, Body is empty
+	Marks    string // new value of MarksCookie; empty leaves the cookie unchanged
+	Keep     bool   // the response may be cached permanently, because its URL changes with its content
+	SignIn   bool   // the user must sign in first; if set, all other fields are unused
 }

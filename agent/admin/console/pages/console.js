@@ -1,10 +1,11 @@
 'use strict';
-// Pages work without this. It follows the cluster, opens questions as dialogs, and knows the browser's time zone.
+// Pages work without this script. It adds live updates, opens forms as dialogs, and reports the browser's time zone.
 
 const all = (selector, from = document) => [...from.querySelectorAll(selector)];
 const root = document.documentElement;
 
-// load asks for a page and hands on the answer with its document; no text ever becomes elements here.
+// load fetches a page and passes the finished request to done. The browser parses the document; the script never turns strings
+// into elements.
 function load(address, headers, done) {
   const x = new XMLHttpRequest();
   x.open('GET', address);
@@ -15,8 +16,8 @@ function load(address, headers, done) {
   return x;
 }
 
-// Times are in the browser's zone, which the server learns by a cookie. Finding its name costs a third of a page's work, so that
-// is done when its offsets in winter and summer are new.
+// A cookie tells the server the browser's time zone. Looking up the zone's name takes a third of the page's load time, so it is
+// repeated only when the winter or summer offset changes.
 const kept = cookie => document.cookie.split('; ').includes(cookie);
 const keep = cookie => { document.cookie = cookie + '; path=/console; samesite=lax; max-age=31536000'; };
 const offset = 'usher_offset=' + [0, 6].map(month => new Date(new Date().getFullYear(), month).getTimezoneOffset()).join('.');
@@ -27,7 +28,7 @@ if (!kept(offset) || !document.cookie.includes('usher_zone=')) {
   if (zone !== root.dataset.zone && !told && kept(named) && document.querySelector('.frame')) location.reload();
 }
 
-// The console had one page once, with its views behind #.
+// Redirect bookmarks from older versions, which selected the view with a URL fragment.
 const views = { '#status': '', '#nodes': 'nodes', '#engines': 'nodes', '#sessions': 'sessions', '#documents': 'documents', '#tasks': 'tasks', '#settings': 'settings', '#audit': 'audit' };
 if (location.hash in views) {
   const page = '/console/' + views[location.hash], to = document.querySelector('.door [name=to]');
@@ -35,14 +36,14 @@ if (location.hash in views) {
   else if (location.pathname === '/console/') location.replace(page);
 }
 
-// "Done." is said once.
+// Remove the parameter so that reloading the page does not show "Done." again.
 if (new URLSearchParams(location.search).has('done')) {
   const address = new URL(location.href);
   address.searchParams.delete('done');
   history.replaceState(null, '', address);
 }
 
-// A theme that somebody chose goes before the system's. The server writes it into pages, so that none begins in another one.
+// The user's theme overrides the system's. The server renders it into each page to avoid a flash of the wrong theme.
 const themes = ['auto', 'light', 'dark'];
 const theme = () => root.dataset.theme ?? 'auto';
 function nameTheme() {
@@ -60,7 +61,7 @@ const actions = {
     keep('usher_theme=' + next);
     nameTheme();
   },
-  copy(button) { // navigator.clipboard is not there over http; what cannot be copied is selected at least
+  copy(button) { // navigator.clipboard requires HTTPS; if copying fails, the text stays selected
     getSelection().selectAllChildren(button.previousElementSibling);
     if (document.execCommand('copy')) button.textContent = button.dataset.said;
   },
@@ -74,7 +75,7 @@ document.addEventListener('click', event => {
   if ('ask' in link.dataset) ask(link.href); else link.closest('dialog').close();
 });
 
-// ask opens a question as a dialog. Its form is sent as any other. Of several clicks the last one counts.
+// ask opens a form as a dialog, which is submitted normally. If the user clicks several links, the last one wins.
 let asking;
 function ask(address) {
   const before = asking;
@@ -94,16 +95,16 @@ function ask(address) {
   before?.abort();
 }
 
-// A double click sends a form once: the second answer would say that all has changed meanwhile, and a new token is shown once.
+// Submit only once on a double click. The second response would report a conflict, or replace a token that is shown only once.
 document.addEventListener('submit', event => {
   const form = event.target;
   if (event.timeStamp - form.sent < 3000) event.preventDefault(); else form.sent = event.timeStamp;
 });
 
-// A page that the back button brings as it was left has questions that were answered already.
+// Reload a page restored by the back button, because it may contain forms that were already submitted.
 addEventListener('pageshow', event => { if (event.persisted) location.replace(location.href.split('#')[0]); });
 
-// "/" finds anything, from everywhere.
+// The "/" key focuses the search field on every page.
 addEventListener('keydown', event => {
   const field = document.querySelector('.find input');
   if (event.key !== '/' || !field || event.ctrlKey || event.metaKey || event.altKey || event.target.matches?.('input, textarea, select') || document.querySelector('dialog')) return;
@@ -111,7 +112,7 @@ addEventListener('keydown', event => {
   field.focus();
 });
 
-// An open page asks for the parts of itself that have changed; the answer waits until there are any. Hidden tabs ask nothing.
+// Long-poll for the parts of the page that have changed. Hidden tabs do not poll.
 let asked, again;
 function follow() {
   clearTimeout(again);
@@ -120,15 +121,15 @@ function follow() {
   before?.abort();
   if (document.hidden || !document.querySelector('main[data-live]')) return;
   const has = all('[data-part]').map(p => p.dataset.part + '=' + p.dataset.version).join(' ');
-  // Chromium's cache makes requests for one address wait for each other, so a poll shares none with a page or another poll.
+  // Chromium's cache serializes requests for the same URL, so each poll uses a unique one.
   asked = load(location.pathname + (location.search ? location.search + '&' : '?') + 'poll=' + Math.random(), { 'Usher-Parts': has }, x => {
     if (x !== asked) return;
     asked = null;
-    const news = x.status === 200 && x.response?.body?.dataset.parts; // a proxy may answer with a page of its own
+    const news = x.status === 200 && x.response?.body?.dataset.parts; // a proxy may send its own page
     const ended = [401, 403, 404, 410].includes(x.status);
     if (news) renew(x.response);
     else if (!ended) lose(root.dataset.gone);
-    else if (document.querySelector('dialog') || all('input, select, textarea').some(inUse)) lose(root.dataset.ended); // what was typed stays
+    else if (document.querySelector('dialog') || all('input, select, textarea').some(inUse)) lose(root.dataset.ended); // keep the input
     else location.reload();
     again = setTimeout(follow, news ? 50 : 3000);
   });
@@ -136,7 +137,7 @@ function follow() {
 document.addEventListener('visibilitychange', follow);
 follow();
 
-// lose says that the page may be old. The next answer comes at once, because it has another state.
+// lose marks the page as stale. It clears the version of the state part, so that the next poll returns immediately.
 function lose(why) {
   for (const state of all('.live')) {
     state.classList.add('off');
@@ -146,7 +147,7 @@ function lose(why) {
   document.querySelector('main').classList.add('old');
 }
 
-// renew takes over the parts that have changed. A page may have others than before: without a majority home does.
+// renew applies the changed parts. The set of parts can change too, as it does on the home page when the quorum is lost.
 function renew(news) {
   const part = (name, from) => from.querySelector(`[data-part="${name}"]`), names = news.body.dataset.parts.split(' ');
   const alarms = () => all('.todo > li').map(a => a.dataset.key), known = alarms();
@@ -165,27 +166,27 @@ function renew(news) {
   if (first) document.getElementById('heard').textContent = all('.todo > li').find(a => a.dataset.key === first).querySelector('strong').textContent;
 }
 
-// inUse reports whether somebody has typed or chosen something that is not sent yet.
+// inUse reports whether a form control has the focus or contains unsubmitted input.
 function inUse(e) {
   if (e === document.activeElement) return e.matches('input, select, textarea');
   if (e.matches('select')) return e.selectedIndex !== Math.max(0, [...e.options].findIndex(o => o.defaultSelected));
   return e.matches('textarea, input:not([type=hidden])') && (e.value !== e.defaultValue || e.checked !== e.defaultChecked);
 }
 
-// change turns an element into another one, and touches only what is different: focus, selection and place stay.
+// change updates old to match now. It modifies only what differs, which preserves focus, selection and scroll position.
 function change(old, now) {
   if (old.isEqualNode(now)) return;
   if (old.nodeName !== now.nodeName) { old.replaceWith(now); return; }
   if (old.nodeType !== Node.ELEMENT_NODE) { old.data = now.data; return; }
-  if (inUse(old) || old.matches('form') && [...old.elements].some(inUse)) return; // its hidden fields say what was seen
+  if (inUse(old) || old.matches('form') && [...old.elements].some(inUse)) return; // keep the form's original etag
   for (const { name } of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of [...now.attributes]) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  const rows = Map.groupBy([...old.children].filter(c => c.dataset.key), c => c.dataset.key); // two may have the same
+  const rows = Map.groupBy([...old.children].filter(c => c.dataset.key), c => c.dataset.key); // keys may repeat
   let at = old.firstChild;
   for (const want of [...now.childNodes]) {
     const key = want.dataset?.key, have = key ? rows.get(key)?.shift() : at?.dataset?.key ? null : at;
     if (!have) { old.insertBefore(want, at); continue; }
-    if (have.contains(document.activeElement)) while (at !== have) { // it must not move, or it would lose the focus
+    if (have.contains(document.activeElement)) while (at !== have) { // moving the element would remove its focus
       const gone = at;
       at = at.nextSibling;
       gone.remove();
@@ -200,7 +201,7 @@ function change(old, now) {
   }
 }
 
-// One cursor for all lanes of a day: the values of one moment, under each other.
+// show moves the cursor that all lanes of a chart share, and displays each lane's value at that time.
 function show(day, at) {
   const steps = Number(day.dataset.steps), over = at === null || at >= steps, i = over ? steps : Math.max(0, at);
   day.at = over ? undefined : i;

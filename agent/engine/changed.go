@@ -13,34 +13,35 @@ import (
 )
 
 const (
-	changedTimeout    = 10 * time.Second // of one call
-	changedFirstPause = time.Second      // after a failure; it doubles
+	changedTimeout    = 10 * time.Second // per call
+	changedFirstPause = time.Second      // delay after a failure; doubles with each retry
 	changedLongest    = 5 * time.Minute
 )
 
-// FilesChanged tells an engine of files that were put in place in a library's folder, or deleted there. It is also the body
-// of POST changed.
+// FilesChanged notifies an engine that files in a library's folder were added, replaced or deleted. It is also the body of POST
+// changed.
 type FilesChanged struct {
 	Library string   `json:"library"`
-	Folder  string   `json:"folder"`          // on the node
-	Paths   []string `json:"paths,omitempty"` // below the folder, with slashes; none: any file may have changed
+	Folder  string   `json:"folder"`          // local path on the node
+	Paths   []string `json:"paths,omitempty"` // slash-separated and relative to Folder; if empty, any file may have changed
 }
 
-// untold is what an engine has to be told still. It takes no more room than a few calls.
+// untold queues the file changes that the engine has not been notified of yet. Its size is limited to one request body per folder.
 type untold struct {
 	mu      sync.Mutex
-	wake    chan struct{} // has room for one
-	refused bool          // the engine does not want to know; until it is restarted
+	wake    chan struct{} // capacity 1
+	refused bool          // the engine does not support notifications; reset when it restarts
 	folders map[string]*untoldFolder
 }
 
 type untoldFolder struct {
 	library string
 	paths   map[string]bool
-	size    int // of the paths
+	size    int // encoded size of the paths in bytes
 }
 
-// add notes changes. A folder with more than fit into a call has none by name.
+// add queues changes. If a folder's paths no longer fit in one request, they are dropped, and the whole folder is reported as
+// changed.
 func (u *untold) add(c FilesChanged) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -66,7 +67,7 @@ func (u *untold) add(c FilesChanged) {
 	}
 }
 
-// take returns the changes of one folder, and forgets them.
+// take removes and returns the changes of one folder.
 func (u *untold) take() (c FilesChanged, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -85,7 +86,7 @@ func (u *untold) setRefused(refused bool) {
 	}
 }
 
-// FilesChanged has RunChanges tell the engine of changed files. It returns at once.
+// FilesChanged queues a notification for RunChanges to deliver. It does not block.
 func (e *Engine) FilesChanged(c FilesChanged) {
 	if !e.cfg.API.Off {
 		e.untold.add(c)
@@ -93,8 +94,8 @@ func (e *Engine) FilesChanged(c FilesChanged) {
 	}
 }
 
-// RunChanges tells the engine of changed files until ctx ends. What fails is tried again, together with what has changed
-// since. Call it once.
+// RunChanges notifies the engine of changed files until ctx ends. A failed notification is retried together with any newer changes.
+// Call it once.
 func (e *Engine) RunChanges(ctx context.Context) error {
 	pause := changedFirstPause
 	for {
@@ -112,7 +113,7 @@ func (e *Engine) RunChanges(ctx context.Context) error {
 				e.untold.setRefused(true)
 				continue
 			}
-			e.log.Debug().Err(err).Msg("engine not told of changed files yet")
+			e.log.Debug().Err(err).Msg("cannot notify engine of changed files; will retry")
 			e.untold.add(c)
 			retry = time.After(pause)
 			pause = min(2*pause, changedLongest)
@@ -150,5 +151,5 @@ func (e *Engine) tellChanged(ctx context.Context, c FilesChanged) error {
 	case ans.status < 500 || ans.status == http.StatusNotImplemented:
 		return errNotOffered
 	}
-	return fmt.Errorf("the engine answered %d", ans.status)
+	return fmt.Errorf("the engine returned status %d", ans.status)
 }

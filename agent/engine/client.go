@@ -23,20 +23,20 @@ import (
 )
 
 const (
-	maxHead = 64 << 10 // of an answer: status line, fields and interim answers together
-	maxBody = 64 << 10 // of an answer
+	maxHead = 64 << 10 // total size limit of a response's status line, headers and interim responses
+	maxBody = 64 << 10 // size limit of a response body
 )
 
 // request is one request to the engine.
 type request struct {
 	method string
 	target string // origin-form
-	host   string // "" is that of the configuration
+	host   string // empty means the configured host
 	body   []byte // nil sends none
-	kind   string // of the body; "" is JSON
+	kind   string // content type of the body; empty means JSON
 	secret bool   // send the engine API's secret if one is configured
 	accept string // the preferred media type of the response; "" is JSON
-	limit  int    // of the response's body; 0 is maxBody
+	limit  int    // size limit of the response body; 0 means maxBody
 
 	progress io.Writer // receives progress texts; nil does not request them
 }
@@ -49,10 +49,9 @@ type response struct {
 	truncated bool
 }
 
-// roundTrip sends one request on a new connection. It does not use net/http's Transport,
-// whose goroutines outlive a cancelled request and whose header limit cannot be shared
-// with the body. ctx must have a deadline; when it ends, the connection is closed, which
-// is how the engine learns of an abort.
+// roundTrip sends one request on a new connection. It avoids net/http's Transport, whose goroutines outlive a canceled request and
+// whose header limit cannot be shared with the body. ctx must have a deadline. When ctx ends, the connection is closed, which
+// signals the abort to the engine.
 func (e *Engine) roundTrip(ctx context.Context, c request) (response, error) {
 	head, err := e.requestHead(c)
 	if err != nil {
@@ -71,13 +70,12 @@ func (e *Engine) roundTrip(ctx context.Context, c request) (response, error) {
 	}
 	ans, err := readResponse(conn, c)
 	if err != nil {
-		return response{}, fmt.Errorf("read answer: %w", contextCause(ctx, err))
+		return response{}, fmt.Errorf("read response: %w", contextCause(ctx, err))
 	}
 	return ans, nil
 }
 
-// contextCause returns the reason why ctx ended instead of an error that only follows
-// from it.
+// contextCause returns the cause of ctx if it has ended, because err is then only a consequence. Otherwise it returns err.
 func contextCause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -117,7 +115,7 @@ func readResponse(r io.Reader, c request) (response, error) {
 		res, err := http.ReadResponse(br, &http.Request{Method: c.method})
 		if err != nil {
 			if limited.N <= 0 {
-				return response{}, fmt.Errorf("the head is longer than %d bytes", maxHead)
+				return response{}, fmt.Errorf("the header section is longer than %d bytes", maxHead)
 			}
 			return response{}, err
 		}
@@ -126,13 +124,13 @@ func readResponse(r io.Reader, c request) (response, error) {
 		}
 		if c.progress != nil && res.StatusCode == http.StatusOK && mediaType(res.Header) == ProgressType {
 			limited.N = math.MaxInt64
-			return readStream(res.Body, c.progress) // not closed: that would read it to its end
+			return readStream(res.Body, c.progress) // closing the body would read it to the end
 		}
 		limit := cmp.Or(c.limit, maxBody)
 		limited.N = int64(limit + limit/16) // plus chunked framing
 		return readBody(res, limited, limit)
 	}
-	return response{}, errors.New("more than 8 interim answers")
+	return response{}, errors.New("more than 8 interim responses")
 }
 
 func readBody(res *http.Response, limited *io.LimitedReader, limit int) (response, error) {
@@ -168,15 +166,15 @@ const (
 	// may take seconds to accept.
 	dialTimeout = 10 * time.Second
 
-	// refusalRetryDelay lies between the two refusals that mean dead.
+	// refusalRetryDelay is the delay between the two refused connections that mark an engine as dead.
 	refusalRetryDelay = 10 * time.Millisecond
 )
 
-// Dial connects to the engine, for https with TLS, whose certificate must name the
-// URL's host. The caller owns the connection. The outcome affects the engine's health: a
-// refused connection is retried once after 10 ms, and if that is refused too the engine
-// is Dead when Dial returns; an accepted one makes a dead engine Unhealthy and triggers a
-// probe. Dial takes 10 s at most.
+// Dial connects to the engine, taking at most 10 s. For https it uses TLS and verifies the certificate against the URL's host. The
+// caller owns the connection.
+//
+// The outcome affects the engine's health. A refused connection is retried once after 10 ms; if that is refused too, the engine is
+// Dead when Dial returns. An accepted connection makes a dead engine Unhealthy and triggers a probe.
 func (e *Engine) Dial(ctx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -188,7 +186,7 @@ func (e *Engine) Dial(ctx context.Context) (net.Conn, error) {
 	return conn, err
 }
 
-// connect is Dial within the caller's deadline.
+// connect is like Dial, but relies on the caller's deadline and does not trigger a probe.
 func (e *Engine) connect(ctx context.Context) (net.Conn, error) {
 	if e.cfg.speaksHTTP2() {
 		return e.overHTTP2(ctx)
@@ -199,7 +197,7 @@ func (e *Engine) connect(ctx context.Context) (net.Conn, error) {
 // openSocket connects to the engine, with TLS if its URL says so.
 func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 	conn, err := e.dialOnce(ctx)
-	// A dead engine needs no second refusal, which saves each request the delay.
+	// Skip the retry if the engine is already dead, so that requests are not delayed.
 	if health, _ := e.Health(); refused(err) && health != peer.Dead {
 		select {
 		case <-time.After(refusalRetryDelay):
@@ -242,16 +240,15 @@ func (e *Engine) dialOnce(ctx context.Context) (net.Conn, error) {
 
 const maxSecret = 4 << 10
 
-// ReadSecret reads the shared secret of the engine API from a file: one line of
-// printable ASCII without spaces (RFC 6750's b68token, generously), 16 to 4,096
-// characters, a line break at the end ignored. Errors never hold the secret.
+// ReadSecret reads the engine API's shared secret from a file. The secret is one line of 16 to 4,096 printable ASCII characters
+// without spaces, a superset of RFC 6750's token syntax. A trailing line break is ignored. Errors never contain the secret.
 func ReadSecret(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", fmt.Errorf("open engine secret: %w", err)
 	}
 	defer func() { _ = f.Close() }()
-	b, err := io.ReadAll(io.LimitReader(f, 2*(maxSecret+3))) // UTF-16 has two bytes for each
+	b, err := io.ReadAll(io.LimitReader(f, 2*(maxSecret+3))) // UTF-16 uses two bytes per character
 	if err != nil {
 		return "", fmt.Errorf("read engine secret: %w", err)
 	}

@@ -14,9 +14,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// DefaultPrefix is where engines offer the engine API unless configured
-// otherwise. It lies below /.well-known/ (RFC 8615), and the door never forwards
-// a user's request to it.
+// DefaultPrefix is the default path prefix of the engine API. It is under /.well-known/ (RFC 8615), and the door never forwards
+// user requests to it.
 const DefaultPrefix = "/.well-known/usher/"
 
 // Config describes an engine and how to talk to it.
@@ -24,21 +23,21 @@ type Config struct {
 	// Name is the engine's name on its node: see peer.ValidName.
 	Name string
 
-	// URL is scheme http or https, or for engines that speak HTTP/2 alone h2c or h2, and host:port, nothing else. ParseFlag leaves it nil for
-	// the built-in engine: whoever starts that engine fills in its address.
+	// URL consists only of a scheme and host:port. The scheme is http or https, or h2c or h2 for engines that support only HTTP/2.
+	// ParseFlag leaves it nil for the built-in engine; the code that starts that engine fills it in.
 	URL *url.URL
 
 	// Builtin reports that the agent itself runs this engine.
 	Builtin bool
 
-	// HostHeader replaces the Host that users asked for; empty preserves it.
+	// HostHeader replaces the Host header of user requests. If it is empty, the header is preserved.
 	HostHeader string
 
 	// MaxSessions is how many sessions the engine may hold; 0 is no limit.
 	MaxSessions int
 
 	Health Probe
-	// OwnHealth says that Health was given for this engine, so that SetProbe leaves it.
+	// OwnHealth is true if Health was configured for this engine specifically, in which case SetProbe does not override it.
 	OwnHealth bool
 	API       API
 
@@ -51,9 +50,9 @@ type ProbeKind string
 
 // The kinds of probe.
 const (
-	ProbeHTTP ProbeKind = "http" // Path answers
+	ProbeHTTP ProbeKind = "http" // an HTTP request for Path succeeds
 	ProbeTCP  ProbeKind = "tcp"  // a connection is accepted
-	ProbeGRPC ProbeKind = "grpc" // grpc.health.v1 says that Service serves
+	ProbeGRPC ProbeKind = "grpc" // grpc.health.v1 reports Service as serving
 )
 
 // Probe describes a health probe. The zero value is GET / with any status below 500: a
@@ -65,7 +64,7 @@ type Probe struct {
 	Host   string    // sent as Host; empty is Config.HostHeader, or the URL's
 	Status int       // the expected status; 0 is any below 500
 
-	Service string // of ProbeGRPC; "" is the server as a whole
+	Service string // for ProbeGRPC; empty means the gRPC server as a whole
 }
 
 // API says how to reach the engine API. The zero value looks for it below DefaultPrefix,
@@ -128,7 +127,7 @@ func (p Probe) normalize() (Probe, error) {
 	case !validHostHeader(p.Host):
 		return p, fmt.Errorf("host %q: use HOST or HOST:PORT", p.Host)
 	case !validTarget(p.Path):
-		return p, fmt.Errorf("path %q: it must begin with '/' and hold printable ASCII without spaces", p.Path)
+		return p, fmt.Errorf("path %q: it must begin with '/' and contain only printable ASCII without spaces", p.Path)
 	case p.Status != 0 && (p.Status < 200 || p.Status > 599):
 		return p, fmt.Errorf("status %d: use 200 to 599, or 0 for any below 500", p.Status)
 	}
@@ -154,17 +153,17 @@ func checkURL(u *url.URL) (*url.URL, error) {
 	case "https", schemeH2:
 		port = "443"
 	default:
-		return nil, fmt.Errorf("URL scheme %q: use http or https, or h2c or h2 for an engine that speaks HTTP/2 alone", u.Scheme)
+		return nil, fmt.Errorf("URL scheme %q: use http or https, or h2c or h2 for an engine that supports only HTTP/2", u.Scheme)
 	}
 	switch {
 	case u.User != nil:
-		return nil, errors.New("the URL must hold no user or password")
+		return nil, errors.New("the URL must not contain a user or password")
 	case u.Opaque != "" || u.Hostname() == "":
-		return nil, errors.New("the URL names no host")
+		return nil, errors.New("the URL has no host")
 	case u.Path != "" && u.Path != "/":
-		return nil, fmt.Errorf("URL path %q: give host and port only; requests keep the path that users ask for", u.Path)
+		return nil, fmt.Errorf("URL path %q: give host and port only; requests are forwarded with their original path", u.Path)
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "":
-		return nil, errors.New("the URL must hold no query or fragment")
+		return nil, errors.New("the URL must not contain a query or fragment")
 	}
 	if p := u.Port(); p != "" {
 		if _, err := parsePort(p); err != nil {
@@ -190,7 +189,7 @@ func validTarget(s string) bool {
 
 func validHostHeader(s string) bool { return validFieldValue(s) && !strings.ContainsAny(s, " /") }
 
-// validFieldValue reports whether s can be written as a field value (RFC 9110 5.5).
+// validFieldValue reports whether s is a valid header value (RFC 9110 5.5).
 func validFieldValue(s string) bool {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' && c != '\t' || c == 0x7f {
@@ -204,7 +203,7 @@ func validFieldValue(s string) bool {
 // settings and may change while an Engine runs.
 type Timing struct {
 	Interval      time.Duration // between two probes, with 10 % jitter either way
-	Timeout       time.Duration // of one probe, from the first packet to the last byte read
+	Timeout       time.Duration // time limit of one probe, from the first packet to the last byte read
 	FailThreshold int           // bad probes in a row that make a healthy engine unhealthy
 	PassThreshold int           // good probes in a row that make it healthy again
 	FailAfter     time.Duration // how long an engine must be dead before its sessions move: Status.LostAt

@@ -1,4 +1,4 @@
-// Package engine talks to one engine beside the agent: it probes its health, reads
+// Package engine manages one of the node's engines. It probes its health, reads
 // its load report, connects users to it and reloads documents in it.
 //
 // # Health
@@ -18,12 +18,12 @@
 //	  |    |
 //	  +----+ a connection was accepted
 //
-// A busy engine is not dead: one that answers too late, with a server error or with
+// A busy engine is not dead: one that responds too late, with a server error or with
 // garbage gets no new sessions but keeps those it has. Only refused connections, the
-// operating system's answer when nothing listens, mean that it is dead. It takes two
+// operating system's response when nothing listens, mean that it is dead. It takes two
 // refusals, 10 ms apart.
 //
-// The pure function [healthState.next] decides; everything else here moves bytes.
+// The pure function [healthState.next] makes these decisions; the rest of the package does I/O.
 //
 // # Drivers
 //
@@ -32,9 +32,9 @@
 //
 // # The engine API
 //
-// An engine may offer three paths, by default below [DefaultPrefix]: GET load, a
-// [Report] about itself, POST reload, and POST changed, which hears of files of libraries
-// ([FilesChanged]). We discover them by calling them.
+// An engine may offer three paths, by default under [DefaultPrefix]. GET load returns a
+// [Report], POST reload reloads a document, and POST changed receives notifications about
+// library files ([FilesChanged]). The agent discovers these paths by calling them.
 // docs/engine.md specifies them for vendors, and the types of this package are the Go
 // form of that page; the built-in engine uses them from the other side. An engine may
 // report the progress of a reload: see [ProgressType].

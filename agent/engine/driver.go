@@ -25,7 +25,7 @@ const DriverAuto = "auto"
 // DriverSettings select and configure an engine's driver. They come from the cluster's settings.
 type DriverSettings struct {
 	Driver string // DriverAuto, which is the default, or the name of a driver
-	Cores  int    // that the engine can use, for DriverProcess; 0 is automatic
+	Cores  int    // cores available to the engine, for DriverProcess; 0 means automatic
 
 	MetricsPath     string // see CheckMetricsPath
 	LoadMetric      string // see ParseLoadMetric
@@ -43,8 +43,8 @@ type loadState struct {
 	settings   DriverSettings
 	driver     Driver    // is called after each good probe, and for reloads
 	nextCallAt time.Time // when driver.Load may be called again
-	called     reading   // of driver
-	sampled    reading   // of the process driver, which runs even while probes fail
+	called     reading   // last result of driver.Load
+	sampled    reading   // last result of the process driver, which runs even while probes fail
 
 	// These fields follow from the others; see Status.
 	report    *Report

@@ -23,7 +23,7 @@ type metricsDriver struct {
 	documents DocumentsMetric // its name is empty if there is none
 	invalid   error           // why the settings cannot be used
 
-	counters  map[string]float64 // of the previous page, by series
+	counters  map[string]float64 // values from the previous scrape, by series
 	countedAt time.Time
 	load      average
 }
@@ -32,7 +32,7 @@ func newMetricsDriver(e *Engine, s DriverSettings) *metricsDriver {
 	d := &metricsDriver{usherDriver: usherDriver{e}, path: cmp.Or(s.MetricsPath, "/metrics")}
 	var badLoad, badDocuments error
 	if d.metric, badLoad = ParseLoadMetric(s.LoadMetric); s.LoadMetric == "" {
-		badLoad = errors.New("engine.driver is metrics, but engine.load_metric is empty; set it, such as to requests_in_flight / 200")
+		badLoad = errors.New("engine.driver is metrics, but engine.load_metric is empty; set it to a value such as requests_in_flight / 200")
 	}
 	if s.DocumentsMetric != "" {
 		d.documents, badDocuments = ParseDocumentsMetric(s.DocumentsMetric)

@@ -94,7 +94,7 @@ func TestMetricsPage(t *testing.T) {
 		}))
 		defer f.stop()
 		e := f.engine(func(c *Config) { c.API.SecretFile = secret })
-		for path, want := range map[string]string{"": "", "/huge": "larger than 4 MiB", "/moved": "status 307", "/slow": "no answer in time"} {
+		for path, want := range map[string]string{"": "", "/huge": "larger than 4 MiB", "/moved": "status 307", "/slow": "timed out waiting for a response"} {
 			e.SetDriver(DriverSettings{Driver: DriverMetrics, MetricsPath: path, LoadMetric: "busy / 4"})
 			e.probe(t.Context())
 			if s := e.Status(); !mentions(s.ReportErr, want) || (s.Report.Permille() == 250) != (want == "") {

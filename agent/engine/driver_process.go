@@ -70,7 +70,7 @@ func (e *Engine) sampleProcesses(ctx context.Context) {
 		e.mu.Unlock()
 		var got reading
 		if !needed {
-			d = nil // an engine that returns is searched for at once
+			d = nil // discard the driver, so that a restarted engine is searched for immediately
 		} else {
 			if d == nil {
 				d = &processDriver{usherDriver: usherDriver{e}}

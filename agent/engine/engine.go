@@ -33,11 +33,11 @@ const (
 type Options struct {
 	Dial       DialFunc         // required; makes every connection
 	Roots      *x509.CertPool   // CAs for the certificate of an https engine; nil is the system's
-	Now        func() time.Time // nil is time.Now
+	Now        func() time.Time // nil means time.Now
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer // nil leaves the metrics unregistered
 	Timing     Timing                // zero is DefaultTiming
-	Processes  process.System        // of the machine that Dial connects from; nil disables the process driver
+	Processes  process.System        // the local machine's processes; nil disables the process driver
 }
 
 // Engine is one application server that the agent fronts. It is safe for
@@ -53,14 +53,14 @@ type Engine struct {
 	processes process.System // may be nil
 
 	changed  chan struct{} // for the reader of Changed; holds at most one value
-	probeNow chan struct{} // to Run: probe now
-	untold   untold        // for RunChanges
+	probeNow chan struct{} // signals Run to probe immediately
+	untold   untold        // notifications for RunChanges to deliver
 
 	mu            sync.Mutex
 	timing        Timing
 	probeBy       Probe // see SetProbe
 	state         healthState
-	probeDuration time.Duration  // by the last probe
+	probeDuration time.Duration  // duration of the last probe
 	probeShare    float64        // see Status.ProbePermille; 0 to 1
 	localAddr     netip.AddrPort // where the last connection went, if the engine is on this machine
 	load          loadState
@@ -77,10 +77,10 @@ type Status struct {
 	ReportErr string  // why a driver that is configured, or that the engine seems to support, has failed; advice follows a semicolon
 	LoadHint  string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
 
-	ProbeDuration time.Duration // of the last probe
+	ProbeDuration time.Duration // duration of the last probe
 
-	// Blocked reports that the last probe timed out although the engine is there. It is set
-	// after a single such probe, so Health may still be Healthy.
+	// Blocked reports that the last probe timed out although the engine accepts connections. It is set after a single such probe,
+	// so Health may still be Healthy.
 	Blocked bool
 
 	// ProbePermille is the share of Timing.Timeout that recent probes took, from 0 to 1000, averaged
@@ -88,9 +88,8 @@ type Status struct {
 	ProbePermille int
 }
 
-// New returns an engine that has not been probed: it is Unhealthy until the
-// first good answer. Nothing is started. It registers collectors that carry the
-// engine's name as a constant label, so that several engines share a registerer.
+// New returns an engine that is Unhealthy until its first successful probe. It starts no goroutines. Its metrics carry the engine's
+// name as a constant label, so several engines can share a registerer.
 func New(cfg Config, o Options) (*Engine, error) {
 	cfg, err := cfg.normalize()
 	if err != nil {
@@ -143,7 +142,7 @@ func (e *Engine) Name() string { return e.cfg.Name }
 // Host is the engine's host:port.
 func (e *Engine) Host() string { return e.cfg.URL.Host }
 
-// HostHeader is what the engine wants as Host; empty preserves the user's.
+// HostHeader returns the Host header to send to the engine, or "" to preserve the user's.
 func (e *Engine) HostHeader() string { return e.cfg.HostHeader }
 
 // MaxSessions is how many sessions the engine may hold; 0 is no limit.
@@ -159,8 +158,8 @@ func (e *Engine) Health() (peer.Health, time.Time) {
 	return e.state.health, e.state.since
 }
 
-// Busy reports whether an engine that is Unhealthy is so because it does not answer in time. A program
-// that does one thing at a time is like that while it computes.
+// Busy reports whether the engine is Unhealthy because its probes time out. That is typical of a single-threaded program during a
+// long computation.
 func (e *Engine) Busy() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -186,8 +185,9 @@ func (e *Engine) status() Status {
 	return s
 }
 
-// Changed receives a value after the status has changed; several changes may be one value. It has one reader. It
-// ignores ProbeDuration, ProbePermille and LoadHint, and a load that the agent measures unless that reaches or leaves 1000.
+// Changed returns a channel that receives a value after the status changes. Changes may be coalesced, and there must be only one
+// reader. Changes to ProbeDuration, ProbePermille and LoadHint are not signaled. A load that the agent measures is signaled only
+// when it reaches or leaves 1000.
 func (e *Engine) Changed() <-chan struct{} { return e.changed }
 
 // SetTiming changes the timing and starts the next probe at once. It returns the error
@@ -206,8 +206,8 @@ func (e *Engine) SetTiming(t Timing) error {
 	return nil
 }
 
-// SetProbe changes how the engine is probed, and starts the next probe at once. "" is as Config.Health says, and so it
-// stays with Config.OwnHealth. It returns the error of ParseProbe.
+// SetProbe changes the health probe and runs it immediately. If text is empty or Config.OwnHealth is set, Config.Health is used
+// instead. It returns any error from ParseProbe.
 func (e *Engine) SetProbe(text string) error {
 	p := e.cfg.Health
 	if text != "" && !e.cfg.OwnHealth {
@@ -226,7 +226,7 @@ func (e *Engine) SetProbe(text string) error {
 	return nil
 }
 
-// Probe is how the engine is probed.
+// Probe returns the current health probe.
 func (e *Engine) Probe() Probe {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -256,8 +256,8 @@ func (e *Engine) Run(ctx context.Context) error {
 	}
 }
 
-// observe feeds the state machine and publishes a change. A connection that the caller
-// cancelled is no evidence about the engine: do not report it here.
+// observe feeds an observation to the state machine and publishes any change. Do not report a connection that the caller canceled,
+// because it says nothing about the engine.
 func (e *Engine) observe(saw evidence, why string) {
 	e.mu.Lock()
 	before := e.state
@@ -273,7 +273,7 @@ func (e *Engine) observe(saw evidence, why string) {
 		return
 	}
 	e.metrics.health(after.health)
-	if after.health == peer.Dead { // the next one may offer more
+	if after.health == peer.Dead { // after a restart, the engine may support notifications
 		e.untold.setRefused(false)
 	}
 	ev := e.log.Info()

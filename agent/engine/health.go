@@ -14,11 +14,11 @@ import (
 type evidence int
 
 const (
-	sawRefusal    evidence = iota // nothing listens there
+	sawRefusal    evidence = iota // the connection was refused
 	sawConnection                 // a connection was accepted
-	sawGoodProbe                  // the engine answered as expected
-	sawBadProbe                   // a wrong answer, or the end of the connection
-	sawLateProbe                  // no answer in time, from an engine that is there
+	sawGoodProbe                  // the engine responded as expected
+	sawBadProbe                   // an unexpected response, or a closed connection
+	sawLateProbe                  // a timeout, although the engine accepts connections
 )
 
 // healthState is the state machine of an engine's health. It is a value: next returns
@@ -26,11 +26,11 @@ const (
 type healthState struct {
 	health   peer.Health
 	since    time.Time // when health last changed
-	busy     bool      // the last probe was late; it may be well but for that
-	accepted time.Time // when it took a connection last
+	busy     bool      // the last probe timed out; the engine may otherwise be fine
+	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
 	probed   bool      // at least one probe has finished
-	refusals int       // in a row; connections reset it
+	refusals int       // consecutive refused connections
 	fails    int       // bad probes in a row
 	passes   int       // good probes in a row
 }
@@ -44,7 +44,7 @@ func newHealthState(now time.Time) healthState {
 	return healthState{health: peer.Unhealthy, since: now, err: "not probed yet"}
 }
 
-// next is the state machine of the package comment.
+// next returns the state after an observation. The package comment has the state diagram.
 func (m healthState) next(saw evidence, err string, now time.Time, t Timing) healthState {
 	switch saw {
 	case sawRefusal:
@@ -88,7 +88,7 @@ func (m healthState) withHealth(h peer.Health, now time.Time) healthState {
 
 // errProbeTimeout is the cause of a probe's timeout, so that the status says more than
 // "context deadline exceeded".
-var errProbeTimeout = errors.New("no answer in time")
+var errProbeTimeout = errors.New("timed out waiting for a response")
 
 // probe checks the health once, and fetches the load report if it is due.
 func (e *Engine) probe(ctx context.Context) {
@@ -137,8 +137,8 @@ func nextProbeShare(average float64, took, timeout time.Duration, err error) flo
 // permille converts a share from 0 to 1 to thousandths.
 func permille(share float64) int { return int(share*1000 + 0.5) }
 
-// takesConnections reports whether an engine that is late is there: it has taken a connection since then. On
-// this machine nothing but a full queue of connections keeps one waiting.
+// takesConnections reports whether an engine whose probe timed out is still running, because it has accepted a connection since the
+// given time. That is always assumed on loopback, where only a full accept queue can delay a connection.
 func (e *Engine) takesConnections(since time.Time) bool {
 	host := e.cfg.URL.Hostname()
 	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
@@ -170,13 +170,13 @@ func (e *Engine) probeHealth(ctx context.Context, timeout time.Duration) error {
 	return p.checkStatus(ans.status)
 }
 
-// checkStatus returns an error unless a healthy engine may answer with that status.
+// checkStatus returns an error unless the HTTP status indicates a healthy engine.
 func (p Probe) checkStatus(status int) error {
 	switch {
 	case p.Status != 0 && status != p.Status:
-		return fmt.Errorf("%s %s answered %d, want %d", p.Method, p.Path, status, p.Status)
+		return fmt.Errorf("%s %s returned status %d, expected %d", p.Method, p.Path, status, p.Status)
 	case p.Status == 0 && status >= 500:
-		return fmt.Errorf("%s %s answered %d", p.Method, p.Path, status)
+		return fmt.Errorf("%s %s returned status %d", p.Method, p.Path, status)
 	}
 	return nil
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Engines that speak HTTP/2 alone, such as gRPC servers, have the schemes h2c and h2. Whoever talks to one gets a connection in
-// memory and speaks HTTP/1.1 on it, as with every other engine; each has a connection to the engine behind it.
+// Engines that support only HTTP/2, such as gRPC servers, use the schemes h2c and h2. Dialing one returns an in-memory connection
+// on which the caller speaks HTTP/1.1, as with any other engine. Each of these is bridged to its own HTTP/2 connection.
 const (
 	schemeH2C = "h2c" // without TLS
 	schemeH2  = "h2"
@@ -25,13 +25,14 @@ const (
 
 func (c Config) speaksHTTP2() bool { return c.URL.Scheme == schemeH2C || c.URL.Scheme == schemeH2 }
 
-// link is such a connection in memory. It replaces its connection to the engine if the engine has not processed a request.
+// link is an in-memory HTTP/1.1 connection that is bridged to an HTTP/2 engine. It reconnects and resends if the engine did not
+// process a request.
 type link struct {
 	net.Conn // the caller's end
 	far      net.Conn
 	engine   *Engine
 	scheme   string
-	cancel   context.CancelFunc // ends what goes on at the engine
+	cancel   context.CancelFunc // cancels the request in progress
 
 	cc *http.ClientConn // Only the serve goroutine changes it.
 
@@ -107,9 +108,9 @@ func (l *link) setBusy(busy bool) {
 	_ = l.far.SetReadDeadline(time.Time{})
 }
 
-var errUnread = errors.New("the engine has answered before it read the request")
+var errUnread = errors.New("the engine responded before reading the whole request")
 
-// relay passes one request on and its answer back. After an error the connection is of no use.
+// relay forwards one request and its response. After an error, the connection is unusable.
 func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 	r, err := http.ReadRequest(in)
 	if err != nil {
@@ -122,10 +123,10 @@ func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 	r.RequestURI, r.URL.Scheme, r.URL.Host, r.Close = "", l.scheme, r.Host, false
 	delete(r.Header, "Connection")
 	if isGRPC(r.Header) {
-		r.Header.Set("Te", "trailers") // without it gRPC servers refuse the call; it is the hop's, so nobody has passed it on
+		r.Header.Set("Te", "trailers") // gRPC servers require this hop-by-hop header, which the door does not forward
 	}
 	if _, ok := r.Header["User-Agent"]; !ok {
-		r.Header["User-Agent"] = nil // or one would be made up
+		r.Header["User-Agent"] = nil // otherwise net/http adds a default
 	}
 	resp, err := l.roundTrip(ctx, r, body)
 	if err != nil {
@@ -152,14 +153,14 @@ func (l *link) passInterim(status int, h textproto.MIMEHeader) error {
 	return err
 }
 
-// passAnswer writes an answer as HTTP/1.1, each piece as it comes. bodiless says that it was a HEAD.
+// passAnswer streams a response as HTTP/1.1. bodiless is true for the response to a HEAD request.
 func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
 	b, err := http1.AppendStatusLine(nil, resp.StatusCode, http.StatusText(resp.StatusCode))
 	if err != nil {
 		return err
 	}
 	bodiless = bodiless || resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotModified
-	// Only chunks can have trailers behind them, which gRPC sends without announcing them.
+	// Trailers require chunked encoding, and gRPC sends trailers without announcing them.
 	chunked := resp.ContentLength < 0 || resp.ContentLength > 0 && (len(resp.Trailer) > 0 || isGRPC(resp.Header))
 	if chunked && !bodiless {
 		delete(resp.Header, "Content-Length")
@@ -169,7 +170,7 @@ func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
 	case bodiless:
 	case chunked:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
-	case resp.Header["Content-Length"] == nil: // the stream has ended with the head, as it does when gRPC fails
+	case resp.Header["Content-Length"] == nil: // the stream ended with the headers, as it does for a gRPC error
 		b = http1.AppendLength(b, 0)
 	}
 	if _, err := out.Write(http1.AppendEnd(b)); err != nil || bodiless {
@@ -202,7 +203,7 @@ func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
 func appendHeader(b []byte, h http.Header) []byte {
 	for name, values := range h {
 		for _, v := range values {
-			b, _ = http1.AppendField(b, name, v) // what cannot be written has no place in HTTP/1.1
+			b, _ = http1.AppendField(b, name, v) // drop headers that are invalid in HTTP/1.1
 		}
 	}
 	return b

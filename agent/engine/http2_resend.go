@@ -16,7 +16,7 @@ import (
 // Limits for sending a request again.
 const (
 	maxResends = 3
-	maxReplay  = 1 << 20 // bytes of its body that the engine has got so far
+	maxReplay  = 1 << 20 // maximum body bytes that may already have been sent
 )
 
 // roundTrip sends a request. If it was never written, or the engine has not processed it, roundTrip sends it again on a new
@@ -26,7 +26,7 @@ func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*h
 	for resends := 0; ; resends++ {
 		var written atomic.Bool
 		attempt := r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			WroteHeaderField: func(string, []string) { written.Store(true) }, // It is called before the field is sent.
+			WroteHeaderField: func(string, []string) { written.Store(true) }, // called before the header is sent
 			Got1xxResponse:   l.passInterim,
 		}))
 		if r.Body != http.NoBody {
@@ -58,16 +58,16 @@ func unprocessed(err error) bool {
 	return err.Error() == "http2: Transport received Server's graceful shutdown GOAWAY"
 }
 
-// replay streams a request body to one attempt after the other, and keeps what it has passed on.
+// replay streams a request body to successive attempts. It buffers what it has sent so that the next attempt can start over.
 type replay struct {
 	pieces chan []byte // closed after the last one
-	err    error       // why there are no more; valid once pieces is closed
+	err    error       // the read error or EOF; valid once pieces is closed
 	ended  atomic.Bool // The source has been read to its end.
 	final  atomic.Bool // No other attempt will follow.
 
 	mu   sync.Mutex // held by a Read
 	kept []byte
-	lost bool // Something is missing in kept.
+	lost bool // kept is incomplete
 }
 
 // newReplay reads from src in a goroutine, so that an attempt can end while the client sends nothing. The goroutine ends when

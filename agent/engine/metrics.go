@@ -33,7 +33,7 @@ func newMetrics(reg prometheus.Registerer, engine string) (*metrics, error) {
 			Buckets: []float64{.001, .005, .02, .1, .5, 1, 2, 5},
 		}),
 		state: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "usher_engine_health", Help: "1 for the health that an engine is in, 0 for the others.", ConstLabels: labels,
+			Name: "usher_engine_health", Help: "1 for the engine's current health state, 0 for the other states.", ConstLabels: labels,
 		}, []string{"health"}),
 	}
 	if reg == nil {

@@ -11,14 +11,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ParseProbe reads a health probe as people write it:
+// ParseProbe parses a health probe in one of these forms:
 //
-//	tcp                                      a connection is accepted
-//	grpc [SERVICE]                           grpc.health.v1 says that it serves
-//	[METHOD] PATH [STATUS] [host=HOST]       HEAD /healthz 200 host=app.example.com
+//	tcp                                  a connection is accepted
+//	grpc [SERVICE]                       grpc.health.v1 reports the service as serving
+//	[METHOD] PATH [STATUS] [host=HOST]   for example, HEAD /healthz 200 host=app.example.com
 //
-// Without a method it is GET, without a status any below 500 is good, and without a host the engine's own
-// address is asked for.
+// The method defaults to GET and the host to the engine's address. Without a status, any status below 500 is healthy.
 func ParseProbe(s string) (Probe, error) {
 	words := strings.Fields(s)
 	if len(words) == 1 && words[0] == string(ProbeTCP) {
@@ -42,7 +41,7 @@ func ParseProbe(s string) (Probe, error) {
 		}
 		n, err := strconv.Atoi(w)
 		if err != nil || n == 0 || p.Status != 0 {
-			return Probe{}, fmt.Errorf("health probe %q: behind the path a status such as 200 may stand, and host=HOST, not %q", s, w)
+			return Probe{}, fmt.Errorf("health probe %q: only a status such as 200 and host=HOST may follow the path, not %q", s, w)
 		}
 		p.Status = n
 	}
@@ -53,10 +52,10 @@ func ParseProbe(s string) (Probe, error) {
 	return p, nil
 }
 
-// probeMethods are those that change nothing.
+// probeMethods are the allowed HTTP methods, none of which has side effects.
 var probeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions}
 
-// Command asks the engine at url as the probe does, for a person who looks for a fault.
+// Command returns a shell command that repeats the probe against the engine at url, for troubleshooting.
 func (p Probe) Command(url string) string {
 	if p.Kind == ProbeTCP {
 		_, addr, _ := strings.Cut(url, "://")
@@ -93,8 +92,8 @@ func (p Probe) Command(url string) string {
 	return out + url
 }
 
-// ParseProbes reads probes of several engines: "PROBE" is for all, "NAME=PROBE" for one, and the last that fits
-// counts. It returns the probe of an engine, and false when none is for it.
+// ParseProbes parses the probes of several engines. "PROBE" applies to all engines, and "NAME=PROBE" overrides it for one. Later
+// duplicates replace earlier ones. The returned function looks up an engine's probe and reports whether it has one.
 func ParseProbes(all []string, engines []string) (func(engine string) (Probe, bool), error) {
 	probes := map[string]Probe{}
 	for _, s := range all {

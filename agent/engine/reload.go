@@ -26,22 +26,21 @@ const (
 type ReloadRequest struct {
 	Document   string    `json:"document"`
 	Task       string    `json:"task,omitempty"`
-	Occurrence time.Time `json:"occurrence,omitzero"` // when it was due; zero for a reload by hand
-	Attempt    int       `json:"attempt,omitempty"`   // from 1
+	Occurrence time.Time `json:"occurrence,omitzero"` // when the run was due; zero for a manual reload
+	Attempt    int       `json:"attempt,omitempty"`   // starts at 1
 
 	// Fence is the token that orders the attempts on one document: an engine
 	// refuses one that is lower than the highest it has seen. 0 is unfenced.
 	Fence uint64 `json:"fence,omitempty"`
 
-	// Values are parameters from whoever started the run; their meaning is up to the engine.
+	// Values are the parameters supplied when the run was started. Their meaning is up to the engine.
 	Values map[string]string `json:"values,omitempty"`
 
 	// TimeoutSeconds is when the engine itself gives up; 0 is an hour, the maximum is a day.
 	TimeoutSeconds int `json:"timeout_seconds,omitempty"`
 
-	// Progress receives the engine's progress texts, if it sends any: each with one Write,
-	// as one line of at most 2 KiB without control characters. Its errors are ignored, and
-	// while it blocks, so does Reload. Nil requests no progress.
+	// Progress receives the engine's progress messages, if it sends any. Each Write is one line of at most 2 KiB without control
+	// characters. Write errors are ignored, and a blocked Write blocks Reload. If Progress is nil, no progress is requested.
 	Progress io.Writer `json:"-"`
 }
 
@@ -87,7 +86,7 @@ type ReloadError struct {
 	// document is not permanent: it may be half written.
 	Permanent bool
 
-	Err error // the cause on our side, if it was there
+	Err error // the underlying error, if the failure occurred in the agent
 }
 
 // Error implements error.
@@ -102,10 +101,10 @@ func (e *ReloadError) Error() string {
 	return s
 }
 
-// Unwrap returns the cause on our side.
+// Unwrap returns the underlying error, if any.
 func (e *ReloadError) Unwrap() error { return e.Err }
 
-var errReloadTimeout = errors.New("the engine did not answer in time")
+var errReloadTimeout = errors.New("the engine did not respond in time")
 
 // Reload asks the engine to reload a document and waits until it has finished: at most
 // the request's timeout plus 5 s. When ctx ends, it closes the connection, which is how an
@@ -125,7 +124,7 @@ func (e *Engine) Reload(ctx context.Context, r ReloadRequest) (ReloadResult, err
 func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult, *ReloadError) {
 	e := d.engine
 	if e.cfg.API.Off {
-		return ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine API is switched off", Permanent: true}
+		return ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine API is disabled", Permanent: true}
 	}
 	body, err := json.Marshal(r)
 	if err != nil {
@@ -141,7 +140,7 @@ func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult
 	}
 	res, re := parseReloadResponse(ans)
 	if re != nil && re.Code == CodeUnknown && !strings.Contains(re.Message, r.Document) {
-		re.Message = singleLine(re.Message + ": " + r.Document) // who reads it later may not know what was asked for
+		re.Message = singleLine(re.Message + ": " + r.Document) // a later reader may not know which document was requested
 	}
 	return res, re
 }
@@ -182,7 +181,7 @@ func parseReloadResponse(ans response) (ReloadResult, *ReloadError) {
 	}
 	re := &ReloadError{Message: p.message(), Line: p.Line, Column: p.Column}
 	if re.Message == "" {
-		re.Message = fmt.Sprintf("the engine answered %d", ans.status)
+		re.Message = fmt.Sprintf("the engine returned status %d", ans.status)
 	}
 	known := isProblem && p.Code != ""
 	switch s := ans.status; {
@@ -217,10 +216,10 @@ func parseReloadResult(ans response) (ReloadResult, *ReloadError) {
 	}
 	if ans.status != http.StatusOK || !ans.isJSON() {
 		return res, &ReloadError{Code: CodeNotOffered, Permanent: true,
-			Message: fmt.Sprintf("the engine answered %d without JSON", ans.status)}
+			Message: fmt.Sprintf("the engine returned status %d without JSON", ans.status)}
 	}
 	if ans.truncated {
-		return res, &ReloadError{Code: CodeBadAnswer, Message: fmt.Sprintf("the answer is longer than %d bytes", maxBody)}
+		return res, &ReloadError{Code: CodeBadAnswer, Message: fmt.Sprintf("the response is longer than %d bytes", maxBody)}
 	}
 	if err := json.Unmarshal(ans.body, &res); err != nil {
 		return ReloadResult{}, &ReloadError{Code: CodeBadAnswer, Message: singleLine(err.Error()), Err: err}
@@ -237,14 +236,14 @@ const (
 	CodeMalformed  = "malformed_document" // 422, with line and column where known
 	CodeBadRequest = "bad_request"        // 400
 	CodeDenied     = "denied"             // 401 or 403
-	CodeFailed     = "reload_failed"      // any other answer from 400 up
+	CodeFailed     = "reload_failed"      // any other status of 400 or above
 )
 
-// The error codes that an Engine adds itself.
+// Error codes that originate in the agent rather than the engine.
 const (
 	CodeNotOffered  = "not_offered" // the engine has no reload call
 	CodeUnreachable = "unreachable" // no connection, or it broke: whether the reload ran is not known
-	CodeTimeout     = "timeout"     // no answer within the request's timeout
+	CodeTimeout     = "timeout"     // no response within the request's timeout
 	CodeAborted     = "aborted"     // the caller's context ended
 	CodeBadAnswer   = "bad_answer"  // a success that cannot be parsed
 )
@@ -257,15 +256,15 @@ type Problem struct {
 	Detail string `json:"detail,omitempty"`
 	Code   string `json:"code,omitempty"`
 
-	Error  string `json:"error,omitempty"`  // of a malformed document: what is wrong with it
+	Error  string `json:"error,omitempty"`  // what is wrong with a malformed document
 	Line   int    `json:"line,omitempty"`   // counted from 1; 0 where unknown
 	Column int    `json:"column,omitempty"` // counted from 1, in bytes; 0 where unknown
 }
 
-// maxMessage limits an engine's texts: the scheduler's history has room for 2 KiB.
+// maxMessage limits the length of an engine's messages, because the scheduler's history stores at most 2 KiB.
 const maxMessage = 2 << 10
 
-// parseProblem reports false for a body that is no problem document.
+// parseProblem parses a problem document. It returns false if the body is not one.
 func parseProblem(b []byte) (Problem, bool) {
 	var p Problem
 	if err := json.Unmarshal(b, &p); err != nil {
@@ -306,18 +305,18 @@ func singleLine(s string) string {
 //	{"rows": 20000, "duration_ms": 830}           once, at the end; or a Problem
 const ProgressType = "application/x-ndjson"
 
-// MaxProgressLine is the maximum length of such a line in bytes, without its line break.
+// MaxProgressLine is the maximum length of a line in a progress stream, in bytes and without its line break.
 const MaxProgressLine = 4 << 10
 
 // lineError means that a line of a progress stream is invalid.
 type lineError struct {
-	line int // from 1
+	line int // starts at 1
 	why  string
 }
 
 func (e *lineError) Error() string { return fmt.Sprintf("line %d %s", e.line, e.why) }
 
-var errNoResult = errors.New("it broke off before the result")
+var errNoResult = errors.New("the stream ended before the result")
 
 // readStream writes the progress texts of r to progress, each with one call, and returns
 // the response that the last line represents. It holds one line at a time. An invalid line
@@ -350,7 +349,7 @@ func readStream(r io.Reader, progress io.Writer) (response, error) {
 		case errors.Is(end, io.EOF):
 			return response{}, errNoResult
 		case end != nil:
-			return response{}, fmt.Errorf("it broke off: %w", end)
+			return response{}, fmt.Errorf("the stream was interrupted: %w", end)
 		}
 	}
 }
@@ -362,13 +361,13 @@ func isTruncated(line []byte) bool { return line[0] == '{' && !json.Valid(line) 
 // engine would have sent without a stream.
 func parseLine(b []byte) (text string, last *response, err error) {
 	if b[0] != '{' || !json.Valid(b) {
-		return "", nil, fmt.Errorf("is no JSON object: %q", b[:min(len(b), 100)])
+		return "", nil, fmt.Errorf("is not a JSON object: %q", b[:min(len(b), 100)])
 	}
 	var l struct {
 		Progress *string
 		Status   int
 
-		Code, Error, Detail any // of a problem
+		Code, Error, Detail any // set in a problem document
 	}
 	if err := json.Unmarshal(b, &l); err != nil {
 		return "", nil, fmt.Errorf("cannot be read: %w", err)
@@ -377,7 +376,7 @@ func parseLine(b []byte) (text string, last *response, err error) {
 	case l.Progress != nil:
 		return singleLine(*l.Progress), nil, nil
 	case l.Status == 0 && (l.Code != nil || l.Error != nil || l.Detail != nil):
-		return "", nil, errors.New("is a problem without its status") // it must not pass for a success
+		return "", nil, errors.New("is a problem document without a status") // it must not be mistaken for a success
 	case l.Status == 0:
 		l.Status = http.StatusOK
 	case l.Status < 200 || l.Status > 599:

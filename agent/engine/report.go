@@ -14,19 +14,19 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of a load report. A report beyond them is refused as a whole: placement would
-// take half a report for the truth.
+// Limits of a load report. A report that exceeds them is rejected rather than truncated, because placement would treat a partial
+// report as complete.
 const (
 	MaxReportDocuments = 512
 	MaxDocumentKey     = 128 // bytes
 )
 
 const (
-	// reportNotOfferedRetry is how long we wait before we ask again for a load report that
-	// the engine did not offer: each request is a 404 in its log.
+	// reportNotOfferedRetry is the delay before requesting a load report again from an engine that offers none. It is long because
+	// each request adds a 404 to the engine's log.
 	reportNotOfferedRetry = 5 * time.Minute
 
-	// reportFailedRetry is the same for one that seems to offer them and failed.
+	// reportFailedRetry is the delay after a failed request to an engine that appears to offer load reports.
 	reportFailedRetry = 30 * time.Second
 )
 
@@ -39,12 +39,12 @@ const (
 
 // Report is an engine's load report. Its JSON form is the response to GET load.
 type Report struct {
-	Version      int              `json:"version"` // 1
+	Version      int              `json:"version"` // always 1
 	LoadPermille *int             `json:"load_permille,omitempty"`
 	Sessions     int              `json:"sessions"`
 	Documents    []DocumentReport `json:"documents"` // sorted by Key
 
-	Received time.Time `json:"-"` // by our clock
+	Received time.Time `json:"-"` // according to the agent's clock
 	Driver   string    `json:"-"` // the source of LoadPermille: DriverUsher, DriverMetrics or DriverProcess
 }
 
@@ -100,7 +100,7 @@ func ParseReport(b []byte) (*Report, error) {
 	}
 	switch {
 	case r.Version != 1:
-		return nil, fmt.Errorf("load report: version %d: this usher knows version 1", r.Version)
+		return nil, fmt.Errorf("load report: version %d: only version 1 is supported", r.Version)
 	case r.LoadPermille != nil && (*r.LoadPermille < 0 || *r.LoadPermille > 1000):
 		return nil, fmt.Errorf("load report: load_permille %d: use 0 to 1000", *r.LoadPermille)
 	case r.Sessions < 0:
@@ -166,7 +166,7 @@ func parseReportResponse(ans response, withSecret bool) (*Report, error) {
 		r.Driver = DriverUsher
 		return r, nil
 	case ans.denied() && withSecret:
-		return nil, fmt.Errorf("load report: the engine answered %d to our secret", ans.status)
+		return nil, fmt.Errorf("load report: the engine rejected the shared secret with status %d", ans.status)
 	case ans.status < 500 || ans.status == http.StatusNotImplemented:
 		return nil, nil //nolint:nilnil // see above
 	}

@@ -12,12 +12,12 @@ const maxAttempts = 1024
 // Counters counts what the engine has done since it started. Tests compare it with the
 // scheduler's history.
 type Counters struct {
-	Requests         int64               `json:"requests"` // by users: not probes, not the engine API
+	Requests         int64               `json:"requests"` // user requests, excluding probes and engine API calls
 	Sessions         int                 `json:"sessions"` // in memory now
 	SessionsCreated  int64               `json:"sessions_created"`
 	WebSockets       int                 `json:"websockets"` // open now
 	WebSocketsOpened int64               `json:"websockets_opened"`
-	Documents        map[string]Reloads  `json:"documents"` // that had a reload call
+	Documents        map[string]Reloads  `json:"documents"` // only documents that received a reload call
 	Attempts         []AttemptCount      `json:"attempts"`  // the newest 1,024, oldest first
 	Loads            map[string]LoadInfo `json:"loads"`     // documents in memory
 }
@@ -29,8 +29,7 @@ type LoadInfo struct {
 	Loaded time.Time `json:"loaded"`
 }
 
-// Reloads counts reload calls: each one that started ends as finished or failed; one that
-// was refused never started.
+// Reloads counts reload calls. Every started reload ends as either finished or failed. Refused reloads do not count as started.
 type Reloads struct {
 	Started  int64 `json:"started"`
 	Finished int64 `json:"finished"`
@@ -46,13 +45,13 @@ type Attempt struct {
 	Attempt    int       `json:"attempt"`
 }
 
-// AttemptCount is how often an attempt reached this engine. More than one start is a bug in
-// the scheduler, which the engine must not hide.
+// AttemptCount records how often an attempt reached this engine. More than one start indicates a bug in the scheduler, which the
+// engine must not hide.
 type AttemptCount struct {
 	Attempt
 	Reloads
-	Fence  uint64 `json:"fence"`  // of the last call
-	Result string `json:"result"` // of the last call: running, ok, or an error code
+	Fence  uint64 `json:"fence"`  // fencing token of the last call
+	Result string `json:"result"` // result of the last call: running, ok, or an error code
 }
 
 type outcome int
@@ -82,14 +81,14 @@ type reloadStats struct {
 	mu        sync.Mutex
 	documents map[string]*Reloads
 	attempts  map[Attempt]*AttemptCount
-	order     []Attempt // of first arrival
+	order     []Attempt // in order of first arrival
 }
 
 func newReloadStats() *reloadStats {
 	return &reloadStats{documents: map[string]*Reloads{}, attempts: map[Attempt]*AttemptCount{}}
 }
 
-// record counts one outcome. The document exists, so invented names cannot fill the memory.
+// record counts one outcome. Callers pass only existing documents, so requests with made-up names cannot exhaust memory.
 func (l *reloadStats) record(a Attempt, fence uint64, o outcome, result string) {
 	a.Occurrence = a.Occurrence.UTC() // equal times must be equal keys
 	l.mu.Lock()

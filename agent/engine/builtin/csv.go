@@ -38,11 +38,10 @@ func malformed(line, column int, format string, args ...any) *CSVError {
 	return &CSVError{Line: line, Column: column, Reason: fmt.Sprintf(format, args...)}
 }
 
-// indexColumn is the name of a first column that has none, as R and pandas write the one that counts
-// the rows.
+// indexColumn is the name given to an unnamed first column. R and pandas write their row index without a name.
 const indexColumn = "row"
 
-// columnNames are those of a header. Columns without a name at its end do not count: spreadsheets add
+// columnNames returns the column names in a header record. It drops unnamed trailing columns, because spreadsheets add extra
 // separators there.
 func columnNames(fields []string) []string {
 	names := make([]string, len(fields))
@@ -88,7 +87,7 @@ func checkHeader(names []string, pos func(field int) (line, column int)) error {
 }
 
 const (
-	maxRecord = 1 << 20 // bytes of one record: what an unclosed quote may swallow
+	maxRecord = 1 << 20 // maximum bytes per record, which limits the damage of an unclosed quote
 
 	// checkEvery is how many rows are read between two checks of the context and two
 	// progress reports.
@@ -103,10 +102,10 @@ type records struct {
 	encoding   charset.Encoding
 	columns    int
 	line       int                         // where the last record begins
-	onProgress func(rows int, bytes int64) // how far each is; nil for nobody
+	onProgress func(rows int, bytes int64) // receives the progress of the each method; may be nil
 }
 
-// openRecords reads the header of r, which has an encoding and at most limit bytes.
+// openRecords reads the header from r and returns the column names. r is decoded using e and may contain at most limit bytes.
 func openRecords(r io.Reader, e charset.Encoding, limit int64) (*records, []string, error) {
 	raw := &countingReader{r: r, left: limit, limit: limit}
 	br := bufio.NewReaderSize(e.Reader(raw), maxHeader)
@@ -118,7 +117,7 @@ func openRecords(r io.Reader, e charset.Encoding, limit int64) (*records, []stri
 		return nil, nil, malformed(1, 1, "the file is empty: the first line must name the columns")
 	}
 	text := &lastByte{r: br}
-	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(start, '\r') >= 0 { // as Macs once wrote
+	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(start, '\r') >= 0 { // classic Mac OS line endings
 		text.returns = true
 		start = bytes.ReplaceAll(start, []byte{'\r'}, []byte{'\n'})
 	}
@@ -143,8 +142,8 @@ func openRecords(r io.Reader, e charset.Encoding, limit int64) (*records, []stri
 	return rs, names, checkHeader(names, rs.csv.FieldPos)
 }
 
-// each calls fn with every record after the header, without spaces around its fields, and the line where
-// it begins; the slice and its strings are valid until fn returns.
+// each calls fn for every record after the header, passing the trimmed fields and the record's line number. The slice and its
+// strings are valid only until fn returns.
 func (rs *records) each(ctx context.Context, fn func(fields []string, line int) error) error {
 	for row := 0; ; row++ {
 		if row%checkEvery == 0 {
@@ -176,8 +175,8 @@ func (rs *records) each(ctx context.Context, fn func(fields []string, line int) 
 	}
 }
 
-// check returns the fields of a record as they count; nil for an empty row of a spreadsheet, which is one
-// of separators or spaces alone.
+// check validates a record and returns its trimmed fields. It returns nil for an empty spreadsheet row, which contains only
+// separators and spaces.
 func (rs *records) check(fields []string) ([]string, error) {
 	for i, f := range fields {
 		if !utf8.ValidString(f) || strings.IndexByte(f, 0) >= 0 || rs.encoding != charset.UTF8 && strings.ContainsRune(f, utf8.RuneError) {
@@ -199,15 +198,15 @@ func (rs *records) check(fields []string) ([]string, error) {
 			columns = "column"
 		}
 		if len(fields) > rs.columns {
-			hint = fmt.Sprintf(": a text with %q needs quotes, and no title may be above the column names", rs.csv.Comma)
+			hint = fmt.Sprintf(": quote any text that contains %q, and remove any title above the column names", rs.csv.Comma)
 		}
 		return nil, malformed(line, col, "%d fields where the header has %d %s%s", len(fields), rs.columns, columns, hint)
 	}
 	return fields, nil
 }
 
-// cutOff is the error of a file whose last line has no line break; nil if it has one. RFC 4180 allows
-// it, so whoever knows that nobody writes the file any more may ignore it.
+// cutOff returns an error if the file's last line has no line break, which may mean that it is incomplete. RFC 4180 allows such
+// files, so the caller may ignore the error if the file is no longer being written.
 func (rs *records) cutOff() error {
 	if rs.text.last == '\n' || rs.text.last == '\r' {
 		return nil
@@ -220,13 +219,13 @@ func (rs *records) parseError(err error) error {
 	var pe *csv.ParseError
 	switch {
 	case errors.As(err, &pe) && errors.Is(pe.Err, csv.ErrQuote):
-		return malformed(pe.Line, pe.Column, "a quote that is not closed, or followed by more text")
+		return malformed(pe.Line, pe.Column, "a quote is not closed, or is followed by more text")
 	case errors.As(err, &pe) && errors.Is(pe.Err, csv.ErrBareQuote):
-		return malformed(pe.Line, pe.Column, "a quote within a field that does not begin with one")
+		return malformed(pe.Line, pe.Column, "a quote appears inside an unquoted field")
 	case errors.As(err, &pe):
 		return malformed(pe.Line, max(pe.Column, 1), "%v", pe.Err)
 	case errors.Is(err, io.EOF):
-		return malformed(1, 1, "the file holds no line: the first one must name the columns")
+		return malformed(1, 1, "the file has no content: the first line must name the columns")
 	}
 	return readError(err, rs.line)
 }
@@ -244,7 +243,7 @@ func readError(err error, line int) error {
 
 var (
 	errTooLong = errors.New("record too long")
-	errTooBig  = errors.New("the file is larger than is allowed")
+	errTooBig  = errors.New("the file exceeds the size limit")
 )
 
 // countingReader counts the bytes read in total and in the current record.
@@ -271,7 +270,7 @@ func (m *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// lastByte remembers the last byte that was read, and makes line feeds of carriage returns if asked to.
+// lastByte remembers the last byte read. If returns is set, it also converts carriage returns to line feeds.
 type lastByte struct {
 	r       io.Reader
 	returns bool
@@ -308,9 +307,9 @@ func Load(ctx context.Context, r io.ReadSeeker, limit int64) (*Table, error) {
 	return t, nil
 }
 
-// load is Load, but leaves it to the caller whether a file that may be cut off counts.
+// load is like Load, but does not fail on a missing final line break. It records that error in Table.cutOff for the caller.
 func load(ctx context.Context, r io.ReadSeeker, limit int64, p *progress) (*Table, error) {
-	e, err := charset.Detect(io.LimitReader(r, limit)) // the next pass refuses what is larger
+	e, err := charset.Detect(io.LimitReader(r, limit)) // the next pass rejects a larger file
 	if err != nil {
 		return nil, fmt.Errorf("read csv: %w", err)
 	}
@@ -368,7 +367,7 @@ func scanColumns(ctx context.Context, r io.Reader, e charset.Encoding, limit int
 	return plan, rows, err
 }
 
-// builder fills a table in the last pass. Any difference from the one before is errChanged.
+// builder fills a table in the last pass. It returns errChanged if the data differs from what the previous pass saw.
 type builder struct {
 	t     *Table
 	rows  int

@@ -10,18 +10,18 @@ import (
 	"unicode"
 )
 
-// separators are those that people use, the least likely within a text first.
+// separators returns the common field separators, starting with the one least likely to occur in text.
 func separators() []rune { return []rune{'\t', ';', '|', ','} }
 
-// sampleRows is how many records decide about the separator.
+// sampleRows is the number of records examined to detect the separator.
 const sampleRows = 100
 
-// separatorLine is what Excel writes and reads above the column names.
+// separatorLine matches Excel's "sep=" line, which precedes the column names.
 const separatorLine = `^"?sep=([^0-9A-Za-z"\r\n\x{FFFD}])"?[\r\n]`
 
-// detectSeparator finds what separates the fields, from the beginning of a file. named says that the
-// first line names it and is no record. Otherwise it is what splits all records evenly. It is an error if
-// several do, or if the first line is one field where the others have more: nobody can know then.
+// detectSeparator determines the field separator from the beginning of a file. If the first line is a "sep=" line, named is true
+// and that line is not a record. Otherwise the separator is the one that gives all records the same number of fields. Ambiguous
+// input is an error: either several separators qualify, or the first line has one field and the others have more.
 func detectSeparator(start []byte, whole bool) (comma rune, named bool, err error) {
 	if line := regexp.MustCompile(separatorLine).FindSubmatch(start); line != nil {
 		return []rune(string(line[1]))[0], true, nil
@@ -35,13 +35,13 @@ func detectSeparator(start []byte, whole bool) (comma rune, named bool, err erro
 		}
 	}
 	if len(even) > 1 && slices.Contains(even, ',') && commasAreText(start) {
-		even = even[:len(even)-1] // the last one
+		even = even[:len(even)-1] // drop the comma, which is last
 	}
 	switch {
 	case len(even) == 1 || len(even) > 1 && even[0] == '\t':
 		return even[0], false, nil
 	case len(even) > 1:
-		return 0, false, malformed(1, 1, "%q and %q both split all lines evenly: write sep=%[1]c or sep=%[2]c into a line above the column names", even[0], even[1])
+		return 0, false, malformed(1, 1, "%q and %q both split all lines evenly: add the line sep=%[1]c or sep=%[2]c above the column names", even[0], even[1])
 	}
 	if oneColumnOfNumbers(start, widths) {
 		return ';', false, nil
@@ -49,7 +49,8 @@ func detectSeparator(start []byte, whole bool) (comma rune, named bool, err erro
 	best := ','
 	for _, c := range separators() {
 		if w := widths[c]; len(w) > 2 && w[0] == 1 && w[1] > 1 && !slices.ContainsFunc(w[1:], func(n int) bool { return n != w[1] }) {
-			return 0, false, malformed(1, 1, "line 1 is one field, and the lines below have %d with %q between them: the first line must name the columns, so remove a title; put texts with %[2]q in quotes", w[1], c)
+			return 0, false, malformed(1, 1, "line 1 has one field, but the following lines have %d separated by %q: the first line "+
+				"must name the columns, so remove any title, and quote any text that contains %[2]q", w[1], c)
 		}
 		if score(widths[c]) > score(widths[best]) {
 			best = c
@@ -75,8 +76,8 @@ func oneColumnOfNumbers(start []byte, widths map[rune][]int) bool {
 	})
 }
 
-// score compares separators that do not split evenly: by the records that are as wide as the first
-// one, then by its width.
+// score ranks a separator that yields records of different widths. More records as wide as the first one rank higher; the first
+// record's width breaks ties.
 func score(widths []int) int {
 	if len(widths) == 0 || widths[0] == 1 {
 		return 0
@@ -90,8 +91,8 @@ func score(widths []int) int {
 	return same*maxHeader + widths[0]
 }
 
-// recordWidths are the numbers of fields of the first records, without empty ones. whole says that start
-// is the whole file: else the last record may be cut off.
+// recordWidths returns the number of fields in each of the first non-blank records. If whole is false, start is only part of the
+// file, so its last record may be incomplete and is ignored.
 func recordWidths(start []byte, comma rune, whole bool) []int {
 	r := newCSVReader(bytes.NewReader(start), comma)
 	var widths []int
@@ -110,24 +111,23 @@ func recordWidths(start []byte, comma rune, whole bool) []int {
 	return widths
 }
 
-// commasAreText reports whether each comma could belong to a text or number: a space follows, or it
-// stands between digits.
+// commasAreText reports whether every comma could be part of a text or number, because it is followed by a space or is between
+// digits.
 func commasAreText(start []byte) bool {
 	return !regexp.MustCompile(`(^|[^0-9]),[^ ]|,[^ 0-9]|,$`).Match(start)
 }
 
-// blank reports whether a record says nothing, as the empty rows below a table in a spreadsheet.
+// blank reports whether all fields of a record are empty, like the rows below a table in a spreadsheet.
 func blank(fields []string) bool {
 	return !slices.ContainsFunc(fields, func(f string) bool { return strings.TrimSpace(f) != "" })
 }
 
-// newCSVReader reads records of any width. Spaces before a field are no part of it, so that a quote may
-// follow them.
+// newCSVReader returns a reader that accepts records of any width. It trims leading spaces, so a quoted field may follow them.
 func newCSVReader(r io.Reader, comma rune) *csv.Reader {
 	c := csv.NewReader(r)
 	c.Comma = comma
 	c.TrimLeadingSpace = !unicode.IsSpace(comma)
-	c.FieldsPerRecord = -1 // checked by records, with a better position
+	c.FieldsPerRecord = -1 // records.check validates the width and reports a better position
 	c.ReuseRecord = true
 	return c
 }

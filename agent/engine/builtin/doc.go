@@ -1,4 +1,4 @@
-// Package builtin is a small session server that ships with usher: it opens CSV files as
+// Package builtin is a small engine that ships with usher: it opens CSV files as
 // documents and keeps each user's selections in memory, as a BI engine does. It
 // demonstrates what the cluster does, and tests run against it.
 //
@@ -12,6 +12,6 @@
 //
 // A document is an immutable [Table]. A reload builds a new one and swaps one pointer, so
 // a query sees either all old data or all new data, and a file that cannot be read changes
-// nothing. The documents of a library are also read again when their files were replaced: who
-// asks next waits for that, unless the call of changed files was faster.
+// nothing. The documents of a library are also read again when their files are replaced. The
+// next request waits for that, unless a POST changed has already triggered it.
 package builtin

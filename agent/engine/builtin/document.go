@@ -17,21 +17,21 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 )
 
-const maxDocuments = 1000 // listed
+const maxDocuments = 1000 // maximum number of documents in the list
 
 // ErrNoDocument means that no CSV file has that name.
 var ErrNoDocument = errors.New("no such document")
 
-// loader has the directory of documents, and those of them that are in memory.
+// loader reads documents from a directory and keeps them in memory.
 type loader struct {
 	dir   string
-	root  *os.Root // dir, out of which no link leads; nil for a library's folder: see directory
+	root  *os.Root // confines access, including symlinks, to dir; nil for a library (see directory)
 	limit int64
 	now   func() time.Time
 	life  *lifetime
 	log   zerolog.Logger
 
-	replaced func(key string, t *Table) // called when a document gets other data
+	replaced func(key string, t *Table) // called when a document's data is replaced
 
 	mu   sync.Mutex
 	docs map[string]*document // opened at least once
@@ -43,32 +43,32 @@ type document struct {
 
 	mu      sync.Mutex
 	table   *Table       // nil until loaded
-	loading *runningLoad // the first load, or that of a new version in a library; nil when none runs
-	failed  *loadFailure // of the last load but for reloads; nil if it succeeded
+	loading *runningLoad // the running initial load, or load of a new library version; nil if there is none
+	failed  *loadFailure // failure of the last load, not counting reloads; nil if it succeeded
 
-	fence   uint64         // the highest token seen
-	running *runningReload // nil when none runs
+	fence   uint64         // the highest fencing token seen
+	running *runningReload // nil unless a reload is running
 }
 
-// runningLoad is a first load in progress. table and err are set before done is closed.
+// runningLoad is a load in progress that is not a reload. table and err are set before done is closed.
 type runningLoad struct {
 	done  chan struct{}
-	was   *Table // that it replaces; nil for a first load
+	was   *Table // the table being replaced; nil for an initial load
 	table *Table
 	err   error
 }
 
-// loadFailure is why a file could not be loaded. It holds while the file does not change.
+// loadFailure caches the reason why a file could not be loaded. It is valid until the file changes.
 type loadFailure struct {
 	err  error
 	file fs.FileInfo
 }
 
-// follows reports whether documents change with their files, not by reloads alone: those of a library.
+// follows reports whether documents are read again automatically when their files change. That is the case for a library.
 func (l *loader) follows() bool { return l.root == nil }
 
-// directory is the open directory of the documents. A library's folder may be made after the engine has started, and its
-// disk mounted and unmounted, so it is opened for each use. The caller calls release.
+// directory returns the open document directory and a release function that the caller must call. A library's folder is opened for
+// each use, because it may be created after the engine starts, and its disk may be mounted and unmounted.
 func (l *loader) directory() (root *os.Root, release func(), err error) {
 	if l.root != nil {
 		return l.root, func() {}, nil
@@ -79,11 +79,10 @@ func (l *loader) directory() (root *os.Root, release func(), err error) {
 	return root, func() { _ = root.Close() }, nil
 }
 
-// list returns the keys of the documents in the directory, sorted: the first maxDocuments, and how many
-// there are.
+// list returns the first maxDocuments document keys in sorted order, and the total number of documents.
 func (l *loader) list() (keys []string, total int, err error) {
 	root, release, err := l.directory()
-	if errors.Is(err, fs.ErrNotExist) { // the library has not come yet
+	if errors.Is(err, fs.ErrNotExist) { // the library has not been replicated to this node yet
 		return nil, 0, nil
 	}
 	if err != nil {
@@ -104,7 +103,7 @@ func (l *loader) list() (keys []string, total int, err error) {
 	return keys[:min(len(keys), maxDocuments)], len(keys), nil
 }
 
-// filesOf are the names of all files in the directory.
+// filesOf returns the names of all files in the directory.
 func filesOf(root *os.Root) ([]string, error) {
 	dir, err := root.Open(".")
 	if err != nil {
@@ -183,7 +182,8 @@ func statIn(root *os.Root, key string) (file string, info fs.FileInfo, err error
 	return file, info, nil
 }
 
-// fileOf is the name of a document's file, which may be spelled in another way than its key.
+// fileOf returns the name of a document's file. It may differ from the key in Unicode normalization and in the case of its
+// extension.
 func fileOf(root *os.Root, key string) (string, error) {
 	file := key + suffix
 	if own, err := DocumentKey(file); err != nil || own != key {
@@ -204,8 +204,8 @@ func fileOf(root *os.Root, key string) (string, error) {
 	return "", ErrNoDocument
 }
 
-// open returns the table of a document and loads it on first use; that of a library also when its file was replaced.
-// Concurrent callers wait for the same load, which continues if they give up.
+// open returns a document's table, loading it on first use. A library's document is also loaded again if its file was replaced.
+// Concurrent callers wait for the same load, which continues even if they give up.
 func (l *loader) open(ctx context.Context, key string) (*Table, error) {
 	d, err := l.document(key)
 	if err != nil {
@@ -214,7 +214,7 @@ func (l *loader) open(ctx context.Context, key string) (*Table, error) {
 	return l.get(ctx, d, l.follows())
 }
 
-// get returns the table of a document. look says that it must be that of the file as it is now.
+// get returns a document's table. If fresh is true, the table must reflect the file's current version.
 func (l *loader) get(ctx context.Context, d *document, look bool) (*Table, error) {
 	for again := look; ; again = false {
 		t, run, err := l.startLoad(d, look)
@@ -223,7 +223,7 @@ func (l *loader) get(ctx context.Context, d *document, look bool) (*Table, error
 		}
 		select {
 		case <-run.done:
-			if !again { // else it may have begun before the file was replaced
+			if !again { // otherwise check again, because the load may have started before the file was replaced
 				return run.table, run.err
 			}
 		case <-ctx.Done():
@@ -232,13 +232,13 @@ func (l *loader) get(ctx context.Context, d *document, look bool) (*Table, error
 	}
 }
 
-// refresh reads documents again that are in memory and whose files were replaced.
+// refresh rereads the loaded documents whose files were replaced.
 func (l *loader) refresh(ctx context.Context) {
-	for _, d := range l.loaded() { // one by one: each has two versions in memory for a while
+	for _, d := range l.loaded() { // one at a time, because each briefly has two versions in memory
 		if _, err := l.get(ctx, d, true); ctx.Err() != nil {
 			return
 		} else if err != nil {
-			l.log.Debug().Str(logs.Document, d.key).Err(err).Msg("document not read again")
+			l.log.Debug().Str(logs.Document, d.key).Err(err).Msg("cannot reread document")
 		}
 	}
 }
@@ -285,7 +285,7 @@ func (l *loader) load(ctx context.Context, d *document, run *runningLoad) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.loading = nil
-	if d.table != run.was { // a reload was faster, and its data is newer; or the file was deleted
+	if d.table != run.was { // a reload has installed newer data in the meantime, or the file was deleted
 		if run.table = d.table; run.table == nil {
 			run.err = ErrNoDocument
 		}
@@ -306,14 +306,14 @@ func (l *loader) load(ctx context.Context, d *document, run *runningLoad) {
 		run.err = err
 		return
 	}
-	run.table = run.was // users keep what they had
-	l.log.Warn().Str(logs.Document, d.key).Err(err).Msg("the document's new file cannot be read; users see the data before")
+	run.table = run.was // keep serving the previous data
+	l.log.Warn().Str(logs.Document, d.key).Err(err).Msg("cannot read the document's new file; serving the previous data")
 }
 
-// sameFile reports whether nobody has replaced a file between two looks at it, or written to it.
+// sameFile reports whether a file was neither replaced nor modified between two calls to Stat.
 func sameFile(a, b fs.FileInfo) bool { return os.SameFile(a, b) && sameVersion(a, b) }
 
-// problem is why a document does not show its present file; nil if it does.
+// problem returns the error that keeps a document from showing its current file, or nil.
 func (l *loader) problem(key string) error {
 	d, err := l.document(key)
 	if err != nil {
@@ -354,7 +354,7 @@ func (l *loader) read(ctx context.Context, key string, p *progress) (*Table, fs.
 		return nil, nil, fmt.Errorf("open document: %w", err)
 	}
 	var t *Table
-	if l.follows() { // versions are put in place whole
+	if l.follows() { // libraries replace files atomically, so they are never half written
 		t, err = load(ctx, f, l.limit, p)
 	} else {
 		t, err = loadFile(ctx, f, before, l.limit, l.now, p)

@@ -24,7 +24,7 @@ const maxAPIBody = 64 << 10
 var (
 	errSuperseded    = errors.New("a reload with a higher fencing token took its place")
 	errStale         = errors.New("a higher fencing token was seen for this document")
-	errRunning       = errors.New("the document is being reloaded already")
+	errRunning       = errors.New("the document is already being reloaded")
 	errReloadTimeout = errors.New("the reload took longer than its timeout")
 )
 
@@ -41,11 +41,11 @@ func (s *Server) requireSecret(h http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		got, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-		a, b := sha256.Sum256([]byte(got)), sha256.Sum256([]byte(want)) // equal lengths
+		a, b := sha256.Sum256([]byte(got)), sha256.Sum256([]byte(want)) // hashing gives both values the same length
 		if subtle.ConstantTimeCompare(a[:], b[:]) != 1 {
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			s.writeProblem(w, engine.Problem{Status: http.StatusUnauthorized, Code: engine.CodeDenied,
-				Detail: "the engine API asks for the shared secret"})
+				Detail: "the engine API requires the shared secret"})
 			return
 		}
 		h(w, r)
@@ -113,7 +113,7 @@ func readBody(w http.ResponseWriter, r *http.Request, to any) error {
 	return json.Unmarshal(body, to)
 }
 
-// serveChanged reads documents again whose files were replaced, before their users ask for them.
+// serveChanged handles a notification of changed files. It rereads the affected documents before users request them.
 func (s *Server) serveChanged(w http.ResponseWriter, r *http.Request) {
 	var c engine.FilesChanged
 	if err := readBody(w, r, &c); err != nil {
@@ -153,9 +153,8 @@ type runningReload struct {
 	done   chan struct{}
 }
 
-// reloadDocument runs one reload from claim to record. cancel ends ctx, which is how a
-// higher token takes over the document. p starts when the reload starts, so a call that is
-// refused before gets a plain response.
+// reloadDocument claims the document, reloads it and records the outcome. cancel must cancel ctx; a reload with a higher fencing
+// token calls it to take over. The progress stream p starts only when the reload does, so a refused call gets a plain response.
 func (s *Server) reloadDocument(ctx context.Context, cancel context.CancelCauseFunc, req engine.ReloadRequest, p *progress) (*Table, error) {
 	d, err := s.loader.document(req.Document)
 	if err != nil {
@@ -182,7 +181,7 @@ func (s *Server) reloadDocument(ctx context.Context, cancel context.CancelCauseF
 	} else {
 		s.reloads.record(attempt, req.Fence, reloadFinished, "ok")
 	}
-	d.releaseClaim(run) // after the record, so that those who wait can read it
+	d.releaseClaim(run) // after recording, so that waiting reloads see the outcome
 	if err != nil {
 		return nil, err
 	}
@@ -227,8 +226,8 @@ func (d *document) claim(ctx context.Context, run *runningReload) error {
 	}
 }
 
-// tryClaim returns the reload that it cancelled, for which the caller must wait, or the
-// outcome of the claim.
+// tryClaim tries to make run the document's reload. If it had to cancel another reload, it returns that one, and the caller must
+// wait for it and try again.
 func (d *document) tryClaim(run *runningReload) (*runningReload, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -248,8 +247,7 @@ func (d *document) tryClaim(run *runningReload) (*runningReload, error) {
 	return nil, nil
 }
 
-// publish makes t the document's data, unless run was cancelled meanwhile. The lock makes
-// check and swap atomic.
+// publish makes t the document's data, unless run was canceled in the meantime. The lock makes the check and the swap atomic.
 func (d *document) publish(ctx context.Context, run *runningReload, t *Table) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -303,7 +301,7 @@ const (
 // progress sends nothing.
 type progress struct {
 	w    http.ResponseWriter // owned by run from startStream to finish
-	size int64               // of the file, in bytes
+	size int64               // file size in bytes
 
 	cancel context.CancelFunc // nil until startStream
 	done   chan struct{}      // closed when run has ended
@@ -360,7 +358,7 @@ func (p *progress) run(ctx context.Context, first string) {
 // writeLine writes one line. If that fails, net/http cancels the request's context, which
 // ends the reload.
 func (p *progress) writeLine(text string) {
-	b, _ := json.Marshal(map[string]string{"progress": text}) // strings can be encoded
+	b, _ := json.Marshal(map[string]string{"progress": text}) // encoding strings cannot fail
 	_, _ = lineWriter{p.w}.Write(append(b, '\n'))
 	_ = http.NewResponseController(p.w).Flush()
 }
@@ -403,8 +401,8 @@ func sizeText(n int64) string {
 	return fmt.Sprintf("%d MB", (n+999_999)/1e6)
 }
 
-// lineWriter writes to a response whose header has been sent. A problem document contains
-// its status, too.
+// lineWriter writes to a response whose header has already been sent. It can ignore WriteHeader because a problem document includes
+// its status.
 type lineWriter struct{ http.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.

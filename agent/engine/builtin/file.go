@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// settleTime is how long a file must not have changed to count as complete if its last line has no line
-// break: many programs write none, and so does one that is in the middle of a number.
+// settleTime is how long a file without a final line break must stay unchanged to be considered complete. Many programs omit that
+// line break, but it is also missing while a program is still writing a number.
 const settleTime = 5 * time.Second
 
-// LoadFile is Load for a file on disk, which may still be written: it is refused if it changes meanwhile.
-// If its last line has no line break, LoadFile waits until the file has not changed for some seconds.
+// LoadFile is like Load for a file that may still be being written. It fails if the file changes while it is read. If the last line
+// has no line break, LoadFile waits until the file has been unchanged for a few seconds.
 func LoadFile(ctx context.Context, f *os.File, limit int64) (*Table, error) {
 	before, err := f.Stat()
 	if err != nil {
@@ -22,7 +22,7 @@ func LoadFile(ctx context.Context, f *os.File, limit int64) (*Table, error) {
 	return loadFile(ctx, f, before, limit, time.Now, nil)
 }
 
-// loadFile is LoadFile with what is known of the file, the time, and where to report progress.
+// loadFile implements LoadFile, given the file's earlier Stat result, a clock and a progress reporter.
 func loadFile(ctx context.Context, f *os.File, before fs.FileInfo, limit int64, now func() time.Time, p *progress) (*Table, error) {
 	t, err := load(ctx, f, limit, p)
 	if err != nil {
@@ -45,12 +45,12 @@ func loadFile(ctx context.Context, f *os.File, before fs.FileInfo, limit int64, 
 	return nil, errChanged
 }
 
-// sameVersion reports whether a file has not changed between two looks at it.
+// sameVersion reports whether two Stat results have the same size and modification time.
 func sameVersion(a, b fs.FileInfo) bool {
 	return a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
-// wait returns after a time, or with the reason why ctx ended.
+// wait sleeps for d. If ctx ends first, it returns the cause.
 func wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -15,8 +15,8 @@ import (
 
 const suffix = ".csv"
 
-// DocumentKey is the key under which a file is served: its name without .csv, which may be in capitals.
-// Accents have one spelling, whatever system the file comes from. An error says why a file is not served.
+// DocumentKey returns the key under which a file is served: its name without the .csv extension, which may be in any case. The key
+// is normalized to NFC so that it is the same on all operating systems. The error explains why a file cannot be served.
 func DocumentKey(file string) (string, error) {
 	ext := filepath.Ext(file)
 	key := norm.NFC.String(strings.TrimSuffix(file, ext))
@@ -30,7 +30,7 @@ func DocumentKey(file string) (string, error) {
 	case !utf8.ValidString(key) || strings.ContainsFunc(key, unicode.IsControl):
 		return "", errors.New("its name is not printable UTF-8")
 	case strings.ContainsAny(key, `/\;`) || strings.TrimSpace(key) != key:
-		return "", errors.New(`its name has a ; or \ in it, or a space at an end, which cannot be part of an address`)
+		return "", errors.New(`its name contains ; or \, or starts or ends with a space, which is not allowed in a URL`)
 	}
 	return key, nil
 }

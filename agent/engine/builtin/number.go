@@ -10,11 +10,11 @@ import (
 	"unicode/utf8"
 )
 
-// Numbers are stored as integers scaled by the column's decimals, so that sums are exact and do not
-// depend on the order of rows. Beside each stands how it was written, so that it is shown that way.
+// Numbers are stored as integers scaled by the column's decimals, so that sums are exact and independent of the row order. Each
+// number's original format is stored too, so that it can be displayed as it was written.
 //
-//	field       point  scaled, with 2 decimals  form
-//	-1.234,5    ,      -123450                  1 decimal, grouped by .
+//	field      point   scaled, with 2 decimals   form
+//	-1.234,5   ,       -123450                   1 decimal, grouped by .
 const (
 	maxDigits   = 17 // integer digits and decimals together; fits in an int64
 	maxDecimals = maxDigits - 1
@@ -26,24 +26,24 @@ const (
 type numeral struct {
 	form     form
 	integers int  // digits before the decimal point
-	group    rune // between thousands; 0 if there is none
+	group    rune // thousands separator; 0 if there is none
 	scaled   int64
 }
 
-// form is how a number was written: its decimals, and what the bits below say.
+// form records how a number was written: its number of decimals, plus the flags below.
 type form uint8
 
 const (
 	formDecimals  form = 0x1F
-	formGrouped   form = 0x20 // with a sign between thousands
-	formMinusZero form = 0x40 // -0.00, which an integer does not tell from 0.00
+	formGrouped   form = 0x20 // has thousands separators
+	formMinusZero form = 0x40 // -0.00, which an integer cannot distinguish from 0.00
 )
 
 func (f form) decimals() int { return int(f & formDecimals) }
 
-// parseNumber reads a number with the decimal point '.' or ','. It has an optional '-', digits, in
-// groups of three or not, and decimals. "007" is not a number but a code whose zeros matter. A number
-// with an exponent is read as if it were written out.
+// parseNumber parses a number whose decimal point is '.' or ','. It accepts an optional '-', digits with optional thousands
+// separators, and decimals. It rejects "007", which is a code whose zeros matter. A number with an exponent is treated as if it
+// were written out.
 func parseNumber(s string, point byte) (numeral, bool) {
 	n, ok := parsePlain(s, point)
 	if ok {
@@ -92,7 +92,7 @@ func parsePlain(s string, point byte) (numeral, bool) {
 		}
 	}
 	n.form = form(len(frac)) //nolint:gosec // at most maxDecimals
-	run := 0                 // digits since the last sign between thousands
+	run := 0                 // digits since the last thousands separator
 	for i := 0; i < len(whole); {
 		if c := whole[i]; '0' <= c && c <= '9' {
 			n.scaled = n.scaled*10 + int64(c-'0')
@@ -129,7 +129,7 @@ func parsePlain(s string, point byte) (numeral, bool) {
 	return n, true
 }
 
-// groups reports whether people write a sign between thousands, beside a decimal point.
+// groups reports whether sign can be a thousands separator in a number with the given decimal point.
 func groups(sign rune, point byte) bool {
 	switch sign {
 	case '.', ',':
@@ -167,7 +167,7 @@ func (c *Column) format(v int64, f form) string {
 	return text
 }
 
-// grouped puts a sign between the thousands of a number.
+// grouped inserts the thousands separator sign into a number.
 func grouped(text, sign string) string {
 	end := strings.IndexAny(text, ".,")
 	if end < 0 {
@@ -220,29 +220,29 @@ func (t *total) format(decimals int) string {
 	return withDecimalPoint(new(big.Int).Add(t.big, big.NewInt(t.small)).String(), decimals)
 }
 
-// evidence is what the fields of a column say about it.
+// evidence accumulates what is needed to infer a column's type from its fields.
 type evidence struct {
-	inCommas bool // commas separate the fields: who writes that has a decimal point
+	inCommas bool // the file is comma-separated, which implies '.' as the decimal point
 
-	readings [2]reading // by the decimal points '.' and ','
+	readings [2]reading // for the decimal points '.' and ','
 	any      bool       // at least one field is not empty
 	marked   string     // the first field with a '.' or ','
 
-	seen, numbers int    // of the first noteFields: all, and those that are a number one way or the other
-	odd           string // the first field that is none
+	seen, numbers int    // non-empty fields seen, and how many of the first noteFields look like numbers
+	odd           string // the first field that is not a number
 	oddLine       int
 }
 
-// noteFields is how many fields of a column decide whether it looks like one of numbers.
+// noteFields is the number of fields examined to decide whether a column looks numeric.
 const noteFields = 100
 
-// reading is what a column is if one of the two signs is the decimal point.
+// reading is the interpretation of a column under one choice of decimal point.
 type reading struct {
-	failed             bool // it is no column of numbers
-	integers, decimals int  // fits all of its numbers
+	failed             bool // the column is not numeric with this decimal point
+	integers, decimals int  // maximum digits before and after the point
 	group              rune
-	form               form // of the first number
-	mixed              bool // others are written in another form
+	form               form // format of the first number
+	mixed              bool // some numbers have a different format
 }
 
 func points() [2]byte { return [2]byte{'.', ','} }
@@ -303,9 +303,8 @@ func (r *reading) add(n numeral, ok, first bool) {
 	r.failed = !ok || n.group != 0 && n.group != r.group
 }
 
-// number is the reading by which a column holds numbers, with its decimal point; false if it is text.
-// Whether 1.234 is over a thousand or not must be plain from the column itself, because a sum would be
-// wrong without anybody noticing.
+// number returns the reading and decimal point of a numeric column, or false for a text column. The column itself must make clear
+// whether 1.234 means about one or over a thousand, because a wrong guess would silently produce wrong sums.
 func (e *evidence) number() (reading, byte, bool) {
 	r, point := &e.readings[0], byte('.')
 	if r.failed {
@@ -322,7 +321,7 @@ func (e *evidence) ambiguous() bool {
 	return !e.inCommas && e.marked != "" && !e.readings[0].failed && !e.readings[1].failed
 }
 
-// note says why a column is text although it looks like one of numbers; "" if it does not.
+// note explains why a column that looks numeric is treated as text. It returns "" for all other columns.
 func (e *evidence) note() string {
 	_, _, numeric := e.number()
 	switch {
@@ -331,7 +330,7 @@ func (e *evidence) note() string {
 	case e.odd != "":
 		return fmt.Sprintf("text, because line %d has %q", e.oddLine, clip(e.odd))
 	case e.ambiguous():
-		return fmt.Sprintf("text, because %q may be more than a thousand or not", clip(e.marked))
+		return fmt.Sprintf("text, because %q could contain either a decimal point or a thousands separator", clip(e.marked))
 	}
 	return "text, because its numbers are written in different ways, or too long"
 }

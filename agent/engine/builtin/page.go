@@ -70,20 +70,20 @@ type routeInfo struct {
 type listPage struct {
 	pageFrame
 	Documents []documentLink
-	More      int // that are not listed
+	More      int // number of documents omitted from the list
 }
 
 type documentLink struct{ Key, Path string }
 
-// documentPath is the address of a document's page.
+// documentPath returns the URL path of a document's page.
 func documentPath(key string) string { return "/doc/" + url.PathEscape(key) }
 
 type documentPage struct {
 	pageFrame
 	Key      string
 	Path     string
-	Problem  string // why this is not what is in the file
-	Rows     int    // that match
+	Problem  string // why the page shows older data than the file
+	Rows     int    // number of matching rows
 	Total    int
 	Loaded   string
 	Choices  []choice
@@ -221,7 +221,7 @@ func (s *Server) newPageFrame(w http.ResponseWriter, r *http.Request, title stri
 	}
 	var nonce [16]byte
 	if _, err := io.ReadFull(s.o.Rand, nonce[:]); err != nil {
-		s.writeError(w, title, fmt.Errorf("draw nonce: %w", err))
+		s.writeError(w, title, fmt.Errorf("generate nonce: %w", err))
 		return pageFrame{}, false
 	}
 	h := r.Header
@@ -254,7 +254,7 @@ func (s *Server) render(w http.ResponseWriter, name, nonce string, data any) {
 const (
 	pageRows    = 50
 	maxPageRows = 1000
-	maxFilters  = 256 // in one query
+	maxFilters  = 256 // per query
 )
 
 var errBadQuery = errors.New("bad query")
@@ -264,7 +264,7 @@ type queryAnswer struct {
 	Document string                 `json:"document"`
 	Loaded   time.Time              `json:"loaded"`
 	Columns  []columnInfo           `json:"columns"`
-	Rows     int                    `json:"rows"` // that match the filters
+	Rows     int                    `json:"rows"` // number of rows that match the filters
 	Offset   int                    `json:"offset"`
 	Limit    int                    `json:"limit"`
 	Sums     map[string]json.Number `json:"sums"`

@@ -29,14 +29,15 @@ const (
 // Options configure a Server. Only Dir is required.
 type Options struct {
 	Dir string // holds the *.csv files
-	// Library says that Dir is the folder of a library. It need not exist yet, and its documents change with their files.
+	// Library is true if Dir is a library's folder. The folder need not exist yet, and documents are reread when their files
+	// change.
 	Library bool
 
 	Name string        // the engine's name, for the pages
 	Node func() string // the node's current name, for the pages; nil shows none
 
-	MaxDocumentBytes int64         // of one file; 0 is 256 MiB
-	SessionIdle      time.Duration // until an idle session is removed; 0 is 30 minutes
+	MaxDocumentBytes int64         // size limit per file; 0 means 256 MiB
+	SessionIdle      time.Duration // time until an idle session is removed; 0 means 30 minutes
 
 	// SecretFile protects the engine API: see engine.ReadSecret. Without it anyone who can
 	// reach the engine can call the API.
@@ -46,8 +47,8 @@ type Options struct {
 	// tests can observe them. Nil is no delay.
 	ReloadDelay func(document string) time.Duration
 
-	Now        func() time.Time // nil is time.Now
-	Rand       io.Reader        // nil is crypto/rand; draws session IDs
+	Now        func() time.Time // nil means time.Now
+	Rand       io.Reader        // source of session IDs; nil means crypto/rand
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer // nil leaves the metrics unregistered
 }
@@ -183,7 +184,7 @@ func (s *Server) register(reg prometheus.Registerer) error {
 			func() float64 { n, _ := s.sessions.count(); return float64(n) }),
 		gauge("usher_builtin_websockets", "Open WebSockets of the built-in engine.",
 			func() float64 { return float64(s.webSockets.Load()) }),
-		gauge("usher_builtin_documents_bytes", "Memory held by documents of the built-in engine, about.", s.documentBytes),
+		gauge("usher_builtin_documents_bytes", "Approximate memory used by the documents of the built-in engine.", s.documentBytes),
 	}
 	for i, c := range all {
 		if err := reg.Register(c); err != nil {
@@ -252,7 +253,7 @@ func (s *Server) counters(w http.ResponseWriter, _ *http.Request) { s.writeJSON(
 func (s *Server) writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(v); err != nil {
-		s.log.Debug().Err(err).Msg("answer not written")
+		s.log.Debug().Err(err).Msg("cannot write response")
 	}
 }
 

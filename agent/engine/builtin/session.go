@@ -27,7 +27,7 @@ type session struct {
 
 	mu         sync.Mutex
 	seen       time.Time
-	open       int // WebSockets; while there is one, the session is not idle
+	open       int // open WebSockets, which keep the session from being idle
 	requests   int64
 	selections map[string]Selections // by document
 }
@@ -98,7 +98,7 @@ func (s *session) updateSelections(key string, change Selections) error {
 	return nil
 }
 
-// dropMissing ends the selection of values that a document no longer has.
+// dropMissing deselects values that the document no longer contains.
 func (s *session) dropMissing(key string, has func(column, value string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,8 +110,8 @@ func (s *session) dropMissing(key string, has func(column, value string) bool) {
 	}
 }
 
-// sessions is the table of sessions. There is no background sweeper: requests sweep it, and
-// the agent's probes are requests.
+// sessions is the session table. It has no background sweeper: every request, including the agent's health probes, triggers the
+// sweep.
 type sessions struct {
 	idle time.Duration
 	now  func() time.Time
@@ -145,7 +145,7 @@ func (t *sessions) getOrCreate(w http.ResponseWriter, r *http.Request) (*session
 	}
 	var b [sessionBytes]byte
 	if _, err := io.ReadFull(t.rand, b[:]); err != nil {
-		return nil, fmt.Errorf("draw session id: %w", err)
+		return nil, fmt.Errorf("generate session ID: %w", err)
 	}
 	s := &session{id: hex.EncodeToString(b[:]), seen: t.now()}
 	t.mu.Lock()
@@ -199,12 +199,12 @@ func (t *sessions) evict() {
 	}
 }
 
-// dropMissing ends the selection of values that a document's new data does not have.
+// dropMissing deselects, in all sessions, the values that a document's new data does not contain.
 func (t *sessions) dropMissing(key string, table *Table) {
 	t.mu.Lock()
 	all := slices.Collect(maps.Values(t.byID))
 	t.mu.Unlock()
-	known := map[[2]string]bool{} // many users select the same
+	known := map[[2]string]bool{} // cached, because many users select the same values
 	has := func(column, value string) bool {
 		is, ok := known[[2]string{column, value}]
 		if !ok {

@@ -16,10 +16,10 @@ import (
 type Table struct {
 	Columns []Column
 	Rows    int
-	Bytes   int64     // of memory, about
-	Loaded  time.Time // by the server's clock
+	Bytes   int64     // approximate memory usage
+	Loaded  time.Time // load time, according to Options.Now
 
-	// Encoding and Separator are how the file is written, as far as it had to be found out.
+	// Encoding and Separator are the file's detected format.
 	Encoding  charset.Encoding
 	Separator rune
 
@@ -27,7 +27,7 @@ type Table struct {
 	// "12" from the first half of "1234", and a sum that is silently wrong is worse than an error.
 	cutOff error
 
-	file fs.FileInfo // that it was read from; nil if it is not a document's
+	file fs.FileInfo // the source file; nil if the table is not a document
 }
 
 // Column is one column of a table: scaled numbers, or codes into a dictionary of
@@ -35,16 +35,16 @@ type Table struct {
 type Column struct {
 	Name    string
 	Numeric bool
-	Note    string // why it is text although it looks like numbers; "" if it does not
+	Note    string // if the column looks numeric but is treated as text, the reason
 
 	point    byte    // if Numeric: the decimal point
-	group    rune    // between thousands
-	decimals int     // of the scaled numbers
+	group    rune    // thousands separator
+	decimals int     // decimal places by which numbers are scaled
 	numbers  []int64 // scaled
-	form     form    // of all numbers, unless there are forms
+	form     form    // format of all numbers, if forms is nil
 	forms    []form
 
-	codes []uint32 // else
+	codes []uint32 // if not Numeric: indexes into texts
 	texts texts
 }
 
@@ -77,7 +77,7 @@ func (t *Table) column(name string) (*Column, bool) {
 	return nil, false
 }
 
-// memory estimates what the table holds.
+// memory estimates the table's memory usage in bytes.
 func (t *Table) memory() int64 {
 	n := int64(0)
 	for i := range t.Columns {
@@ -154,7 +154,7 @@ func (t *Table) Query(q Query) (Answer, error) {
 	return ans, nil
 }
 
-// notNumeric is the error for a sum of a text column. It says why a column that looks like numbers is none.
+// notNumeric returns the error for summing a text column. If the column looks numeric, the error explains why it is not.
 func notNumeric(c *Column) error {
 	if c.Note != "" {
 		return fmt.Errorf("sum %q: %w: %s", c.Name, ErrNotNumeric, c.Note)
@@ -191,7 +191,7 @@ func (t *Table) has(column, value string) bool {
 // columnFilter is the selection of one column, resolved to codes or numbers.
 type columnFilter struct {
 	column  *Column
-	codes   []bool // by code
+	codes   []bool // whether each code is selected
 	numbers []int64
 }
 
@@ -256,8 +256,7 @@ func (t *Table) numeric() []string {
 	return out
 }
 
-// parseFilter splits "column:value". A column's name may hold a colon itself, so
-// the longest name that fits wins.
+// parseFilter splits "column:value". A column name may itself contain a colon, so the longest matching name wins.
 func (t *Table) parseFilter(s string) (column, value string, err error) {
 	for i := range t.Columns {
 		name := t.Columns[i].Name

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// texts are the distinct texts of a column, by code, in the order of their appearance. They stand in
-// one piece of memory, because a column may have tens of millions.
+// texts holds a column's distinct strings, indexed by code in order of first appearance. They share one allocation, because a
+// column may have tens of millions.
 type texts struct {
 	all  string
-	ends []uint32 // of each in all
+	ends []uint32 // end offset of each string within the field all
 }
 
 func (t *texts) len() int { return len(t.ends) }
@@ -22,10 +22,10 @@ func (t *texts) at(code uint32) string {
 	return t.all[from:t.ends[code]]
 }
 
-// memory is what the texts take.
+// memory returns the memory usage in bytes.
 func (t *texts) memory() int64 { return int64(len(t.all)) + 4*int64(len(t.ends)) }
 
-// maxTexts is how many bytes the texts of a column may have.
+// maxTexts is the maximum total size of a column's distinct strings in bytes.
 const maxTexts = 1<<32 - 1
 
 // textsBuilder collects distinct texts.
@@ -33,14 +33,14 @@ type textsBuilder struct {
 	texts
 	b     strings.Builder
 	seed  maphash.Seed
-	slots []uint32 // a hash table with open addressing: codes, from 1; its length is a power of two
+	slots []uint32 // open-addressing hash table of code+1, where 0 is free; its length is a power of two
 }
 
 func newTextsBuilder() *textsBuilder {
 	return &textsBuilder{seed: maphash.MakeSeed(), slots: make([]uint32, 16)}
 }
 
-// code is the code of a text, which is added if it is new. It reports false if there is no room.
+// code returns the code of s, adding s if it is new. It returns false if that would exceed maxTexts.
 func (t *textsBuilder) code(s string) (uint32, bool) {
 	slot := t.find(s)
 	if code := t.slots[slot]; code != 0 {
@@ -60,7 +60,7 @@ func (t *textsBuilder) code(s string) (uint32, bool) {
 	return code - 1, true
 }
 
-// find is the slot of a text, or the free one where it belongs.
+// find returns the slot that holds s, or the free slot where s belongs.
 func (t *textsBuilder) find(s string) int {
 	mask := len(t.slots) - 1
 	i := int(maphash.String(t.seed, s)) & mask //nolint:gosec // the mask makes it a slot

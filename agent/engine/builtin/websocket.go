@@ -25,8 +25,8 @@ type selectMessage struct {
 	Select Selections `json:"select"`
 }
 
-// stateMessage is the response to it. Error is set when the change was refused; the rest is
-// then the unchanged state.
+// stateMessage is the response to a selectMessage. If the change was refused, Error is set and the other fields hold the unchanged
+// state.
 type stateMessage struct {
 	Rows       int                    `json:"rows"`
 	Sums       map[string]json.Number `json:"sums"`
@@ -76,7 +76,7 @@ func (s *Server) serveMessages(c *websocket.Conn, ss *session, key string) {
 	closed := make(chan struct{})
 	stop := context.AfterFunc(s.life.ctx, func() {
 		defer close(closed)
-		_ = c.Close(websocket.StatusGoingAway, "the engine stops")
+		_ = c.Close(websocket.StatusGoingAway, "the engine is stopping")
 	})
 	defer func() {
 		if !stop() {
@@ -128,7 +128,7 @@ func (s *Server) handleMessage(c *websocket.Conn, ss *session, key string, msg [
 	if err != nil {
 		return fmt.Errorf("encode state: %w", err)
 	}
-	// Not s.life.ctx, as above: cancelled during the write, it would close the connection.
+	// Do not use s.life.ctx: canceling it during the write would close the connection before the close frame is sent.
 	ctx, cancelWrite := context.WithTimeout(context.Background(), writeTimeout)
 	defer cancelWrite()
 	return c.Write(ctx, websocket.MessageText, b)
@@ -158,9 +158,8 @@ func (t *Table) state(sel Selections) (stateMessage, error) {
 	return stateMessage{Rows: ans.Rows, Sums: ans.Sums, Selections: sel}, nil
 }
 
-// sameOrigin reports whether a browser's page may open this WebSocket. Browsers always send
-// Origin, and no page can forge X-Forwarded-Host on a WebSocket, so the host that the front
-// door received counts as well.
+// sameOrigin reports whether the requesting page may open this WebSocket. Browsers always send Origin, and a page cannot forge
+// X-Forwarded-Host on a WebSocket, so the host that the door received is accepted too.
 func sameOrigin(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" {

@@ -69,7 +69,7 @@ func (m machine) findUnit(name string) (string, error) {
 	return "", fmt.Errorf("the unit %s is not running, or the machine does not use cgroup v2", name)
 }
 
-// openUnit returns the source of a systemd unit.
+// openUnit returns a source that reads a systemd unit's CPU usage.
 func (m machine) openUnit(name string) (source, error) {
 	dir, err := m.findUnit(name)
 	if err != nil {

@@ -42,7 +42,7 @@ type meter struct {
 	family  family
 
 	source     source // nil while the engine has not been found
-	err        error  // of the last search
+	err        error  // error from the last search
 	sampledAt  time.Time
 	searchedAt time.Time
 	wait       time.Duration // from searchedAt to the next search
@@ -53,7 +53,7 @@ type source func(context.Context) (usage, bool)
 
 type usage struct {
 	total  float64 // CPU seconds of all processes
-	cores  float64 // that they may use together
+	cores  float64 // cores that the processes may use in total
 	serial float64 // mean CPU seconds of the engine's main processes, if each can use only one core; otherwise 0
 }
 

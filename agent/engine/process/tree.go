@@ -9,7 +9,7 @@ import (
 	"github.com/shirou/gopsutil/v4/process"
 )
 
-// openTree returns the source of the processes roots and their descendants.
+// openTree returns a source that reads the CPU usage of the given processes and their descendants.
 func (m *meter) openTree(ctx context.Context, roots []int32) (source, error) {
 	before := m.family.times(ctx, roots)
 	if len(before) == 0 {

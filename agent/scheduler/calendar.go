@@ -7,29 +7,29 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Calendar answers as Next does, for readers that ask for all tasks again and again: it keeps their schedules. It is safe
+// Calendar computes the same due times as Next, but caches parsed schedules for callers that query all tasks repeatedly. It is safe
 // for concurrent use.
 type Calendar struct {
 	mu    sync.Mutex
 	tasks scheduleCache
 }
 
-// NewCalendar makes an empty one.
+// NewCalendar returns an empty Calendar.
 func NewCalendar() *Calendar { return &Calendar{tasks: newScheduleCache()} }
 
 // Next returns up to n due times of a task after the given one.
 func (c *Calendar) Next(task fsm.Task, after time.Time, n int) []time.Time {
-	if task.Modified == 0 { // it is not saved: another one may have its name
+	if task.Modified == 0 { // do not cache an unsaved task, which may share its name with a saved one
 		return Next(task, after, n)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.tasks.tasks) > 2*fsm.MaxTasks { // many were removed
+	if len(c.tasks.tasks) > 2*fsm.MaxTasks { // many cached tasks have been removed
 		clear(c.tasks.tasks)
 	}
 	times := c.tasks.tasks[task.Name]
 	if times == nil || times.key != keyOf(&task) {
-		own := task // only this copy is kept: else each call would allocate one
+		own := task // only this copy escapes to the heap, so cache hits do not allocate
 		times = c.tasks.parsed(&own)
 	}
 	var out []time.Time
@@ -56,7 +56,7 @@ type cachedSchedule struct {
 	schedule *schedule
 	err      error
 	key      scheduleKey
-	last     [2]cachedDue // the latest first
+	last     [2]cachedDue // the two most recent lookups, newest first
 }
 
 type cachedDue struct {
@@ -94,7 +94,8 @@ func (p *cachedSchedule) due(after time.Time) (time.Time, error) {
 		return time.Time{}, p.err
 	}
 	for _, a := range p.last {
-		if a.err != nil && a.after.Equal(after) || !a.due.IsZero() && !after.Before(a.after) && after.Before(a.due) { // nothing is due between the two
+		// Nothing is due between a.after and a.due, so the cached result applies.
+		if a.err != nil && a.after.Equal(after) || !a.due.IsZero() && !after.Before(a.after) && after.Before(a.due) {
 			return a.due, a.err
 		}
 	}

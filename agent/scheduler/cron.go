@@ -18,7 +18,7 @@ type cronSpec struct {
 	last                     bool     // the last day of the month
 	nth                      [7]uint8 // by day of the week: bit n for the nth of the month, bit 0 for the last
 	eitherDay                bool     // both day fields are restricted: one match is enough
-	fixedTimes               bool     // names times of day; see next
+	fixedTimes               bool     // no time field begins with *; see next
 }
 
 // field describes one field of an expression.
@@ -76,7 +76,7 @@ func parseFields(text string) (*cronSpec, error) {
 	}
 	parts := strings.Fields(full)
 	if len(parts) > 0 && strings.Contains(parts[0], "TZ=") {
-		return nil, fmt.Errorf("the time zone does not stand in the expression: the task has one for all of them")
+		return nil, fmt.Errorf("the expression must not contain a time zone: set the task's zone instead")
 	}
 	switch len(parts) {
 	case 5:
@@ -160,7 +160,7 @@ func (f field) item(text string) (uint64, error) {
 			hi = 6
 		}
 	case values == "?":
-		return 0, fmt.Errorf("? is not known here: use *")
+		return 0, fmt.Errorf("? is not supported: use *")
 	case stepped && !isRange:
 		if _, err := f.value(values); err != nil {
 			return 0, err
@@ -270,7 +270,7 @@ func (s *cronSpec) next(after time.Time, zone *time.Location) time.Time {
 		low := seg.civil(at)
 		if s.fixedTimes && seg.moved {
 			if after.Before(seg.begin) && !s.civil(seg.expected, seg.civil(seg.begin)).IsZero() {
-				return seg.begin // it has a time in the gap
+				return seg.begin // a due time falls into the skipped period
 			}
 			if seg.expected.After(low) {
 				low = seg.expected // earlier times are repeated: they were due in the previous segment

@@ -69,7 +69,7 @@ func TestParseCronErrors(t *testing.T) {
 		{"*/-5 * * * *", `step "-5"`},
 		{"5/15 * * * *", "a step needs a range or *: use 5-59/15"},
 		{"x/15 * * * *", `"x" is outside 0-59`},
-		{"0 0 ? * MON", "? is not known here: use *"},
+		{"0 0 ? * MON", "? is not supported: use *"},
 		{"CRON_TZ=Europe/Berlin 0 6 * * *", "the task has one for all of them"},
 		{"30-10 * * * *", "the range 30-10 begins after its end"},
 		{"0 0 * * sat-mon", "the range sat-mon begins after its end"},

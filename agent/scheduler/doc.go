@@ -23,14 +23,14 @@
 // time in which the worker must stop before another one may start. It covers clocks that run at
 // different speeds, but not a process that is paused for longer: that is what the fence is for.
 //
-// A run that writes files of libraries does so in the folders of its node (Config.Files). They take effect with the command
-// that ends it, PublishRun in place of Finish, or are put back. Runs that may write the same file exclude each other, and a
-// run that another one caused goes to a node that has what that one wrote: see files.go.
+// A run writes library files in its node's folders (Config.Files). They take effect with the command that ends the run,
+// which is then PublishRun instead of Finish; otherwise they are reverted. Runs that may write the same file exclude each
+// other, and a dependent run goes to a node that has its predecessor's files: see files.go.
 //
-// Runs with another cause than a due time (other tasks' runs, external calls, the end of the
-// previous run) are already in the state, created by the command that caused them: see package
-// fsm. The leader finds them there. A task that runs in every place is first spread into one
-// occurrence for each.
+// Runs that are not triggered by a due time, but by another task, an external call or the end of
+// the previous run, are created in the state by the triggering command (see package fsm), and the
+// leader finds them there. A run of a task that executes on all nodes or engines is first spread
+// into one occurrence for each of these places.
 //
 // Due times are nominal and pure: Due is a function of the task and of a time, so every leader
 // computes the same ones. plan is pure as well; leader.go and worker.go only execute.

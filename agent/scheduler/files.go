@@ -13,28 +13,28 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Runs write files of libraries in the folders of their nodes, and publish them when they succeed: see package library.
-// So two runs that could write one file are never claimed at a time, and a run that another one caused is claimed for a
-// node that has what that one published.
+// A run writes library files in its node's folder and publishes them if it succeeds; see package library. The scheduler therefore
+// never claims two runs at once that could write the same file. It also assigns a dependent run only to a node that has the files
+// that its predecessor published.
 
-// JobFiles are the files of libraries that a run may change.
+// JobFiles lists the library files that a run may change.
 type JobFiles struct {
 	Writes []string // LIBRARY/PATTERN
-	Reads  []string // libraries with the document: nothing else may change there
+	Reads  []string // libraries that contain the document; only files in Writes may change in them
 }
 
-// FileChanges are what a job does to this node's copies of libraries.
+// FileChanges tracks a job's changes to this node's library replicas.
 type FileChanges interface {
-	// Publish finds out what has changed since the copies were prepared, gives it to other nodes, and has commit let it take
-	// effect. When nothing has changed it does not call commit. An error of a type with a method Permanent() bool says by
-	// that whether another attempt can succeed.
+	// Publish finds the files that changed since the replicas were prepared, copies them to other nodes, and calls commit to make
+	// them take effect. If nothing changed, it does not call commit. If the error has a Permanent() method that returns true,
+	// another attempt cannot succeed.
 	Publish(ctx context.Context, commit func(context.Context, []fsm.RunFiles) (fsm.Result, error)) error
-	// Close puts back what has not taken effect. With later it leaves that to the node's next start.
+	// Close reverts all uncommitted changes. If later is true, it leaves that to the node's next start.
 	Close(later bool)
 }
 
-// filesOf returns which files a task's runs may change: those that somebody named, or its document if a library has it. One
-// that runs on all places may change none, because each place would have its own.
+// filesOf returns the files that a task's runs may change: those that the task declares, or else its document if that is in a
+// library. A task that runs on all nodes or engines may change none, because each would produce its own version.
 func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	var out JobFiles
 	if files := v.TaskFiles(t.Name); files != nil {
@@ -55,7 +55,7 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	return out
 }
 
-// fewCopies says which files are on fewer disks than their libraries want; "" for none.
+// fewCopies returns a warning for each library whose new files have fewer replicas than configured, or "".
 func fewCopies(v fsm.View, files []fsm.RunFiles) string {
 	var out []string
 	for _, f := range files {
@@ -66,7 +66,8 @@ func fewCopies(v fsm.View, files []fsm.RunFiles) string {
 	return strings.Join(out, "\n")
 }
 
-// documentFile is the path of a document in a library, whose name it may begin with; "" if it is not there.
+// documentFile returns a document's path in a library, or "" if the library does not contain it. The document's name may be
+// prefixed with the library's name.
 func documentFile(v fsm.View, l *fsm.Library, name string) string {
 	names := document.NamesIn(v)
 	if names.IgnoreCase {
@@ -81,21 +82,21 @@ func documentFile(v fsm.View, l *fsm.Library, name string) string {
 	return ""
 }
 
-// libraryCopies is which nodes have a library.
+// libraryCopies lists the replicas of a library.
 type libraryCopies struct {
 	ID       uint64
 	Name     string
 	Carriers []*fsm.Carrier
 }
 
-// fileInput is what a round depends on besides, where there are libraries.
+// fileInput is the additional input of a planning round in a cluster with libraries.
 type fileInput struct {
 	Libraries []libraryCopies
 	Writes    func(*fsm.Task) []string         // LIBRARY/PATTERN
-	Wrote     func(task string) *fsm.TaskFiles // nil: nothing
+	Wrote     func(task string) *fsm.TaskFiles // returns nil if the task wrote nothing
 }
 
-// fileInputOf is nil when there are no libraries.
+// fileInputOf returns the library input for the state v, or nil if there are no libraries.
 func fileInputOf(v fsm.View) *fileInput {
 	all := v.Libraries()
 	if len(all) == 0 {
@@ -108,7 +109,7 @@ func fileInputOf(v fsm.View) *fileInput {
 	return in
 }
 
-// checkWrites returns why the task's files cannot be written now: a run that is under way may write one of them.
+// checkWrites returns an error if a run in progress may write one of the files that the task writes.
 func (p *planner) checkWrites(t *fsm.Task) error {
 	if p.Files == nil {
 		return nil
@@ -130,7 +131,7 @@ func (p *planner) checkWrites(t *fsm.Task) error {
 	return nil
 }
 
-// underWay are the tasks that run, and those that may: the outcome of a command for them is not known yet. It is not nil.
+// underWay returns the tasks that are running, or that might be because a command for them is in flight. It never returns nil.
 func (p *planner) underWay() []*fsm.Task {
 	names := slices.Collect(maps.Keys(p.Busy))
 	for _, o := range p.Open {
@@ -160,8 +161,8 @@ func (p *planner) writesOf(t *fsm.Task) []string {
 	return all
 }
 
-// nodesWithoutFiles are those that cannot run the task, or this occurrence of it, because of files that they lack, and what
-// to say when no other can.
+// nodesWithoutFiles returns the nodes that lack files required by the task or by this occurrence. why describes what they lack, for
+// the error that is reported if no node remains.
 func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer.ID, why string) {
 	if p.Files == nil {
 		return nil, ""
@@ -178,7 +179,7 @@ func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer
 	}
 	for _, l := range p.Files.Libraries {
 		if slices.ContainsFunc(p.writesOf(t), func(w string) bool { return strings.HasPrefix(w, l.Name+"/") }) {
-			without(l, "a copy of library "+l.Name+" that is in order", func(c *fsm.Carrier) bool { return c.Stopped() == "" })
+			without(l, "a replica of library "+l.Name+" that is healthy", func(c *fsm.Carrier) bool { return c.Stopped() == "" })
 		}
 	}
 	if o == nil || o.Cause != fsm.CauseAfter && o.Cause != fsm.CauseAllOf || t.Action == fsm.ActionHTTP {
@@ -191,7 +192,7 @@ func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer
 		}
 		for _, files := range wrote.Published {
 			i := slices.IndexFunc(p.Files.Libraries, func(l libraryCopies) bool { return l.ID == files.Library })
-			if i < 0 { // it was removed
+			if i < 0 { // the library was removed
 				continue
 			}
 			l := p.Files.Libraries[i]

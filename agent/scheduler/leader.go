@@ -20,7 +20,7 @@ const (
 	maxBusyPause  = 100 * time.Millisecond
 	// maxRoundPause limits the wait for the next round: the wall clock may be set forward while a timer runs.
 	maxRoundPause = 10 * time.Second
-	// A task whose command failed is not planned for a while, which doubles each time.
+	// After a command fails, its task is left out of planning for a delay that doubles with each failure.
 	minTaskBackoff = 50 * time.Millisecond
 	maxTaskBackoff = 5 * time.Second
 )
@@ -36,8 +36,8 @@ type leader struct {
 	lastPaused map[string]time.Time   // see input.LastPaused
 	resume     string
 	waited     []string        // tasks that found no node
-	peers      <-chan struct{} // says that gossip has news
-	needsPeers bool            // something runs or waits for a node: that news may change a decision
+	peers      <-chan struct{} // signals a change in the gossip data
+	needsPeers bool            // a run is active or waiting for a node, so gossip changes may affect the plan
 	done       chan batchResult
 	sending    sync.WaitGroup
 }
@@ -45,7 +45,7 @@ type leader struct {
 // taskBackoff delays the planning of a task until a time and a revision.
 type taskBackoff struct {
 	until    time.Time
-	revision uint64 // of the last batch, which may not be in the view yet
+	revision uint64 // revision of the last batch, which the view may not include yet
 	delay    time.Duration
 }
 
@@ -203,7 +203,7 @@ func (l *leader) input(view fsm.View) input {
 	return in
 }
 
-// lastEnd is when the last run of some occurrences ended. For lost ones that is unknown.
+// lastEnd returns the latest end time among the occurrences that ran. It ignores lost ones, whose end is unknown.
 func lastEnd(all []*fsm.Occurrence) time.Time {
 	var last fsm.Stamp
 	for _, o := range all {
@@ -237,8 +237,8 @@ func (l *leader) proposeOne(ctx context.Context, c fsm.Command) (uint64, error) 
 	return res.Revision, nil
 }
 
-// finishBatch removes a batch that is no longer in flight. After an error, the next round decides again by the new
-// state.
+// finishBatch removes a batch that is no longer in flight. If it failed, the task is planned again from the new state after a
+// backoff.
 func (l *leader) finishBatch(o batchResult) {
 	delete(l.inFlight, o.task)
 	if o.err == nil {
@@ -286,7 +286,8 @@ func (l *leader) recordDecision(c fsm.Command) {
 	event.Str(logs.Task, id.Task).Time(logs.Due, id.Due.Time()).Msg(message)
 }
 
-// reportBroken logs tasks that cannot be scheduled, once for each change of the task: not every round covers all tasks.
+// reportBroken logs tasks that cannot be scheduled, once per revision of each task. It remembers them between rounds, because a
+// round may not cover every task.
 func (l *leader) reportBroken(tasks []brokenTask, view fsm.View) {
 	for _, b := range tasks {
 		if l.warned[b.Task.Name] != b.Task.Modified {

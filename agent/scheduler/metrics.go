@@ -7,10 +7,10 @@ import (
 )
 
 type metrics struct {
-	ended    *prometheus.CounterVec   // result
-	lateness *prometheus.HistogramVec // step
+	ended    *prometheus.CounterVec   // by result
+	lateness *prometheus.HistogramVec // by step
 	running  prometheus.Gauge
-	renewals *prometheus.CounterVec // result
+	renewals *prometheus.CounterVec // by result
 	refused  prometheus.Counter
 	plan     prometheus.Histogram
 	broken   prometheus.Gauge
@@ -20,7 +20,8 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "usher_scheduler_occurrences_total",
-			Help: "Ends that this node recorded: succeeded, failed and cancelled by the worker, lost, missed and skipped by the leader. A failed or lost attempt counts although another may follow.",
+			Help: "Outcomes recorded by this node: succeeded, failed and cancelled as a worker; lost, missed and skipped as the " +
+				"central node. A failed or lost attempt is counted even if it is retried.",
 		}, []string{"result"}),
 		lateness: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "usher_scheduler_lateness_seconds",
@@ -29,7 +30,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		}, []string{"step"}),
 		running: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "usher_scheduler_running",
-			Help: "Attempts that run on this node now.",
+			Help: "Attempts currently running on this node.",
 		}),
 		renewals: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "usher_scheduler_lease_renewals_total",
@@ -37,16 +38,16 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		}, []string{"result"}),
 		refused: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "usher_scheduler_refusals_total",
-			Help: "The leader's commands that the state refused because it had changed meanwhile.",
+			Help: "Scheduling commands that were rejected because the cluster state had changed.",
 		}),
 		plan: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "usher_scheduler_plan_duration_seconds",
-			Help:    "Time that the leader needed for deciding one round.",
+			Help:    "Time the central node took to plan one scheduling round.",
 			Buckets: prometheus.ExponentialBuckets(.0001, 4, 8),
 		}),
 		broken: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "usher_scheduler_broken_tasks",
-			Help: "Tasks whose schedule the leader cannot read.",
+			Help: "Tasks whose schedule the central node cannot parse.",
 		}),
 	}
 	for _, r := range []string{"succeeded", "failed", "cancelled", "lost", "missed", "skipped"} {

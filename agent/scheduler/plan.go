@@ -29,26 +29,27 @@ type input struct {
 	Nodes []*fsm.Node
 	Peers []peer.Peer
 
-	// Recorded reports whether a due time has a row of any kind. (A manual run may have been requested in the very
-	// same nanosecond; then the cursor stays behind it.)
+	// Recorded reports whether an occurrence exists for a due time. That can happen beyond the task's cursor if a manual run was
+	// requested in exactly the same nanosecond.
 	Recorded func(fsm.OccurrenceID) bool
 	Times    func(*fsm.Task) times
 	Ended    func(task string) time.Time // when its last run ended; zero for never
-	Cancels  bool                        // all servers know how to cancel
+	Cancels  bool                        // whether the cluster's feature level supports canceling occurrences
 	Paused   string                      // why all schedules are paused; "" when they are not
 	PausedAt uint64                      // the revision of that pause
-	Names    document.Names              // of what engines say that they hold
-	Files    *fileInput                  // nil: there are no libraries
+	Names    document.Names              // normalizes document names to match those that engines report
+	Files    *fileInput                  // nil if there are no libraries
 
 	Applications []*fsm.Application
 	Wishes       fsm.EngineWishes
 	// LastPaused is when the leader last saw a task paused, for tasks with open occurrences.
 	LastPaused map[string]time.Time
-	// BlockedBy returns the name of the rule that forbids a task in a place; "" is none. nil: there are no rules.
+	// BlockedBy returns the name of the rule that forbids a task on a node or engine, or "" if none does. It is nil if there are no
+	// rules.
 	BlockedBy func(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string
 
 	Now      time.Time
-	Parallel int             // attempts on one node; 0: as each node says
+	Parallel int             // maximum concurrent attempts per node; 0 uses each node's own limit
 	Queue    time.Duration   // how long a run may wait for a busy node
 	Busy     map[string]bool // tasks with commands in flight, which are skipped
 	Claiming map[peer.ID]int // claims in flight
@@ -61,19 +62,19 @@ type input struct {
 type times interface {
 	// due is like Due.
 	due(after time.Time) (time.Time, error)
-	// blocked returns the end of the window that forbids the task at that time, or a time that is not later if it may run.
+	// blocked returns the end of the blackout window that contains at. If there is none, the result is not after at.
 	blocked(at time.Time) time.Time
-	// open returns when d has passed since t, without the time in windows.
+	// open returns the time at which d will have elapsed since t, excluding time in blackout windows.
 	open(t time.Time, d time.Duration) time.Time
 }
 
 // decision is the result of a round.
 type decision struct {
 	Batches []batch
-	Next    time.Time // of the next round; zero: when something changes, or a batch is done
-	Resume  string    // for the next round
+	Next    time.Time // time of the next round; zero means wait for a change or a finished batch
+	Resume  string    // the next round's input.Resume
 	Waits   bool      // something is due and found no node
-	Waited  []string  // for the next round
+	Waited  []string  // the next round's input.Waited
 	Broken  []brokenTask
 }
 
@@ -123,11 +124,11 @@ type planner struct {
 	status  map[peer.ID]peer.Status
 	workers []placement.Worker
 	nodes   map[peer.ID]*fsm.Node
-	owners  map[string]string       // of engines that belong to applications
+	owners  map[string]string       // application name by engine name
 	lost    map[string]bool         // tasks whose attempt this round declares lost
 	busy    map[placementClass]bool // classes for which every suitable node is full
-	writing []*fsm.Task             // tasks whose runs may write files now; made by checkWrites
-	writes  map[string][]string     // what tasks write, as far as somebody asked
+	writing []*fsm.Task             // tasks whose runs may be writing files; computed lazily by checkWrites
+	writes  map[string][]string     // cache of each task's write patterns
 }
 
 // placementClass identifies tasks that can run on the same nodes, as long as there are no rules.
@@ -138,7 +139,7 @@ type placementClass struct {
 
 func classOf(t *fsm.Task) placementClass { return placementClass{t.Engine, t.Tag, t.Program, t.Action} }
 
-// buildWorkers combines the state and gossip's data of each node.
+// buildWorkers combines each node's replicated state with its gossip data.
 func (p *planner) buildWorkers() {
 	peers := map[peer.ID]*peer.Peer{}
 	for i := range p.Peers {
@@ -168,7 +169,8 @@ func (p *planner) buildWorkers() {
 	}
 }
 
-// Slots is how many tasks a node runs at a time: the setting scheduler.parallel, or the node's own number.
+// Slots returns how many tasks a node runs concurrently: the setting scheduler.parallel if it is positive, or else the node's own
+// limit.
 func Slots(parallel int, n *fsm.Node) int {
 	if parallel > 0 {
 		return parallel
@@ -263,7 +265,7 @@ func (p *planner) scheduleAll() {
 // queuedTask is a task in the order of a round.
 type queuedTask struct {
 	task   *fsm.Task
-	waited bool // for a node
+	waited bool // whether the task was waiting for a node
 }
 
 func (p *planner) order() []queuedTask {
@@ -273,7 +275,7 @@ func (p *planner) order() []queuedTask {
 	all, waited := make([]queuedTask, 0, len(p.Tasks)), make([]bool, len(p.Tasks))
 	at := 0
 	for _, name := range p.Waited {
-		there := at < len(p.Tasks) && p.Tasks[at].Name == name // most are in order of their names: they were due together
+		there := at < len(p.Tasks) && p.Tasks[at].Name == name // Fast path: tasks that became due together are in name order.
 		if !there {
 			at, there = find(name)
 		}
@@ -299,7 +301,7 @@ func (p *planner) order() []queuedTask {
 }
 
 // errBusy means that every node that can run a task is full.
-var errBusy = errors.New("every node that may run it has as many runs as it takes, see scheduler.parallel")
+var errBusy = errors.New("all eligible nodes are busy; see scheduler.parallel")
 
 // requirements returns what a task needs from a node.
 func (p *planner) requirements(t *fsm.Task) placement.TaskNeeds {
@@ -353,13 +355,13 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	if err != nil && len(lack) > 0 && !errors.Is(err, errBusy) {
 		need.Exclude = nil
 		if _, e := placement.PickPlace(need, p.workers); e == nil {
-			err = fmt.Errorf("no node that may run it has %s", files)
+			err = fmt.Errorf("no eligible node has %s", files)
 		}
 	}
 	return fsm.Place(place), err
 }
 
-// allPlaces returns the places of a task that runs on all of them.
+// allPlaces returns every node or engine on which a task must run if it is spread across all of them.
 func (p *planner) allPlaces(t *fsm.Task) ([]fsm.Place, error) {
 	all, err := placement.AllPlaces(p.requirements(t), p.workers)
 	out := make([]fsm.Place, 0, len(all))

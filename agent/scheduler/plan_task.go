@@ -18,15 +18,15 @@ type taskRound struct {
 	times     times
 	limit     int // maximum number of commands
 	cmds      []fsm.Command
-	active    *fsm.Occurrence // claimed or started, if the state allows no other at the same time
+	active    *fsm.Occurrence // the claimed or started occurrence, if the overlap policy allows no more
 	previous  *fsm.Occurrence // the scheduled occurrence that others may have to wait for
-	waiting   bool            // for a node
-	partWaits bool            // a part of a run on all places waits for a node that is busy
-	ended     []fsm.Stamp     // due times of what this round ends
+	waiting   bool            // whether the task is waiting for a node
+	partWaits bool            // one part of a spread run is waiting for a busy node
+	ended     []fsm.Stamp     // due times of the occurrences that this round ends
 }
 
-// decide plans the waiting occurrences, then the due times that have come. A claim ends the round for the task: further
-// decisions depend on whether it succeeds.
+// decide plans the task's pending occurrences, and then the due times that have passed. It stops after a claim, because further
+// decisions depend on whether the claim succeeds.
 func (r *taskRound) decide() {
 	for _, o := range r.splitOpen() {
 		if r.planAttempt(o) {
@@ -99,7 +99,8 @@ func (r *taskRound) staysQueued(due, following time.Time) bool {
 	return true
 }
 
-// planDue decides on one due time. It reports whether to continue with the following one (zero: there is none).
+// planDue runs, skips or defers one due time, and reports whether to continue with the next. following is the next due time, or
+// zero if there is none.
 func (r *taskRound) planDue(due, following time.Time) bool {
 	stamp := fsm.StampOf(due)
 	latest := following.IsZero() || r.Now.Before(following)
@@ -110,7 +111,7 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 	if o := r.previous; o != nil && o.Due < stamp {
 		return r.planOverlap(o, due, following, latest)
 	}
-	if r.inWindow() { // it was due before the window, and could not run
+	if r.inWindow() { // the run became due before the blackout window, and must now wait for its end
 		return false
 	}
 	older := !latest && !r.inBacklog(following)
@@ -129,7 +130,7 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("%s: %s was due as well when it could be run", r.missedPolicy(), formatTime(following)))
 	case err == nil:
 		if r.task.Spread != fsm.SpreadOne {
-			_ = r.assign(stamp, nil) // there are places
+			_ = r.assign(stamp, nil) // cannot fail, because findPlace succeeded
 		} else {
 			r.claim(stamp, 1, place)
 		}
@@ -177,7 +178,7 @@ func (r *taskRound) planOverlap(o *fsm.Occurrence, due, following time.Time, lat
 	return true
 }
 
-// cancel cancels an occurrence and the others of the same spread.
+// cancel cancels an occurrence and all other parts of the same spread run.
 func (r *taskRound) cancel(o *fsm.Occurrence, why string) {
 	for _, other := range r.open[r.task.Name] {
 		if other == o || o.Of != 0 && other.Of == o.Of && other.Cancel == "" && !slices.Contains(r.ended, other.Due) {
@@ -187,7 +188,7 @@ func (r *taskRound) cancel(o *fsm.Occurrence, why string) {
 }
 
 const (
-	// maxSkipDelay is how late a task that skips missed runs may still run: the central node may change meanwhile.
+	// maxSkipDelay is how late a run may start even though its task skips missed runs. It allows time for a leader change.
 	maxSkipDelay = 30 * time.Second
 	// maxBacklog is how many missed due times are run for a task that runs all of them.
 	maxBacklog = 10
@@ -201,8 +202,8 @@ func (r *taskRound) catchUp() time.Duration {
 	return r.task.CatchUp
 }
 
-// deadline is when a due time that may wait for a given time is too late. Time in a window does not count, except for a
-// task that skips missed runs; that may only be late because of the previous run.
+// deadline returns the time at which a run that may be delayed by wait counts as missed. Time in a blackout window is excluded,
+// unless the task skips missed runs. For such a task, only waiting for the previous run extends the deadline.
 func (r *taskRound) deadline(due time.Time, wait time.Duration) time.Time {
 	if end := due.Add(wait); r.Now.Before(end) {
 		return end
@@ -218,8 +219,8 @@ func (r *taskRound) deadline(due time.Time, wait time.Duration) time.Time {
 	return due.Add(wait)
 }
 
-// inBacklog reports whether a due time runs although the following one is due, too: the task runs all missed times, and
-// this is among the latest.
+// inBacklog reports whether a due time should run even though the following one has passed too. That is the case if the task
+// catches up on all missed runs and this is one of the latest maxBacklog.
 func (r *taskRound) inBacklog(following time.Time) bool {
 	if r.task.Missed != fsm.MissedAll {
 		return false
@@ -275,9 +276,9 @@ func (r *taskRound) skip(due fsm.Stamp, as fsm.OccurrenceState, why string) {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// planAttempt decides on an existing occurrence: one that was requested, or one that waits for another attempt. It waits
-// for a run of the same task as long as that takes, and for a node up to the catch-up time. It reports whether the round
-// for the task is over.
+// planAttempt plans a pending occurrence, which was either requested or is waiting for a retry. The occurrence waits indefinitely
+// for another run of the same task, but only up to the catch-up time for a node. planAttempt reports whether the task's round is
+// finished.
 func (r *taskRound) planAttempt(o *fsm.Occurrence) bool {
 	if next, ok := r.superseded(o); ok {
 		if r.full() {
@@ -321,8 +322,8 @@ func (r *taskRound) planAttempt(o *fsm.Occurrence) bool {
 	return false
 }
 
-// giveUpReason returns why an occurrence without a node no longer waits for one; "" while it does. A part of a run in all
-// places whose node is gone must not delay the next run in the other places.
+// giveUpReason returns why an occurrence should stop waiting for a node, or "" if it should keep waiting. One part of a spread run
+// whose node is down must not delay the next run on the other nodes.
 func (r *taskRound) giveUpReason(o *fsm.Occurrence, ready time.Time, err error) string {
 	if o.Of != 0 && !o.Manual && !errors.Is(err, errBusy) {
 		if next, none := r.times.due(o.Due.Time()); none == nil {
@@ -339,7 +340,7 @@ func (r *taskRound) giveUpReason(o *fsm.Occurrence, ready time.Time, err error) 
 	if r.mayWait(ready.Add(limit)) {
 		return ""
 	}
-	// Time behind another run, in a pause or in a window was not spent waiting for a node.
+	// Time spent waiting for another run, a pause or a blackout window does not count as waiting for a node.
 	ready = slices.MaxFunc([]time.Time{ready, r.Ended(r.task.Name), r.LastPaused[r.task.Name]}, time.Time.Compare)
 	end := ready.Add(limit)
 	if !requested(o) {
@@ -351,14 +352,14 @@ func (r *taskRound) giveUpReason(o *fsm.Occurrence, ready time.Time, err error) 
 	return fmt.Sprintf("for %s", limit)
 }
 
-// requested reports whether a user or an external call requested an occurrence: windows do not delay it.
+// requested reports whether a user or an external call requested an occurrence. Blackout windows do not delay such runs.
 func requested(o *fsm.Occurrence) bool {
 	return o.Manual && (o.Cause == fsm.CauseTime || o.Cause == fsm.CauseExternal)
 }
 
-// obsoleteReason returns why a waiting occurrence will never run: it is for an engine and its task needs none now, or the
-// other way round, so that the state would refuse each claim; or it is continuous, and its trigger ended while it was
-// held.
+// obsoleteReason returns why a pending occurrence can never run, or "". There are two cases. The task was changed to need an
+// engine, or to need none, so every claim for the occurrence's place would be rejected. Or the occurrence's continuous trigger
+// expired while it was held.
 func (r *taskRound) obsoleteReason(o *fsm.Occurrence) string {
 	if o.Only != (fsm.Place{}) && (o.Only.Engine == "") == (r.task.Action == fsm.ActionReload) {
 		return fmt.Sprintf("the task was changed: it cannot run on node %s, engine %q, for which this was", o.Only.Node, o.Only.Engine)
@@ -374,13 +375,13 @@ func (r *taskRound) obsoleteReason(o *fsm.Occurrence) string {
 	return ""
 }
 
-// isHeld reports whether an occurrence waits for the end of a pause or a window.
+// isHeld reports whether an occurrence must wait for the end of a pause or a blackout window.
 func (r *taskRound) isHeld(o *fsm.Occurrence) bool {
 	return pauseHolds(r.task, o, r.Paused != "", r.PausedAt) || !requested(o) && r.inWindow()
 }
 
-// pauseHolds reports whether a pause keeps an occurrence from beginning an attempt. all says that all tasks have been paused
-// since the revision allSince. Only a run that was requested by hand during the pause is exempt.
+// pauseHolds reports whether a pause keeps an occurrence from starting an attempt. If all is true, all tasks have been paused since
+// the revision allSince. Only a run that was requested manually during the pause is exempt.
 func pauseHolds(t *fsm.Task, o *fsm.Occurrence, all bool, allSince uint64) bool {
 	exempt := func(since uint64) bool { return o.Manual && o.Cause == fsm.CauseTime && o.Asked >= since }
 	return t.Paused && !exempt(t.Modified) || all && !exempt(allSince)
@@ -394,7 +395,7 @@ func pauseOfAll(v fsm.View) (why string, since uint64) {
 	return "", 0
 }
 
-// inWindow reports whether a window currently forbids the task, and requests a round at its end.
+// inWindow reports whether the task is in a blackout window now, and requests a round at the window's end.
 func (r *taskRound) inWindow() bool {
 	until := r.times.blocked(r.Now)
 	r.wakeAt(until)
@@ -431,8 +432,8 @@ func (r *taskRound) assign(due fsm.Stamp, o *fsm.Occurrence) error {
 	return nil
 }
 
-// spreadPlaces returns the places of a run in all of them. While parts of an earlier run wait for busy nodes, another run
-// would only lengthen the queue.
+// spreadPlaces returns the nodes or engines for a spread run. It returns errBusy while parts of an earlier run are waiting for busy
+// nodes, because another run would only lengthen the queue.
 func (r *taskRound) spreadPlaces() ([]fsm.Place, error) {
 	if r.partWaits {
 		return nil, errBusy
@@ -440,13 +441,13 @@ func (r *taskRound) spreadPlaces() ([]fsm.Place, error) {
 	return r.allPlaces(r.task)
 }
 
-// superseded reports whether an occurrence whose node was lost needs no further attempt, and the later due time that
-// replaces it: a task that runs only the latest missed time does not go back.
+// superseded reports whether an occurrence whose node was lost should be abandoned because a later run is already due, and returns
+// that due time. It does not apply to tasks that catch up on all missed runs.
 func (r *taskRound) superseded(o *fsm.Occurrence) (time.Time, bool) {
 	if !r.Cancels || o.Manual || r.task.Paused || r.Paused != "" || r.task.Missed == fsm.MissedAll || len(o.History) == 0 || o.History[len(o.History)-1].State != fsm.OccurrenceLost {
 		return time.Time{}, false
 	}
-	// A due time that was skipped because this was still running does not replace it.
+	// A due time that was skipped because this occurrence was still running does not supersede it.
 	next, err := r.times.due(max(o.Renewed, o.Claimed, r.task.Cursor).Time())
 	return next, err == nil && !r.Now.Before(next)
 }
@@ -455,11 +456,11 @@ func (r *taskRound) superseded(o *fsm.Occurrence) (time.Time, bool) {
 // engine; "" is none.
 type BlockingRule = func(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string
 
-// WaitReason returns why the task's pending occurrence o has no node yet; with o nil, why its earliest due time has no
-// occurrence. "" means that it will run in a moment or is not due. It is what the leader would decide by the same view and
-// peers. A nil rule means that there are no rules.
+// WaitReason explains why the task's pending occurrence o has no node yet. If o is nil, it explains why the task's earliest due
+// time has no occurrence. It returns "" if the run is about to start or is not due. The result matches what the leader would decide
+// from the same view and peers. A nil rule means that there are no rules.
 func WaitReason(v fsm.View, peers []peer.Peer, rule BlockingRule, now time.Time, t *fsm.Task, o *fsm.Occurrence) string {
-	if o == nil { // most tasks are not due, and then nobody has to look at the whole cluster
+	if o == nil { // fast path: most tasks are not due, so there is no need to examine the cluster
 		if due, err := Due(*t, t.Cursor.Time()); err != nil || now.Before(due) && v.At().Before(due) {
 			return ""
 		}
@@ -484,7 +485,7 @@ func WaitReason(v fsm.View, peers []peer.Peer, rule BlockingRule, now time.Time,
 	return ""
 }
 
-// overdueReason returns why a due time that has come does not run.
+// overdueReason returns why an overdue run has not started, or "".
 func (r *taskRound) overdueReason() string {
 	due, err := r.times.due(r.task.Cursor.Time())
 	if err != nil || r.Now.Before(due) || r.task.Paused || r.Paused != "" || r.Recorded(fsm.OccurrenceID{Task: r.task.Name, Due: fsm.StampOf(due)}) {
@@ -515,16 +516,16 @@ func (r *taskRound) blockReason(other *fsm.Occurrence, held bool) string {
 	return ""
 }
 
-// Places are all places where a task could run now, whether they are busy or not, sorted; also of a task that is not saved.
+// Places returns, in sorted order, all nodes or engines that could run a task now, including busy ones. The task need not be saved.
 func Places(v fsm.View, peers []peer.Peer, rule BlockingRule, now time.Time, t *fsm.Task) []fsm.Place {
 	in := inputOf(v, newScheduleCache(), now)
 	in.Peers, in.BlockedBy = peers, rule
 	p := newPlanner(in)
 	need := p.requirements(t)
-	need.Document = "" // engines that do not hold it can load it
+	need.Document = "" // any engine can load the document
 	all, err := placement.AllPlaces(need, p.workers)
 	if err != nil {
-		return nil // there is none
+		return nil // no node is eligible
 	}
 	out := make([]fsm.Place, 0, len(all))
 	for _, place := range all {

@@ -6,7 +6,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Repeat is work of a task that an old state would start, although it may have been done since.
+// Repeat describes the runs of a task that a restored cluster would start, although they may already have run after the backup was
+// taken.
 type Repeat struct {
 	Task string    `json:"task"`
 	Due  time.Time `json:"due,omitzero"`   // the first due time that is recent enough to be caught up; zero for none
@@ -23,14 +24,14 @@ func Repeats(v fsm.View, now time.Time) []Repeat {
 		}
 		r := Repeat{Task: t.Name}
 		since := t.Cursor
-		if len(t.NotWhile) == 0 { // quiet times extend the time for catching up
+		if len(t.NotWhile) == 0 { // blackout windows extend the catch-up time
 			since = max(since, fsm.StampOf(now.Add(-t.CatchUp)))
 		}
 		if due, err := schedules.get(t).due(since.Time()); err == nil && !due.After(now) {
 			r.Due = due
 		}
 		for _, o := range v.OpenOf(t.Name) {
-			if o.Cause != fsm.CauseContinuous { // such a task runs again and again anyway
+			if o.Cause != fsm.CauseContinuous { // a continuous task repeats anyway
 				r.Open = append(r.Open, o.ID().String())
 			}
 		}

@@ -37,7 +37,7 @@ func Validate(task fsm.Task) error {
 	if err != nil {
 		return err
 	}
-	// Report a schedule that is never due now instead of ignoring it later.
+	// Reject a schedule that never becomes due, rather than silently ignoring it later.
 	from := task.Start.Time()
 	if from.IsZero() {
 		from = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -58,12 +58,13 @@ func Validate(task fsm.Task) error {
 	if _, some := s.earliest(from); some && len(s.windows) > 0 {
 		_, err = s.next(from)
 	} else if !s.everOpen(from) {
-		err = fmt.Errorf("task %s: its windows leave no time", task.Name)
+		err = fmt.Errorf("task %s: its blackout windows (--not-while) leave no time to run", task.Name)
 	}
 	return err
 }
 
-// everOpen reports whether there is a time outside the windows: runs that other tasks start need one.
+// everOpen reports whether any time is outside the blackout windows. Without one, even runs triggered by other tasks could never
+// start.
 func (s *schedule) everOpen(from time.Time) bool {
 	for range maxExcluded {
 		until := s.blocked(from)
@@ -104,12 +105,12 @@ type schedule struct {
 type timer struct {
 	cron   *cronSpec
 	every  time.Duration
-	origin time.Time // of the interval
+	origin time.Time // the time from which intervals are counted
 	start  time.Time // inclusive; zero: no bound
 	end    time.Time // exclusive; zero: no bound
 }
 
-// window is a recurring time in which a task must not run.
+// window is a blackout window: a recurring period in which a task must not run.
 type window struct {
 	cron   *cronSpec
 	length time.Duration
@@ -170,7 +171,7 @@ func (s *schedule) add(task *fsm.Task, g *fsm.Trigger) error {
 			return err
 		}
 	case g.Kind == fsm.TriggerEvery && g.Every < minEvery:
-		return fmt.Errorf("every %s: an interval is at least %s", g.Every, minEvery)
+		return fmt.Errorf("every %s: an interval must be at least %s", g.Every, minEvery)
 	}
 	if !g.Off {
 		s.timers = append(s.timers, out)
@@ -178,7 +179,7 @@ func (s *schedule) add(task *fsm.Task, g *fsm.Trigger) error {
 	return nil
 }
 
-// zones keeps those that were loaded: each is read from a file. nil keeps none.
+// zones caches time zones, because loading one reads a file. A nil map disables caching.
 type zones map[string]*time.Location
 
 // load returns a zone by its IANA name. It refuses the machine's own zone: nodes with different ones would compute
@@ -200,8 +201,8 @@ func (z zones) load(name string) (*time.Location, error) {
 	return loc, nil
 }
 
-// The search for a due time gives up when it has skipped maxExcluded windows in a row and has also covered maxQuiet, so that
-// a quiet time may consist of many short windows. maxSearch limits the work if the windows are seconds apart.
+// The search for a due time gives up only after it has both skipped maxExcluded consecutive windows and covered maxQuiet, so that a
+// long blackout may consist of many short windows. maxSearch limits the work if the windows are seconds apart.
 const (
 	maxExcluded = 10_000
 	maxQuiet    = 370 * 24 * time.Hour
@@ -220,7 +221,7 @@ func (s *schedule) next(after time.Time) (time.Time, error) {
 			return due.UTC(), nil
 		}
 		if after = until.Add(-1); n >= maxExcluded && after.After(limit) {
-			return time.Time{}, fmt.Errorf("task %s: its windows leave no time: it %w", s.task, ErrNever)
+			return time.Time{}, fmt.Errorf("task %s: its blackout windows (--not-while) leave no time to run: it %w", s.task, ErrNever)
 		}
 	}
 	return time.Time{}, fmt.Errorf("task %s: %d windows in a row leave no time: use fewer and longer windows", s.task, maxSearch)
@@ -236,7 +237,7 @@ func (s *schedule) earliest(after time.Time) (due time.Time, ok bool) {
 	return due, ok
 }
 
-// blocked returns a time until which windows forbid the task from t on, or t itself if no window contains it.
+// blocked returns the end of a blackout window that contains t, or t itself if there is none.
 func (s *schedule) blocked(t time.Time) time.Time {
 	for _, w := range s.windows {
 		if begin := w.cron.next(t.Add(-w.length), s.zone); !begin.IsZero() && !begin.After(t) {
@@ -246,8 +247,8 @@ func (s *schedule) blocked(t time.Time) time.Time {
 	return t
 }
 
-// end returns the end of the window that starts at begin. If further windows follow it without a gap, it skips those of
-// the same hour, so that a quiet time of months takes few steps.
+// end returns the end of the window that starts at begin. If more windows follow without a gap, it skips to the end of the hour, so
+// that a blackout of several months takes few steps.
 func (w window) end(begin time.Time, zone *time.Location) time.Time {
 	end := begin.Add(w.length)
 	gap := time.Duration(widestGap(w.cron.min)) * time.Minute
@@ -258,7 +259,7 @@ func (w window) end(begin time.Time, zone *time.Location) time.Time {
 		return end
 	}
 	seg := segmentOf(begin, zone)
-	if seg.moved && begin.Equal(seg.begin) { // it may stand for a time that the clocks skipped
+	if seg.moved && begin.Equal(seg.begin) { // begin may represent a time that the clock change skipped
 		return end
 	}
 	hour := seg.real(seg.civil(begin).Truncate(time.Hour).Add(time.Hour))
@@ -279,7 +280,7 @@ func widestGap(set uint64) int {
 	return widest
 }
 
-// open returns when d has passed since t, not counting time in windows.
+// open returns the time at which d will have elapsed since t, excluding time in blackout windows.
 func (s *schedule) open(t time.Time, d time.Duration) time.Time {
 	for range maxExcluded {
 		if until := s.blocked(t); until.After(t) {

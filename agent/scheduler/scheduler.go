@@ -26,7 +26,7 @@ type Store interface {
 type Job struct {
 	Task     string
 	Due      time.Time // nominal, UTC
-	Attempt  int       // from 1
+	Attempt  int       // starts at 1
 	Fence    uint64    // orders attempts; the engine refuses lower ones
 	Document string
 	Engine   string // name of an engine of this node
@@ -36,15 +36,15 @@ type Job struct {
 	Call    fsm.Call   // ActionHTTP
 	Program string     // ActionExec
 	Zone    string     // the task's time zone; "" is UTC
-	Values  []fsm.Pair // from whoever requested the run
+	Values  []fsm.Pair // parameters supplied when the run was requested
 
-	Files JobFiles // of libraries, that it may change
+	Files JobFiles // the library files that the job may change
 }
 
 // Outcome is how a job ended.
 type Outcome struct {
 	Rows      int64
-	Took      time.Duration // of the engine's work; zero: the duration of Run
+	Took      time.Duration // duration reported by the engine; zero means the duration of Run
 	Output    string        // at most fsm.MaxOutputBytes of it are recorded
 	Err       error         // nil: succeeded
 	Permanent bool          // with Err: another attempt cannot succeed
@@ -63,8 +63,8 @@ type Config struct {
 	// Rules returns the current BlockingRule, or nil when there are no rules. Rules may be nil, too.
 	Rules func() func(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string
 
-	// Programs are the names of the programs that this node offers. It does not start a job for another one: the central
-	// node does not know yet that the offer has changed.
+	// Programs lists the programs that this node offers. The node does not start a job for any other program, which the leader may
+	// assign before it learns that the list has changed.
 	Programs []string
 
 	// Slots is how many jobs this node runs at a time unless the setting scheduler.parallel says otherwise; zero: one.
@@ -74,8 +74,8 @@ type Config struct {
 	// Several goroutines call it concurrently.
 	Run func(context.Context, Job) Outcome
 
-	// Files prepares this node's copies of libraries for a job, after its start and before Run. It may return nil when there
-	// is nothing to prepare. Files itself may be nil, too.
+	// Files prepares this node's library replicas for a job, after the start is committed and before Run. It may return nil if
+	// there is nothing to prepare. Files itself may be nil.
 	Files func(context.Context, Job) (FileChanges, error)
 
 	// StopTimeout limits how long a stopping worker waits for its jobs and their records; zero means DefaultStopTimeout.
@@ -89,8 +89,7 @@ type Config struct {
 // DefaultStopTimeout is used when Config.StopTimeout is zero.
 const DefaultStopTimeout = 5 * time.Second
 
-// Scheduler is both halves of a node's scheduling: Lead while it is the central
-// node, Run always.
+// Scheduler has two halves. Lead plans runs while this node is the leader, and Run executes runs on every node.
 type Scheduler struct {
 	cfg     Config
 	log     zerolog.Logger
@@ -115,9 +114,9 @@ func New(c Config) (*Scheduler, error) {
 	return &Scheduler{cfg: c, log: logs.For(c.Log, "scheduler"), metrics: m}, nil
 }
 
-// Lead does the central node's work until ctx ends, which it must when leadership of the term is lost; it then returns
-// nil, and all its goroutines have ended. It keeps nothing between calls, and may safely run at the same time as another
-// node's Lead: the state refuses outdated decisions.
+// Lead schedules tasks until ctx ends. The caller must cancel ctx when the node loses leadership for the term. Lead then waits for
+// its goroutines and returns nil. It keeps no state between calls, and may safely overlap with Lead on another node, because the
+// state machine rejects outdated decisions.
 func (s *Scheduler) Lead(ctx context.Context, term uint64) error {
 	return newLeader(s, term).run(ctx)
 }

@@ -59,8 +59,8 @@ func (w *worker) run(ctx context.Context) error {
 	return w.waitForJobs(end)
 }
 
-// waitForJobs waits for the jobs, whose contexts have ended. When the time is over it also cancels their last
-// attempts to record something.
+// waitForJobs waits for the canceled jobs to return. After Config.StopTimeout it also cancels their attempts to record their
+// outcomes.
 func (w *worker) waitForJobs(end context.CancelFunc) error {
 	all := make(chan struct{})
 	go func() {
@@ -107,8 +107,8 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	}
 }
 
-// levelPauses is the feature level from which every central node holds waiting runs during a pause. Earlier ones claim them
-// again and again, and would give them up as lost if the node did not start them.
+// levelPauses is the feature level from which every leader holds back pending runs during a pause. Older leaders claim such runs
+// repeatedly, and would declare them lost if the node did not start them.
 const levelPauses = 10
 
 // mayStart reports whether the node acts on a claim. The central node may have decided just before a pause or a drain, or
@@ -206,7 +206,7 @@ type job struct {
 	log       zerolog.Logger
 	recordCtx context.Context // for recording the end; outlives the run by Config.StopTimeout
 	stop      context.CancelCauseFunc
-	ended     chan jobState // gets the verdict when the job's goroutine is through
+	ended     chan jobState // receives the final state when the job's goroutine finishes
 	state     jobState
 }
 
@@ -215,7 +215,7 @@ type jobState int
 
 const (
 	jobRunning jobState = iota
-	jobDone             // its end was recorded, or another node has it
+	jobDone             // the outcome was recorded, or another node has taken over
 	jobRefused          // the start was refused: the claim is out of date
 )
 
@@ -228,7 +228,7 @@ func (j *job) run(ctx context.Context) jobState {
 		j.log.Debug().Err(err).Msg("claim is out of date")
 		return jobRefused
 	case err != nil, ctx.Err() != nil:
-		return j.recordEnd(Outcome{Err: stopCause(ctx)}) // refused if it is not started
+		return j.recordEnd(Outcome{Err: stopCause(ctx)}) // rejected if the start was never committed
 	case time.Since(sent) >= fsm.LeaseAbort:
 		return j.recordEnd(Outcome{Err: errors.New(tooLate)})
 	}
@@ -242,7 +242,7 @@ func (j *job) run(ctx context.Context) jobState {
 	return j.recordEnd(out)
 }
 
-// stopCause returns why a job's context has ended: it was cancelled, or the node is stopping.
+// stopCause returns why a job's context has ended: the run was canceled, or the node is stopping.
 func stopCause(ctx context.Context) error {
 	if errors.Is(context.Cause(ctx), errCancelled) {
 		return errCancelled
@@ -255,8 +255,8 @@ func (j *job) abandon() jobState {
 	return j.recordEnd(Outcome{Err: errors.New(restarted)})
 }
 
-// launch runs the work while the lease holds, and publishes the files that it wrote. sent is when the start was proposed.
-// published says that the end of the attempt is recorded with them.
+// launch runs the job while its lease is valid, and publishes the files that it wrote. sent is when the start was proposed. If
+// published is true, the attempt's outcome has already been recorded together with the files.
 func (j *job) launch(node context.Context, sent time.Time) (out Outcome, published bool) {
 	j.metrics.running.Inc()
 	defer j.metrics.running.Dec()
@@ -302,7 +302,7 @@ func (j *job) launch(node context.Context, sent time.Time) (out Outcome, publish
 	return out, published
 }
 
-// causeOf is why ctx has ended, which says more than the error that follows from it; or the error, if ctx has not ended.
+// causeOf returns the cause of ctx if it has ended, which is more informative than the resulting error. Otherwise it returns err.
 func causeOf(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -310,8 +310,8 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// work calls Config.Run, for as long as the task allows. If that does not return in time, the lease ends, too: the cluster
-// need not wait for it.
+// work calls Config.Run with the task's timeout. If Run does not return in time, lease renewal stops too, so that the cluster need
+// not wait for it.
 func (j *job) work(ctx context.Context, endLease func()) Outcome {
 	ctx, expire := context.WithTimeoutCause(ctx, j.Timeout+timeoutGrace, errTimeout)
 	defer expire()
@@ -361,8 +361,7 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 	}
 }
 
-// recordEnd records how the attempt ended. It retries until that is known to be recorded or refused, or
-// the time for stopping is over.
+// recordEnd records the attempt's outcome. It retries until the command is committed or rejected, or the stop timeout expires.
 func (j *job) recordEnd(o Outcome) jobState {
 	c := &fsm.FinishOccurrence{
 		OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, Succeeded: o.Err == nil, Permanent: o.Permanent,

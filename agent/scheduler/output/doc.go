@@ -1,11 +1,10 @@
-// Package output keeps what runs printed: the end of it, in a file for each run on the node that
-// ran it, by the run's fence.
+// Package output stores the end of each run's output on the node that executed the run. Each run has one file, named after its
+// fencing token:
 //
-//	line 1: how many bytes were printed, ever          21 bytes
-//	then:   the last of them, in a ring                80 KiB at most
+//	header   total number of bytes written, as a line of text   21 bytes
+//	data     the most recent bytes, in a ring buffer            at most 80 KiB
 //
-// Byte n of the output stands at n modulo 80 KiB in the ring. A write puts at most 16 KiB there
-// before it changes the first line, and so never touches the 64 KiB that the line before speaks
-// of: whenever the process is killed, they can be read. Nothing is synced: after a power cut the
-// end may be missing.
+// Byte n of the output is at offset n modulo 80 KiB in the ring. A write adds at most 16 KiB before it updates the header, so it
+// never overwrites the last 64 KiB that the previous header covers. Those bytes therefore stay readable if the process is killed at
+// any point. Files are not synced, so the end may be missing after a power failure.
 package output

@@ -14,28 +14,27 @@ import (
 )
 
 const (
-	// KeptBytes is how much of each run's output can be read, its end.
+	// KeptBytes is the number of bytes at the end of each run's output that can be read.
 	KeptBytes = 64 << 10
-	// DefaultKeep is how many runs are kept where nothing else is said.
+	// DefaultKeep is the default number of runs whose output is retained.
 	DefaultKeep = 1000
 
 	chunkBytes = 16 << 10
 	ringBytes  = KeptBytes + chunkBytes
 )
 
-// Store is a directory of outputs. One process at a time may have it open; in that process it is
-// safe for concurrent use. It holds nothing that must be closed.
+// Store is a directory of run outputs. Only one process may use it at a time. It is safe for concurrent use and needs no closing.
 type Store struct {
 	dir  string
 	keep int
 
-	mu    sync.Mutex // taken after that of a Tail
-	files []uint64   // the runs that have one, in the order in which they were made
+	mu    sync.Mutex // lock order: Tail.mu, then Store.mu
+	files []uint64   // fencing tokens of the runs that have a file, oldest first
 	live  map[uint64]*Tail
 }
 
-// Open opens a directory, and makes it (0700) if it is not there. Files of the newest keep runs
-// stay, DefaultKeep if keep is not positive: older ones are removed when a new one is made.
+// Open opens the directory, creating it with mode 0700 if necessary. The store retains the output of the latest keep runs, or
+// DefaultKeep if keep is not positive. Older files are removed when a new one is created.
 func Open(dir string, keep int) (*Store, error) {
 	if keep <= 0 {
 		keep = DefaultKeep
@@ -52,31 +51,31 @@ func Open(dir string, keep int) (*Store, error) {
 	for _, e := range entries {
 		fence, err := strconv.ParseUint(e.Name(), 10, 64)
 		if err != nil || s.path(fence) != filepath.Join(dir, e.Name()) {
-			continue // not ours
+			continue // not an output file
 		}
 		if info, err := e.Info(); err == nil {
 			made[fence] = info.ModTime()
 			s.files = append(s.files, fence)
 		}
 	}
-	// Not by fence alone: a cluster that was restored from a snapshot counts anew from there.
+	// Sort by time first, because fencing tokens go backward when a cluster is restored from a snapshot.
 	slices.SortFunc(s.files, func(a, b uint64) int { return cmp.Or(made[a].Compare(made[b]), cmp.Compare(a, b)) })
 	return s, nil
 }
 
 func (s *Store) path(fence uint64) string { return filepath.Join(s.dir, fmt.Sprintf("%020d", fence)) }
 
-// Create returns the writer for what a run prints; close it when the run is over. What an earlier
-// run under the same fence printed is removed. It is an error while that one is not closed.
+// Create returns the writer for a run's output. The caller must close it when the run ends. Create removes any earlier output with
+// the same fencing token, and fails if that output is still open.
 func (s *Store) Create(fence uint64) (*Tail, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.live[fence] != nil {
-		return nil, fmt.Errorf("keep output of run %d: it is being written", fence)
+		return nil, fmt.Errorf("store output of run %d: it is already being written", fence)
 	}
 	if i := slices.Index(s.files, fence); i >= 0 {
 		if err := s.remove(fence); err != nil {
-			return nil, fmt.Errorf("keep output of run %d: %w", fence, err)
+			return nil, fmt.Errorf("store output of run %d: %w", fence, err)
 		}
 		s.files = slices.Delete(s.files, i, i+1)
 	}
@@ -91,7 +90,7 @@ func (s *Store) make(fence uint64) (*os.File, error) {
 	defer s.mu.Unlock()
 	over := len(s.files) + 1 - s.keep
 	s.files = slices.DeleteFunc(s.files, func(old uint64) bool {
-		if over <= 0 || s.live[old] != nil || s.remove(old) != nil { // tried again at the next
+		if over <= 0 || s.live[old] != nil || s.remove(old) != nil { // a failed removal is retried on the next call
 			return false
 		}
 		over--
@@ -111,7 +110,7 @@ func (s *Store) remove(fence uint64) error {
 	return nil
 }
 
-// done notes that a run is over.
+// done records that a run has ended.
 func (s *Store) done(fence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,20 +9,19 @@ import (
 	"strings"
 )
 
-// Page is a part of a run's output. Offsets count every byte that it ever printed, from 0.
+// Page is a part of a run's output. Offsets start at 0 and count every byte written, including bytes that are no longer stored.
 type Page struct {
 	Text []byte // at most KeptBytes; may begin and end within a line or a character
-	From int64  // where Text begins: later than asked for when that is not kept any more
-	Next int64  // where to go on; never behind From
+	From int64  // offset of Text; greater than requested if earlier bytes were discarded
+	Next int64  // offset for the next read; never less than From
 	Done bool   // the run is over, and nothing comes after Text
 }
 
-// Read returns what a run printed from an offset on, all there is until now. It works while the
-// run goes on, so that whoever asks again with Next sees everything within KeptBytes, and after
-// the process was started anew, when every run is over.
+// Read returns a run's output from the given offset to its current end. It can be called during the run: a caller that continues
+// from Next misses nothing unless it falls more than KeptBytes behind. After a restart, all earlier runs are reported as done.
 //
-// The error is fs.ErrNotExist when there is nothing of the run on this node: it did not run here,
-// newer ones took its place, or it is over and printed nothing.
+// The error is fs.ErrNotExist if this node has no output for the run: it ran elsewhere, its file was removed for newer ones, or it
+// ended without output.
 func (s *Store) Read(fence uint64, from int64) (Page, error) {
 	s.mu.Lock()
 	t := s.live[fence]
@@ -53,7 +52,7 @@ func wrapRead(fence uint64, err error) error {
 	return nil
 }
 
-// readPage reads what is kept of printed bytes, from an offset on; f may be nil when there are none.
+// readPage reads the stored output starting at offset from. printed is the total number of bytes written; if it is 0, f may be nil.
 func readPage(f io.ReaderAt, printed, from int64) (Page, error) {
 	from = min(max(from, printed-KeptBytes, 0), printed)
 	text := make([]byte, printed-from)
@@ -76,8 +75,8 @@ func writeHead(f io.WriterAt, printed int64) error {
 	return err
 }
 
-// readHead returns how much was printed. A file that ends within its first line is from a process
-// that was killed then: nothing.
+// readHead returns the total number of bytes written. It returns 0 for an incomplete header, which means that the process was
+// killed while creating the file.
 func readHead(f io.ReaderAt) (int64, error) {
 	b := make([]byte, headBytes)
 	if _, err := f.ReadAt(b, 0); errors.Is(err, io.EOF) {

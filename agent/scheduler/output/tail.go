@@ -8,23 +8,22 @@ import (
 	"sync"
 )
 
-// Tail is an io.WriteCloser that keeps the end of what is written. It is safe for concurrent use.
+// Tail is an io.WriteCloser that stores the end of what is written to it. It is safe for concurrent use.
 //
-// A run does not suffer from its disk: Write takes everything and returns no error. What it writes
-// goes to the system's cache, so that it waits only while the system holds up every writer. After
-// the first error nothing more is kept, and Close returns it.
+// Disk problems do not affect the run: Write accepts all data and reports no disk errors. It writes to the page cache, so it blocks
+// only if the kernel throttles all writers. After the first error nothing more is stored, and Close returns that error.
 type Tail struct {
 	store *Store
 	fence uint64
 
 	mu      sync.Mutex
 	file    *os.File // nil until something is printed
-	printed int64    // bytes, ever
-	err     error    // the first
+	printed int64    // total bytes written
+	err     error    // the first disk error
 	closed  bool
 }
 
-// Write keeps p. The error is fs.ErrClosed after Close, and nil otherwise.
+// Write stores p. It returns fs.ErrClosed after Close, and no other errors.
 func (t *Tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,8 +62,8 @@ func (t *Tail) put(p []byte) error {
 	return nil
 }
 
-// Close says that the run is over. The error is the first that the disk had; what was kept until
-// then can be read. Closing again does nothing.
+// Close marks the run as ended and returns the first disk error, if any. Output stored before that error remains readable. Further
+// calls do nothing.
 func (t *Tail) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,12 +76,12 @@ func (t *Tail) Close() error {
 	}
 	t.store.done(t.fence)
 	if t.err != nil {
-		return fmt.Errorf("keep output of run %d: %w", t.fence, t.err)
+		return fmt.Errorf("store output of run %d: %w", t.fence, t.err)
 	}
 	return nil
 }
 
-// page reads while the run goes on; ok is false when it is over.
+// page reads the output of a run in progress. ok is false if the run has ended.
 func (t *Tail) page(from int64) (p Page, ok bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

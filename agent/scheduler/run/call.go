@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// What a call may have.
+// Limits of an HTTP call.
 const (
 	MaxURLBytes  = 4 << 10
 	MaxHeaders   = 32
@@ -21,22 +21,21 @@ const (
 	MaxStatuses  = 32
 )
 
-// Call is an HTTP request and the answers that it takes for a success.
+// Call is an HTTP request together with the status codes that count as success.
 type Call struct {
 	Method string // GET, HEAD, POST, PUT, PATCH or DELETE; "" is GET
 	URL    string // http or https, without user and password
 	Header []Header
 	Body   string
-	Status []int // that are a success, 200 to 599; none: 200 to 299
+	Status []int // successful status codes, from 200 to 599; empty means any 2xx
 
-	Secrets []string // parts of the headers that neither output nor errors show
+	Secrets []string // header contents to redact from output and errors
 }
 
-// Header is one field of a request. A name may occur several times.
+// Header is a request header. A name may occur several times.
 type Header struct{ Name, Value string }
 
-// Validate names the first thing that is wrong with c. It never shows the URL or a value:
-// they may hold secrets.
+// Validate returns the first problem in c. The error never includes the URL or a header value, which may contain secrets.
 func (c Call) Validate() error {
 	if !slices.Contains([]string{"", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"}, c.Method) {
 		return fmt.Errorf("method %.20q: use GET, HEAD, POST, PUT, PATCH or DELETE", c.Method)
@@ -73,26 +72,26 @@ func (c Call) parseURL() (*url.URL, error) {
 		return nil, fmt.Errorf("the URL has %d bytes: use at most %d", len(c.URL), MaxURLBytes)
 	}
 	u, err := url.Parse(c.URL)
-	if err != nil { // which quotes the URL
-		return nil, errors.New("the URL cannot be read: write it like https://HOST:PORT/PATH")
+	if err != nil { // do not wrap err, because it quotes the URL
+		return nil, errors.New("the URL is invalid: use the form https://HOST:PORT/PATH")
 	}
 	_, portErr := strconv.ParseUint(u.Port(), 10, 16)
 	switch {
 	case u.Scheme != "http" && u.Scheme != "https":
 		return nil, fmt.Errorf("URL scheme %.20q: use http or https", u.Scheme)
 	case u.User != nil:
-		return nil, errors.New("the URL must hold no user or password: give a header")
+		return nil, errors.New("the URL must not contain a user or password: use a header instead")
 	case u.Hostname() == "":
-		return nil, errors.New("the URL names no host")
+		return nil, errors.New("the URL has no host")
 	case u.Port() != "" && portErr != nil || u.Port() == "0":
-		return nil, errors.New("the URL's port is none: use 1 to 65535")
+		return nil, errors.New("the URL's port is invalid: use 1 to 65535")
 	case u.Fragment != "":
-		return nil, errors.New("the URL holds a #: what follows is never sent")
+		return nil, errors.New("the URL contains a fragment (#), which is never sent: remove it")
 	}
 	return u, nil
 }
 
-// reserved are the fields that frame a message or belong to the connection.
+// reserved lists the headers that control message framing or the connection. Tasks may not set them.
 var reserved = []string{
 	"Connection", "Content-Length", "Expect", "Host", "Keep-Alive", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
 }
@@ -103,14 +102,14 @@ func (h Header) validate() error {
 	case !validToken(h.Name) || len(h.Name) > 128:
 		return fmt.Errorf("header %.40q: a name has 1 to 128 letters, digits and '-'", h.Name)
 	case slices.Contains(reserved, name):
-		return fmt.Errorf("header %s: it is set by itself, leave it out", name)
+		return fmt.Errorf("header %s is set automatically: remove it", name)
 	case strings.ContainsFunc(h.Value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
-		return fmt.Errorf("header %s: the value holds a control character", name)
+		return fmt.Errorf("header %s: the value contains a control character", name)
 	}
 	return nil
 }
 
-// validToken reports whether s can be written as a field's name (RFC 9110 5.6.2).
+// validToken reports whether s is a valid header name (RFC 9110 5.6.2).
 func validToken(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		alnum := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
@@ -118,7 +117,7 @@ func validToken(s string) bool {
 	})
 }
 
-// request is c for net/http. The error is that of Validate.
+// request validates c and converts it to an http.Request.
 func (c Call) request(ctx context.Context) (*http.Request, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -136,7 +135,7 @@ func (c Call) request(ctx context.Context) (*http.Request, error) {
 	return req, nil
 }
 
-// accepts reports whether an answer's status is a success.
+// accepts reports whether a response status counts as success.
 func (c Call) accepts(status int) bool {
 	if len(c.Status) == 0 {
 		return status/100 == 2
@@ -144,31 +143,28 @@ func (c Call) accepts(status int) bool {
 	return slices.Contains(c.Status, status)
 }
 
-// MaxAnswerBytes bounds what is read of an answer's body. The connection is closed there.
+// MaxAnswerBytes is the maximum number of bytes read from a response body before the connection is closed.
 const MaxAnswerBytes = 64 << 10
 
-// Caller makes calls, each on a connection of its own. It is safe for concurrent use and
-// holds nothing between calls.
+// Caller makes HTTP calls, each on a new connection. It is safe for concurrent use and keeps no state between calls.
 type Caller struct{ transport *http.Transport }
 
-// NewCaller returns a Caller that takes over a transport, which decides how to connect. It follows
-// no redirect, so that whatever the transport refuses is not reached. https takes TLS 1.2 or later
-// and a certificate that the machine trusts.
+// NewCaller returns a Caller that takes ownership of t and connects through it. The Caller does not follow redirects, so a redirect
+// cannot lead to a destination that t would refuse. HTTPS requires TLS 1.2 or later and a certificate that the machine trusts.
 func NewCaller(t *http.Transport) *Caller {
 	t.TLSClientConfig, t.MaxResponseHeaderBytes = &tls.Config{MinVersion: tls.VersionTLS12}, 64<<10
 	t.DisableKeepAlives, t.DisableCompression = true, true
 	return &Caller{transport: t}
 }
 
-// Do makes a call once. It writes the status to out, in a line like "200 OK", and the first
-// MaxAnswerBytes of the body while they arrive; errors of out do not end the call. It returns
-// when the body is over or that much was read, and when ctx ends: ctx should have a deadline,
-// because nothing else bounds the time that a server takes. The error is an *Error.
+// Do sends a call without retrying. It writes a status line such as "200 OK" to out, and then streams up to MaxAnswerBytes of the
+// body. Errors from out are ignored. Do returns when the body ends, the limit is reached or ctx ends. ctx should have a deadline,
+// because there is no other timeout. The error is an *Error.
 func (c *Caller) Do(ctx context.Context, call Call, out io.Writer) error {
 	m := newMask(ignoreErrors{out}, call.Secrets)
 	defer m.end()
 	if err := c.do(ctx, call, m); err != nil {
-		err.Message = m.text(err.Message) // it may quote the answer
+		err.Message = m.text(err.Message) // the message may quote the response
 		return err
 	}
 	return nil
@@ -181,19 +177,19 @@ func (c *Caller) do(ctx context.Context, call Call, out io.Writer) *Error {
 	}
 	res, err := c.transport.RoundTrip(req) // not http.Client: it would follow redirects and show the URL in errors
 	if err != nil {
-		return failed(ctx, "no answer", err)
+		return failed(ctx, "no response", err)
 	}
 	defer res.Body.Close()
 	err = copyAnswer(out, res)
 	switch {
 	case !call.accepts(res.StatusCode):
-		message := "the answer was " + statusText(res.StatusCode)
+		message := "the server returned " + statusText(res.StatusCode)
 		if res.StatusCode/100 == 3 && res.Header.Get("Location") != "" {
 			message += ", and redirects are not followed"
 		}
 		return &Error{Message: message, Permanent: permanentStatus(res.StatusCode)}
 	case err != nil:
-		return failed(ctx, "the answer broke off", err)
+		return failed(ctx, "the response was interrupted", err)
 	}
 	return nil
 }
@@ -205,12 +201,12 @@ func copyAnswer(out io.Writer, res *http.Response) error {
 	}
 	n, err := io.Copy(out, io.LimitReader(res.Body, MaxAnswerBytes))
 	if n == MaxAnswerBytes && res.ContentLength != n {
-		_, _ = fmt.Fprintf(out, "\n(not read further than %d bytes)\n", n)
+		_, _ = fmt.Fprintf(out, "\n(truncated after %d bytes)\n", n)
 	}
 	return err
 }
 
-// statusText is ours, not the server's.
+// statusText formats a status code with its standard text, ignoring the text that the server sent.
 func statusText(status int) string {
 	if text := http.StatusText(status); text != "" {
 		return strconv.Itoa(status) + " " + text
@@ -218,8 +214,8 @@ func statusText(status int) string {
 	return strconv.Itoa(status)
 }
 
-// permanentStatus reports whether the same request will get the same answer: the request is at
-// fault, or what it asks for has moved for good.
+// permanentStatus reports whether a retry would get the same status, because the request is invalid or the resource has moved
+// permanently.
 func permanentStatus(status int) bool {
 	switch status {
 	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:

@@ -5,21 +5,21 @@ import (
 	"io"
 )
 
-// Error is why an action did not succeed.
+// Error describes why an HTTP call or a program failed.
 type Error struct {
-	Message   string // for people, one line
-	Permanent bool   // another attempt, on whichever node, cannot do better
-	Err       error  // the cause; nil when an answer or an exit code says it all
+	Message   string // human-readable, one line
+	Permanent bool   // a retry cannot succeed on any node
+	Err       error  // the cause; nil if a response status or exit code explains the failure
 }
 
 // Error implements error.
 func (e *Error) Error() string { return e.Message }
 
-// Unwrap returns the cause. It is that of the context if the context ended the action.
+// Unwrap returns the underlying error. If the context ended the action, that is the context's cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// failed wraps the cause of a call's failure. When ctx has ended, that is the cause: what broke
-// afterwards only follows from it.
+// failed wraps the error of a failed call. If ctx has ended, it uses the context's cause instead, because err is only a
+// consequence.
 func failed(ctx context.Context, doing string, err error) *Error {
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -27,7 +27,7 @@ func failed(ctx context.Context, doing string, err error) *Error {
 	return &Error{Message: doing + ": " + err.Error(), Err: err}
 }
 
-// ignoreErrors keeps the errors of a writer from ending what is written there.
+// ignoreErrors wraps a writer and discards its errors.
 type ignoreErrors struct{ w io.Writer }
 
 func (s ignoreErrors) Write(p []byte) (int, error) {

@@ -22,8 +22,8 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 	return &group{cmd: cmd, id: cmd.Process.Pid}, nil
 }
 
-// The number of a group belongs to it while a process is left in it. After that it is used for a
-// moment only: the kernel counts upwards and does not come back to it so soon.
+// A process group ID is reserved while the group has a member. These methods use the ID only briefly after that, and the kernel
+// assigns IDs in increasing order, so it will not have been reused yet.
 
 func (g *group) wait() error { return g.cmd.Wait() }
 func (g *group) terminate()  { _ = syscall.Kill(-g.id, syscall.SIGTERM) }

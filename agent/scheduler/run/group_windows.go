@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// group is a program and its children: a job object. Windows has no signal that asks a program
-// without a window or console to end, so that terminate kills.
+// group is a job object that contains a program and its children. Windows cannot ask a program without a window or console to exit,
+// so terminate kills it.
 type group struct {
 	cmd *exec.Cmd
 	job windows.Handle
@@ -50,7 +50,7 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 func (g *group) wait() error { return g.cmd.Wait() }
 func (g *group) terminate()  { g.kill() }
 func (g *group) kill()       { _ = windows.TerminateJobObject(g.job, 1) }
-func (g *group) alive() bool { return false } // after terminate
+func (g *group) alive() bool { return false } // called only after the job has been terminated
 func (g *group) close()      { _ = windows.CloseHandle(g.job) }
 
 func workDir() string { return os.TempDir() }

@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// masked stands where a secret stood.
+// masked is the replacement for a secret.
 const masked = "***"
 
-// mask is a writer that replaces secrets in what it passes on: a server may repeat what it was
-// sent. It finds them only as they are, not in another encoding. Whoever writes calls end.
+// mask is a writer that redacts secrets, because a server may echo what it received. It matches secrets literally and does not
+// detect other encodings of them. The caller must call end after the last Write.
 type mask struct {
 	out     io.Writer
 	secrets []string // the longest first
-	held    []byte   // may be the beginning of one
+	held    []byte   // buffered bytes that may be the start of a secret
 }
 
 func newMask(out io.Writer, secrets []string) *mask {
@@ -24,7 +24,7 @@ func newMask(out io.Writer, secrets []string) *mask {
 	return &mask{out: out, secrets: secrets}
 }
 
-// Write implements io.Writer. The error is that of the writer behind it.
+// Write implements io.Writer. It returns the underlying writer's error.
 func (m *mask) Write(p []byte) (int, error) {
 	rest := append(m.held, p...)
 	var good []byte
@@ -36,12 +36,12 @@ func (m *mask) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// begins reports whether more must come before it is known what b begins with.
+// begins reports whether b is an incomplete prefix of a secret, so that more input is needed.
 func (m *mask) begins(b []byte) bool {
 	return slices.ContainsFunc(m.secrets, func(s string) bool { return len(b) < len(s) && strings.HasPrefix(s, string(b)) })
 }
 
-// next moves a secret or a byte from rest to good.
+// next consumes one secret or one byte from rest, and appends the redacted form to good.
 func (m *mask) next(good, rest []byte) (_, _ []byte) {
 	for _, s := range m.secrets {
 		if bytes.HasPrefix(rest, []byte(s)) {
@@ -51,8 +51,7 @@ func (m *mask) next(good, rest []byte) (_, _ []byte) {
 	return append(good, rest[0]), rest[1:]
 }
 
-// end passes on what is held. Four bytes or more that a secret begins with are taken for one that
-// was cut off.
+// end flushes the buffered bytes. If four or more of them match the start of a secret, they are redacted as a truncated secret.
 func (m *mask) end() {
 	var good []byte
 	for rest := m.held; len(rest) > 0; {
@@ -66,7 +65,7 @@ func (m *mask) end() {
 	_, _ = m.out.Write(good)
 }
 
-// text is s without the secrets.
+// text returns s with the secrets redacted.
 func (m *mask) text(s string) string {
 	var b bytes.Buffer
 	other := mask{out: &b, secrets: m.secrets}

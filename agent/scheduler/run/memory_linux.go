@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// unprotect lets the kernel judge a program like any other process when memory runs out. It inherits the agent's own
-// value, which systemd lowers so that the agent outlives what it runs: proc_pid_oom_score_adj(5). A value above the
-// usual one stays. A child that the program starts within microseconds keeps the agent's.
+// unprotect makes the kernel's out-of-memory killer treat a program like any other process. The program inherits the agent's
+// oom_score_adj, which systemd lowers so that the agent outlives its programs; see proc_pid_oom_score_adj(5). A positive value is
+// left unchanged. A child that the program starts within its first microseconds keeps the agent's value.
 func unprotect(pid int) {
 	path := "/proc/" + strconv.Itoa(pid) + "/oom_score_adj"
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return // it has ended
+		return // the program has already exited
 	}
 	if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && n < 0 {
 		_ = os.WriteFile(path, []byte("0"), 0o600)

@@ -16,21 +16,20 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// What a list of programs may have.
+// Limits of the configured program list.
 const (
-	MaxPrograms     = 256     // as many as the cluster takes of a node
-	MaxProgramBytes = 4 << 10 // one entry
+	MaxPrograms     = 256     // the most that the cluster accepts from one node
+	MaxProgramBytes = 4 << 10 // per entry
 )
 
-// Program is a command that this node's configuration lists. Tasks know its name alone.
+// Program is a command listed in this node's configuration. Tasks refer to it only by name.
 type Program struct {
 	Name string   // see peer.ValidName
 	Argv []string // an absolute path, and arguments
 }
 
-// ParsePrograms reads the configured entries, each "NAME=/PATH ARGUMENT ARGUMENT". Words are
-// separated by spaces; there is no quoting, and quotes are refused, because somebody would expect
-// it: a script can hold whatever is more than words.
+// ParsePrograms parses entries of the form "NAME=/PATH ARGUMENT ARGUMENT". Arguments are separated by spaces. Quoting is not
+// supported, and quotes are rejected so that they are not silently misread. Anything more complex belongs in a script.
 func ParsePrograms(list []string) ([]Program, error) {
 	if len(list) > MaxPrograms {
 		return nil, fmt.Errorf("%d programs: list at most %d", len(list), MaxPrograms)
@@ -40,7 +39,7 @@ func ParsePrograms(list []string) ([]Program, error) {
 	for _, text := range list {
 		name, command, ok := strings.Cut(text, "=")
 		if !ok || !peer.ValidName(name) {
-			return nil, fmt.Errorf("program %.80q: write NAME=/PATH ARGUMENT ..., the name of a-z, 0-9, '-' and '.'", text)
+			return nil, fmt.Errorf("program %.80q: write NAME=/PATH ARGUMENT ..., where NAME consists of a-z, 0-9, '-' and '.'", text)
 		}
 		if seen[name] {
 			return nil, fmt.Errorf("program %s: it is listed twice", name)
@@ -60,10 +59,10 @@ func parseCommand(text string) ([]string, error) {
 		return nil, fmt.Errorf("the command has %d bytes: use at most %d, or write a script", len(text), MaxProgramBytes)
 	}
 	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return nil, errors.New("the command holds a control character: separate words by spaces")
+		return nil, errors.New("the command contains a control character: separate arguments with spaces")
 	}
 	if strings.ContainsAny(text, `"'`) {
-		return nil, errors.New("quotes mean nothing here, words end at spaces: write a script")
+		return nil, errors.New("quotes are not supported, because arguments are split at spaces: write a script")
 	}
 	argv := strings.FieldsFunc(text, func(r rune) bool { return r == ' ' })
 	if len(argv) == 0 || !filepath.IsAbs(argv[0]) {
@@ -73,31 +72,29 @@ func parseCommand(text string) ([]string, error) {
 }
 
 const (
-	// stopGrace is how long a program may take to end after it was asked to. After the program's end, it is also how long
-	// a child that holds its output may be silent.
+	// stopGrace is how long a program may take to exit after SIGTERM. After the program exits, it is also how long a child that
+	// still holds the output pipe may stay silent.
 	stopGrace = 5 * time.Second
-	// maxLinger limits, in multiples of stopGrace, how long such a child may go on printing.
+	// maxLinger limits how long a child may keep writing output after the program exits, in multiples of stopGrace.
 	maxLinger = 6
-	// killWait bounds the wait for a program that was killed: the kernel keeps one that waits
-	// for a disk or a network file system.
+	// killWait limits the wait for a killed program to exit. A process that is blocked on a disk or network file system cannot be
+	// killed.
 	killWait = 5 * time.Second
-	// pollInterval is how often a group that was asked to end is checked.
+	// pollInterval is the interval for checking whether a signaled process group has exited.
 	pollInterval = 10 * time.Millisecond
 )
 
-// Exec runs a program until it ends, lets children that filter its output finish, and then kills what
-// is left. What it and its children print, to standard output or standard error, goes to out as it
-// comes; errors of out do not end the run. The error is an *Error, for an exit code other than 0, too.
+// Exec runs a program until it exits, lets children that filter its output finish, and then kills any remaining children. It
+// streams their standard output and standard error to out, ignoring write errors. Any failure, including a nonzero exit code, is
+// returned as an *Error.
 //
-// The program runs as the agent's user, in a process group of its own, at the root of the file
-// system, with an empty standard input. Its environment is PATH, HOME, LANG, TZ and env, and
-// nothing else of the agent's, which may hold secrets. Names in env must not be chosen by whoever
-// writes a task: LD_PRELOAD or BASH_ENV would let them run anything.
+// The program runs as the agent's user in its own process group, in the root directory, with empty standard input. Its environment
+// contains only PATH, HOME, LANG, TZ and env, because the agent's environment may contain secrets. A task's author must not control
+// the names in env: LD_PRELOAD or BASH_ENV would allow arbitrary code execution.
 //
-// When ctx ends, the program and its children are asked to end (SIGTERM) and killed 5 s later; the
-// error wraps the context's cause. On Windows they are killed at once. On Linux and Windows this
-// covers every descendant, and they are also killed if the agent dies. On other systems it covers the
-// program's process group.
+// When ctx ends, the program and its children receive SIGTERM and are killed 5 s later, and the error wraps the context's cause. On
+// Windows they are killed immediately. On Linux and Windows this covers every descendant, and they are also killed if the agent
+// dies. On other systems it covers the program's process group.
 func Exec(ctx context.Context, p Program, env map[string]string, out io.Writer) error {
 	return execute(ctx, p, env, out, stopGrace)
 }
@@ -122,7 +119,7 @@ func execute(ctx context.Context, p Program, env map[string]string, out io.Write
 	printed.closeWriter()
 	if err != nil {
 		printed.drain()
-		return fail(err, false) // another node may have it
+		return fail(err, false) // not permanent, because the program may exist on another node
 	}
 	defer g.close()
 	exited := make(chan error, 1)
@@ -151,13 +148,13 @@ func check(p Program, env map[string]string) error {
 	}
 	for name, value := range env {
 		if name == "" || strings.ContainsAny(name, "=\x00") || strings.Contains(value, "\x00") {
-			return fmt.Errorf("%.40q cannot be in an environment", name)
+			return fmt.Errorf("environment variable %.40q has an invalid name or value", name)
 		}
 	}
 	return nil
 }
 
-// environment is all that a program gets; later entries win.
+// environment returns a program's complete environment. Later entries override earlier ones.
 func environment(env map[string]string) []string {
 	all := append(systemEnv(), "LANG=C.UTF-8", "TZ=UTC")
 	if home := os.Getenv("HOME"); home != "" {
@@ -187,8 +184,8 @@ type outputPipe struct {
 	over     chan struct{} // closed when the copying has ended
 }
 
-// pipeOutput gives the program a pipe. exec's own would keep Wait until the last process that
-// holds it has ended.
+// pipeOutput connects the program's output to out through a pipe. With the pipe that os/exec creates, Wait would block until every
+// process that inherited it has exited.
 func pipeOutput(cmd *exec.Cmd, out io.Writer) (*outputPipe, error) {
 	from, to, err := os.Pipe()
 	if err != nil {
@@ -217,8 +214,8 @@ func (p *outputPipe) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// linger waits, after a program's end, for the children that hold the pipe: a filter prints the program's last lines only
-// then. It gives up if nothing is printed for the time quiet, because the child may be a daemon.
+// linger waits for children that still hold the pipe after the program has exited, because a filter prints the program's last lines
+// only then. It gives up if there is no output for the duration quiet, because the child may be a daemon.
 func (p *outputPipe) linger(ctx context.Context, quiet time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, maxLinger*quiet)
 	defer cancel()

@@ -1,12 +1,11 @@
-// Package run carries out one attempt of a task on this node, and keeps the end of what it prints.
+// Package run executes one attempt of a task on this node and stores the end of its output.
 //
-//	reload   -- engine.Reload --> the engine reads a document anew --+
-//	call     -- Caller.Do ------> GET, POST ... --> status, body ----+--> out, while it arrives
+//	reload   -- engine.Reload --> the engine reloads a document -----+
+//	call     -- Caller.Do ------> GET, POST ... --> status, body ----+--> streamed to out
 //	program  -- Exec -----------> a group of processes --> output ---+
 //
-// Calls and programs write what they get to a writer, hold none of it, and end with their context. The
-// writer must not block for long, and its errors do not end the work. An [Error] says whether another
-// attempt may do better.
+// Calls and programs stream their output to a writer without retaining it, and stop when their context ends. The writer must not
+// block for long, and its errors are ignored. An [Error] says whether a retry may succeed.
 package run
 
 import (
@@ -35,7 +34,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Runner carries out attempts of tasks on this node.
+// Runner executes task attempts on this node.
 type Runner struct {
 	*node.Node
 	vault    *vault.Vault
@@ -43,10 +42,10 @@ type Runner struct {
 	programs []Program // sorted by name
 	calls    *Caller
 	outputs  *output.Store
-	turns    sync.Map // by engine and document: a channel that is full during a reload
+	turns    sync.Map // a one-slot semaphore per engine and document, which serializes reloads
 
-	// Slots is how many runs this node takes at a time where the cluster does not say: two cores are left for the
-	// users of its engines, and for the agent.
+	// Slots is the number of concurrent runs on this node, unless scheduler.parallel overrides it. It leaves two cores for the
+	// engines' users and the agent.
 	Slots int
 }
 
@@ -55,10 +54,10 @@ type Config struct {
 	Node     *node.Node
 	Vault    *vault.Vault
 	Engines  []*engine.Engine
-	Programs []string // as the configuration has them
+	Programs []string // unparsed entries; see ParsePrograms
 	Cores    int
-	Calls    *http.Transport // for calls
-	Outputs  string          // the directory that keeps what runs print
+	Calls    *http.Transport // transport for HTTP tasks
+	Outputs  string          // directory for the output of runs
 }
 
 // Open reads the programs that this node offers, and opens the outputs of earlier runs.
@@ -69,11 +68,11 @@ func Open(c Config) (*Runner, error) {
 	}
 	var err error
 	if r.programs, err = ParsePrograms(c.Programs); err != nil {
-		return nil, config.Permanent(fmt.Errorf("programs of the configuration (--program): %w", err))
+		return nil, config.Permanent(fmt.Errorf("configured programs (--program): %w", err))
 	}
 	for _, p := range r.programs {
-		if _, err := exec.LookPath(p.Argv[0]); err != nil { // it may come later
-			r.Log.Warn().Err(err).Str("program", p.Name).Msg("program of the configuration cannot be run")
+		if _, err := exec.LookPath(p.Argv[0]); err != nil { // only warn, because it may be installed later
+			r.Log.Warn().Err(err).Str("program", p.Name).Msg("configured program is not executable")
 		}
 	}
 	slices.SortFunc(r.programs, func(a, b Program) int { return strings.Compare(a.Name, b.Name) })
@@ -83,7 +82,7 @@ func Open(c Config) (*Runner, error) {
 	return r, nil
 }
 
-// Programs are the names of those that this node offers, sorted.
+// Programs returns the sorted names of the programs that this node offers.
 func (r *Runner) Programs() []string {
 	var out []string
 	for _, p := range r.programs {
@@ -95,8 +94,7 @@ func (r *Runner) Programs() []string {
 // offerRetry is the pause between two attempts of Offer.
 const offerRetry = time.Second
 
-// Offer tells the cluster how many runs this node takes, and which programs it has, as soon as all
-// servers understand it.
+// Offer registers this node's run limit and programs with the cluster, as soon as the cluster's feature level supports that.
 func (r *Runner) Offer(ctx context.Context) error {
 	offer := &fsm.OfferWork{ID: r.Self, Slots: r.Slots, Programs: r.Programs()}
 	for !r.offered(ctx, offer) {
@@ -109,7 +107,7 @@ func (r *Runner) Offer(ctx context.Context) error {
 	return nil
 }
 
-// offered reports whether the cluster knows the offer, and makes it if it can be made.
+// offered submits the offer if that is necessary and possible, and reports whether the cluster now has it.
 func (r *Runner) offered(ctx context.Context, offer *fsm.OfferWork) bool {
 	v := r.View()
 	n, c := v.Node(r.Self), v.Cluster()
@@ -123,26 +121,26 @@ func (r *Runner) offered(ctx context.Context, offer *fsm.OfferWork) bool {
 	return err == nil
 }
 
-// Run carries out one attempt of a task on this node, and keeps the end of what it prints.
+// Run executes one attempt of a task on this node and stores the end of its output.
 func (r *Runner) Run(ctx context.Context, j scheduler.Job) scheduler.Outcome {
 	var out io.Writer = io.Discard
 	tail, err := r.outputs.Create(j.Fence)
 	if err == nil {
 		out = tail
 	} else {
-		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("the output of a run is not kept")
+		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("cannot store the output of a run")
 	}
 	o := r.carryOut(ctx, j, out)
 	if tail == nil {
 		return o
 	}
 	if err := tail.Close(); err != nil {
-		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("the output of a run was not kept to its end")
+		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("the stored output of a run is incomplete")
 	}
 	if o.Output != "" {
 		return o
 	}
-	if page, err := r.outputs.Read(j.Fence, 0); err == nil { // else it printed nothing
+	if page, err := r.outputs.Read(j.Fence, 0); err == nil { // fails if there was no output
 		o.Output = string(page.Text[max(0, len(page.Text)-fsm.MaxOutputBytes):])
 	}
 	return o
@@ -161,8 +159,8 @@ func (r *Runner) carryOut(ctx context.Context, j scheduler.Job, out io.Writer) s
 // maxReload is the longest timeout that the engine API allows. Tasks may have longer ones.
 const maxReload = 24 * time.Hour
 
-// reload has an engine of this node read a document again. Reloads of one document take turns, because the engine would
-// abort the one with the lower fencing token.
+// reload makes a local engine reload a document. Reloads of the same document are serialized, because the engine would abort the
+// one with the lower fencing token.
 func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
 	i := slices.IndexFunc(r.engines, func(e *engine.Engine) bool { return e.Name() == j.Engine })
 	if i < 0 {
@@ -185,14 +183,14 @@ func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) sch
 		TimeoutSeconds: int(min(j.Timeout, maxReload).Seconds()), Values: values, Progress: out,
 	})
 	if res.Message != "" {
-		_, _ = fmt.Fprintln(out, res.Message) // it says at Close what went wrong
+		_, _ = fmt.Fprintln(out, res.Message) // Tail.Close reports write errors
 	}
 	var refused *engine.ReloadError
 	permanent := errors.As(err, &refused) && refused.Permanent && refused.Code != engine.CodeStaleFence // the next attempt has a higher token
 	return scheduler.Outcome{Rows: res.Rows, Took: time.Duration(res.DurationMS) * time.Millisecond, Output: res.Message, Err: err, Permanent: permanent}
 }
 
-// call sends the call of a task, with its secrets, from this node.
+// call sends a task's HTTP request from this node, with its secrets filled in.
 func (r *Runner) call(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
 	ctx, cancel := withTaskTimeout(ctx, j)
 	defer cancel()
@@ -213,7 +211,7 @@ func (r *Runner) call(ctx context.Context, j scheduler.Job, out io.Writer) sched
 	return outcomeOf(r.calls.Do(ctx, call, out))
 }
 
-// callOf converts the call of a task from its form in the state.
+// callOf converts a task's stored HTTP request to a Call.
 func callOf(c *fsm.Call) Call {
 	out := Call{Method: c.Method, URL: c.URL, Body: c.Body, Status: c.Status}
 	for _, h := range c.Header {
@@ -224,8 +222,7 @@ func callOf(c *fsm.Call) Call {
 
 var valueName = regexp.MustCompile(`\$\{value:[a-z0-9_]*\}`)
 
-// fillValues puts values in place of ${value:NAME}, in the form that they have within a text of JSON; nothing for those that
-// nobody gave.
+// fillValues replaces each ${value:NAME} in body with that value, escaped for use in a JSON string. Missing values become empty.
 func fillValues(body string, values []fsm.Pair) string {
 	return valueName.ReplaceAllStringFunc(body, func(ref string) string {
 		for _, v := range values {
@@ -234,9 +231,9 @@ func fillValues(body string, values []fsm.Pair) string {
 			}
 			text, err := json.Marshal(v.Value)
 			if err != nil {
-				return "" // a string always has a form
+				return "" // marshaling a string cannot fail
 			}
-			return string(text[1 : len(text)-1]) // without its quotes, and no other
+			return string(text[1 : len(text)-1]) // strip only the enclosing quotes
 		}
 		return ""
 	})
@@ -263,7 +260,7 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 	return outcomeOf(Exec(ctx, r.programs[i], env, out))
 }
 
-// withTaskTimeout limits ctx to the time that a task gives to one attempt. The cause says so.
+// withTaskTimeout applies the task's attempt timeout to ctx, with a cause that names the timeout.
 func withTaskTimeout(ctx context.Context, j scheduler.Job) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, j.Timeout, fmt.Errorf("it took longer than %s, the task's attempt-timeout", api.Duration(j.Timeout)))
 }
@@ -288,22 +285,22 @@ func Validate(t fsm.Task) error {
 	return scheduler.Validate(t)
 }
 
-// validateSecrets refuses names of secrets that would be sent as they stand.
+// validateSecrets rejects secret references that would be sent literally instead of being expanded.
 func validateSecrets(c *fsm.Call) error {
 	const begins = "${secret:"
 	if strings.Contains(c.URL, begins) || strings.Contains(c.Body, begins) {
-		return errors.New("secrets can stand in headers alone, not in the URL or the body")
+		return errors.New("secrets can be used only in headers, not in the URL or the body")
 	}
 	for _, h := range c.Header {
 		rest, _ := fsm.ExpandSecrets(h.Value, func(string) (string, error) { return "", nil })
 		if strings.Contains(rest, begins) {
-			return fmt.Errorf("header %s: write ${secret:NAME}, the name of a-z, 0-9, '-' and '.'", h.Key)
+			return fmt.Errorf("header %s: write ${secret:NAME}, where NAME consists of a-z, 0-9, '-' and '.'", h.Key)
 		}
 	}
 	return nil
 }
 
-// Output reads for the admin API what a run printed here.
+// Output returns the stored output of a run on this node, for the admin API.
 func (r *Runner) Output(fence uint64, from int64) (api.OutputPage, error) {
 	p, err := r.outputs.Read(fence, from)
 	return api.OutputPage{Text: p.Text, From: p.From, Next: p.Next, Done: p.Done}, err

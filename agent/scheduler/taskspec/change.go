@@ -19,16 +19,17 @@ type Change struct {
 	Does   string `json:"does"`             // make, change, remove, keep or refuse
 	Fields string `json:"fields,omitempty"` // the changed fields, or why it is refused
 
-	Next []time.Time `json:"next,omitempty"` // of a task that was made: its first due times
+	Next []time.Time `json:"next,omitempty"` // first due times of a newly created task
 
-	Etag        string       `json:"-"` // of the task as it was
-	Differences []Difference `json:"-"` // Fields in parts
+	Etag        string       `json:"-"` // etag of the existing task
+	Differences []Difference `json:"-"` // Fields in structured form
 }
 
-// Difference is a field that has another value than before.
-type Difference struct{ Field, Was, Is string } // "": none
+// Difference is a field whose value changes.
+type Difference struct{ Field, Was, Is string } // an empty value means unset
 
-// Changes are what makes the existing tasks those of the file. Others go with remove alone.
+// Changes returns the changes that make the existing tasks match the file. Tasks that are not in the file are removed only if
+// remove is true.
 func (f File) Changes(now []api.Task, remove bool) []Change {
 	known := map[string]api.Task{}
 	for _, t := range now {
@@ -62,7 +63,7 @@ func (f File) Changes(now []api.Task, remove bool) []Change {
 	return out
 }
 
-// InOrder sorts names of tasks, each after the tasks that start it.
+// InOrder returns the task names in dependency order: each task follows the tasks that trigger it.
 func InOrder(tasks map[string]api.TaskSpec) []string {
 	var out []string
 	seen := map[string]bool{}
@@ -84,7 +85,7 @@ func InOrder(tasks map[string]api.TaskSpec) []string {
 	return out
 }
 
-// differences are sorted by field. A start time that the file does not have stays as it is.
+// differences returns the changed fields, sorted by name. If next has no start time, the old one is kept.
 func differences(old, next api.TaskSpec) []Difference {
 	if next.Start.IsZero() {
 		next.Start = old.Start
@@ -109,10 +110,10 @@ func inLine(all []Difference) string {
 	return strings.Join(out, "; ")
 }
 
-// Fields are the fields of a task that have a value, as text.
+// Fields returns a task's non-empty fields as text, keyed by their JSON names.
 func Fields(t api.TaskSpec) map[string]string {
 	fields := map[string]any{}
-	if text, err := json.Marshal(t); err == nil { // it always is
+	if text, err := json.Marshal(t); err == nil { // marshaling a spec does not fail
 		_ = json.Unmarshal(text, &fields)
 	}
 	out := map[string]string{}
@@ -130,8 +131,8 @@ func Fields(t api.TaskSpec) map[string]string {
 	return out
 }
 
-// Refuse marks the changes that the cluster would refuse, with the reason, and counts them. valid finds what is wrong with
-// a task that the state would take.
+// Refuse marks the changes that the cluster would reject, records the reasons, and returns their number. valid performs the checks
+// that the state machine does not.
 func (f File) Refuse(changes []Change, now []api.Task, valid func(fsm.Task) error) int {
 	after := map[string]api.TaskSpec{} // the tasks after the import
 	for _, t := range now {
@@ -169,7 +170,7 @@ func (f File) Refuse(changes []Change, now []api.Task, valid func(fsm.Task) erro
 		}
 		if ch.Does == "make" {
 			if there++; there > fsm.MaxTasks {
-				why = fmt.Sprintf("a cluster has at most %d tasks, and others are removed last", fsm.MaxTasks)
+				why = fmt.Sprintf("a cluster can have at most %d tasks, and an import adds tasks before it removes any", fsm.MaxTasks)
 			}
 		}
 		if why != "" {
@@ -180,8 +181,8 @@ func (f File) Refuse(changes []Change, now []api.Task, valid func(fsm.Task) erro
 	return n
 }
 
-// startable are the tasks that certainly wait for no circle of tasks. Looking for one from each task would take a
-// long chain too long.
+// startable returns the tasks that are known not to depend on a cycle. Searching for a cycle from every task would be too slow for
+// long chains.
 func startable(tasks map[string]api.TaskSpec) map[string]bool {
 	free := map[string]bool{}
 	for _, name := range InOrder(tasks) {

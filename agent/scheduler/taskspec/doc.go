@@ -1,4 +1,3 @@
-// Package taskspec turns what an operator says of a task into the row that the state holds, and
-// back. The admin API and the files of usher task import read tasks by it, so that both mean the
-// same.
+// Package taskspec converts between the task definitions that operators write and the rows stored in the cluster state. The admin
+// API and usher task import both use it, so they interpret tasks identically.
 package taskspec

@@ -18,7 +18,7 @@ type File struct {
 	Tasks map[string]api.TaskSpec `json:"tasks"`
 }
 
-// YAML has the same keys and values as the API's JSON.
+// YAML encodes the file as YAML, with the same keys and values as the API's JSON.
 func (f File) YAML() ([]byte, error) {
 	text, err := json.Marshal(f)
 	if err != nil {
@@ -51,7 +51,7 @@ func quoteBreaks(value any) any {
 	return value
 }
 
-// ParseFile is strict: unknown keys are errors. YAML includes JSON.
+// ParseFile parses a task file in YAML or JSON. Unknown keys are errors.
 func ParseFile(text []byte) (File, error) {
 	f := File{Tasks: map[string]api.TaskSpec{}}
 	whole, err := yamlfile.Read(text)
@@ -66,7 +66,7 @@ func ParseFile(text []byte) (File, error) {
 		return f, err
 	}
 	if len(keys) != 1 || keys[0].Key != "tasks" || yamlfile.IsNull(keys[0].Value) {
-		return f, errors.New("tasks belong below the key tasks, and there are no other keys")
+		return f, errors.New("the file must have a single top-level key, tasks, that contains the tasks")
 	}
 	tasks, err := yamlfile.Pairs(keys[0].Value)
 	if err != nil {
@@ -85,8 +85,8 @@ func ParseFile(text []byte) (File, error) {
 	return f, nil
 }
 
-// taskZone is the time zone of a task's times. Decode reports malformed keys, and an unknown zone
-// is refused with the task.
+// taskZone returns the time zone in which a task's times are interpreted. It falls back to UTC without an error, because malformed
+// keys and unknown zones are reported later.
 func taskZone(task *yaml.Node) *time.Location {
 	keys, _ := yamlfile.Pairs(task)
 	for _, k := range keys {

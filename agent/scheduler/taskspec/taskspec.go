@@ -27,10 +27,10 @@ const (
 	spreadOne    = "one"
 )
 
-// Name is the one spelling of a task's name: accents are part of their letters, and there are no spaces around it.
+// Name returns the canonical form of a task name: trimmed and normalized to NFC.
 func Name(s string) string { return norm.NFC.String(strings.TrimSpace(s)) }
 
-// Writes is the one spelling of what a task writes: each pattern once, sorted, and accents are part of their letters.
+// Writes returns the canonical form of a task's write patterns: trimmed, normalized to NFC, sorted and without duplicates.
 func Writes(patterns []string) []string {
 	var out []string
 	for _, p := range patterns {
@@ -47,7 +47,7 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 	t.Writes = Writes(t.Writes)
 	t.Triggers, t.NotWhile = slices.Clone(t.Triggers), slices.Clone(t.NotWhile)
 	for i, text := range t.Triggers {
-		if g, err := fsm.ParseTrigger(norm.NFC.String(text)); err == nil { // else it is refused later
+		if g, err := fsm.ParseTrigger(norm.NFC.String(text)); err == nil { // Row reports invalid triggers
 			t.Triggers[i] = g.String()
 		}
 	}
@@ -84,7 +84,7 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 	return t
 }
 
-// Upstream returns the tasks whose ends start this one. Triggers that cannot be parsed are ignored.
+// Upstream returns the tasks whose completion triggers this one. Triggers that cannot be parsed are ignored.
 func Upstream(t api.TaskSpec) []string {
 	var row fsm.Task
 	for _, text := range t.Triggers {
@@ -95,7 +95,8 @@ func Upstream(t api.TaskSpec) []string {
 	return row.Upstream()
 }
 
-// Row converts a spec to the task's row in the state, which has all but Writes. The error says what is wrong with it.
+// Row converts a spec to the task's row in the state, which holds every field except Writes. It returns an error for an invalid
+// spec.
 func Row(name string, t api.TaskSpec) (fsm.Task, error) {
 	t = WithDefaults(t)
 	row := fsm.Task{
@@ -107,7 +108,7 @@ func Row(name string, t api.TaskSpec) (fsm.Task, error) {
 	for _, text := range t.Triggers {
 		g, err := fsm.ParseTrigger(text)
 		if err != nil && strings.HasPrefix(strings.TrimSpace(text), string(fsm.TriggerAfter)) && !strings.Contains(text, `"`) {
-			return row, fmt.Errorf(`%w; a task's name of several words is put in double quotation marks: after "Sales Reload"`, err)
+			return row, fmt.Errorf(`%w; put a task name that contains spaces in double quotation marks: after "Sales Reload"`, err)
 		}
 		if err != nil {
 			return row, err
@@ -127,9 +128,9 @@ func Row(name string, t api.TaskSpec) (fsm.Task, error) {
 	case t.Zone != "" && (t.Zone[0] < 'A' || t.Zone[0] > 'Z'): // such as localtime: a file that differs between machines
 		return row, fmt.Errorf("task %.64s: zone %.64q: use an IANA name such as Europe/Berlin, or UTC", name, t.Zone)
 	case strings.ContainsFunc(t.Document, unicode.IsControl):
-		return row, fmt.Errorf("task %.64s: the document's name holds a control character", name)
+		return row, fmt.Errorf("task %.64s: the document's name contains a control character", name)
 	case t.HTTP != nil && t.Program != "", t.Document != "" && (t.HTTP != nil || t.Program != ""):
-		return row, errors.New("a task does one thing: it reloads a document, sends a call, or runs a program")
+		return row, errors.New("a task has exactly one action: it reloads a document, calls a URL, or runs a program")
 	case t.HTTP != nil:
 		row.Action = fsm.ActionHTTP
 		row.Call = fsm.Call{Method: t.HTTP.Method, URL: t.HTTP.URL, Header: fsm.PairsOf(t.HTTP.Header), Body: t.HTTP.Body, Status: t.HTTP.Status}

@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestFilesChanged tells an engine of files, through failures, until it says that it does not want to know.
+// TestFilesChanged checks that notifications are retried after failures, and stop once the engine reports that it does not support
+// them.
 func TestFilesChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
@@ -50,7 +51,7 @@ func TestFilesChanged(t *testing.T) {
 		change("a")
 		want([]string{"a"})
 		change(strings.Repeat("long", 100_000))
-		want(nil) // one call that names none
+		want(nil) // one notification without paths
 
 		status = http.StatusInternalServerError
 		change("b")

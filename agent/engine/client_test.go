@@ -23,7 +23,7 @@ import (
 func TestDialIsEvidence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
-		e := f.engine(nil) // not running: only dials speak
+		e := f.engine(nil) // no probes run, so only dials affect the health
 		ctx := context.Background()
 		if _, err := e.Dial(ctx); !refused(err) {
 			t.Fatalf("got %v, want a refusal", err)
@@ -177,7 +177,8 @@ func TestReadSecret(t *testing.T) {
 			if (err == nil) != tc.ok || tc.ok && s != "0123456789abcdef" {
 				t.Errorf("got %q, %v", s, err)
 			}
-			if err != nil && strings.Contains(strings.ReplaceAll(err.Error(), file, ""), "0123") { // a directory may be called so
+			// The temporary directory's name may contain these digits.
+			if err != nil && strings.Contains(strings.ReplaceAll(err.Error(), file, ""), "0123") {
 				t.Errorf("the error holds the secret: %v", err)
 			}
 		})

@@ -21,7 +21,7 @@ type oneProcess struct {
 	hidden   bool
 	busyFrom atomic.Int64 // as a time.Duration since start; 0 is never
 	busyFor  time.Duration
-	name     string // that the meter searches for
+	name     string // the process name that the meter searches for
 }
 
 func (p *oneProcess) meter(name string) process.Meter {

@@ -81,7 +81,7 @@ func (f *fakeEngine) engine(change func(*Config)) *Engine {
 	return e
 }
 
-// run runs e until the test ends the returned function.
+// run runs e until the test calls the returned function.
 func run(t *testing.T, e *Engine) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
@@ -102,7 +102,7 @@ func wantHealth(t *testing.T, e *Engine, want peer.Health) {
 	}
 }
 
-// start is when every bubble begins.
+// start is the initial time of every synctest bubble.
 var start = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func status(code int) http.Handler {

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Scripts of evidence: G good probe, B bad probe, R refusal, C connection.
+// Each script is a sequence of observations: G is a good probe, B a bad probe, R a refused connection and C an accepted one.
 func TestHealthState(t *testing.T) {
 	timing := DefaultTiming() // 3 bad, 2 good
 	tests := map[string]struct {
@@ -146,7 +146,7 @@ func TestGoodAnswers(t *testing.T) {
 func TestBadAnswers(t *testing.T) {
 	tests := map[string]struct {
 		sends string
-		open  bool // the connection stays open after that
+		open  bool // whether the connection stays open after the response
 		why   string
 	}{
 		"garbage":       {"SSH-2.0-OpenSSH_9.2\r\n\r\n", true, "malformed HTTP"},

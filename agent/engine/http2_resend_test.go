@@ -100,7 +100,7 @@ func TestUnprocessedRequestsAreSentAgain(t *testing.T) {
 	}
 }
 
-// A GOAWAY during one call does not cost the next one, which may already be on its way.
+// A GOAWAY during one call does not fail the next call, which may already be in flight.
 func TestCallsAcrossGoAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {

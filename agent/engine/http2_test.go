@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// serveHTTP2 is serve for an engine that speaks HTTP/2 alone.
+// serveHTTP2 is like serve, for an engine that supports only HTTP/2.
 func (f *fakeEngine) serveHTTP2(h http.HandlerFunc) *Engine {
 	f.t.Helper()
 	f.srv = &http.Server{Handler: h, Protocols: new(http.Protocols)}
@@ -23,7 +23,7 @@ func (f *fakeEngine) serveHTTP2(h http.HandlerFunc) *Engine {
 	return f.engine(func(c *Config) { c.URL.Scheme = schemeH2C })
 }
 
-// Streams go both ways at a time, with their trailers, and the connection takes the next request.
+// Request and response bodies stream concurrently, trailers are forwarded, and the connection can be reused.
 func TestEngineOverHTTP2(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
@@ -69,7 +69,7 @@ func TestEngineOverHTTP2(t *testing.T) {
 	})
 }
 
-// HTTP/2 lets an answer have a length and trailers, and HTTP/1.1 does not.
+// An HTTP/2 response can have both a Content-Length and trailers, but an HTTP/1.1 response cannot.
 func TestTrailersBehindALength(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
@@ -103,7 +103,7 @@ func TestTrailersBehindALength(t *testing.T) {
 	})
 }
 
-// Who leaves ends the call, and an engine that goes ends the connection.
+// If the client disconnects, the call is canceled. If the engine stops, the client's connection is closed.
 func TestEndsOverHTTP2(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
@@ -132,7 +132,7 @@ func TestEndsOverHTTP2(t *testing.T) {
 	})
 }
 
-// An answer ends where it ends, whatever its engine says of its length.
+// An empty response ends correctly regardless of the length that the engine declares.
 func TestEmptyAnswersOverHTTP2(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)

@@ -67,7 +67,7 @@ func TestProbeCommand(t *testing.T) {
 	}
 }
 
-// The engine is asked as the probe says.
+// The health check request matches the probe's configuration.
 func TestProbeAsksAsItSays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)

@@ -167,7 +167,7 @@ func TestReloadOfADeadEngine(t *testing.T) {
 	})
 }
 
-// streaming answers with these parts, a second apart, and flushes each.
+// streaming returns a handler that writes and flushes the parts one second apart.
 func streaming(parts ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -295,7 +295,7 @@ func TestProgressIsAskedFor(t *testing.T) {
 func TestProgressWithoutEnd(t *testing.T) {
 	for name, tc := range map[string]struct {
 		abort time.Duration // 0 is never
-		line  string        // after 10 s
+		line  string        // sent after 10 s
 		code  string
 		took  time.Duration
 	}{

@@ -170,7 +170,7 @@ func parseReportResponse(ans response, withSecret bool) (*Report, error) {
 	case ans.status < 500 || ans.status == http.StatusNotImplemented:
 		return nil, nil //nolint:nilnil // see above
 	}
-	return nil, fmt.Errorf("load report: the engine answered %d", ans.status)
+	return nil, fmt.Errorf("load report: the engine returned status %d", ans.status)
 }
 
 func (a response) denied() bool {

@@ -117,7 +117,7 @@ func TestDiscovery(t *testing.T) {
 	good := body("application/json; charset=utf-8", `{"version":1,"sessions":7}`)
 	tests := map[string]struct {
 		handler   http.Handler
-		least     int64 // questions in ten minutes
+		least     int64 // minimum number of requests in ten minutes
 		most      int64
 		offered   bool
 		reportErr string
@@ -143,7 +143,7 @@ func TestDiscovery(t *testing.T) {
 				e := f.engine(nil)
 				defer run(t, e)()
 				time.Sleep(10*time.Minute - 10*time.Second)
-				wantHealth(t, e, peer.Healthy) // whatever the API does
+				wantHealth(t, e, peer.Healthy) // the engine API does not affect health
 				s := e.Status()
 				if (s.Report != nil) != tc.offered || !strings.Contains(s.ReportErr, tc.reportErr) || (s.ReportErr != "") != (tc.reportErr != "") {
 					t.Errorf("report %+v, error %q", s.Report, s.ReportErr)

@@ -99,8 +99,8 @@ func TestParseCronErrors(t *testing.T) {
 	}
 }
 
-// What happens when clocks are moved, spelt out for Berlin in 2026: on 29 March
-// 02:00 becomes 03:00 (01:00 UTC), on 25 October 03:00 becomes 02:00 (01:00 UTC).
+// TestMovedClocks covers daylight saving time in Berlin in 2026. On March 29, 02:00 becomes 03:00 (01:00 UTC). On October 25, 03:00
+// becomes 02:00 (01:00 UTC).
 func TestMovedClocks(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
@@ -140,8 +140,7 @@ func TestMovedClocks(t *testing.T) {
 	}
 }
 
-// FuzzCron: whatever is accepted comes due at a time that it names, later than
-// asked, at the first such second, and again from there.
+// For every valid expression, next must return the first matching second after the given time, also when it is called repeatedly.
 func FuzzCron(f *testing.F) {
 	for _, s := range []string{"* * * * *", "*/5 8-18 * * mon-fri", "0 0 29 2 mon", "30 2 * * *", "@weekly", "15 10 3 1,15 * *", "0 0 30 2 *", "5/3 * * * *", "0 6 L * tue#2,fri#L"} {
 		f.Add(s, int64(1_774_000_000), uint8(1))
@@ -182,13 +181,13 @@ func FuzzCron(f *testing.F) {
 
 var long = flag.Bool("long", false, "compare cron with the oracle in every time zone, 2020 to 2037")
 
-// wallClock is what a clock on the wall shows.
+// wallClock is a local date and time, split into cron fields.
 type wallClock struct {
 	min, hour, dom, mon, dow int
 	left                     int // days of the month after this one
 }
 
-// oracleSpec is an expression, and by hand what it means.
+// oracleSpec pairs a cron expression with an independent definition of its meaning.
 type oracleSpec struct {
 	expr  string
 	fixed bool
@@ -223,14 +222,13 @@ func oracleSpecs() []oracleSpec {
 	}
 }
 
-// oracle goes through every minute of [begin, end) and writes down when each dial
-// comes due. It knows nothing of gaps: clocks go as they go, and high is the latest
-// time that they ever showed. A fixed dial is due when high passes a time that
-// matches; any other when the clocks show one.
+// oracle steps through every minute of [begin, end) and records when each spec is due. It has no special handling of clock changes;
+// it only tracks high, the latest local time seen so far. A spec with fixed times is due when high passes a matching time. Any
+// other spec is due whenever the local time matches.
 func oracle(ds []oracleSpec, zone *time.Location, begin, end time.Time) [][]time.Time {
 	out := make([][]time.Time, len(ds))
 	high := civilMinute(begin.Add(-time.Minute), zone)
-	days := map[int64]wallClock{} // working a date out is slow
+	days := map[int64]wallClock{} // cached, because computing a date is slow
 	for t := begin; t.Before(end); t = t.Add(time.Minute) {
 		now := civilMinute(t, zone)
 		passed := []wallClock{wallOf(now, days)}
@@ -251,7 +249,7 @@ func oracle(ds []oracleSpec, zone *time.Location, begin, end time.Time) [][]time
 	return out
 }
 
-// civilMinute numbers the minutes that clocks can show.
+// civilMinute returns the local time as a number of minutes since 1970.
 func civilMinute(t time.Time, zone *time.Location) int64 {
 	_, off := t.In(zone).Zone()
 	return (t.Unix() + int64(off)) / 60
@@ -269,7 +267,7 @@ func wallOf(minute int64, days map[int64]wallClock) wallClock {
 	return w
 }
 
-// monthDay counts from 1970, year by year and month by month.
+// monthDay converts days since 1970 to a date by counting years and months.
 func monthDay(days int64) (mon, dom, left int) {
 	days -= 18262 // 1 January 2020
 	for y := 2020; ; y++ {
@@ -318,7 +316,7 @@ func TestCronAgainstOracle(t *testing.T) {
 		"America/Santiago",    // at midnight, southern hemisphere
 		"Asia/Beirut",         // at midnight, northern hemisphere
 		"Antarctica/Troll",    // by two hours
-		"Pacific/Chatham",     // at a quarter to
+		"Pacific/Chatham",     // at 45 minutes past the hour
 	}
 	for _, name := range testtier.Size([]string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"}, all) {
 		t.Run(name, func(t *testing.T) {
@@ -328,12 +326,12 @@ func TestCronAgainstOracle(t *testing.T) {
 			}
 			y := func(y int) time.Time { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC) }
 			compareWithOracle(t, zone, y(2024), y(testtier.Size(2025, 2028)))
-			compareWithOracle(t, zone, y(2040), y(testtier.Size(2041, 2042))) // by rule: tables end in 2037
+			compareWithOracle(t, zone, y(2040), y(testtier.Size(2041, 2042))) // zone tables end in 2037, so these years use the rules
 		})
 	}
 }
 
-// TestCronInEveryZone is the same for all zones and more years: minutes of work.
+// TestCronInEveryZone extends TestCronAgainstOracle to all zones and more years. It takes minutes.
 func TestCronInEveryZone(t *testing.T) {
 	if !*long {
 		t.Skip("by hand: go test -run TestCronInEveryZone ./agent/scheduler -long")
@@ -346,7 +344,7 @@ func TestCronInEveryZone(t *testing.T) {
 	}
 }
 
-// everyZone reads the zones that come with Go, each rule once.
+// everyZone returns the time zones that ship with Go, without duplicates.
 func everyZone(t *testing.T) []*time.Location {
 	t.Helper()
 	z, err := zip.OpenReader(filepath.Join(build.Default.GOROOT, "lib", "time", "zoneinfo.zip"))

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// files gives the scene a library that both nodes carry, whose disks are 1 and 2, and says what tasks write.
+// files adds a library with replicas 1 and 2 on the two nodes, and sets the files that each task writes.
 func (s *scene) files(writes map[string][]string, wrote ...*fsm.TaskFiles) *scene {
 	s.in.Files = &fileInput{
 		Libraries: []libraryCopies{{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}}},
@@ -85,11 +85,11 @@ func TestPlanReadsWhatTheTaskBeforeWrote(t *testing.T) {
 	})
 }
 
-// changes are those of a job in a test. They are published after pause.
+// changes is a fake FileChanges that publishes its files after pause.
 type changes struct {
 	pause  time.Duration
 	err    error
-	files  []fsm.RunFiles // none: nothing has changed
+	files  []fsm.RunFiles // empty if nothing changed
 	closed int
 }
 
@@ -108,7 +108,7 @@ type permanent struct{ error }
 
 func (permanent) Permanent() bool { return true }
 
-// TestRunPublishes: what a run writes takes effect with its end, for which the task's time-out does not count.
+// A run's files take effect when it ends. Publishing them does not count toward the task's timeout.
 func TestRunPublishes(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -154,7 +154,7 @@ func TestRunPublishes(t *testing.T) {
 	}
 }
 
-// withDocs has the nodes of a state carry the library docs, and publishes a file there.
+// withDocs creates the library "docs" with a replica on each node, and publishes a file in it.
 func (c *cluster) withDocs(path string) (library uint64, disks []uint64) {
 	c.t.Helper()
 	library = c.must(&fsm.PutLibrary{Name: "docs", Copies: 1, Least: 1}).Revision
@@ -201,7 +201,7 @@ func TestFilesOfATask(t *testing.T) {
 	}
 }
 
-// TestWaitReasonNamesTheFile that a run lacks, once the only node that had it carries the library no more.
+// The wait reason names the missing file after the only node that had it has lost its replica.
 func TestWaitReasonNamesTheFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newState(t, 2, fsm.FeatureLevel)

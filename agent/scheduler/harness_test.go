@@ -34,13 +34,13 @@ type cluster struct {
 	log   [][]byte
 	truth *fsm.FSM
 	ids   uint64
-	// fault is asked before each command; nil means none.
+	// fault chooses the fault to inject into each command. It may be nil.
 	fault func(from peer.ID, c fsm.Command) fault
-	// after is told of each command that was carried out; nil means nobody.
+	// after is called for each applied command. It may be nil.
 	after func(fsm.Command, fsm.Result)
-	seen  []fsm.Command // carried out, in order
+	seen  []fsm.Command // applied commands, in order
 	runs  []*launch
-	skew  time.Duration              // of the clock that stamps commands
+	skew  time.Duration              // offset of the clock that timestamps commands
 	first map[fsm.CommandID]struct{} // commands that were sent at least once
 	leads context.CancelFunc
 	led   chan struct{}
@@ -50,7 +50,7 @@ type cluster struct {
 type fault struct {
 	delay   time.Duration // before it is applied
 	lost    bool          // never applied
-	lostAck bool          // applied, and the answer does not arrive
+	lostAck bool          // applied, but the response is lost
 }
 
 // launch is one call of Config.Run.
@@ -70,7 +70,7 @@ type member struct {
 	changed chan struct{}
 	work    func(context.Context, Job) Outcome
 	files   func(Job) FileChanges // nil: there are no libraries
-	ahead   time.Duration         // of its wall clock
+	ahead   time.Duration         // offset of the node's wall clock
 
 	programs []string
 	reg      *prometheus.Registry
@@ -82,7 +82,7 @@ type member struct {
 
 func nodeName(i int) peer.ID { return peer.ID(fmt.Sprintf("aaaaaaaaaaaaaaa%c", 'a'+i)) }
 
-// newCluster makes a cluster of n nodes whose workers run; nobody leads yet.
+// newCluster returns a cluster of n nodes with running workers and no leader yet.
 func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	return newClusterAt(t, n, fsm.FeatureLevel)
@@ -105,7 +105,7 @@ func newClusterAt(t *testing.T, n int, level uint32) *cluster {
 	return c
 }
 
-// newState makes the state of a cluster of n nodes, and none of the nodes.
+// newState creates the replicated state of an n-node cluster without starting any nodes.
 func newState(t *testing.T, n int, level uint32) *cluster {
 	t.Helper()
 	c := &cluster{t: t, truth: fsm.New(fsm.Options{}), first: map[fsm.CommandID]struct{}{}}
@@ -385,7 +385,7 @@ func (c *cluster) occurrences(task string) []*fsm.Occurrence {
 	return c.truth.View().Occurrences(task)
 }
 
-// states are those of the task's occurrences, earliest due first.
+// states returns the states of the task's occurrences in order of due time.
 func (c *cluster) states(task string) []fsm.OccurrenceState {
 	var out []fsm.OccurrenceState
 	for _, o := range c.occurrences(task) {
@@ -400,9 +400,8 @@ func (c *cluster) launches(task string) []*launch {
 	return slices.DeleteFunc(slices.Clone(c.runs), func(l *launch) bool { return l.Task != task })
 }
 
-// check asserts what holds whatever happened: an attempt is launched at most once,
-// and only if its start was committed; attempts of an occurrence, and runs of a
-// task, never overlap; fences grow; all states are equal.
+// check asserts the invariants. An attempt is launched at most once, and only after its start is committed. Neither the attempts of
+// an occurrence nor the runs of a task overlap. Fencing tokens increase, and all nodes have the same state.
 func (c *cluster) check() {
 	c.t.Helper()
 	c.mu.Lock()
@@ -439,9 +438,8 @@ func (c *cluster) check() {
 	}
 }
 
-// checkRecords asserts that each due time from the first to the last has a record (it
-// cannot have two), that all are terminal, that there are none beside the schedule,
-// and that launches are what the records say.
+// checkRecords asserts that every due time from first to last has a terminal record, that there are no records outside the
+// schedule, and that the launches match the records.
 func (c *cluster) checkRecords(task string, first, last time.Time) {
 	c.t.Helper()
 	row := c.truth.View().Task(task)
@@ -474,8 +472,8 @@ func (c *cluster) checkRecords(task string, first, last time.Time) {
 	}
 }
 
-// checkKnown asserts that a command names the revision known at its first try, and
-// keeps it: one that names an older one may be refused as too old to remember.
+// checkKnown asserts that a command carries the revision that was current at its first try, and keeps it on retries. With an older
+// revision, it could be rejected as too old to deduplicate.
 func (c *cluster) checkKnown(m *member, p fsm.Proposal) {
 	if _, again := c.first[p.ID]; again && p.ID != (fsm.CommandID{}) {
 		return

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// bubble runs a test in fake time; in begins at 2000-01-01 00:00:00 UTC.
+// bubble runs a test in fake time, starting at 2000-01-01 00:00:00 UTC.
 func bubble(t *testing.T, f func(t *testing.T)) { t.Helper(); synctest.Test(t, f) }
 
 func count(states []fsm.OccurrenceState, s fsm.OccurrenceState) int {
@@ -50,8 +50,7 @@ func TestEveryDueTimeRunsOnce(t *testing.T) {
 	})
 }
 
-// The leader changes every 17 s, sometimes in the middle of a command whose answer
-// is lost, and once in a while nobody leads for a moment.
+// The leader changes every 17 s, sometimes during a command whose response is lost. Occasionally there is briefly no leader.
 func TestLeaderChanges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -75,10 +74,10 @@ func TestLeaderChanges(t *testing.T) {
 		}
 		c.must(&fsm.PauseTask{Name: "sales", Paused: true})
 		last := time.Now().Truncate(5 * time.Second)
-		time.Sleep(2 * time.Minute) // what runs may end
+		time.Sleep(2 * time.Minute) // let running attempts finish
 		synctest.Wait()
 		c.check()
-		// What was due in the instant of the pause may have none.
+		// A run that was due at the instant of the pause may have no record.
 		c.checkRecords("sales", begin.Add(5*time.Second), last.Add(-10*time.Second))
 		if n := count(c.states("sales"), fsm.OccurrenceSucceeded); n < 80 {
 			t.Errorf("only %d succeeded", n)
@@ -86,7 +85,7 @@ func TestLeaderChanges(t *testing.T) {
 	})
 }
 
-// Two nodes believe that they lead, all the time.
+// Two nodes act as the leader throughout the test.
 func TestTwoLeaders(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -321,7 +320,7 @@ func TestRunByHand(t *testing.T) {
 		c.put(every("sales", time.Hour))
 		c.must(&fsm.PauseTask{Name: "sales", Paused: true})
 		c.lead(c.nodes[0])
-		// A paused task can be run by hand; several requests run one after another.
+		// A paused task can be run manually. Several requests run one after another.
 		asked := time.Now()
 		for range 3 {
 			c.must(&fsm.RequestRun{Task: "sales"})
@@ -379,15 +378,15 @@ func TestRemovedTask(t *testing.T) {
 
 var update = flag.Bool("update", false, "write the golden file anew")
 
-// outage is a cluster of one node, by the hour, that commits nothing for a while. plan decides, the state
-// judges, and the worker does what it is told; nothing waits.
+// outage simulates a single-node cluster with an hourly task and a period in which nothing can be committed. It drives plan, the
+// state machine and a fake worker synchronously.
 type outage struct {
 	t     *testing.T
 	f     *fsm.FSM
 	now   time.Time
 	next  uint64
 	takes time.Duration
-	ends  map[uint64]time.Time // of what runs, by fence
+	ends  map[uint64]time.Time // end times of the running attempts, by fencing token
 }
 
 func (o *outage) commit(c fsm.Command) fsm.Result {
@@ -464,7 +463,7 @@ func earliest(a, b time.Time) time.Time {
 	return b
 }
 
-// String lists the due times, by hours: what became of them, and at the how manieth attempt if not the first.
+// String lists the outcome of each hourly due time, with the attempt number if it was not the first.
 func (o *outage) String() string {
 	var out []string
 	from, last := 0, ""
@@ -492,8 +491,8 @@ func (o *outage) String() string {
 	return strings.Join(out, ", ")
 }
 
-// TestOutages: a task that is due every hour, and takes 40 or 150 minutes, on a cluster that loses its
-// majority 90 minutes in. What becomes of each due time stands in testdata/outages.txt.
+// TestOutages runs an hourly task that takes 40 or 150 minutes on a cluster that loses its quorum after 90 minutes.
+// testdata/outages.txt has the expected outcome of each due time.
 func TestOutages(t *testing.T) {
 	var out strings.Builder
 	for _, takes := range []time.Duration{40 * time.Minute, 150 * time.Minute} {
@@ -552,7 +551,7 @@ func afterOutage(t *testing.T, takes, away time.Duration, missed fsm.Missed, ove
 		if o.now.Before(lost) && !next.Before(lost) {
 			o.now = lost
 			if away >= fsm.LeaseLost {
-				clear(o.ends) // workers abort what they cannot keep
+				clear(o.ends) // workers abort runs whose leases they cannot renew
 			}
 			next = lost.Add(away)
 		}
@@ -561,7 +560,7 @@ func afterOutage(t *testing.T, takes, away time.Duration, missed fsm.Missed, ove
 	return o.String()
 }
 
-// hangingStore is a store whose commands get no answer.
+// hangingStore is a Store that never responds to commands.
 type hangingStore struct{ *fsm.FSM }
 
 func (hangingStore) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, error) {
@@ -569,8 +568,7 @@ func (hangingStore) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, erro
 	return fsm.Result{}, ctx.Err()
 }
 
-// Ten runs of each of twenty tasks are lost, and the leader's commands get no answer. It must still
-// be able to stop.
+// Ten runs of each of twenty tasks are lost, and the leader's commands get no response. The leader must still be able to stop.
 func TestManyLostAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newState(t, 1, fsm.FeatureLevel)
@@ -596,7 +594,7 @@ func TestManyLostAtOnce(t *testing.T) {
 		}
 		ctx, relieve := context.WithTimeout(t.Context(), 12*time.Second) // two rounds
 		defer relieve()
-		if err := s.Lead(ctx, 1); err != nil { // or the bubble says that it is stuck
+		if err := s.Lead(ctx, 1); err != nil { // if Lead hangs, synctest reports a deadlock
 			t.Error(err)
 		}
 	})
@@ -627,7 +625,7 @@ func TestNoTaskStarves(t *testing.T) {
 	})
 }
 
-// lateView is a store in which something is carried out while a reader holds the view before it.
+// lateView is a Store that applies a command after taking a view, so the caller gets an outdated view.
 type lateView struct {
 	*member
 	meanwhile func()
@@ -642,7 +640,7 @@ func (s *lateView) View() fsm.View {
 	return view
 }
 
-// TestClaimsAreCountedOnce: a claim is on its way, or in the view; never in neither.
+// A claim is always counted, either as in flight or as part of the view.
 func TestClaimsAreCountedOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newModel(t, 0)
@@ -666,7 +664,7 @@ func TestClaimsAreCountedOnce(t *testing.T) {
 	})
 }
 
-// TestBrokenTasksAreLoggedOnce: also where a round does not come to them.
+// A broken task is logged only once, even if some rounds do not reach it.
 func TestBrokenTasksAreLoggedOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newModel(t, 0)
@@ -696,8 +694,7 @@ func TestBrokenTasksAreLoggedOnce(t *testing.T) {
 	})
 }
 
-// TestChainsSurviveLeaders: what a task starts runs once for each of its runs, whoever leads, and a continuous one
-// does not stop.
+// Across leader changes, a dependent task runs once for each run of its predecessor, and a continuous task keeps running.
 func TestChainsSurviveLeaders(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -780,8 +777,7 @@ func TestSpreadRunsEverywhere(t *testing.T) {
 	}
 }
 
-// TestWithdrawnProgram: a node that does not offer a program any more, and whose new offer is not known yet, does not use
-// up the attempts of a task.
+// If a node has withdrawn a program but the cluster does not know yet, claims for that node do not use up the task's attempts.
 func TestWithdrawnProgram(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

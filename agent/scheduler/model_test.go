@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// model is a state, the plans made for it, and workers that do one step when they are told to. Nothing runs beside
-// anything else: the state has no reason to refuse what a plan says.
+// model combines a state, the planner and workers that advance one step at a time. Nothing is concurrent, so the state should never
+// reject a planned command.
 type model struct {
 	*cluster
 	r      *rand.Rand
@@ -49,7 +49,7 @@ func (m *model) fail(format string, args ...any) {
 	m.t.Fatalf(format, args...)
 }
 
-// plan carries out plans until there is nothing to decide.
+// plan executes planning rounds until there is nothing left to decide.
 func (m *model) plan() {
 	m.t.Helper()
 	for range 3000 {
@@ -72,8 +72,8 @@ func (m *model) plan() {
 	m.fail("the plans have no end")
 }
 
-// quiet asserts that the leader looks again in time: nothing is to be decided before then, and while it does not listen
-// to gossip no news would matter.
+// quiet asserts that the next round is scheduled early enough: nothing needs deciding before it, and if the leader ignores gossip
+// until then, no gossip change would matter.
 func (m *model) quiet(in input, out decision) {
 	m.t.Helper()
 	now := in.Now
@@ -99,8 +99,8 @@ func (m *model) quiet(in input, out decision) {
 	}
 }
 
-// doing reports whether a decision is more than records of what was missed, which may come some seconds late, and
-// runs by hand that a window lets pass others which wait.
+// doing reports whether a decision contains commands that must not be delayed. It ignores records of missed runs, which may be a
+// few seconds late, and manual runs that overtake runs held by a blackout window.
 func doing(in input, d decision) bool {
 	for _, b := range d.Batches {
 		i := slices.IndexFunc(in.Tasks, func(t *fsm.Task) bool { return t.Name == b.Task })
@@ -188,7 +188,7 @@ func (m *model) operate() {
 	m.note("operate %T %+v: %s", cmd, cmd, res.Message)
 }
 
-// work lets each worker do a step, as likely as not.
+// work advances each worker by one step, with a probability of one half unless always is set.
 func (m *model) work(always bool) {
 	for _, o := range m.truth.View().OpenOccurrences() {
 		if o.State == fsm.OccurrencePending || !always && m.r.IntN(2) == 0 {
@@ -265,8 +265,8 @@ func (m *model) restore() {
 	}
 }
 
-// TestPlansAreAccepted tries random tasks, people and workers: what a plan says is never refused, and in the end all
-// runs are over.
+// TestPlansAreAccepted simulates random tasks, operators and workers. No planned command may be rejected, and all runs must
+// eventually end.
 func TestPlansAreAccepted(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -296,7 +296,8 @@ func TestPlansAreAccepted(t *testing.T) {
 	}
 }
 
-// chained asserts that each run of task a, on however many places, has started one of task watch, and nothing else has.
+// chained asserts that each run of the task "a", even a spread run, triggered exactly one run of the task "watch", and that nothing
+// else did.
 func (m *model) chained() {
 	m.t.Helper()
 	ran, by := map[fsm.Stamp]bool{}, map[fsm.OccurrenceID]fsm.Stamp{}
@@ -329,7 +330,7 @@ func (m *model) chained() {
 	}
 }
 
-// settleAll lets all that is open come to its end.
+// settleAll runs all open occurrences to completion.
 func (m *model) settleAll() {
 	m.t.Helper()
 	for _, n := range m.nodes {

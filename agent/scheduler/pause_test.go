@@ -45,7 +45,7 @@ func (c *cluster) expect(task string, want ...fsm.OccurrenceState) {
 	}
 }
 
-// Runs that wait for a node stay there during a pause, and the pause does not count as time spent waiting.
+// Runs that are waiting for a node do not start during a pause, and the pause does not count as waiting time.
 func TestWaitingRunsDoNotBeginInAPause(t *testing.T) {
 	for name, pause := range pauses {
 		t.Run(name, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestWaitingRunsDoNotBeginInAPause(t *testing.T) {
 	}
 }
 
-// A retry waits for the end of the pause. A run that is requested by hand during the pause does not, nor do its retries.
+// A retry waits for the end of the pause. A run that is requested manually during the pause does not wait, nor do its retries.
 func TestRetriesDoNotBeginInAPause(t *testing.T) {
 	for name, pause := range pauses {
 		t.Run(name, func(t *testing.T) {

@@ -20,12 +20,12 @@ func at(seconds int) fsm.Stamp {
 	return fsm.StampOf(epoch.Add(time.Duration(seconds) * time.Second))
 }
 
-// scene is an input under construction.
+// scene builds the input of a planning round.
 type scene struct {
 	in input
 }
 
-// sceneAt is a cluster of nodes a and b, healthy and active, some seconds in.
+// sceneAt returns a cluster with the healthy, active nodes a and b, at the given number of seconds after epoch.
 func sceneAt(seconds int) *scene {
 	s := &scene{in: input{
 		Now: at(seconds).Time(), Parallel: 2, Queue: time.Hour, Budget: maxRound,
@@ -45,8 +45,7 @@ func (s *scene) node(id peer.ID, status peer.Status) *scene {
 	return s
 }
 
-// task adds one that is due every 10 s and catches up for 60 s; its records reach
-// up to the cursor.
+// task adds a task that is due every 10 s and has a catch-up time of 60 s. Its due times up to cursor are already recorded.
 func (s *scene) task(name string, cursor int, change ...func(*fsm.Task)) *scene {
 	t := &fsm.Task{Name: name, Every: 10 * time.Second, Start: at(0), Cursor: at(cursor), Attempts: 3, CatchUp: time.Minute, Timeout: time.Minute}
 	for _, f := range change {
@@ -71,7 +70,7 @@ func (s *scene) with(f func(*input)) *scene {
 	return s
 }
 
-// render writes a decision down in lines.
+// render formats a decision as lines of text.
 func render(d decision) []string {
 	var out []string
 	sec := func(s fsm.Stamp) int64 { return int64(s.Time().Sub(epoch) / time.Second) }
@@ -259,7 +258,7 @@ func TestPlanOpen(t *testing.T) {
 	})
 }
 
-// An endless list of missed times shares the rounds with other tasks.
+// A very long backlog of missed runs does not keep other tasks from being planned.
 func TestPlanBounds(t *testing.T) {
 	s := sceneAt(100_000)
 	for i := range 8 {
@@ -304,8 +303,8 @@ func TestPlanChangesNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkPlan is one round over as many tasks as a cluster may have: none is due; all are, and every node is busy; and
-// all are, with room for a few.
+// BenchmarkPlan measures one round with the maximum number of tasks in three cases: none is due, all are due and every node is
+// busy, and all are due with a few free slots.
 func BenchmarkPlan(b *testing.B) {
 	for _, c := range []struct {
 		name      string
@@ -330,7 +329,7 @@ func BenchmarkPlan(b *testing.B) {
 	}
 }
 
-// What waits says for what, for a run that was asked for and for a due time.
+// WaitReason explains the delay of both a requested run and an overdue scheduled run.
 func TestWaitReason(t *testing.T) {
 	put := func(change func(*fsm.Task)) *fsm.PutTask {
 		k := fsm.Task{Name: "t", Document: "d", Every: time.Minute, Attempts: 1, Timeout: time.Minute, CatchUp: time.Hour}
@@ -342,7 +341,7 @@ func TestWaitReason(t *testing.T) {
 		task    *fsm.PutTask
 		busy    bool // one run is under way
 		engine  string
-		run     string // part of why a run waits; "" for not at all
+		run     string // substring of the expected reason; empty if the run does not wait
 		overdue string
 	}{
 		{"nothing", put(func(*fsm.Task) {}), false, "builtin", "", ""},
@@ -386,7 +385,7 @@ func TestWaitReason(t *testing.T) {
 	}
 }
 
-// TestPlanParts is about runs on all places of which some parts wait or cannot be run.
+// TestPlanParts covers spread runs in which some parts must wait or cannot run.
 func TestPlanParts(t *testing.T) {
 	spread := func(t *fsm.Task) { t.Spread = fsm.SpreadAtOnce }
 	part := func(of int, node peer.ID, engine string) func(*fsm.Occurrence) {
@@ -430,7 +429,7 @@ func TestPlanParts(t *testing.T) {
 	})
 }
 
-// TestPlanPatience: time in which a run could not begin for another reason is none that it waited for a node.
+// Time during which a run was blocked for another reason does not count as waiting for a node.
 func TestPlanPatience(t *testing.T) {
 	made := func(cause fsm.Cause) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) { o.Manual, o.Cause, o.Attempt, o.Node = true, cause, 0, "" }
@@ -480,7 +479,7 @@ func TestPlanPatience(t *testing.T) {
 	}
 }
 
-// TestPlanWaited: who has waited comes first, if not so many have that a round cannot come to the others.
+// Tasks that have been waiting are planned first, unless there are so many that a round would never reach the others.
 func TestPlanWaited(t *testing.T) {
 	s := sceneAt(10).task("t", 0).task("u", 0).task("v", 0).task("w", 0, func(t *fsm.Task) { t.Priority = 1 })
 	s.in.Parallel, s.in.Waited = 1, []string{"v", "gone", "t"}
@@ -570,7 +569,7 @@ func TestPlanPlaces(t *testing.T) {
 	})
 }
 
-// closedWindow are the times of a task that lies in a window.
+// closedWindow is the schedule of a task that is currently in a blackout window.
 type closedWindow struct {
 	times
 	until time.Time

@@ -98,8 +98,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// A scheduleCache answers as Due does, also when the task changes or is asked about out
-// of order.
+// A scheduleCache returns the same times as Due, even if the task changes or the queries are out of order.
 func TestScheduleCache(t *testing.T) {
 	c := newScheduleCache()
 	task := &fsm.Task{Name: "t", Cron: "*/7 * * * *"}
@@ -178,7 +177,7 @@ func TestTriggersAreDueTogether(t *testing.T) {
 	}
 }
 
-// A Calendar answers as Next does, whenever and in whichever order it is asked.
+// A Calendar returns the same times as Next, for queries in any order.
 func TestCalendar(t *testing.T) {
 	c := NewCalendar()
 	start := utc("2026-03-27T00:00:00Z") // clocks change two days later
@@ -188,7 +187,7 @@ func TestCalendar(t *testing.T) {
 	}
 	for i := range 2000 {
 		task := tasks[i%len(tasks)]
-		task.Start, task.Modified = fsm.StampOf(start), uint64(i/1000) // it is not saved, then it is
+		task.Start, task.Modified = fsm.StampOf(start), uint64(i/1000) // first unsaved, then saved
 		after := start.Add(time.Duration(i*7919%5000) * time.Minute)
 		if got, want := c.Next(task, after, 1+i%3), Next(task, after, 1+i%3); !slices.EqualFunc(got, want, time.Time.Equal) {
 			t.Fatalf("%s after %s: %v, not %v", task.Name, after, got, want)

@@ -42,7 +42,7 @@ func TestSoak(t *testing.T) {
 		}
 		stop := s.logProgress()
 		w.injectFaults(*soakSeed, s.end)
-		for range 60 { // what is under way comes to its end
+		for range 60 { // wait for runs in progress to finish
 			if s.settled() {
 				break
 			}
@@ -55,7 +55,7 @@ func TestSoak(t *testing.T) {
 	})
 }
 
-// logProgress says every ten minutes how far the soak is, until it is stopped or all is due.
+// logProgress logs the test's progress every ten minutes, until it is stopped or the last due time has passed.
 func (s *soak) logProgress() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -71,8 +71,8 @@ func (s *soak) logProgress() (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// injectFaults breaks things until the end: the leader every 20 s on the average, a worker at the next step
-// every 30 s, a command every 40 s, and a clock every minute. The first half minute is calm.
+// injectFaults injects faults from 30 s after the start until end. On average, it hits the leader every 20 s, a worker every 30 s,
+// a command every 40 s and a clock every minute.
 func (w *world) injectFaults(seed uint64, end time.Time) {
 	time.Sleep(30 * time.Second)
 	var going sync.WaitGroup
@@ -107,7 +107,7 @@ func (w *world) injectFaults(seed uint64, end time.Time) {
 	going.Wait()
 }
 
-// whenCalm calls f as soon as there is a leader and the cluster can do without it. world.mu is held.
+// whenCalm calls f as soon as there is a leader and the cluster can tolerate losing it. world.mu is held.
 func (w *world) whenCalm(f func()) {
 	if w.calm() {
 		f()
@@ -116,7 +116,7 @@ func (w *world) whenCalm(f func()) {
 	w.after(100*time.Millisecond, func() { w.whenCalm(f) })
 }
 
-// soak is the record of a soak, and what is to be said of it.
+// soak records the events of a soak test and checks them.
 type soak struct {
 	t          *testing.T
 	w          *world
@@ -129,9 +129,9 @@ type soak struct {
 
 	launches map[uint64]*launch // by fence
 	states   map[fsm.OccurrenceState]int
-	floor    float64                 // successes that a plain scheduler would have had, see expect
-	late     []time.Duration         // from due to the first start, where no earlier run was in the way
-	calm     []time.Duration         // the same, where no fault was near
+	floor    float64                 // expected successes of a naive scheduler; see expect
+	late     []time.Duration         // delay from due time to first start, unless an earlier run blocked it
+	calm     []time.Duration         // the same, but only for runs with no fault nearby
 	trouble  map[peer.ID][]*incident // by node, earliest first; "" for times without a leader
 }
 
@@ -144,7 +144,7 @@ func newSoak(t *testing.T, w *world) *soak {
 	return s
 }
 
-// errorf fails the test; it says only the first things that are wrong.
+// errorf fails the test. It prints only the first 20 errors.
 func (s *soak) errorf(format string, args ...any) {
 	s.t.Helper()
 	if s.complaints++; s.complaints <= 20 {
@@ -152,8 +152,7 @@ func (s *soak) errorf(format string, args ...any) {
 	}
 }
 
-// committed looks at each command that was carried out, as it is: what has its end keeps it, and
-// an attempt is started once.
+// committed checks each command as it is applied: a terminal occurrence must stay terminal, and an attempt must start only once.
 func (s *soak) committed(c fsm.Command, _ fsm.Result) {
 	var id fsm.OccurrenceID
 	switch c := c.(type) {
@@ -184,7 +183,7 @@ func (s *soak) committed(c fsm.Command, _ fsm.Result) {
 	s.over[id] = s.w.c.truth.View().Occurrence(id).State.Terminal()
 }
 
-// settled reports whether everything that was due has its end.
+// settled reports whether every due occurrence has ended.
 func (s *soak) settled() bool {
 	s.w.c.mu.Lock()
 	defer s.w.c.mu.Unlock()
@@ -198,7 +197,7 @@ func (s *soak) settled() bool {
 	return true
 }
 
-// check holds the records against the due times, the runs, and the faults. Everything has ended.
+// check compares the records with the due times, runs and faults. Call it after everything has ended.
 func (s *soak) check() {
 	for _, in := range s.w.incidents {
 		s.trouble[in.host] = append(s.trouble[in.host], in)
@@ -238,10 +237,10 @@ func (s *soak) check() {
 	s.checkFigures()
 }
 
-// checkRecords: each due time has its record, which is terminal, and there is no other.
+// checkRecords checks that each due time has a terminal record and that there are no other records.
 func (s *soak) checkRecords(d *soakTask, rows []*fsm.Occurrence) {
 	var have []time.Time
-	var over fsm.Stamp // all before
+	var over fsm.Stamp // when all earlier runs had ended
 	for _, o := range rows {
 		if at := o.Due.Time(); !at.After(s.end) {
 			have = append(have, at)
@@ -260,7 +259,7 @@ func (s *soak) checkRecords(d *soakTask, rows []*fsm.Occurrence) {
 	}
 }
 
-// checkOverlap: runs of a task follow each other, unless it allows more.
+// checkOverlap checks that a task's runs do not overlap unless its policy allows that.
 func (s *soak) checkOverlap(d *soakTask, runs []*launch) {
 	skips := d.task.Overlap == fsm.OverlapSkip && d.task.Missed != fsm.MissedAll
 	for i, l := range runs {
@@ -282,7 +281,7 @@ func (s *soak) checkOverlap(d *soakTask, runs []*launch) {
 	}
 }
 
-// attempts are those of an occurrence that were given to a node.
+// attempts returns the attempts of an occurrence that were assigned to a node.
 func attempts(o *fsm.Occurrence) []fsm.Attempt {
 	all := slices.Clone(o.History)
 	if n := len(all); o.Fence != 0 && (n == 0 || all[n-1].Fence != o.Fence) {
@@ -293,7 +292,7 @@ func attempts(o *fsm.Occurrence) []fsm.Attempt {
 	return all
 }
 
-// checkAttempt: the record says what was launched, and what went wrong has a fault to show for it.
+// checkAttempt checks that an attempt's record matches its launch, and that an injected fault explains any failure.
 func (s *soak) checkAttempt(d *soakTask, o *fsm.Occurrence, a fsm.Attempt) {
 	l, due := s.launches[a.Fence], o.Due.Time()
 	begun := s.started[a.Fence]
@@ -342,7 +341,7 @@ func (s *soak) troubled(from, to time.Time) bool {
 	return slices.ContainsFunc(s.w.incidents, func(in *incident) bool { return in.begin.Before(to) && in.end.After(from) })
 }
 
-// measure adds to the lateness of first starts. What waited for the run before is not late.
+// measure records how late each first start was. Waiting for the previous run does not count as being late.
 func (s *soak) measure(d *soakTask, rows []*fsm.Occurrence, runs []*launch) {
 	first := map[int64]*launch{}
 	for _, l := range runs {
@@ -350,7 +349,7 @@ func (s *soak) measure(d *soakTask, rows []*fsm.Occurrence, runs []*launch) {
 			first[l.Due.UnixNano()] = l
 		}
 	}
-	var ended time.Time // all before
+	var ended time.Time // when all earlier runs had ended
 	for _, o := range rows {
 		due := o.Due.Time()
 		l := first[due.UnixNano()]
@@ -369,7 +368,7 @@ func (s *soak) measure(d *soakTask, rows []*fsm.Occurrence, runs []*launch) {
 	}
 }
 
-// checkFigures holds what was measured against what is promised.
+// checkFigures compares the measured success count and lateness with the guarantees.
 func (s *soak) checkFigures() {
 	if n := s.states[fsm.OccurrenceSucceeded]; float64(n) < s.floor {
 		s.errorf("%d occurrences succeeded, the oracle has %.0f", n, s.floor)
@@ -393,7 +392,7 @@ func (s *soak) checkFigures() {
 	}
 }
 
-// leaders counts those that were hit.
+// leaders returns the number of faults that hit a leader.
 func (s *soak) leaders() int {
 	n := 0
 	for _, in := range s.w.incidents {
@@ -435,19 +434,18 @@ late: median %s, 99 %% %s, most %s; where no fault was near (%d): 99 %% %s, most
 		percentile(s.late, 0.5), percentile(s.late, 0.99), percentile(s.late, 1), len(s.calm), percentile(s.calm, 0.99), percentile(s.calm, 1))
 }
 
-// expect is how many of the task's occurrences would succeed by a scheduler that draws a node by lot
-// from those that seem well, and counts first attempts alone: the real one has to do no worse.
-// Of a due time it takes the share of nodes on which that goes well, less the share of cases in which
-// an earlier run of the task is in the way. It knows the faults and how long each run takes, and
-// nothing of what the scheduler did.
+// expect estimates how many of the task's occurrences would succeed under a naive scheduler that picks a random, apparently healthy
+// node and never retries. The real scheduler must do at least as well. For each due time, expect takes the fraction of nodes on
+// which the run would succeed, reduced by the probability that an earlier run blocks it. It uses the faults and run durations, but
+// none of the real scheduler's decisions.
 func (s *soak) expect(d *soakTask) float64 {
 	sum := 0.0
-	var before [][]time.Time // of each earlier run: when it is over, by the node that is drawn
+	var before [][]time.Time // end time of each earlier run, for each possible node
 	for _, due := range d.due {
 		good, over := 0.0, []time.Time{}
 		for _, h := range s.w.hosts {
 			if s.out(h.id, due.Add(-drawn)) && s.out(h.id, due) {
-				continue // known to be out
+				continue // the node is known to be down
 			}
 			ok, end := s.expectedEnd(d, h.id, due)
 			if over = append(over, end); ok {
@@ -466,18 +464,18 @@ func (s *soak) expect(d *soakTask) float64 {
 			blocked = 0
 		}
 		sum += max(0, good-blocked)
-		if blocked < 1 || d.task.Overlap != fsm.OverlapSkip { // else it is skipped, and in nobody's way
+		if blocked < 1 || d.task.Overlap != fsm.OverlapSkip { // otherwise the run is skipped and blocks nothing
 			before = append(before, over)
 		}
 	}
 	return sum
 }
 
-// drawn is how long it takes at most until a node is chosen and begins, or is known to be out.
+// drawn is the maximum time until a chosen node either starts the run or is known to be down.
 const drawn = 2 * time.Second
 
-// expectedEnd says whether the first attempt goes well on a node, and when the task is free again. A run that
-// has begun outlives it that its node is cut off or paused for less than a lease.
+// expectedEnd reports whether the first attempt would succeed on a node, and when the task could run again. A started run survives
+// if its node is partitioned or paused for less than a lease.
 func (s *soak) expectedEnd(d *soakTask, node peer.ID, due time.Time) (bool, time.Time) {
 	takes := d.takes(due)
 	over := due.Add(drawn + takes)

@@ -18,19 +18,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// faultKind is what befalls a node.
+// faultKind is a kind of injected fault.
 type faultKind string
 
 const (
-	killed   faultKind = "killed"    // the process is gone, and started again later
-	cutOff   faultKind = "cut off"   // it goes on, and nothing reaches it or leaves it
-	paused   faultKind = "paused"    // it stands still, and goes on with old news
+	killed   faultKind = "killed"    // the process is killed and restarted later
+	cutOff   faultKind = "cut off"   // the node keeps running but is partitioned from the others
+	paused   faultKind = "paused"    // the process is suspended and resumes with stale state
 	clockOff faultKind = "clock off" // its clock shows a wrong time
-	heldUp   faultKind = "held up"   // one command of it to start something arrives late
+	heldUp   faultKind = "held up"   // one of the node's start commands is delayed
 	headless faultKind = "no leader"
 )
 
-// step is where a worker is killed or cut off.
+// step is a point in an attempt at which a worker is killed or partitioned.
 type step string
 
 const (
@@ -44,37 +44,36 @@ const (
 
 func steps() []step { return []step{beforeStart, afterStart, whileWorking, beforeFinish, afterFinish} }
 
-// incident is a trouble with its time. end is zero while it lasts.
+// incident records a fault and its duration. end is zero while the fault lasts.
 type incident struct {
-	host       peer.ID // "" without a leader
+	host       peer.ID // empty for a period without a leader
 	what       faultKind
 	led        bool // the node was the leader
 	begin, end time.Time
 }
 
-// world is a cluster whose nodes are killed, cut off, paused and set wrong. In place of
-// Raft and gossip it has one state, an election when the leader is out, and one opinion
-// of who is well. Times are those of the defaults: a leader that is not heard is replaced
-// within a second, gossip suspects a node after one or two and gives it up after six.
+// world simulates a cluster whose nodes are killed, partitioned, paused and given wrong clocks. Instead of Raft and gossip, it has
+// a single state, an election whenever the leader is down, and one shared view of node health. Timing follows the defaults: a
+// silent leader is replaced within a second, and gossip suspects a node after one or two seconds and declares it failed after six.
 type world struct {
 	c      *cluster
 	duties map[string]*soakTask
 	going  sync.WaitGroup
 
 	mu        sync.Mutex // taken before cluster.mu
-	rng       *rand.Rand // of small delays; what is broken when is drawn elsewhere
+	rng       *rand.Rand // for small delays only; faults use a separate source
 	hosts     []*host
 	leader    *host
 	term      uint64
-	since     time.Time     // there is no leader
-	moved     chan struct{} // closed when somebody can reach more or less than before
+	since     time.Time     // when the cluster lost its leader
+	moved     chan struct{} // closed when connectivity changes
 	incidents []*incident
-	armed     step         // the next worker that comes to this is hit
-	by        faultKind    // with this: killed or cutOff
+	armed     step         // the next worker to reach this step gets a fault
+	by        faultKind    // the fault for that worker: killed or cutOff
 	struck    map[step]int // workers that were killed
 	ids       uint64
-	holds     bool                        // the next start of a run that takes long is held up
-	held      map[fsm.CommandID]time.Time // until when
+	holds     bool                        // delay the next start of a long run
+	held      map[fsm.CommandID]time.Time // when each delayed command arrives
 }
 
 // host is a node: its fields are guarded by world.mu.
@@ -83,11 +82,11 @@ type host struct {
 	id     peer.ID
 	life   *process // nil while it is killed
 	out    *incident
-	status peer.Status // by gossip
+	status peer.Status // as reported by gossip
 	ahead  time.Duration
-	old    *fsm.View // what it knows, while it is cut off or paused
+	old    *fsm.View // the node's frozen view while it is partitioned or paused
 	thaw   chan struct{}
-	late   []fsm.Proposal // sent when it goes on
+	late   []fsm.Proposal // commands to send when the node resumes
 }
 
 func newWorld(t *testing.T, seed uint64, nodes int) *world {
@@ -121,18 +120,18 @@ func (w *world) close() {
 	w.going.Wait()
 }
 
-// move wakes those who wait for others. world.mu is held.
+// move wakes the goroutines that are waiting for connectivity. world.mu is held.
 func (w *world) move() {
 	close(w.moved)
 	w.moved = make(chan struct{})
 }
 
-// between draws a time. world.mu is held.
+// between returns a random duration in [least, most). world.mu is held.
 func (w *world) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(w.rng.Int64N(int64(most-least)))
 }
 
-// elect makes a node the leader that is well, if a majority is. world.mu is held.
+// elect makes a healthy node the leader if a majority is healthy. world.mu is held.
 func (w *world) elect() {
 	var well []*host
 	for _, h := range w.hosts {
@@ -169,8 +168,8 @@ func (w *world) after(d time.Duration, f func()) {
 	})
 }
 
-// stamp takes the leader's clock for the state's, unless it is two seconds off: Raft's
-// leader takes that of the majority then. world.mu is held.
+// stamp sets the state's clock to the leader's, unless that is off by two seconds. A real leader then uses the majority's time.
+// world.mu is held.
 func (w *world) stamp() {
 	w.c.mu.Lock()
 	defer w.c.mu.Unlock()
@@ -179,7 +178,7 @@ func (w *world) stamp() {
 	}
 }
 
-// injectFault has a trouble befall a node for a time. world.mu is held.
+// injectFault applies a fault to a node for the given duration. world.mu is held.
 func (w *world) injectFault(h *host, what faultKind, lasts time.Duration) {
 	in := &incident{host: h.id, what: what, led: w.leader == h, begin: time.Now()}
 	w.incidents = append(w.incidents, in)
@@ -198,7 +197,7 @@ func (w *world) injectFault(h *host, what faultKind, lasts time.Duration) {
 		w.leader, w.since = nil, in.begin
 		w.after(w.between(400*time.Millisecond, 900*time.Millisecond), w.elect)
 		if what == cutOff {
-			time.AfterFunc(400*time.Millisecond, l.resign) // it notices that nobody answers
+			time.AfterFunc(400*time.Millisecond, l.resign) // the leader notices that no follower responds
 		}
 	}
 	w.after(w.between(800*time.Millisecond, 1800*time.Millisecond), func() { h.gossip(in, peer.StatusSuspect) })
@@ -207,7 +206,7 @@ func (w *world) injectFault(h *host, what faultKind, lasts time.Duration) {
 	w.move()
 }
 
-// heal ends a node's trouble. world.mu is held.
+// heal ends a node's fault. world.mu is held.
 func (w *world) heal(h *host) {
 	in := h.out
 	h.out, in.end = nil, time.Now()
@@ -218,7 +217,7 @@ func (w *world) heal(h *host) {
 		close(h.thaw)
 	}
 	if in.what == paused {
-		time.AfterFunc(w.between(50*time.Millisecond, 300*time.Millisecond), h.life.resign) // it hears of the new leader
+		time.AfterFunc(w.between(50*time.Millisecond, 300*time.Millisecond), h.life.resign) // it learns of the new leader
 	}
 	for _, p := range h.late {
 		time.AfterFunc(w.between(time.Millisecond, 200*time.Millisecond), func() { w.arrive(p) })
@@ -228,7 +227,7 @@ func (w *world) heal(h *host) {
 	w.move()
 }
 
-// gossip has everybody think so of the node, if it still has the trouble that was noticed.
+// gossip sets the node's status as seen by all nodes, provided that the given incident is still current.
 func (h *host) gossip(in *incident, s peer.Status) {
 	if h.out != in || h.status == s {
 		return
@@ -256,7 +255,7 @@ func (w *world) peers() []peer.Peer {
 	return out
 }
 
-// jump sets a node's clock wrong for a time.
+// jump offsets a node's clock for the given duration.
 func (w *world) jump(h *host, by, lasts time.Duration) {
 	in := &incident{host: h.id, what: clockOff, begin: time.Now()}
 	w.incidents = append(w.incidents, in)
@@ -272,8 +271,8 @@ func (w *world) jump(h *host, by, lasts time.Duration) {
 	})
 }
 
-// comes hits the process if it has come to the step at which one is to be hit. It reports whether it did: what
-// the process was about to send is lost, or the answer is.
+// comes injects the armed fault if the process has reached the armed step. It reports whether it did, in which case the process's
+// command or its response is lost.
 func (w *world) comes(l *process, to step) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -283,11 +282,11 @@ func (w *world) comes(l *process, to step) bool {
 	w.armed = anywhere
 	by, lasts := w.by, w.between(time.Second, 15*time.Second)
 	if by == cutOff {
-		lasts = w.between(5*time.Second, 90*time.Second) // leases run out
+		lasts = w.between(5*time.Second, 90*time.Second) // long enough for leases to expire
 	}
 	hit := func() {
 		if l.dead || l.out != nil || !w.calm() {
-			w.armed = to // another one
+			w.armed = to // rearm for another worker
 			return
 		}
 		if by == killed {
@@ -303,7 +302,7 @@ func (w *world) comes(l *process, to step) bool {
 	return true
 }
 
-// calm reports whether the cluster can do without one more node. world.mu is held.
+// calm reports whether the cluster can tolerate losing one more node. world.mu is held.
 func (w *world) calm() bool {
 	out := 0
 	for _, h := range w.hosts {
@@ -355,8 +354,8 @@ func (l *process) View() fsm.View {
 	return l.w.c.truth.View()
 }
 
-// Apply implements Store. Like consensus it tries for 10 s under one ID, and what was sent
-// may arrive whatever becomes of its sender.
+// Apply implements Store. Like package consensus, it retries for 10 s with the same ID. A command that was sent may arrive even if
+// its sender has died.
 func (l *process) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	before, after := stepsOf(p.Command)
 	if l.w.comes(l, before) {
@@ -383,7 +382,7 @@ func (l *process) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error)
 	return fsm.Result{}, errUnknown
 }
 
-// stepsOf are those before and after a command is committed.
+// stepsOf returns the steps just before and after a command is committed.
 func stepsOf(c fsm.Command) (before, after step) {
 	switch c.(type) {
 	case *fsm.StartOccurrence:
@@ -394,7 +393,7 @@ func stepsOf(c fsm.Command) (before, after step) {
 	return anywhere, anywhere
 }
 
-// post names the command, and leaves it for later if the process stands still.
+// post assigns the command an ID, and queues it if the process is paused.
 func (l *process) post(p *fsm.Proposal) {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
@@ -407,8 +406,8 @@ func (l *process) post(p *fsm.Proposal) {
 	}
 }
 
-// delay is how long a command is on its way. A start that is held up arrives when the leader has given the work to
-// another node, which is busy with it, and just before its sender gives up.
+// delay returns a command's transit time. A deliberately delayed start arrives just before its sender gives up, when the run is
+// already executing on another node.
 func (l *process) delay(p fsm.Proposal) time.Duration {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
@@ -422,8 +421,8 @@ func (l *process) delay(p fsm.Proposal) time.Duration {
 	return max(time.Millisecond, time.Until(l.w.held[p.ID]))
 }
 
-// arrive has a command reach the leader. Without one it is lost, or was in time to be
-// committed by the next, and nobody answers: nil.
+// arrive delivers a command to the leader. If there is no leader, it returns nil, and the command is either lost or committed by
+// the next leader.
 func (w *world) arrive(p fsm.Proposal) *fsm.Result {
 	w.mu.Lock()
 	leaderless := w.leader == nil
@@ -461,7 +460,7 @@ func (l *process) reaches(ctx context.Context) bool {
 	}
 }
 
-// awake waits until the process does not stand still.
+// awake waits until the process is no longer paused.
 func (l *process) awake() {
 	for {
 		l.w.mu.Lock()
@@ -498,21 +497,20 @@ func (l *process) run(ctx context.Context, j Job) Outcome {
 	return Outcome{Rows: int64(j.Fence)}
 }
 
-// soakTask is a task of the soak, and what only the soak knows of it: when it is due, how
-// long each run takes, and which attempts the engine fails.
+// soakTask is a task together with the test's independent knowledge of it: its due times, the duration of each run, and which
+// attempts fail.
 type soakTask struct {
 	task   fsm.Task
 	period time.Duration                  // between two due times
-	on     func(civil time.Time) bool     // of a cron expression: is it due in this second?
-	zone   *time.Location                 // of a cron expression
-	due    []time.Time                    // from when it was made until the soak's end, worked out without the scheduler
-	length func(*rand.Rand) time.Duration // of a run
+	on     func(civil time.Time) bool     // for cron tasks: whether a local time matches
+	zone   *time.Location                 // for cron tasks
+	due    []time.Time                    // all due times, computed without the scheduler
+	length func(*rand.Rand) time.Duration // generates a run's duration
 	long   bool                           // runs may take longer than the period
 	seed   uint64
 }
 
-// chance is the random source of one question about an occurrence. It does not
-// depend on when it is asked, or how often.
+// chance returns a deterministic random source for one property of an occurrence, independent of when and how often it is called.
 func (d *soakTask) chance(due time.Time, what int) *rand.Rand {
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%s %d %d", d.task.Name, due.UnixNano(), what)
@@ -527,7 +525,7 @@ func (d *soakTask) fails(due time.Time, attempt int) bool {
 	return d.chance(due, attempt).IntN(50) == 0
 }
 
-// randomTasks draws n tasks. Those with an interval begin at different times after now.
+// randomTasks generates n tasks. Those with an interval start at different times after now.
 func randomTasks(seed uint64, n int, now time.Time) []*soakTask {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	all := make([]*soakTask, n)
@@ -553,7 +551,7 @@ func (d *soakTask) drawSchedule(rng *rand.Rand, now time.Time) {
 	case 0:
 		d.task.Cron, d.period = fmt.Sprintf("%d * * * * *", second), time.Minute
 		d.on = func(t time.Time) bool { return t.Second() == second }
-	case 1: // a quarter to, by the clocks there: odd minutes are even ones
+	case 1: // this zone's 45-minute offset swaps odd and even minutes
 		d.task.Cron, d.task.Zone, d.period = fmt.Sprintf("%d */2 * * * *", second), "Asia/Kathmandu", 2*time.Minute
 		d.on = func(t time.Time) bool { return t.Second() == second && t.Minute()%2 == 0 }
 	case 2:
@@ -574,8 +572,7 @@ func (d *soakTask) drawSchedule(rng *rand.Rand, now time.Time) {
 	}
 }
 
-// drawLength: most runs are short, some need their lease renewed, and those of a few tasks
-// are not over when the next one is due.
+// drawLength chooses the task's run durations. Most runs are short, some need a lease renewal, and a few outlast the task's period.
 func (d *soakTask) drawLength(rng *rand.Rand) {
 	least, most := 50*time.Millisecond, 3*time.Second
 	switch rng.IntN(25) {
@@ -587,8 +584,8 @@ func (d *soakTask) drawLength(rng *rand.Rand) {
 	d.length = func(r *rand.Rand) time.Duration { return least + time.Duration(r.Int64N(int64(most-least))) }
 }
 
-// putSoakTasks works out when each task is due, until there are n due times in all. It
-// returns the last of them. It goes through the seconds one by one, and asks nothing of the scheduler.
+// putSoakTasks computes the tasks' due times until there are n in total, and returns the last one. It checks each second itself
+// instead of using the scheduler.
 func putSoakTasks(all []*soakTask, n int, now time.Time) time.Time {
 	var times []time.Time
 	for len(times) < n {
@@ -608,7 +605,7 @@ func putSoakTasks(all []*soakTask, n int, now time.Time) time.Time {
 	return end
 }
 
-// between lists the due times after from, up to and with to.
+// between returns the due times in (from, to].
 func (d *soakTask) between(from, to time.Time) []time.Time {
 	var out []time.Time
 	if d.on == nil {

@@ -81,8 +81,8 @@ func TestRestartedNode(t *testing.T) {
 	})
 }
 
-// A restarted node sees the claim first, because its state lags: its start is
-// refused, nothing is launched, and what the former process left behind is ended.
+// A restarted node with a lagging state sees its old claim again. Its start is rejected, nothing is launched, and the previous
+// process's attempt is ended.
 func TestRestartedNodeThatLags(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -131,7 +131,7 @@ func TestRestartedNodeThatLags(t *testing.T) {
 	})
 }
 
-// slowStore can write, and reads nothing new until its member is reached.
+// slowStore applies commands, but its view is not updated until its member is reconnected.
 type slowStore struct {
 	*member
 	refused atomic.Int64
@@ -175,7 +175,7 @@ func TestStoppedNode(t *testing.T) {
 	})
 }
 
-// A node that stops without a quorum does so in time.
+// A node stops within its timeout even without a quorum.
 func TestStopWithoutQuorum(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -298,7 +298,7 @@ func TestParallel(t *testing.T) {
 	})
 }
 
-// A node keeps to the bound also when leaders, between them, gave it more.
+// A node respects its concurrency limit even if successive leaders have assigned it more runs.
 func TestParallelOfOneNode(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -327,8 +327,7 @@ func TestParallelOfOneNode(t *testing.T) {
 	})
 }
 
-// The node to which a run was given does not start it: the claim is lost after
-// 15 s, at once when gossip says that the node is gone.
+// If the assigned node does not start a run, the claim is lost after 15 s, or immediately if gossip reports the node as down.
 func TestClaimNotStarted(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
@@ -362,8 +361,8 @@ func TestClaimNotStarted(t *testing.T) {
 	}
 }
 
-// TestCancelStopsTheWork: work that is cancelled ends within a second, on its node, and is not tried again.
-// With OverlapCancel the next due time does that by itself.
+// A canceled run stops on its node within a second and is not retried. With OverlapCancel, the next due time cancels it
+// automatically.
 func TestCancelStopsTheWork(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -487,8 +486,8 @@ func TestCutOffWorkerAborts(t *testing.T) {
 	})
 }
 
-// Renewals take their time until they are stamped. The lease counts from when they
-// were sent, so a node that is cut off aborts that much earlier.
+// Renewals are delayed before they are timestamped. The worker measures the lease from when it sent them, so a partitioned node
+// aborts correspondingly earlier.
 func TestLeaseCountsFromSending(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const delay = 5 * time.Second
@@ -545,8 +544,7 @@ func TestLostLease(t *testing.T) {
 	})
 }
 
-// Renewals are applied but their answers are lost: the node must still abort, because it cannot
-// know.
+// Renewals are applied, but their responses are lost. The node must still abort, because it cannot know that they succeeded.
 func TestUnacknowledgedRenewals(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -572,8 +570,7 @@ func TestUnacknowledgedRenewals(t *testing.T) {
 	})
 }
 
-// A start is committed and its answer is lost: the same command finds out that it
-// was, and the work is launched once.
+// A start is committed, but its response is lost. The retry discovers the commit, and the job is launched once.
 func TestLostAnswerToStart(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -595,8 +592,7 @@ func TestLostAnswerToStart(t *testing.T) {
 	})
 }
 
-// The answer to a start arrives when the lease has almost expired: nothing is launched, and the
-// attempt fails with that reason.
+// The response to a start arrives when the lease has almost expired. Nothing is launched, and the attempt fails with that reason.
 func TestLateAnswerToStart(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// TestCallsAreTheBrowsers: the API sees who asks as if the browser had asked it.
+// The API must see the same credentials as if the browser had called it directly.
 func TestCallsAreTheBrowsers(t *testing.T) {
 	site := func(site, mode, dest string) http.Header {
 		return http.Header{"Sec-Fetch-Site": {site}, "Sec-Fetch-Mode": {mode}, "Sec-Fetch-Dest": {dest}}
@@ -63,7 +63,7 @@ func TestCallsAreTheBrowsers(t *testing.T) {
 	}
 }
 
-// TestChangedSettingIsInSight: the list has pages, and the way back to the old value is where the setting is.
+// After a change, the redirect must show the setting and its undo button, even though the list is paginated.
 func TestChangedSettingIsInSight(t *testing.T) {
 	f := testCluster().with(fakeAPI{"PUT /v1/settings/session.idle_timeout": api.Setting{}, "DELETE /v1/settings/session.idle_timeout": api.Setting{}})
 	for _, do := range []string{"set", "unset"} {
@@ -75,7 +75,7 @@ func TestChangedSettingIsInSight(t *testing.T) {
 	}
 }
 
-// TestChangesAreDoneOnce: the key of a form names the change, also when it is sent again.
+// A form's key is passed to the API as the idempotency key, including when the form is resubmitted.
 func TestChangesAreDoneOnce(t *testing.T) {
 	var keys []string
 	f := testCluster().with(fakeAPI{"POST /v1/tasks/stock/run": func(r *http.Request) any {
@@ -98,7 +98,7 @@ func TestChangesAreDoneOnce(t *testing.T) {
 	}
 }
 
-// TestWhoIsNotSignedIn is led to where that is done, and back.
+// An unauthenticated user is redirected to the sign-in page, and back to the original page afterward.
 func TestWhoIsNotSignedIn(t *testing.T) {
 	f := fakeAPI{"GET /v1/whoami": &api.Problem{Status: http.StatusUnauthorized, Code: api.CodeUnauthenticated}, "POST /v1/sign-in": api.Whoami{}}
 	for address, want := range map[string]string{"/console/": "/console/enter", "/console/nodes?sort=name": "/console/enter?to=%2Fconsole%2Fnodes%3Fsort%3Dname"} {
@@ -113,7 +113,7 @@ func TestWhoIsNotSignedIn(t *testing.T) {
 	}
 }
 
-// FuzzTextsStayTexts: whatever stands in the API's answers, pages have the same elements.
+// No string in an API response may add elements or attributes to a page.
 func FuzzTextsStayTexts(f *testing.F) {
 	for _, text := range []string{`<img src=x onerror=alert(1)>`, `"><script>alert(1)</script>`, `' onmouseover='alert(1)`, `</svg></title></style>`, `javascript:alert(1)`, `{{.}}`, "\x00<b>", `&lt;b&gt;`, `-->`, `../..`} {
 		f.Add(text)
@@ -138,10 +138,10 @@ func FuzzTextsStayTexts(f *testing.F) {
 	})
 }
 
-// elements are the elements of a page with their attributes' names, when all texts in the API's answers are that one.
+// elements replaces every string in the API's responses with text, renders a page, and returns its element and attribute names.
 func (b *visitor) elements(t *testing.T, f fakeAPI, address, text string) string {
 	for key, answer := range f {
-		if key != "GET /v1/whoami" { // by which the page is another one
+		if key != "GET /v1/whoami" { // changing the caller would change the page's structure
 			v := reflect.New(reflect.TypeOf(answer)).Elem()
 			v.Set(reflect.ValueOf(answer))
 			fill(v, text)
@@ -164,7 +164,7 @@ func (b *visitor) elements(t *testing.T, f fakeAPI, address, text string) string
 	return out.String()
 }
 
-// fill sets all texts in a value, which it copies where it is shared.
+// fill sets every string in v to text. It copies shared data before modifying it.
 func fill(v reflect.Value, text string) {
 	switch v.Kind() {
 	case reflect.String:
@@ -192,7 +192,7 @@ func fill(v reflect.Value, text string) {
 	}
 }
 
-// TestDirectoryKeepsItsKind: a form without its kind and certificates leaves them.
+// Saving an LDAP provider preserves its kind and certificates, which the form does not show.
 func TestDirectoryKeepsItsKind(t *testing.T) {
 	var got api.ProviderChange
 	f := testCluster().with(fakeAPI{"PUT /v1/providers/staff": func(r *http.Request) any {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestBlankField: spaces, which browsers take for an answer, bring the form back with that field marked.
+// Browsers accept spaces in a required field. The console must show the form again with an error on that field.
 func TestBlankField(t *testing.T) {
 	for address, form := range map[string]string{"sign-user-out": "user=+", "set-secret": "name=+&value=x", "describe-document": "document=&title=x", "pause-tasks": "reason=+"} {
 		w := visitPage(t, testCluster(), http.MethodPost, "/console/"+address, form)
@@ -16,7 +16,7 @@ func TestBlankField(t *testing.T) {
 	}
 }
 
-// TestFormTooLong: the page says how much is too much.
+// The error page for an oversized form states the size limit.
 func TestFormTooLong(t *testing.T) {
 	w := visitPage(t, testCluster(), http.MethodPost, "/console/set-secret", "name=a&value="+strings.Repeat("x", maxForm))
 	if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), "MiB") {
@@ -24,7 +24,7 @@ func TestFormTooLong(t *testing.T) {
 	}
 }
 
-// TestCommandNamesWhatItChanges: without these words it would change something else.
+// The command shown in a form must include the arguments without which it would change a different object.
 func TestCommandNamesWhatItChanges(t *testing.T) {
 	for address, words := range map[string]string{
 		"seats/ada/release?document=sales": "release ada --document sales",

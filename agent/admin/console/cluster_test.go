@@ -13,15 +13,15 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// hostile is a name that somebody gave, which must stay text.
+// hostile is a user-supplied name that must never be interpreted as markup.
 const hostile = `<script>alert("x")</script>`
 
-// now is when all tests look at their cluster.
+// now is the fixed current time of all tests.
 var now = time.Date(2027, 3, 16, 8, 42, 0, 0, time.UTC)
 
 func ago(d time.Duration) time.Time { return now.Add(-d) }
 
-// fakeAPI answers with what a test wants, by method and path. Anything else is not there. A *api.Problem is a refusal.
+// fakeAPI maps "METHOD PATH" to a canned response. Other requests get a 404. An *api.Problem is sent as an error.
 type fakeAPI map[string]any
 
 // ServeHTTP implements http.Handler.
@@ -43,7 +43,7 @@ func (f fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(out)
 }
 
-// with is the API with other answers.
+// with returns a copy of f with the responses in other added or replaced.
 func (f fakeAPI) with(other fakeAPI) fakeAPI {
 	out := fakeAPI{}
 	for _, part := range []fakeAPI{f, other} {
@@ -59,13 +59,13 @@ type zeros struct{}
 // Read implements io.Reader.
 func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
-// visitPage is what a browser in Berlin gets.
+// visitPage requests a page as a browser in the Berlin time zone.
 func visitPage(t testing.TB, f http.Handler, method, address, form string) *httptest.ResponseRecorder {
 	t.Helper()
 	return newVisitor().visit(t, f, method, address, form)
 }
 
-// visitor is one console for many visits, one at a time. It parses the templates once, which takes far longer than a visit.
+// visitor reuses one console for sequential requests, because parsing the templates takes far longer than a request.
 type visitor struct {
 	api   http.Handler
 	pages http.Handler
@@ -137,7 +137,7 @@ func testRun(task, state string, began, took time.Duration) api.Occurrence {
 	return o
 }
 
-// testCluster is a day in the life of five nodes.
+// testCluster returns the API of a five-node cluster with a day of typical activity.
 func testCluster() fakeAPI {
 	bi1, bi2, bi4, w1 := testNode("bi1", 148, 380, 610), testNode("bi2", 131, 340, 580), testNode("bi4", 1, 20, 90), testNode("w1", 0, 10, 120)
 	bi1.Central, bi1.Self = true, true
@@ -234,7 +234,7 @@ func testCluster() fakeAPI {
 	return f
 }
 
-// testRest is what the less busy pages ask for.
+// testRest returns the API responses for the less frequently used pages.
 func testRest() fakeAPI {
 	bi1, bi2 := ref("bi1"), ref("bi2")
 	figures := api.Figures{From: ago(24 * time.Hour), Step: api.Duration(10 * time.Minute)}

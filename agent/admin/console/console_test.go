@@ -20,7 +20,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// noQuorum is the cluster when two of its servers are away from the others.
+// noQuorum returns a cluster in which two voters are unreachable.
 func noQuorum() fakeAPI {
 	f := testCluster()
 	s := f["GET /v1/status"].(api.Status)
@@ -35,7 +35,7 @@ func noQuorum() fakeAPI {
 	return f
 }
 
-// partOnly is who may see the documents sales alone.
+// partOnly returns the API as seen with a token scoped to the document "sales".
 func partOnly() fakeAPI {
 	f := testCluster()
 	f["GET /v1/whoami"] = api.Whoami{Kind: "token", ID: "abcdefgh", Name: "sales-only", Role: "runner", Documents: []string{"sales"}}
@@ -45,7 +45,7 @@ func partOnly() fakeAPI {
 	return f
 }
 
-// viewer may change nothing.
+// viewer returns the API as seen with a read-only token.
 func viewer() fakeAPI {
 	f := testCluster()
 	f["GET /v1/whoami"] = api.Whoami{Kind: "token", ID: "abcdefgh", Role: "viewer"}
@@ -63,7 +63,7 @@ func mayNotOpen() fakeAPI {
 	return testCluster().with(fakeAPI{"GET /v1/route": api.Route{Application: "grafana", Refused: "this needs a grant of the document Finance1, to user:ben, to a group of theirs, or to signed-in"}})
 }
 
-// manyNodes has too many for a row each.
+// manyNodes returns a cluster with too many nodes to list on the home page.
 func manyNodes() fakeAPI {
 	f := testCluster()
 	s := f["GET /v1/status"].(api.Status)
@@ -71,14 +71,14 @@ func manyNodes() fakeAPI {
 	return f.with(fakeAPI{"GET /v1/status": s})
 }
 
-// changedTwice has a setting whose value before was not its default.
+// changedTwice returns a cluster with a setting whose previous value was not its default.
 func changedTwice() fakeAPI {
 	return testCluster().with(fakeAPI{"GET /v1/settings/session.idle_timeout/history": api.List[api.Audit]{Items: []api.Audit{
 		{At: ago(time.Hour), Actor: "none", Action: "setting.set", Target: "session.idle_timeout", Changes: []api.AuditChange{{Before: "20m", After: "45m"}}},
 	}}})
 }
 
-// asking is a cluster whose second node takes its time.
+// asking returns a cluster that is still waiting for its second node's part of each list.
 func asking() fakeAPI {
 	late := []api.Ref{ref("bi2")}
 	return testCluster().with(fakeAPI{
@@ -90,7 +90,7 @@ func asking() fakeAPI {
 
 var refused = &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "it drains already", Next: "wait until it has no session"}
 
-// views are pages in their states.
+// views lists the pages, in various states, that have golden files.
 var views = []struct {
 	name, method, address, form string
 	api                         func() fakeAPI
@@ -188,7 +188,7 @@ var views = []struct {
 	{"no-page", "GET", "/console/nope", "", testCluster, 404},
 }
 
-// version is that of the style sheet and the script, which change without the pages.
+// version matches the content hash in the URLs of the style sheet and the script, which must not affect golden files.
 var version = regexp.MustCompile(`(console\.(?:css|js))\?[0-9a-f]{8}`)
 
 func TestPages(t *testing.T) {
@@ -204,7 +204,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestGerman: a browser that prefers German gets it. What the API says stays English.
+// A browser that prefers German gets German pages. Messages from the API stay in English.
 func TestGerman(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/", nil)
 	r.Header.Set("Accept-Language", "de-AT,de;q=0.9,en;q=0.5")
@@ -234,7 +234,7 @@ func checkPage(t *testing.T, name, page string) {
 	}
 }
 
-// checkMarkup finds what is wrong with any page: what the policy forbids, and what those who do not see it miss.
+// checkMarkup checks a page for markup that the Content-Security-Policy forbids and for accessibility problems.
 func checkMarkup(t *testing.T, page string) {
 	t.Helper()
 	doc, err := html.Parse(strings.NewReader(page))

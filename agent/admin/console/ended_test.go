@@ -44,7 +44,8 @@ func TestScheduleNamesAnotherZone(t *testing.T) {
 		f := testCluster()
 		l := f["GET /v1/tasks"].(api.List[api.Task])
 		l.Items[0].TaskSpec = api.TaskSpec{Document: "sales", Cron: "30 2 * * *", Zone: zone}
-		if page := newVisitor().visit(t, f, http.MethodGet, "/console/tasks", "").Body.String(); !strings.Contains(page, want) { // seen from Berlin
+		// the browser's zone is Berlin
+		if page := newVisitor().visit(t, f, http.MethodGet, "/console/tasks", "").Body.String(); !strings.Contains(page, want) {
 			t.Errorf("zone %q: the page lacks %q", zone, want)
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// TestEveryPageIsAccessible has Chromium look at all that TestPages compares, wide and narrow, light and dark, and at a dialog.
+// TestEveryPageIsAccessible checks every page of TestPages, and one dialog, in Chromium at wide and narrow sizes and in both
+// themes.
 func TestEveryPageIsAccessible(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c := &changing{api: testCluster()}
@@ -26,11 +27,11 @@ func TestEveryPageIsAccessible(t *testing.T) {
 	for i, v := range views {
 		page := visitPage(t, v.api(), v.method, v.address, v.form).Body.String()
 		if !strings.Contains(page, "console.css") {
-			continue // it leads elsewhere, or is a file
+			continue // a redirect or a download
 		}
 		c.answer(nil, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Query().Has("view") {
-				_, _ = w.Write([]byte(strings.Replace(page, " data-live>", ">", 1))) // it stays as it is
+				_, _ = w.Write([]byte(strings.Replace(page, " data-live>", ">", 1))) // disable live updates
 				return
 			}
 			files.ServeHTTP(w, r)

@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-// operation is what the API's description says of a method at a path.
+// operation is the OpenAPI description of one method and path.
 type operation struct {
 	Parameters []struct {
 		Name string
-		Ref  string `json:"$ref"` // in its place, of one that many have
+		Ref  string `json:"$ref"` // set instead of Name for a shared parameter
 	}
 }
 
@@ -26,7 +26,7 @@ func (o *operation) takes(name string) bool {
 	return false
 }
 
-// operations finds those of the real API; nil for a request that it has none for.
+// operations returns a function that finds a request's operation in the real API's description, or nil if there is none.
 var operations = sync.OnceValues(func() (func(*http.Request) *operation, error) {
 	text, err := os.ReadFile("../testdata/openapi.json")
 	if err != nil {
@@ -52,7 +52,7 @@ var operations = sync.OnceValues(func() (func(*http.Request) *operation, error) 
 	}, nil
 })
 
-// asDescribed fails the test for a request that the real API would not understand, and that a fake would answer all the same.
+// asDescribed wraps a fake API and fails the test for any request that the real API does not support.
 func asDescribed(t testing.TB, fake http.Handler) http.Handler {
 	t.Helper()
 	find, err := operations()

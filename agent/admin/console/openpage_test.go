@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// patient is an API that waits for changes, which never come, and counts how often it was asked for the cluster's status.
+// patient returns an API whose long polls block because the state never changes. It counts the requests for the cluster's status.
 func patient(who api.Whoami, looks *atomic.Int64) fakeAPI {
 	f := testCluster()
 	status := f["GET /v1/status"]
@@ -38,7 +38,7 @@ func patient(who api.Whoami, looks *atomic.Int64) fakeAPI {
 
 var partOf = regexp.MustCompile(`data-part="([^"]*)" data-version="([^"]*)"`)
 
-// followFor is a browser that follows a page for a while.
+// followFor polls a page for the duration d, as a browser does.
 func followFor(t *testing.T, h http.Handler, address string, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
@@ -62,7 +62,7 @@ func followFor(t *testing.T, h http.Handler, address string, d time.Duration) {
 	}
 }
 
-// TestOpenPagesShare: who may see the same has the node look once for all, also when the one whose request did it has left.
+// Browsers that see the same content share one rendering, even after the browser whose request rendered it disconnects.
 func TestOpenPagesShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var looks atomic.Int64
@@ -78,7 +78,7 @@ func TestOpenPagesShare(t *testing.T) {
 	})
 }
 
-// TestNoOlderPage: a browser that has seen a change does not get what others were shown before it.
+// A browser that has seen a change never receives a shared snapshot from before that change.
 func TestNoOlderPage(t *testing.T) {
 	t.Run("a change of the state", func(t *testing.T) { noOlderPage(t, "8") })
 	t.Run("another change", func(t *testing.T) { noOlderPage(t, "7") })
@@ -102,7 +102,7 @@ func noOlderPage(t *testing.T, after string) {
 	})
 }
 
-// TestNoLookFromBefore: nor one that was under way when it got its page.
+// A browser never receives a snapshot whose rendering was already in progress when it loaded the page.
 func TestNoLookFromBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := patient(api.Whoami{Role: "admin"}, new(atomic.Int64))
@@ -127,7 +127,7 @@ func TestNoLookFromBefore(t *testing.T) {
 	})
 }
 
-// getsNothingOlder loads a page as after a change, and follows it while nothing changes any more.
+// getsNothingOlder loads a page as a browser does after a change, and checks that polling returns no older content.
 func getsNothingOlder(t *testing.T, h http.Handler) {
 	t.Helper()
 	seen := partOf.FindAllStringSubmatch(getPage(t, h, "/console/nodes?done=1", nil).Body.String(), -1)
@@ -141,7 +141,7 @@ func getsNothingOlder(t *testing.T, h http.Handler) {
 	}
 }
 
-// atRevision answers with another revision of the state.
+// atRevision overrides the state revision in a response's header.
 type atRevision struct {
 	http.ResponseWriter
 	revision string
@@ -159,7 +159,7 @@ func (a atRevision) Write(b []byte) (int, error) {
 	return a.ResponseWriter.Write(b)
 }
 
-// TestWhatIsNotShared: the API warns whose token ends soon, and nobody else.
+// A caller whose token expires soon does not share pages, because the API warns only that caller.
 func TestWhatIsNotShared(t *testing.T) {
 	c := &console{cfg: Config{Now: func() time.Time { return now }}}
 	audience := func(me api.Whoami) string {
@@ -186,7 +186,7 @@ func TestWhatIsNotShared(t *testing.T) {
 	}
 }
 
-// TestSignedOutWhileFollowing: a browser whose pass ends gets nothing more, also when another one's request looks.
+// A browser whose sign-in expires gets no more updates, even if another browser's request renders the page.
 func TestSignedOutWhileFollowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var looks atomic.Int64
@@ -226,8 +226,8 @@ func getPage(t *testing.T, h http.Handler, address string, header http.Header) *
 	return w
 }
 
-// TestKeptListIsRenewed: a gathered list is renewed in time and shown a second later, and the page is not made while it is renewed.
-// In between it is made the less often, the more nodes there are to ask.
+// A cached list is refreshed on time and displayed a second later, and the page is not rendered during the refresh. Between
+// refreshes, larger clusters render the page less often.
 func TestKeptListIsRenewed(t *testing.T) {
 	for _, c := range []struct {
 		page           string
@@ -244,7 +244,7 @@ func TestKeptListIsRenewed(t *testing.T) {
 	}
 }
 
-// TestChangeBesideAKeptList: a change of the state does not wait for the list's renewal.
+// A state change is displayed without waiting for a cached list's refresh.
 func TestChangeBesideAKeptList(t *testing.T) {
 	for _, after := range []time.Duration{100 * time.Millisecond, 5 * time.Second, gatherLook + 100*time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
@@ -269,17 +269,17 @@ func TestChangeBesideAKeptList(t *testing.T) {
 
 const gatheringTakes = 600 * time.Millisecond
 
-// keptFake is the API of a cluster whose sessions take their time to gather. It is for one browser.
+// keptFake is the API of a cluster in which collecting the sessions is slow. It supports one browser.
 type keptFake struct {
 	fakeAPI
 	nodes   int
-	changes time.Time // when the state does; zero: never
+	changes time.Time // when the state changes; zero means never
 
-	done     time.Time // when the list was, or will be
+	done     time.Time // when the list's refresh finished or will finish
 	renewals int
-	looked   time.Time       // when the page was last made
-	looking  bool            // it is being made
-	shown    []time.Duration // the age of the list at each look
+	looked   time.Time       // when the page was last rendered
+	looking  bool            // whether the page is being rendered
+	shown    []time.Duration // the age of the list at each rendering
 }
 
 // ServeHTTP implements http.Handler.

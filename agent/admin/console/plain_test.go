@@ -16,11 +16,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// plainBrowser has no script. It knows each address once, whatever is searched or sorted there.
+// plainBrowser crawls the console without JavaScript. It visits each URL once, ignoring search and sort parameters.
 type plainBrowser struct {
 	t     *testing.T
 	pages http.Handler
-	all   *http.ServeMux // tells which page or change has an address
+	all   *http.ServeMux // maps a URL to its page or change
 	been  map[string]bool
 	found map[string]bool // pages and changes
 	next  []visitOf
@@ -28,8 +28,8 @@ type plainBrowser struct {
 
 type visitOf struct{ method, address, form, from string }
 
-// TestWithoutScript follows every link from home, opens every form, and sends it as it comes. Every page and every change has to
-// be found that way.
+// TestWithoutScript follows every link from the home page and submits every form with its default values. That must reach every
+// page and every change.
 func TestWithoutScript(t *testing.T) {
 	found, want := map[string]bool{}, slices.Concat(slices.Collect(maps.Keys(pages())), slices.Collect(maps.Keys(changes())))
 	for _, cluster := range []fakeAPI{testCluster(), otherDay()} {
@@ -59,7 +59,7 @@ func TestWithoutScript(t *testing.T) {
 	}
 }
 
-// otherDay is a cluster in which what can be paused is, what can be drained is, and alarms are being tested.
+// otherDay returns a cluster with paused tasks, drained nodes and engines, and an active test alarm.
 func otherDay() fakeAPI {
 	f := testCluster()
 	s := f["GET /v1/status"].(api.Status)
@@ -79,7 +79,8 @@ func (b *plainBrowser) visit(v visitOf) {
 		return
 	}
 	key := v.method + " " + at.EscapedPath() + " " + strings.Join(slices.Sorted(maps.Keys(at.Query())), " ")
-	if b.been[key] || !strings.HasPrefix(at.Path, root) || at.Path == root+"sign-in" || at.Path == root+"tasks/" { // package admin serves that; a run of the answer {} has no task
+	// Package admin serves sign-in. "tasks/" results from the fake's empty response for a run, which names no task.
+	if b.been[key] || !strings.HasPrefix(at.Path, root) || at.Path == root+"sign-in" || at.Path == root+"tasks/" {
 		return
 	}
 	b.been[key] = true
@@ -106,7 +107,7 @@ func (b *plainBrowser) visit(v visitOf) {
 	b.read(page, v.address, at, nil)
 }
 
-// read collects where a page leads. form is the one around n.
+// read collects the links and forms under n. form is the form that encloses n, if any.
 func (b *plainBrowser) read(n *html.Node, page string, at *url.URL, form *html.Node) {
 	switch n.Data {
 	case "a":
@@ -117,7 +118,8 @@ func (b *plainBrowser) read(n *html.Node, page string, at *url.URL, form *html.N
 		form = n
 		b.send(n, page, at)
 	case "button":
-		if form == nil && !has(n, "hidden") && !has(n, "disabled") && !has(n, "popovertarget") && attribute(n, "data-do") != "copy" { // style hides that
+		// The style sheet hides Copy buttons if scripts are disabled.
+		if form == nil && !has(n, "hidden") && !has(n, "disabled") && !has(n, "popovertarget") && attribute(n, "data-do") != "copy" {
 			b.t.Errorf("%s: a button does nothing without script: %v", page, n.Attr)
 		}
 	}
@@ -126,7 +128,7 @@ func (b *plainBrowser) read(n *html.Node, page string, at *url.URL, form *html.N
 	}
 }
 
-// untouched is what a browser sends of a form as it comes.
+// untouched returns the values that a browser submits for an unedited form, and the number of buttons.
 func untouched(form *html.Node) (values url.Values, buttons int) {
 	values = url.Values{}
 	for n := range form.Descendants() {
@@ -153,7 +155,7 @@ func untouched(form *html.Node) (values url.Values, buttons int) {
 	return values, buttons
 }
 
-// send sends a form as it comes.
+// send submits a form without editing it.
 func (b *plainBrowser) send(form *html.Node, page string, at *url.URL) {
 	values, buttons := untouched(form)
 	to := resolve(at, attribute(form, "action"))

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// formOf is what a browser would send of the question on a page.
+// formOf returns the values that a browser would submit for the form on a page.
 func formOf(t *testing.T, page *httptest.ResponseRecorder) url.Values {
 	t.Helper()
 	all, err := html.Parse(strings.NewReader(page.Body.String()))
@@ -32,7 +32,7 @@ func formOf(t *testing.T, page *httptest.ResponseRecorder) url.Values {
 	return nil
 }
 
-// sentTo has the API take what is sent to a route.
+// sentTo makes the fake API accept requests to route, and returns a pointer to the decoded request body.
 func sentTo[T any](t *testing.T, f fakeAPI, route string) *T {
 	var sent T
 	f[route] = func(r *http.Request) any {
@@ -44,7 +44,7 @@ func sentTo[T any](t *testing.T, f fakeAPI, route string) *T {
 	return &sent
 }
 
-// After a conflict a form keeps what was typed, has the other one's changes, and says where both have changed the same.
+// After a conflict, a form keeps the user's input, includes the other user's changes, and flags the fields that both changed.
 func TestConflictIsMerged(t *testing.T) {
 	const address, resource = "/console/applications/grafana/edit", "/v1/applications/grafana"
 	f := testCluster()
@@ -67,7 +67,7 @@ func TestConflictIsMerged(t *testing.T) {
 	}
 }
 
-// Times that somebody else has given a task are not mistaken for a change of mine.
+// A schedule change by another user is not mistaken for a change by this user.
 func TestConflictOverATask(t *testing.T) {
 	const address, resource = "/console/tasks/orders-daily/edit", "/v1/tasks/orders-daily"
 	f := testCluster()
@@ -86,7 +86,7 @@ func TestConflictOverATask(t *testing.T) {
 	}
 }
 
-// What a form cannot show exactly, or a browser sends otherwise, stays as it is.
+// Saving an unedited form preserves values that the form rounds or that the browser normalizes.
 func TestUntouchedFormChangesNothing(t *testing.T) {
 	f := testCluster()
 	save := func(address string) {
@@ -116,7 +116,7 @@ func TestUntouchedFormChangesNothing(t *testing.T) {
 	}
 }
 
-// A setting is changed only if it is as it was shown, also where that was its default. What the API warns of is said.
+// A setting is changed only if it still has the displayed value, even if that was its default. Warnings from the API are shown.
 func TestChangeOfASetting(t *testing.T) {
 	for _, tt := range []struct{ change, method, etag, want string }{
 		{"set", http.MethodPut, "", "*"},

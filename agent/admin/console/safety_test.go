@@ -40,7 +40,7 @@ func TestSurvives(t *testing.T) {
 	}
 }
 
-// TestServersThatAreAway: who is told to bring them back sees which they are.
+// The page that says to bring voters back online also shows which voters are unreachable.
 func TestServersThatAreAway(t *testing.T) {
 	f := testCluster()
 	status := f["GET /v1/status"].(api.Status)

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// A cluster that is minutes old shows its hour: its day would be empty.
+// A cluster that is only minutes old charts the last hour, because a 24-hour chart would be empty.
 func TestYoungCluster(t *testing.T) {
 	f := testCluster().with(fakeAPI{"GET /v1/figures": func(r *http.Request) any {
 		steps, step := 144, dayStep
@@ -33,7 +33,7 @@ func TestYoungCluster(t *testing.T) {
 	}
 }
 
-// Lists that the API gives whole are shown in parts, too.
+// Lists that the API returns all at once are paginated too.
 func TestLongListsAreCut(t *testing.T) {
 	f := testCluster()
 	status, tokens := f["GET /v1/status"].(api.Status), api.List[api.UserToken]{}

@@ -14,12 +14,12 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// changing is a console whose cluster changes while browsers look at it.
+// changing is a console whose cluster changes while browsers have it open.
 type changing struct {
 	mu      sync.Mutex
 	api     fakeAPI
-	instead http.HandlerFunc // answers in place of the console; nil: it answers itself
-	news    int              // how often pages have asked for news
+	instead http.HandlerFunc // if set, handles requests instead of the console
+	news    int              // number of polls received
 	posts   []string
 }
 
@@ -68,7 +68,7 @@ func (c *changing) start(t *testing.T) string {
 	return s.URL + "/console/"
 }
 
-// TestScript drives a real browser: what its script does with pages that change, and with people.
+// TestScript uses a real browser to check how the script handles live updates and user input.
 func TestScript(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c := &changing{api: testCluster()}
@@ -112,7 +112,7 @@ func TestScript(t *testing.T) {
 				p.Until("document.documentElement?.dataset.zone === '" + zone + "'")
 			}
 		}},
-		{"two rows with one name", func(t *testing.T) { // a session that moves is at both engines for a moment
+		{"two rows with one name", func(t *testing.T) { // a moving session is briefly on both engines
 			twice := func(requests uint64) fakeAPI {
 				f := testCluster()
 				l := f["GET /v1/sessions"].(api.List[api.Session])

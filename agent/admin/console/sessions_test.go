@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// TestNodesToChoose are few, however many there are: the fullest, and the one that is chosen.
+// However large the cluster is, the node filter offers only the busiest nodes and the selected one.
 func TestNodesToChoose(t *testing.T) {
 	f := testCluster()
 	l := f["GET /v1/sessions"].(api.List[api.Session])
@@ -24,7 +24,7 @@ func TestNodesToChoose(t *testing.T) {
 	}
 }
 
-// TestSessionsAreCountedOnce: the first line has the number of the list, unless a node is missing from it.
+// The summary uses the list's own total, unless a node is missing from the list.
 func TestSessionsAreCountedOnce(t *testing.T) {
 	for _, missing := range [][]api.Ref{nil, {ref("bi3")}} {
 		f := testCluster()

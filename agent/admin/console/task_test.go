@@ -16,7 +16,8 @@ import (
 
 var seenField = regexp.MustCompile(`name="seen" value="([0-9a-f]+)"`)
 
-// savedTasks has the API note what is saved: method, path, condition and key, and what was sent last.
+// savedTasks makes the fake API record each save: its method, path, precondition and idempotency key. It also keeps the last task
+// sent.
 func savedTasks(t *testing.T, f fakeAPI, names ...string) (fakeAPI, *[]string, *api.TaskSpec) {
 	t.Helper()
 	var calls []string
@@ -37,7 +38,8 @@ func savedTasks(t *testing.T, f fakeAPI, names ...string) (fakeAPI, *[]string, *
 	return f.with(more), &calls, &spec
 }
 
-// Other times are saved after somebody has seen them; all else is saved at once. What a form lacks stays as it is.
+// A schedule change is saved only after a preview, and other changes are saved immediately. Fields missing from the form are
+// preserved.
 func TestTaskIsSaved(t *testing.T) {
 	f, calls, saved := savedTasks(t, testCluster(), "report-orders", "orders-daily")
 	const address = "/console/tasks/report-orders/edit"
@@ -67,7 +69,8 @@ func TestTaskIsSaved(t *testing.T) {
 	}
 }
 
-// A task without triggers and quiet times keeps its times when only its document changes: the form says both as empty texts.
+// Changing only a task's document needs no preview, even though the form submits its absent triggers and blackout windows as empty
+// strings.
 func TestSameTimesAreNotAsked(t *testing.T) {
 	f, calls, saved := savedTasks(t, testCluster(), "daily")
 	f["GET /v1/tasks/daily"] = api.Task{Name: "daily", TaskSpec: api.TaskSpec{Document: "salse", Every: api.Duration(24 * time.Hour)}}
@@ -78,7 +81,7 @@ func TestSameTimesAreNotAsked(t *testing.T) {
 	}
 }
 
-// A file of tasks is taken over after somebody has seen what it changes, and nothing else than that.
+// A task file is imported only after a preview, and only the previewed changes are applied.
 func TestFileOfTasksIsTakenOver(t *testing.T) {
 	f, calls, _ := savedTasks(t, testCluster(), "load", "orders-daily")
 	form := url.Values{"key": {"k"}, "file": {"tasks:\n  orders-daily: {document: orders, triggers: [after load]}\n  load: {document: raw, every: 1h}\n"}}
@@ -120,7 +123,7 @@ func TestTaskCommand(t *testing.T) {
 	}
 }
 
-// Values beside unknown ones are drawn, also one alone.
+// Values next to unknown ones are drawn, including a single isolated value.
 func TestArea(t *testing.T) {
 	for want, values := range map[string][]int{
 		`M0 8.5L500 18.5L1000 8.5V20H0Z`: {2, 0, 2},

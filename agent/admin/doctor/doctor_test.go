@@ -21,7 +21,7 @@ var update = flag.Bool("update", false, "rewrite golden files")
 
 func now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 
-// well is a node on which nothing is wrong.
+// well returns the facts of a healthy node.
 func well() Facts {
 	return Facts{
 		Now:      now(),
@@ -48,7 +48,7 @@ func library() Library {
 	return Library{Name: "documents", Folder: "/srv/usher/documents", Free: 40 << 30, Total: 100 << 30, Bytes: 3 << 30}
 }
 
-// outside is what can be found out without an agent.
+// outside returns the facts that can be collected without a running agent.
 func outside() Facts {
 	f := well()
 	f.Offline = "the agent is not responding"
@@ -62,7 +62,7 @@ func outside() Facts {
 	return f
 }
 
-// cases change one thing each of a node on which nothing is wrong.
+// cases returns test cases that each change one aspect of a healthy node.
 func cases() []struct {
 	name   string
 	change func(*Facts)
@@ -181,7 +181,7 @@ func cases() []struct {
 			all[4].Free, all[4].Past = 200<<20, 7<<30
 			all[5].BesideLog = true
 			all[6].BesideLog, all[6].Bytes, all[6].Quota = true, 10<<30, 60<<30
-			all[7].BesideLog, all[7].Bytes, all[7].Quota = true, 10<<30, 40<<30 // fits
+			all[7].BesideLog, all[7].Bytes, all[7].Quota = true, 10<<30, 40<<30 // the remaining quota fits on the disk
 			for i, bytes := range []int64{79, 80, 95} {
 				all[8+i].Bytes, all[8+i].Quota = bytes<<30, 100<<30
 			}
@@ -190,7 +190,7 @@ func cases() []struct {
 	}
 }
 
-// TestJudgeGolden shows every case by the lines that differ from a node that is well.
+// TestJudgeGolden records, for each case, the report lines that differ from those of a healthy node.
 func TestJudgeGolden(t *testing.T) {
 	usual := map[api.Line]bool{}
 	for _, l := range Judge(well()) {
@@ -263,7 +263,7 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// A node that is well has no line that is not.
+// A healthy node passes every check.
 func TestWellIsWell(t *testing.T) {
 	lines := Judge(well())
 	if n := api.Tally(lines); n[api.VerdictOK] != len(lines) || len(lines) < 15 {
@@ -271,7 +271,7 @@ func TestWellIsWell(t *testing.T) {
 	}
 }
 
-// What was not looked at is never well.
+// A check without facts is skipped, never passed.
 func TestUnknownIsSkipped(t *testing.T) {
 	lines := Judge(Facts{Now: now()})
 	if n := api.Tally(lines); n[api.VerdictSkipped] != len(lines) {

@@ -88,7 +88,7 @@ func TestCheckColour(t *testing.T) {
 	}
 }
 
-// FuzzReadLogo: whatever is taken holds none of what runs.
+// An accepted logo never contains executable content.
 func FuzzReadLogo(f *testing.F) {
 	p, j := pictures(f, 3)
 	f.Add(p)

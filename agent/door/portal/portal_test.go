@@ -22,12 +22,12 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// now is when all tests look at the portal.
+// now is the fixed current time of all tests.
 var now = time.Date(2027, 3, 16, 8, 42, 0, 0, time.UTC)
 
 const hostile = `"><script>alert(1)</script><img src=x onerror=alert(2)>{{.}}`
 
-// documents are some of Finance, of which ada may open those, of Sales, and one that lies.
+// documents returns some Finance and Sales documents, and one with hostile texts.
 func documents() []*Document {
 	png := []byte("\x89PNG\r\n\x1a\n...")
 	doc := func(key, title, text, category string) *Document {
@@ -42,7 +42,7 @@ func documents() []*Document {
 	return all
 }
 
-// visit is one by a browser in Berlin.
+// visit returns a request from a browser in the Berlin time zone.
 func visit(page Page, query, language, user string) *Visit {
 	q, err := url.ParseQuery(query)
 	if err != nil {
@@ -92,7 +92,7 @@ func answer(t testing.TB, l *List, v *Visit) *Answer {
 	return a
 }
 
-// version is that of the style sheet and the script, which change without the pages.
+// version matches the content hash in the URLs of the style sheet and the script, which must not affect golden files.
 var version = regexp.MustCompile(`(portal\.(?:css|js)\?v)=[0-9a-f]{8}[-0-9a-f]*`)
 
 func TestPages(t *testing.T) {
@@ -130,7 +130,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// checkPage holds what a screen reader needs, and that no text has become an element.
+// checkPage checks that a page is accessible to screen readers and that no text was interpreted as markup.
 func checkPage(t *testing.T, text string) {
 	t.Helper()
 	doc, err := html.Parse(strings.NewReader(text))
@@ -167,7 +167,7 @@ func checkPage(t *testing.T, text string) {
 				t.Errorf("a picture: %v", at)
 			}
 		case "ul":
-			if at["role"] != "list" { // browsers take it for none where it has no bullets
+			if at["role"] != "list" { // without the role, browsers do not treat a list without bullets as a list
 				t.Error("a list is none for screen readers")
 			}
 		case "a", "button":
@@ -188,7 +188,7 @@ func textOf(n *html.Node) string {
 	return b.String()
 }
 
-// TestWhoSeesWhat: what a user may not open is as if it were not there: no title, no count, no category, no picture, no way on.
+// A document that the user may not open leaves no trace: no title, count, category, image or redirect.
 func TestWhoSeesWhat(t *testing.T) {
 	l := NewList(documents())
 	for user, sees := range map[string][]string{"ada": {"sales", "finance/plan 2027", "finance/year", "people", "evil"}, "ben": {"sales"}, "cleo": {"finance/plan 2027", "finance/year"}, "eve": nil} {
@@ -219,7 +219,7 @@ func TestWhoSeesWhat(t *testing.T) {
 	}
 }
 
-// TestWhereItLeads: one document opens by itself, and nobody who can sign in is left outside.
+// A user's only document opens automatically, and anonymous users are sent to sign in where that is possible.
 func TestWhereItLeads(t *testing.T) {
 	l := NewList(documents())
 	public := func(d *Document) bool { return d.Key == "sales" }
@@ -251,7 +251,7 @@ func TestWhereItLeads(t *testing.T) {
 	}
 }
 
-// TestEndSessions: only what the page shows can be ended.
+// A user can end only the sessions that the page lists.
 func TestEndSessions(t *testing.T) {
 	for id, want := range map[string]string{"1": "1", "2": "2", "3": "", "": ""} {
 		v, ended := visit(End, "session="+id, "en", "ada"), ""
@@ -269,7 +269,7 @@ func TestEndSessions(t *testing.T) {
 	}
 }
 
-// TestFind: accents and the case of letters do not count, neither in a search nor in the order.
+// Searching and sorting ignore case and accents.
 func TestFind(t *testing.T) {
 	l := NewList([]*Document{{Key: "z", Name: "Zahlen"}, {Key: "u", Name: "u", Title: "\u00dcbersicht"}, {Key: "a", Name: "a", Title: " "}, {Key: "v", Name: "Vertrieb", Text: "Caf\u00e9s"}})
 	var order []string
@@ -291,7 +291,7 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// TestManyCategories: they do not push the documents away.
+// A long list of categories is collapsed so that the documents stay visible.
 func TestManyCategories(t *testing.T) {
 	for n, want := range map[int]bool{categoriesAtOnce: false, categoriesAtOnce + 1: true} {
 		all := documents()[:1]
@@ -343,7 +343,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// BenchmarkDocuments makes the page of a user who may open all of 5,000 documents, of which they have marked 200.
+// BenchmarkDocuments renders the page for a user who may open 5,000 documents and has 200 favorites.
 func BenchmarkDocuments(b *testing.B) {
 	var all []*Document
 	var m marks

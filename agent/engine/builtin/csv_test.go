@@ -17,7 +17,7 @@ func loadText(s string) (*Table, error) {
 	return Load(context.Background(), strings.NewReader(s), 64*mib)
 }
 
-// dump shows a table as lines of fields, with '#' on names of numbers.
+// dump formats a table as lines of fields. It marks the names of numeric columns with '#'.
 func dump(t *Table) string {
 	var b strings.Builder
 	for i := range t.Columns {
@@ -217,7 +217,7 @@ func FuzzLoad(f *testing.F) {
 			}
 			return
 		}
-		// What was read, written again, is the same table.
+		// Writing the table as CSV and loading it again must give the same table.
 		var out bytes.Buffer
 		out.WriteString("sep=,\n") // the writer does not quote other separators
 		w := csv.NewWriter(&out)
@@ -227,7 +227,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		_ = w.Write(names)
 		for r := range tab.Rows {
-			if row := tab.row(r); len(row) > 1 || row[0] != "" { // else an empty line, which is no record
+			if row := tab.row(r); len(row) > 1 || row[0] != "" { // otherwise the line would be empty, which is not a record
 				_ = w.Write(row)
 			} else {
 				out.WriteString("")
@@ -240,7 +240,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%q, written as %q: %v", b, out.Bytes(), err)
 		}
-		// CSV readers make "\r\n" within quotes "\n"; so does ours, once.
+		// CSV readers, including this one, convert a quoted "\r\n" to "\n" once.
 		if diff := cmp.Diff(dump(tab), dump(again)); diff != "" {
 			t.Errorf("%q: %s", b, diff)
 		}

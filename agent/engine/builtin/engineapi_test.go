@@ -104,7 +104,7 @@ func slow(o *Options) {
 	o.ReloadDelay = func(string) time.Duration { return time.Minute }
 }
 
-// startReload starts a reload and returns its answer later.
+// startReload starts a reload and returns a channel that receives its response.
 func startReload(s *Server, ctx context.Context, req engine.ReloadRequest) <-chan *httptest.ResponseRecorder {
 	c := make(chan *httptest.ResponseRecorder, 1)
 	go func() { c <- post(s, ctx, req) }()
@@ -165,7 +165,7 @@ func TestSupersededReloadPublishesNothing(t *testing.T) {
 	if wait, err := d.tryClaim(younger); wait != old || err != nil {
 		t.Fatalf("got %v, %v", wait, err)
 	}
-	for _, c := range []context.Context{ctx, t.Context()} { // by its context, and by its token alone
+	for _, c := range []context.Context{ctx, t.Context()} { // first with the canceled context, then relying only on the fencing token
 		if err := d.publish(c, old, &Table{}); errorCode(err) != engine.CodeStaleFence {
 			t.Errorf("got %v", err)
 		}
@@ -293,7 +293,7 @@ func TestReloadIsAtomic(t *testing.T) {
 	wg.Wait()
 }
 
-// The engine's client and this server agree.
+// The client in package engine works against the built-in engine.
 func TestWithTheEngineClient(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("0123456789abcdef\n"), 0o600); err != nil {
@@ -369,7 +369,7 @@ func TestFirstUseIsOneLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var looks atomic.Int64
 		s, dir := newServer(t, map[string]string{"a": "v\n" + strings.Repeat("1\n", 5000), "bad": "v,w\n1\n"}, func(o *Options) {
-			o.Now = func() time.Time { looks.Add(1); return time.Now() } // each load looks at the clock once
+			o.Now = func() time.Time { looks.Add(1); return time.Now() } // each load reads the clock once
 		})
 		looks.Store(0)
 		tables := make([]*Table, 16)
@@ -398,14 +398,13 @@ func TestFirstUseIsOneLoad(t *testing.T) {
 	})
 }
 
-// TestWithoutALastLineBreak reloads a file that may be half written: it counts once nobody has changed it
-// for some seconds.
+// TestWithoutALastLineBreak reloads a file that may be half written. It is accepted once it has been unchanged for a few seconds.
 func TestWithoutALastLineBreak(t *testing.T) {
 	const file = "k,v\nx,1\ny,2"
 	for _, tt := range []struct {
 		name   string
-		age    time.Duration // of the file when the reload begins
-		change time.Duration // after which the writer goes on; 0: never
+		age    time.Duration // the file's age when the reload starts
+		change time.Duration // delay until the writer continues; 0 means never
 		waits  time.Duration
 		code   int
 	}{
@@ -528,11 +527,11 @@ func TestRefusalsBeforeTheWorkArePlain(t *testing.T) {
 
 // The engine's client receives a line a second, and the same result as without progress.
 func TestProgressWithTheEngineClient(t *testing.T) {
-	wide := strings.Repeat("<", maxColumnName) // the longest text of a problem: its line must not be too long
+	wide := strings.Repeat("<", maxColumnName) // produces the longest error message, which must still fit in one line
 	tests := map[string]struct {
 		content string
 		timeout int
-		fence   uint64 // of another reload after 10 s; 0 is none
+		fence   uint64 // fencing token of a second reload after 10 s; 0 means none
 		said    int    // lines of progress
 		want    *engine.ReloadError
 	}{
@@ -568,7 +567,7 @@ func TestProgressWithTheEngineClient(t *testing.T) {
 				}
 				want := "reading a.csv, 1 kB\n" + strings.Repeat("waiting: 0 rows, 0 % of the file\n", tc.said-1)
 				rest, ok := strings.CutPrefix(said.String(), want)
-				if !ok || strings.Count(rest, "\n") > 1 { // one may come at the very end
+				if !ok || strings.Count(rest, "\n") > 1 { // one more line may arrive at the very end
 					t.Errorf("got %s\nwant %s", said.String(), want)
 				}
 				d, _ := s.loader.document("a")

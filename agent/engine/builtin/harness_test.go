@@ -59,7 +59,7 @@ func newServer(t *testing.T, docs map[string]string, change func(*Options)) (*Se
 	return s, dir
 }
 
-// get asks without a network.
+// get sends a GET request directly to the handler.
 func get(s http.Handler, target string, header ...string) *httptest.ResponseRecorder {
 	return do(s, httptest.NewRequest(http.MethodGet, target, nil), header...)
 }

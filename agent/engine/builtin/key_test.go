@@ -31,7 +31,7 @@ func TestDocumentKey(t *testing.T) {
 	}
 }
 
-// TestEveryListedDocumentOpens follows the links of the list, and what a page's script asks for.
+// TestEveryListedDocumentOpens follows each link in the list, and requests the URLs that the page's script uses.
 func TestEveryListedDocumentOpens(t *testing.T) {
 	s, dir := newServer(t, map[string]string{"sales": "a\n1\n"}, nil)
 	files := []string{"Sales 2026.CSV", "Umsa\u0308tze.csv", "100 % (1).csv", "a&b#c?.csv", "sales.CSV", "a+b.csv", "it's \"x\".csv"}
@@ -40,7 +40,7 @@ func TestEveryListedDocumentOpens(t *testing.T) {
 	}
 	list := get(s, "/").Body.String()
 	links := regexp.MustCompile(`href="(/doc/[^"]*)"`).FindAllStringSubmatch(list, -1)
-	if len(links) != len(files) { // sales.csv has the name of sales.CSV
+	if len(links) != len(files) { // sales.csv and sales.CSV share one key
 		t.Fatalf("%d links in\n%s", len(links), list)
 	}
 	for _, link := range links {

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-// TestLibraryDocuments: the documents of a library are what its folder has at the moment.
+// A library's documents always reflect the current contents of its folder.
 func TestLibraryDocuments(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "documents")
 	s, _ := newServer(t, nil, func(o *Options) { o.Dir, o.Library = dir, true })
@@ -51,7 +51,7 @@ func TestLibraryDocuments(t *testing.T) {
 		t.Fatal(err)
 	}
 	is("in an empty folder", "404 0 unknown_document")
-	put(t, dir, "a", "x\n1\n2") // nobody waits for the end of the last line
+	put(t, dir, "a", "x\n1\n2") // in a library, a missing final line break causes no wait
 	is("after it was put", "200 2 ")
 	page("/", "/doc/a")
 	put(t, dir, "a", "x\n1\n3")
@@ -75,7 +75,7 @@ func TestLibraryDocuments(t *testing.T) {
 	is("with its disk again", "200 3 ")
 }
 
-// TestSelectionsInNewData: what is selected stays as far as the new data has it.
+// A selected value stays selected if the new data still contains it.
 func TestSelectionsInNewData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, dir := newServer(t, map[string]string{"people": people}, func(o *Options) { o.Library = true })
@@ -97,7 +97,7 @@ func TestSelectionsInNewData(t *testing.T) {
 	})
 }
 
-// TestChangedCall: who is told of new files reads documents again that are in memory.
+// After a notification of changed files, the engine rereads the documents that it has loaded.
 func TestChangedCall(t *testing.T) {
 	for name, library := range map[string]bool{"library": true, "directory": false} {
 		t.Run(name, func(t *testing.T) {

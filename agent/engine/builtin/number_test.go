@@ -9,7 +9,7 @@ import (
 
 func TestParseNumber(t *testing.T) {
 	for in, want := range map[string]struct {
-		point, comma string // scaled and decimals; "" is no number
+		point, comma string // scaled value and decimals; empty if not a number
 	}{
 		"7.332000000000001": {"7332000000000001 15", ""}, "0": {"0 0", "0 0"}, "-5": {"-5 0", "-5 0"}, "12.50": {"1250 2", ""}, "-0.125": {"-125 3", ""},
 		"1.234": {"1234 3", "1234 0"}, "1,234": {"1234 0", "1234 3"}, "1.234,5": {"", "12345 1"}, "1,234.5": {"12345 1", ""},
@@ -33,8 +33,7 @@ func TestParseNumber(t *testing.T) {
 
 func text(n int64) string { return (&Column{}).format(n, 0) }
 
-// TestNumbersAsWritten checks that a column of numbers is shown as it stands in the file, and summed by
-// what it means.
+// TestNumbersAsWritten checks that numbers are displayed in their original format and summed by their value.
 func TestNumbersAsWritten(t *testing.T) {
 	for _, tt := range []struct {
 		name string

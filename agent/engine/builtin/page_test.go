@@ -31,7 +31,7 @@ func fixedOptions(o *Options) {
 	o.Now = func() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) }
 }
 
-// stable leaves out what is inlined from other files.
+// stable removes the inlined style sheet and script from a page.
 func stable(page string) string {
 	for _, tag := range []string{"style", "script"} {
 		a, b := strings.Index(page, "<"+tag), strings.Index(page, "</"+tag+">")

@@ -148,7 +148,7 @@ func TestSessionsIdleOut(t *testing.T) {
 			t.Errorf("within the idle time: %d rows", st.Rows)
 		}
 		time.Sleep(9 * time.Minute)
-		get(s, "/healthz") // a probe sweeps
+		get(s, "/healthz") // a health probe triggers the sweep
 		if c := s.Counters(); c.Sessions != 1 {
 			t.Errorf("%d sessions while a WebSocket talks", c.Sessions)
 		}
@@ -180,7 +180,7 @@ func TestAnOpenWebSocketIsNotIdle(t *testing.T) {
 		defer stop()
 		b := &browser{t: t, client: client, cookie: cookieName + "=" + get(s, "/").Result().Cookies()[0].Value}
 		time.Sleep(9 * time.Minute)
-		b.connect("people") // and says nothing
+		b.connect("people") // the WebSocket stays silent
 		time.Sleep(5 * time.Minute)
 		get(s, "/healthz")
 		if n := s.Counters().Sessions; n != 1 {

@@ -23,8 +23,7 @@ func TestTexts(t *testing.T) {
 	}
 }
 
-// TestTextsMemory bounds what a distinct text takes beyond its bytes, of which a column may have tens of
-// millions.
+// TestTextsMemory limits the memory overhead per distinct string, because a column may have tens of millions.
 func TestTextsMemory(t *testing.T) {
 	b := newTextsBuilder()
 	const n = 1 << 18

@@ -46,7 +46,7 @@ func read(t *testing.T, s *Store, fence uint64, from int64) Page {
 	return p
 }
 
-// A run is read while it goes on, when it is over, and by the next process.
+// A run's output can be read during the run, after it, and after a restart.
 func TestFollow(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "outputs")
 	s := open(t, dir, 0)
@@ -91,8 +91,7 @@ func TestNothingThere(t *testing.T) {
 	}
 }
 
-// Whatever is printed, in whatever pieces, the last KeptBytes can be read at every moment, also
-// by a process that comes after a kill in the middle of a write.
+// For any sequence of writes, the last KeptBytes are always readable, even after the process is killed in the middle of a write.
 func TestModel(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)
@@ -116,7 +115,7 @@ func TestModel(t *testing.T) {
 		}
 	}
 	before := int64(len(all))
-	// Killed after the ring was written and before the first line was.
+	// Simulate a kill after writing the ring but before updating the header.
 	if _, err := tail.file.WriteAt(make([]byte, min(chunkBytes, ringBytes-before%ringBytes)), headBytes+before%ringBytes); err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +151,7 @@ func TestFloodStaysSmall(t *testing.T) {
 
 func TestOldOnesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "7"), nil, 0o600); err != nil { // not ours
+	if err := os.WriteFile(filepath.Join(dir, "7"), nil, 0o600); err != nil { // not an output file
 		t.Fatal(err)
 	}
 	s := open(t, dir, 3)
@@ -171,7 +170,7 @@ func TestOldOnesAreRemoved(t *testing.T) {
 	if diff := cmp.Diff([]string{"1", "6", "7", "7"}, names()); diff != "" {
 		t.Errorf("what runs and the newest stay (-want +got):\n%s", diff)
 	}
-	// The next process goes on, with lower fences than before: the state was restored.
+	// After a restore, the next process continues with lower fencing tokens.
 	for i, fence := range []uint64{1, 6, 7} {
 		old := time.Now().Add(-time.Duration(i+1) * time.Hour)
 		if err := os.Chtimes(s.path(fence), old, old); err != nil {
@@ -239,7 +238,7 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// Several write, several read: with the race detector.
+// TestConcurrent runs several writers and readers for the race detector to check.
 func TestConcurrent(t *testing.T) {
 	s := open(t, t.TempDir(), 2)
 	var all sync.WaitGroup

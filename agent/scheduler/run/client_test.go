@@ -76,7 +76,7 @@ func TestDo(t *testing.T) {
 	}
 }
 
-// judge checks an *Error, or that there is none.
+// judge checks that err is the expected *Error, or nil if want is empty.
 func judge(t *testing.T, err error, want string, permanent bool) {
 	t.Helper()
 	if err == nil {
@@ -127,7 +127,7 @@ func TestRefusedDial(t *testing.T) {
 	}
 }
 
-// A server that never stops sending is left after MaxAnswerBytes.
+// The caller stops reading an endless response after MaxAnswerBytes.
 func TestEndlessBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		left := make(chan struct{})
@@ -152,7 +152,7 @@ func TestEndlessBody(t *testing.T) {
 
 var errLate = errors.New("it took longer than the task's timeout")
 
-// What arrives slowly is seen while it does, and ends with the context.
+// A slow response is streamed as it arrives, and is aborted when the context ends.
 func TestSlowServers(t *testing.T) {
 	tests := []struct {
 		name  string

@@ -79,8 +79,8 @@ func failIfHung(t *testing.T) (stop func() bool) {
 	return time.AfterFunc(hangLimit, func() { t.Error("the run waits for a process that it should have left behind or killed") }).Stop
 }
 
-// heldPipe tells whether processes that hold it are left. A process holds it by having opened the
-// pipe for writing: unlike its number, that ends when it is killed and not yet waited for.
+// heldPipe is a named pipe that reveals whether any process still has it open for writing. Unlike a process ID, the pipe is
+// released as soon as the process is killed, even before it is reaped.
 type heldPipe struct {
 	path string
 	f    *os.File
@@ -99,7 +99,7 @@ func newHeldPipe(t *testing.T) heldPipe {
 	return heldPipe{path, f}
 }
 
-// check fails unless somebody held the pipe, wrote a line, and is gone.
+// check fails the test unless a process opened the pipe, wrote a line and has exited.
 func (p heldPipe) check(t *testing.T) {
 	t.Helper()
 	p.f.SetReadDeadline(time.Now().Add(hangLimit))
@@ -108,7 +108,7 @@ func (p heldPipe) check(t *testing.T) {
 	}
 }
 
-// A grandchild that holds the output neither keeps Run nor outlives it.
+// A grandchild that holds the output pipe neither blocks the run nor outlives it.
 func TestChildrenAreKilled(t *testing.T) {
 	held := newHeldPipe(t)
 	var out bytes.Buffer
@@ -120,7 +120,7 @@ func TestChildrenAreKilled(t *testing.T) {
 	held.check(t)
 }
 
-// watched is a buffer that tells when a line has arrived.
+// watched is a buffer that signals when a line has arrived.
 type watched struct {
 	mu   sync.Mutex
 	text []byte
@@ -141,9 +141,9 @@ func (w *watched) Write(p []byte) (int, error) {
 
 var errCancelled = errors.New("it was cancelled")
 
-// A group is asked to end, has some time for that, and is killed when it is over.
+// A process group receives SIGTERM, and is killed if it has not exited by the end of the grace period.
 func TestStop(t *testing.T) {
-	tests := []struct { // ready is said when nothing is about to be started that would miss the signal
+	tests := []struct { // scripts print "ready" once they will start no more processes that could miss the signal
 		name   string
 		grace  time.Duration
 		script string

@@ -21,7 +21,7 @@ func TestMask(t *testing.T) {
 		"cut: long-se":         "cut: ***",
 		"x=x=1x":               "x=***x",
 	} {
-		for size := 1; size <= len(in)+1; size++ { // however it comes
+		for size := 1; size <= len(in)+1; size++ { // for every write size
 			var out bytes.Buffer
 			m := newMask(&out, secrets)
 			for rest := in; rest != ""; {
@@ -39,7 +39,7 @@ func TestMask(t *testing.T) {
 	}
 }
 
-// TestServerThatRepeats answers with what it was sent, in the body and where an error quotes it.
+// Secrets that a server echoes are redacted, both in the body and in error messages.
 func TestServerThatRepeats(t *testing.T) {
 	const secret = "hunter2-hunter2"
 	call := Call{URL: "http://site/", Header: []Header{{"Authorization", "Bearer " + secret}}, Secrets: []string{secret}}

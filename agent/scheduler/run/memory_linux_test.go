@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The unit protects the agent, and not what it runs.
+// Programs do not inherit the agent's protection from the out-of-memory killer.
 func TestProgramsAreNotProtected(t *testing.T) {
 	const own = "/proc/self/oom_score_adj"
 	before, err := os.ReadFile(own)

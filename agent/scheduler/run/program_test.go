@@ -9,12 +9,12 @@ import (
 )
 
 func TestParsePrograms(t *testing.T) {
-	root := filepath.VolumeName(t.TempDir()) + "/" // of an absolute path on every system
+	root := filepath.VolumeName(t.TempDir()) + "/" // makes paths absolute on every system
 	tests := []struct {
 		name string
 		list []string
 		want []Program
-		err  string // part of it; "" for none
+		err  string // substring of the expected error; empty for success
 	}{
 		{"none", nil, []Program{}, ""},
 		{"two", []string{"nightly=" + root + "n  --full a=b ", "b.2=" + root + "b"},
@@ -43,7 +43,7 @@ func TestParsePrograms(t *testing.T) {
 	}
 }
 
-// What is read can be written again, and is the same then.
+// Formatting parsed programs and parsing them again gives the same result.
 func FuzzParsePrograms(f *testing.F) {
 	for _, s := range []string{"n=/bin/a b  c", "n=/a\nm=/b x", "n=sh", "n=/a 'b c'", "=/a", "n=/\x00"} {
 		f.Add(s)

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler"
 )
 
-// TestLateProgramSaysSo: people read the error in the history of the task.
+// The error of a program that timed out must say so, because users read it in the task's history.
 func TestLateProgramSaysSo(t *testing.T) {
 	r := &Runner{programs: []Program{{Name: "slow", Argv: []string{"/bin/sleep", "600"}}}}
 	o := r.program(t.Context(), scheduler.Job{Program: "slow", Timeout: time.Millisecond}, io.Discard)

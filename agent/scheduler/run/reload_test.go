@@ -53,7 +53,7 @@ func TestReloadsOfOneDocumentTakeTurns(t *testing.T) {
 	})
 }
 
-// The next attempt has a higher token than the reload that was preferred.
+// A stale fencing token is not a permanent error, because the next attempt has a higher token than the competing reload.
 func TestStaleFenceIsTriedAgain(t *testing.T) {
 	r := runnerWith(t, func(w http.ResponseWriter, _ engine.ReloadRequest) {
 		w.Header().Set("Content-Type", "application/problem+json")

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestValuesStayValues: whoever gives a value cannot say more in a body than that.
+// A supplied value cannot break out of its JSON string in the request body.
 func TestValuesStayValues(t *testing.T) {
 	for _, value := range []string{"", "north", `"`, `""`, `say "hi"`, `,"admin":true,"x":"`, `\`, `\"`, "a\nb", "${value:other}", "ä\x00"} {
 		body := fillValues(`{"region":"${value:region}","admin":false}`, []fsm.Pair{{Key: "other", Value: "leaked"}, {Key: "region", Value: value}})
@@ -23,7 +23,7 @@ func TestValuesStayValues(t *testing.T) {
 	}
 }
 
-// A node whose configuration is good is not refused by the cluster, which it would ask for ever.
+// The cluster must accept every valid program list, or the node would retry its offer forever.
 func TestClusterTakesAllPrograms(t *testing.T) {
 	if MaxPrograms > fsm.MaxPrograms {
 		t.Errorf("a node may list %d programs, and offer %d", MaxPrograms, fsm.MaxPrograms)
@@ -36,7 +36,7 @@ func TestSecretsOfCalls(t *testing.T) {
 	}
 	for _, c := range []struct {
 		call fsm.Call
-		want string // of the error; "" for none
+		want string // substring of the expected error; empty for success
 	}{
 		{header("Bearer ${secret:hook}, ${secret:b.2}"), ""},
 		{header("costs $5 {secret}"), ""},

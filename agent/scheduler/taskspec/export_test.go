@@ -20,7 +20,7 @@ var awkward = []string{
 	"\tindented\nline", "\nafter a break", "null", "yes", "010", "1e3", "2030-01-31", "\x00", "\x1b", "\x7f", "\u0085", "\u00a0", "\u2028", "\ufeff", "\ufffd", "é", "😀", strings.Repeat("long ", 30),
 }
 
-// checkExport exports a task that has the text wherever a task may, and imports it again.
+// checkExport exports a task that has text in every free-form field, and checks that it imports unchanged.
 func checkExport(t *testing.T, text string) {
 	spec := taskspec.WithDefaults(api.TaskSpec{
 		HTTP:     &api.HTTPCall{URL: "https://example.com/", Body: text, Header: map[string]string{"X-A": text}, Status: []int{200}},
@@ -59,7 +59,7 @@ func FuzzExport(f *testing.F) {
 	f.Add("\tindented\nline")
 	f.Add("\nafter a break")
 	f.Fuzz(func(t *testing.T, text string) {
-		if utf8.ValidString(text) { // the API carries nothing else
+		if utf8.ValidString(text) { // the API accepts only valid UTF-8
 			checkExport(t, text)
 		}
 	})

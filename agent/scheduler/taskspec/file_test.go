@@ -166,7 +166,7 @@ func TestMarkRefused(t *testing.T) {
 		if _, ok := f.Tasks["load"]; !ok {
 			f.Tasks["load"] = now[0].TaskSpec
 		}
-		changes := f.Changes(now, true) // old goes
+		changes := f.Changes(now, true) // removes the task "old"
 		n, got := f.Refuse(changes, now, run.Validate), ""
 		for _, ch := range changes {
 			if ch.Does == "refuse" {

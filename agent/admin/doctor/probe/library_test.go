@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
-// TestLibraries finds what keeps others from a library's files.
+// TestLibraries checks the detection of permissions that keep other users from reading a library's files.
 func TestLibraries(t *testing.T) {
 	top := t.TempDir()
 	folder := filepath.Join(top, "srv", "documents")

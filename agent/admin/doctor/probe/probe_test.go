@@ -47,8 +47,7 @@ func TestSpaceAndMemory(t *testing.T) {
 	}
 }
 
-// A file system that hangs holds up nobody for longer than they want, and is not asked
-// again while it hangs.
+// A hung file system does not block callers past their deadline, and is not accessed again while it hangs.
 func TestBoundedLeavesAHangBehind(t *testing.T) {
 	var busy atomic.Bool
 	release := make(chan struct{})
@@ -136,7 +135,7 @@ func TestCertificates(t *testing.T) {
 	}
 	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	chain := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("not looked at")})
-	for i := range 2 { // the leaf, and an authority that ends later
+	for i := range 2 { // the leaf, and a CA certificate that expires later
 		c := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: at.AddDate(i, 0, 0)}
 		der, err := x509.CreateCertificate(rand.Reader, c, c, pub, key)
 		if err != nil {
@@ -184,7 +183,7 @@ func TestParseUnit(t *testing.T) {
 	}
 }
 
-// The description tells names and sizes of files, and nothing of what is in them.
+// The description includes the names and sizes of files, but not their contents.
 func TestDescribe(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "node.key"), []byte("planted-key-material"), 0o600); err != nil {

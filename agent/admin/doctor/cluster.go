@@ -163,7 +163,7 @@ func sameState(f Facts) []api.Line {
 	case r == nil:
 		return f.unknown(check)
 	case len(r.Differing) > 0:
-		return one(ok(check, "differs from the state on %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed, "see the section on different states in docs/runbook.md"))
+		return one(ok(check, "differs from the state on %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed, `see "Nodes have different states" in the runbook`))
 	}
 	return one(ok(check, "no differences between nodes detected"))
 }

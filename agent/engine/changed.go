@@ -15,7 +15,7 @@ import (
 const (
 	changedTimeout    = 10 * time.Second // per call
 	changedFirstPause = time.Second      // delay after a failure; doubles with each retry
-	changedLongest    = 5 * time.Minute
+	changedMaxPause   = 5 * time.Minute
 )
 
 // FilesChanged notifies an engine that files in a library's folder were added, replaced or deleted. It is also the body of POST
@@ -26,15 +26,15 @@ type FilesChanged struct {
 	Paths   []string `json:"paths,omitempty"` // slash-separated and relative to Folder; if empty, any file may have changed
 }
 
-// untold queues the file changes that the engine has not been notified of yet. Its size is limited to one request body per folder.
-type untold struct {
+// changeQueue queues the file changes that the engine has not been notified of yet. Its size is limited to one request body per folder.
+type changeQueue struct {
 	mu      sync.Mutex
 	wake    chan struct{} // capacity 1
 	refused bool          // the engine does not support notifications; reset when it restarts
-	folders map[string]*untoldFolder
+	folders map[string]*folderChanges
 }
 
-type untoldFolder struct {
+type folderChanges struct {
 	library string
 	paths   map[string]bool
 	size    int // encoded size of the paths in bytes
@@ -42,7 +42,7 @@ type untoldFolder struct {
 
 // add queues changes. If a folder's paths no longer fit in one request, they are dropped, and the whole folder is reported as
 // changed.
-func (u *untold) add(c FilesChanged) {
+func (u *changeQueue) add(c FilesChanged) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.refused {
@@ -50,7 +50,7 @@ func (u *untold) add(c FilesChanged) {
 	}
 	f := u.folders[c.Folder]
 	if f == nil {
-		f = &untoldFolder{library: c.Library, paths: map[string]bool{}}
+		f = &folderChanges{library: c.Library, paths: map[string]bool{}}
 		u.folders[c.Folder] = f
 	}
 	if len(c.Paths) == 0 {
@@ -68,7 +68,7 @@ func (u *untold) add(c FilesChanged) {
 }
 
 // take removes and returns the changes of one folder.
-func (u *untold) take() (c FilesChanged, ok bool) {
+func (u *changeQueue) take() (c FilesChanged, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for dir, f := range u.folders {
@@ -78,7 +78,7 @@ func (u *untold) take() (c FilesChanged, ok bool) {
 	return FilesChanged{}, false
 }
 
-func (u *untold) setRefused(refused bool) {
+func (u *changeQueue) setRefused(refused bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.refused = refused; refused {
@@ -89,8 +89,8 @@ func (u *untold) setRefused(refused bool) {
 // FilesChanged queues a notification for RunChanges to deliver. It does not block.
 func (e *Engine) FilesChanged(c FilesChanged) {
 	if !e.cfg.API.Off {
-		e.untold.add(c)
-		signal(e.untold.wake)
+		e.changeQueue.add(c)
+		signal(e.changeQueue.wake)
 	}
 }
 
@@ -99,10 +99,10 @@ func (e *Engine) FilesChanged(c FilesChanged) {
 func (e *Engine) RunChanges(ctx context.Context) error {
 	pause := changedFirstPause
 	for {
-		c, ok := e.untold.take()
+		c, ok := e.changeQueue.take()
 		var retry <-chan time.Time
 		if ok {
-			err := e.tellChanged(ctx, c)
+			err := e.notifyChanged(ctx, c)
 			switch {
 			case err == nil:
 				pause = changedFirstPause
@@ -110,18 +110,18 @@ func (e *Engine) RunChanges(ctx context.Context) error {
 			case ctx.Err() != nil:
 				return nil
 			case errors.Is(err, errNotOffered):
-				e.untold.setRefused(true)
+				e.changeQueue.setRefused(true)
 				continue
 			}
 			e.log.Debug().Err(err).Msg("cannot notify engine of changed files; will retry")
-			e.untold.add(c)
+			e.changeQueue.add(c)
 			retry = time.After(pause)
-			pause = min(2*pause, changedLongest)
+			pause = min(2*pause, changedMaxPause)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-e.untold.wake:
+		case <-e.changeQueue.wake:
 		case <-retry:
 		}
 	}
@@ -130,7 +130,7 @@ func (e *Engine) RunChanges(ctx context.Context) error {
 // errNotOffered means that the engine has no such call.
 var errNotOffered = errors.New("the engine does not offer the call")
 
-func (e *Engine) tellChanged(ctx context.Context, c FilesChanged) error {
+func (e *Engine) notifyChanged(ctx context.Context, c FilesChanged) error {
 	body, err := json.Marshal(c)
 	if err == nil && len(body) > maxBody {
 		c.Paths = nil
@@ -141,15 +141,15 @@ func (e *Engine) tellChanged(ctx context.Context, c FilesChanged) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, changedTimeout)
 	defer cancel()
-	ans, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "changed", body: body, secret: true})
+	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "changed", body: body, secret: true})
 	switch {
 	case err != nil:
 		return err
-	case ans.status/100 == 2:
+	case resp.status/100 == 2:
 		return nil
-	case ans.status == http.StatusTooManyRequests, ans.denied() && e.cfg.API.SecretFile != "":
-	case ans.status < 500 || ans.status == http.StatusNotImplemented:
+	case resp.status == http.StatusTooManyRequests, resp.denied() && e.cfg.API.SecretFile != "":
+	case resp.status < 500 || resp.status == http.StatusNotImplemented:
 		return errNotOffered
 	}
-	return fmt.Errorf("the engine returned status %d", ans.status)
+	return fmt.Errorf("the engine returned status %d", resp.status)
 }

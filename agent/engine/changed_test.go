@@ -78,7 +78,7 @@ func TestFilesChanged(t *testing.T) {
 		change("h")
 		time.Sleep(time.Second)
 		serve()
-		time.Sleep(changedLongest)
+		time.Sleep(changedMaxPause)
 		want([]string{"g", "h"})
 	})
 }

@@ -68,11 +68,11 @@ func (e *Engine) roundTrip(ctx context.Context, c request) (response, error) {
 	if _, err := conn.Write(append(head, c.body...)); err != nil {
 		return response{}, fmt.Errorf("write request: %w", contextCause(ctx, err))
 	}
-	ans, err := readResponse(conn, c)
+	resp, err := readResponse(conn, c)
 	if err != nil {
 		return response{}, fmt.Errorf("read response: %w", contextCause(ctx, err))
 	}
-	return ans, nil
+	return resp, nil
 }
 
 // contextCause returns the cause of ctx if it has ended, because err is then only a consequence. Otherwise it returns err.
@@ -135,17 +135,17 @@ func readResponse(r io.Reader, c request) (response, error) {
 
 func readBody(res *http.Response, limited *io.LimitedReader, limit int) (response, error) {
 	defer func() { _ = res.Body.Close() }()
-	ans := response{status: res.StatusCode, header: res.Header}
+	resp := response{status: res.StatusCode, header: res.Header}
 	body, err := io.ReadAll(io.LimitReader(res.Body, int64(limit)+1))
 	if len(body) > limit {
-		ans.body, ans.truncated = body[:limit], true
-		return ans, nil
+		resp.body, resp.truncated = body[:limit], true
+		return resp, nil
 	}
-	ans.body = body
+	resp.body = body
 	if err != nil && limited.N <= 0 { // our limit, not the engine's fault
-		ans.truncated, err = true, nil
+		resp.truncated, err = true, nil
 	}
-	return ans, err
+	return resp, err
 }
 
 // isJSON reports whether the response is declared as JSON. Many engines answer any path

@@ -52,9 +52,9 @@ type Engine struct {
 
 	processes process.System // may be nil
 
-	changed  chan struct{} // for the reader of Changed; holds at most one value
-	probeNow chan struct{} // signals Run to probe immediately
-	untold   untold        // notifications for RunChanges to deliver
+	changed     chan struct{} // for the reader of Changed; holds at most one value
+	probeNow    chan struct{} // signals Run to probe immediately
+	changeQueue changeQueue   // notifications for RunChanges to deliver
 
 	mu            sync.Mutex
 	timing        Timing
@@ -113,11 +113,11 @@ func New(cfg Config, o Options) (*Engine, error) {
 	}
 	e := &Engine{
 		cfg: cfg, dial: o.Dial, now: o.Now, metrics: m, timing: o.Timing, probeBy: cfg.Health, processes: o.Processes,
-		log:      o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
-		changed:  make(chan struct{}, 1),
-		probeNow: make(chan struct{}, 1),
-		untold:   untold{wake: make(chan struct{}, 1), folders: map[string]*untoldFolder{}},
-		state:    newHealthState(o.Now()),
+		log:         o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
+		changed:     make(chan struct{}, 1),
+		probeNow:    make(chan struct{}, 1),
+		changeQueue: changeQueue{wake: make(chan struct{}, 1), folders: map[string]*folderChanges{}},
+		state:       newHealthState(o.Now()),
 	}
 	e.load = loadState{settings: DriverSettings{Driver: DriverAuto}, driver: &usherDriver{e}}
 	if cfg.Builtin {
@@ -274,7 +274,7 @@ func (e *Engine) observe(saw evidence, why string) {
 	}
 	e.metrics.health(after.health)
 	if after.health == peer.Dead { // after a restart, the engine may support notifications
-		e.untold.setRefused(false)
+		e.changeQueue.setRefused(false)
 	}
 	ev := e.log.Info()
 	if after.health != peer.Healthy {

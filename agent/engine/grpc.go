@@ -14,20 +14,20 @@ const maxService = 127
 // probeGRPC calls grpc.health.v1.Health/Check. The request's only field is the service name. The response's only field is the
 // status, where 1 means serving.
 func (e *Engine) probeGRPC(ctx context.Context, p Probe) error {
-	ans, err := e.roundTrip(ctx, request{
+	resp, err := e.roundTrip(ctx, request{
 		method: http.MethodPost, target: "/grpc.health.v1.Health/Check", host: p.Host, kind: "application/grpc", body: healthRequest(p.Service),
 	})
 	switch {
 	case err != nil:
 		return contextCause(ctx, err)
-	case ans.status != http.StatusOK:
-		return fmt.Errorf("grpc.health.v1 returned status %d: is the engine a gRPC server?", ans.status)
-	case bytes.Equal(ans.body, []byte{0, 0, 0, 0, 2, 0x08, 1}):
+	case resp.status != http.StatusOK:
+		return fmt.Errorf("grpc.health.v1 returned status %d: is the engine a gRPC server?", resp.status)
+	case bytes.Equal(resp.body, []byte{0, 0, 0, 0, 2, 0x08, 1}):
 		return nil
-	case len(ans.body) > 0:
+	case len(resp.body) > 0:
 		return fmt.Errorf("grpc.health.v1 reports that %q is not serving", p.Service)
 	}
-	return fmt.Errorf("grpc.health.v1 failed for %q with code %s: %.200s", p.Service, ans.header.Get("Grpc-Status"), ans.header.Get("Grpc-Message"))
+	return fmt.Errorf("grpc.health.v1 failed for %q with code %s: %.200s", p.Service, resp.header.Get("Grpc-Status"), resp.header.Get("Grpc-Message"))
 }
 
 // healthRequest encodes a health check request as a length-prefixed gRPC message.

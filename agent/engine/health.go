@@ -109,7 +109,7 @@ func (e *Engine) probe(ctx context.Context) {
 	e.metrics.probe(took, err == nil)
 	if err != nil {
 		saw := sawBadProbe
-		if errors.Is(err, errProbeTimeout) && e.takesConnections(start) {
+		if errors.Is(err, errProbeTimeout) && e.acceptsConnections(start) {
 			saw = sawLateProbe
 		}
 		e.observe(saw, err.Error())
@@ -137,9 +137,9 @@ func nextProbeShare(average float64, took, timeout time.Duration, err error) flo
 // permille converts a share from 0 to 1 to thousandths.
 func permille(share float64) int { return int(share*1000 + 0.5) }
 
-// takesConnections reports whether an engine whose probe timed out is still running, because it has accepted a connection since the
+// acceptsConnections reports whether an engine whose probe timed out is still running, because it has accepted a connection since the
 // given time. That is always assumed on loopback, where only a full accept queue can delay a connection.
-func (e *Engine) takesConnections(since time.Time) bool {
+func (e *Engine) acceptsConnections(since time.Time) bool {
 	host := e.cfg.URL.Hostname()
 	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
 		return true
@@ -163,11 +163,11 @@ func (e *Engine) probeHealth(ctx context.Context, timeout time.Duration) error {
 	if p.Kind == ProbeGRPC {
 		return e.probeGRPC(ctx, p)
 	}
-	ans, err := e.roundTrip(ctx, request{method: p.Method, target: p.Path, host: p.Host})
+	resp, err := e.roundTrip(ctx, request{method: p.Method, target: p.Path, host: p.Host})
 	if err != nil {
 		return contextCause(ctx, err)
 	}
-	return p.checkStatus(ans.status)
+	return p.checkStatus(resp.status)
 }
 
 // checkStatus returns an error unless the HTTP status indicates a healthy engine.

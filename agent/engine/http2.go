@@ -133,7 +133,7 @@ func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 		return err
 	}
 	defer resp.Body.Close()
-	if err := passAnswer(l.far, resp, r.Method == http.MethodHead); err != nil {
+	if err := writeResponse(l.far, resp, r.Method == http.MethodHead); err != nil {
 		return err
 	}
 	if !body.ended.Load() {
@@ -144,8 +144,8 @@ func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 
 func isGRPC(h http.Header) bool { return strings.HasPrefix(h.Get("Content-Type"), "application/grpc") }
 
-// passInterim writes an interim response as HTTP/1.1.
-func (l *link) passInterim(status int, h textproto.MIMEHeader) error {
+// writeInterim writes an interim response as HTTP/1.1.
+func (l *link) writeInterim(status int, h textproto.MIMEHeader) error {
 	b, err := http1.AppendStatusLine(nil, status, http.StatusText(status))
 	if err == nil {
 		_, err = l.far.Write(http1.AppendEnd(appendHeader(b, http.Header(h))))
@@ -153,8 +153,8 @@ func (l *link) passInterim(status int, h textproto.MIMEHeader) error {
 	return err
 }
 
-// passAnswer streams a response as HTTP/1.1. bodiless is true for the response to a HEAD request.
-func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
+// writeResponse streams a response as HTTP/1.1. bodiless is true for the response to a HEAD request.
+func writeResponse(out io.Writer, resp *http.Response, bodiless bool) error {
 	b, err := http1.AppendStatusLine(nil, resp.StatusCode, http.StatusText(resp.StatusCode))
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*h
 		var written atomic.Bool
 		attempt := r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 			WroteHeaderField: func(string, []string) { written.Store(true) }, // called before the header is sent
-			Got1xxResponse:   l.passInterim,
+			Got1xxResponse:   l.writeInterim,
 		}))
 		if r.Body != http.NoBody {
 			attempt.Body = body.open()

@@ -132,13 +132,13 @@ func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult
 	}
 	cctx, cancel := context.WithTimeoutCause(ctx, r.Timeout()+reloadGrace, errReloadTimeout)
 	defer cancel()
-	ans, err := e.roundTrip(cctx, request{
+	resp, err := e.roundTrip(cctx, request{
 		method: http.MethodPost, target: e.cfg.API.Prefix + "reload", body: body, secret: true, progress: r.Progress,
 	})
 	if err != nil {
 		return ReloadResult{}, reloadInterrupted(ctx, cctx, err)
 	}
-	res, re := parseReloadResponse(ans)
+	res, re := parseReloadResponse(resp)
 	if re != nil && re.Code == CodeUnknown && !strings.Contains(re.Message, r.Document) {
 		re.Message = singleLine(re.Message + ": " + r.Document) // a later reader may not know which document was requested
 	}
@@ -171,20 +171,20 @@ func reloadInterrupted(caller, call context.Context, err error) *ReloadError {
 }
 
 // parseReloadResponse reads the response to POST reload.
-func parseReloadResponse(ans response) (ReloadResult, *ReloadError) {
-	if ans.status/100 == 2 {
-		return parseReloadResult(ans)
+func parseReloadResponse(resp response) (ReloadResult, *ReloadError) {
+	if resp.status/100 == 2 {
+		return parseReloadResult(resp)
 	}
 	p, isProblem := Problem{}, false
-	if ans.isJSON() && !ans.truncated {
-		p, isProblem = parseProblem(ans.body)
+	if resp.isJSON() && !resp.truncated {
+		p, isProblem = parseProblem(resp.body)
 	}
 	re := &ReloadError{Message: p.message(), Line: p.Line, Column: p.Column}
 	if re.Message == "" {
-		re.Message = fmt.Sprintf("the engine returned status %d", ans.status)
+		re.Message = fmt.Sprintf("the engine returned status %d", resp.status)
 	}
 	known := isProblem && p.Code != ""
-	switch s := ans.status; {
+	switch s := resp.status; {
 	case s == http.StatusConflict && p.Code == CodeStaleFence:
 		re.Code, re.Permanent = CodeStaleFence, true
 	case s == http.StatusConflict:
@@ -197,7 +197,7 @@ func parseReloadResponse(ans response) (ReloadResult, *ReloadError) {
 		re.Code, re.Permanent = CodeBadRequest, true
 	case s == http.StatusGatewayTimeout && p.Code == CodeTimeout:
 		re.Code = CodeTimeout
-	case ans.denied():
+	case resp.denied():
 		re.Code, re.Permanent = CodeDenied, true
 	case s == http.StatusNotFound, s == http.StatusMethodNotAllowed, s == http.StatusNotImplemented, s < 400:
 		re.Code, re.Permanent = CodeNotOffered, true
@@ -209,19 +209,19 @@ func parseReloadResponse(ans response) (ReloadResult, *ReloadError) {
 
 // parseReloadResult reads a successful response. One that is not JSON is the start page of
 // an engine that answers any path, not a reload.
-func parseReloadResult(ans response) (ReloadResult, *ReloadError) {
+func parseReloadResult(resp response) (ReloadResult, *ReloadError) {
 	var res ReloadResult
-	if ans.status == http.StatusNoContent {
+	if resp.status == http.StatusNoContent {
 		return res, nil
 	}
-	if ans.status != http.StatusOK || !ans.isJSON() {
+	if resp.status != http.StatusOK || !resp.isJSON() {
 		return res, &ReloadError{Code: CodeNotOffered, Permanent: true,
-			Message: fmt.Sprintf("the engine returned status %d without JSON", ans.status)}
+			Message: fmt.Sprintf("the engine returned status %d without JSON", resp.status)}
 	}
-	if ans.truncated {
+	if resp.truncated {
 		return res, &ReloadError{Code: CodeBadAnswer, Message: fmt.Sprintf("the response is longer than %d bytes", maxBody)}
 	}
-	if err := json.Unmarshal(ans.body, &res); err != nil {
+	if err := json.Unmarshal(resp.body, &res); err != nil {
 		return ReloadResult{}, &ReloadError{Code: CodeBadAnswer, Message: singleLine(err.Error()), Err: err}
 	}
 	res.Rows, res.DurationMS, res.Message = max(res.Rows, 0), max(res.DurationMS, 0), singleLine(res.Message)
@@ -334,14 +334,14 @@ func readStream(r io.Reader, progress io.Writer) (response, error) {
 			return response{}, &lineError{n, "follows the result: progress needs the member \"progress\""}
 		}
 		if len(line) > 0 && (end == nil || !isTruncated(line)) {
-			text, ans, err := parseLine(line)
+			text, resp, err := parseLine(line)
 			if err != nil {
 				return response{}, &lineError{n, err.Error()}
 			}
 			if text != "" {
 				_, _ = io.WriteString(progress, text+"\n") // a failing writer does not stop a reload
 			}
-			last = ans
+			last = resp
 		}
 		switch {
 		case errors.Is(end, io.EOF) && last != nil:

@@ -367,8 +367,8 @@ func TestReadAnswerOfAStream(t *testing.T) {
 	const head = "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\n"
 	c := request{method: http.MethodPost, progress: io.Discard}
 	long := io.MultiReader(strings.NewReader(head+"\r\n"), &endless{line: `{"progress":"` + strings.Repeat("x", 1000) + "\"}\n", n: 1000}, strings.NewReader("{}"))
-	if ans, err := readResponse(long, c); err != nil || string(ans.body) != "{}" {
-		t.Errorf("a megabyte: got %+v, %v", ans, err)
+	if resp, err := readResponse(long, c); err != nil || string(resp.body) != "{}" {
+		t.Errorf("a megabyte: got %+v, %v", resp, err)
 	}
 	if _, err := readResponse(strings.NewReader(head+"Transfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n"), c); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("without the last chunk: got %v", err)
@@ -381,10 +381,10 @@ func FuzzReadStream(f *testing.F) {
 	f.Add([]byte("{\"progress\":\"a\"}\n{\"rows\":"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var said bytes.Buffer
-		ans, err := readStream(bytes.NewReader(b), &said)
+		resp, err := readStream(bytes.NewReader(b), &said)
 		var again bytes.Buffer
 		ans2, err2 := readStream(iotest.OneByteReader(bytes.NewReader(b)), &again)
-		if fmt.Sprint(err) != fmt.Sprint(err2) || !cmp.Equal(ans.body, ans2.body) || said.String() != again.String() {
+		if fmt.Sprint(err) != fmt.Sprint(err2) || !cmp.Equal(resp.body, ans2.body) || said.String() != again.String() {
 			t.Errorf("%q: byte by byte it is %v, not %v", b, err2, err)
 		}
 		for line := range strings.Lines(said.String()) {
@@ -394,8 +394,8 @@ func FuzzReadStream(f *testing.F) {
 		}
 		var bad *lineError
 		switch {
-		case err == nil && (ans.status < 200 || ans.status > 599 || len(ans.body) > MaxProgressLine || !bytes.Contains(b, ans.body)):
-			t.Errorf("%q: %+v", b, ans)
+		case err == nil && (resp.status < 200 || resp.status > 599 || len(resp.body) > MaxProgressLine || !bytes.Contains(b, resp.body)):
+			t.Errorf("%q: %+v", b, resp)
 		case err != nil && !errors.As(err, &bad) && !errors.Is(err, errNoResult):
 			t.Errorf("%q: %v", b, err)
 		}

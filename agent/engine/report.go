@@ -145,32 +145,32 @@ func (d *usherDriver) Load(ctx context.Context) (*Report, error) {
 	if api.Off {
 		return nil, nil //nolint:nilnil // see Driver
 	}
-	ans, err := d.engine.roundTrip(ctx, request{method: http.MethodGet, target: api.Prefix + "load", secret: true})
+	resp, err := d.engine.roundTrip(ctx, request{method: http.MethodGet, target: api.Prefix + "load", secret: true})
 	if err != nil {
 		return nil, contextCause(ctx, err)
 	}
-	return parseReportResponse(ans, api.SecretFile != "")
+	return parseReportResponse(resp, api.SecretFile != "")
 }
 
 // parseReportResponse reads the response to GET load. It returns nil without an error if the engine offers no reports.
-func parseReportResponse(ans response, withSecret bool) (*Report, error) {
+func parseReportResponse(resp response, withSecret bool) (*Report, error) {
 	switch {
-	case ans.status == http.StatusOK && ans.isJSON():
-		if ans.truncated {
+	case resp.status == http.StatusOK && resp.isJSON():
+		if resp.truncated {
 			return nil, fmt.Errorf("load report: longer than %d bytes", maxBody)
 		}
-		r, err := ParseReport(ans.body)
+		r, err := ParseReport(resp.body)
 		if err != nil {
 			return nil, err
 		}
 		r.Driver = DriverUsher
 		return r, nil
-	case ans.denied() && withSecret:
-		return nil, fmt.Errorf("load report: the engine rejected the shared secret with status %d", ans.status)
-	case ans.status < 500 || ans.status == http.StatusNotImplemented:
+	case resp.denied() && withSecret:
+		return nil, fmt.Errorf("load report: the engine rejected the shared secret with status %d", resp.status)
+	case resp.status < 500 || resp.status == http.StatusNotImplemented:
 		return nil, nil //nolint:nilnil // see above
 	}
-	return nil, fmt.Errorf("load report: the engine returned status %d", ans.status)
+	return nil, fmt.Errorf("load report: the engine returned status %d", resp.status)
 }
 
 func (a response) denied() bool {

@@ -95,8 +95,8 @@ func FuzzParseReport(f *testing.F) {
 	})
 }
 
-// asked serves GET load with h and counts the requests.
-func asked(n *atomic.Int64, h http.Handler) http.Handler {
+// countLoads serves GET load with h and counts the requests.
+func countLoads(n *atomic.Int64, h http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", status(200))
 	mux.HandleFunc(DefaultPrefix+"load", func(w http.ResponseWriter, r *http.Request) {
@@ -138,7 +138,7 @@ func TestDiscovery(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var n atomic.Int64
 				f := newFakeEngine(t)
-				f.serve(asked(&n, tc.handler))
+				f.serve(countLoads(&n, tc.handler))
 				defer f.stop()
 				e := f.engine(nil)
 				defer run(t, e)()
@@ -161,7 +161,7 @@ func TestReportChangesAndGoes(t *testing.T) {
 		var gone atomic.Bool
 		var n atomic.Int64
 		f := newFakeEngine(t)
-		f.serve(asked(&n, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f.serve(countLoads(&n, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if gone.Load() {
 				w.WriteHeader(404)
 				return

@@ -55,8 +55,8 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	return out
 }
 
-// fewCopies returns a warning for each library whose new files have fewer replicas than configured, or "".
-func fewCopies(v fsm.View, files []fsm.RunFiles) string {
+// replicationWarning returns a warning for each library whose new files have fewer replicas than configured, or "".
+func replicationWarning(v fsm.View, files []fsm.RunFiles) string {
 	var out []string
 	for _, f := range files {
 		if l := v.LibraryByID(f.Library); l != nil && len(f.Disks) < l.Copies {
@@ -82,8 +82,8 @@ func documentFile(v fsm.View, l *fsm.Library, name string) string {
 	return ""
 }
 
-// libraryCopies lists the replicas of a library.
-type libraryCopies struct {
+// libraryReplicas lists the replicas of a library.
+type libraryReplicas struct {
 	ID       uint64
 	Name     string
 	Carriers []*fsm.Carrier
@@ -91,7 +91,7 @@ type libraryCopies struct {
 
 // fileInput is the additional input of a planning round in a cluster with libraries.
 type fileInput struct {
-	Libraries []libraryCopies
+	Libraries []libraryReplicas
 	Writes    func(*fsm.Task) []string         // LIBRARY/PATTERN
 	Wrote     func(task string) *fsm.TaskFiles // returns nil if the task wrote nothing
 }
@@ -104,7 +104,7 @@ func fileInputOf(v fsm.View) *fileInput {
 	}
 	in := &fileInput{Wrote: v.TaskFiles, Writes: func(t *fsm.Task) []string { return filesOf(v, t).Writes }}
 	for _, l := range all {
-		in.Libraries = append(in.Libraries, libraryCopies{l.ID(), l.Name, v.Carriers(l.ID())})
+		in.Libraries = append(in.Libraries, libraryReplicas{l.ID(), l.Name, v.Carriers(l.ID())})
 	}
 	return in
 }
@@ -119,7 +119,7 @@ func (p *planner) checkWrites(t *fsm.Task) error {
 		return nil
 	}
 	if p.writing == nil {
-		p.writing = p.underWay()
+		p.writing = p.runningTasks()
 	}
 	for _, other := range p.writing {
 		for _, theirs := range p.writesOf(other) {
@@ -131,8 +131,8 @@ func (p *planner) checkWrites(t *fsm.Task) error {
 	return nil
 }
 
-// underWay returns the tasks that are running, or that might be because a command for them is in flight. It never returns nil.
-func (p *planner) underWay() []*fsm.Task {
+// runningTasks returns the tasks that are running, or that might be because a command for them is in flight. It never returns nil.
+func (p *planner) runningTasks() []*fsm.Task {
 	names := slices.Collect(maps.Keys(p.Busy))
 	for _, o := range p.Open {
 		if o.State != fsm.OccurrencePending {
@@ -167,7 +167,7 @@ func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer
 	if p.Files == nil {
 		return nil, ""
 	}
-	without := func(l libraryCopies, text string, has func(*fsm.Carrier) bool) {
+	without := func(l libraryReplicas, text string, has func(*fsm.Carrier) bool) {
 		for _, n := range p.Nodes {
 			if slices.Contains(lack, n.ID) {
 				continue
@@ -191,7 +191,7 @@ func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer
 			continue
 		}
 		for _, files := range wrote.Published {
-			i := slices.IndexFunc(p.Files.Libraries, func(l libraryCopies) bool { return l.ID == files.Library })
+			i := slices.IndexFunc(p.Files.Libraries, func(l libraryReplicas) bool { return l.ID == files.Library })
 			if i < 0 { // the library was removed
 				continue
 			}

@@ -19,7 +19,7 @@ import (
 // files adds a library with replicas 1 and 2 on the two nodes, and sets the files that each task writes.
 func (s *scene) files(writes map[string][]string, wrote ...*fsm.TaskFiles) *scene {
 	s.in.Files = &fileInput{
-		Libraries: []libraryCopies{{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}}},
+		Libraries: []libraryReplicas{{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}}},
 		Writes:    func(t *fsm.Task) []string { return writes[t.Name] },
 		Wrote: func(task string) *fsm.TaskFiles {
 			for _, w := range wrote {

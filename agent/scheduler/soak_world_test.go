@@ -271,9 +271,9 @@ func (w *world) jump(h *host, by, lasts time.Duration) {
 	})
 }
 
-// comes injects the armed fault if the process has reached the armed step. It reports whether it did, in which case the process's
+// faultAt injects the armed fault if the process has reached the armed step. It reports whether it did, in which case the process's
 // command or its response is lost.
-func (w *world) comes(l *process, to step) bool {
+func (w *world) faultAt(l *process, to step) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if to == anywhere || w.armed != to || l.dead || l.out != nil || !w.calm() {
@@ -358,7 +358,7 @@ func (l *process) View() fsm.View {
 // its sender has died.
 func (l *process) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	before, after := stepsOf(p.Command)
-	if l.w.comes(l, before) {
+	if l.w.faultAt(l, before) {
 		return fsm.Result{}, errUnknown
 	}
 	l.post(&p)
@@ -372,7 +372,7 @@ func (l *process) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error)
 			if res == nil || !l.reaches(ctx) {
 				continue
 			}
-			if res.Code == "" && l.w.comes(l, after) {
+			if res.Code == "" && l.w.faultAt(l, after) {
 				return fsm.Result{}, errUnknown
 			}
 			return *res, res.Err()
@@ -481,7 +481,7 @@ func (l *process) run(ctx context.Context, j Job) Outcome {
 	l.w.c.mu.Lock()
 	l.w.c.runs = append(l.w.c.runs, is)
 	l.w.c.mu.Unlock()
-	l.w.comes(l, whileWorking)
+	l.w.faultAt(l, whileWorking)
 	d := l.w.duties[j.Task]
 	whole := sleep(ctx, d.takes(j.Due))
 	l.awake()

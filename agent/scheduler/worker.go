@@ -92,7 +92,7 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	for _, o := range mine {
 		if j := w.jobs[o.Fence]; j != nil {
 			if o.Cancel != "" {
-				j.stop(errCancelled)
+				j.stop(errCanceled)
 			}
 			continue
 		}
@@ -182,7 +182,7 @@ var (
 	errLeaseExpired = errors.New("the lease could not be renewed for " + fsm.LeaseAbort.String())
 	errLeaseLost    = errors.New("the lease was lost")
 	errTimeout      = errors.New("it took longer than the task's timeout")
-	errCancelled    = errors.New("it was cancelled")
+	errCanceled     = errors.New("it was cancelled")
 )
 
 const (
@@ -244,8 +244,8 @@ func (j *job) run(ctx context.Context) jobState {
 
 // stopCause returns why a job's context has ended: the run was canceled, or the node is stopping.
 func stopCause(ctx context.Context) error {
-	if errors.Is(context.Cause(ctx), errCancelled) {
-		return errCancelled
+	if errors.Is(context.Cause(ctx), errCanceled) {
+		return errCanceled
 	}
 	return errStopped
 }
@@ -371,7 +371,7 @@ func (j *job) recordEnd(o Outcome) jobState {
 	if o.Err != nil {
 		c.Error, result = truncateOutput(o.Err.Error()), "failed"
 	}
-	if errors.Is(o.Err, errCancelled) {
+	if errors.Is(o.Err, errCanceled) {
 		result = "cancelled"
 	}
 	if errors.Is(o.Err, errLeaseLost) {
@@ -388,7 +388,7 @@ func (j *job) recordEnd(o Outcome) jobState {
 func (j *job) recordPublished(o Outcome, files []fsm.RunFiles) (fsm.Result, error) {
 	const result = "succeeded"
 	output := truncateOutput(o.Output)
-	if few := fewCopies(j.cfg.Store.View(), files); few != "" {
+	if few := replicationWarning(j.cfg.Store.View(), files); few != "" {
 		output = truncateOutput(few + "\n" + output)
 	}
 	res, err := j.proposeEnd(&fsm.PublishRun{

@@ -10,7 +10,7 @@ import (
 )
 
 // access builds the Credentials page, which lists API tokens, join tokens, user tokens and the secrets that tasks use.
-func access(v *visit) (*sheet, error) {
+func access(v *request) (*pageModel, error) {
 	tokens, err := api.All(v.ctx(), v.api.Tokens)
 	if err != nil {
 		return nil, err
@@ -29,7 +29,7 @@ func access(v *visit) (*sheet, error) {
 	}
 	people := table{
 		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"), Head: []string{v.T("Role"), v.T("Expires"), v.T("Last used")},
-		None: v.T("No API tokens. Clients such as Prometheus need one."), Acts: v.acts(act{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
+		None: v.T("No API tokens. Clients such as Prometheus need one."), Buttons: v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
 	}
 	valid := 0
 	for _, t := range tokens.Items {
@@ -43,45 +43,45 @@ func access(v *visit) (*sheet, error) {
 		}
 		ends := cell{Text: cmp.Or(v.Day(t.Expires), v.T("no expiration"))}
 		if t.EndsSoon(v.Now) {
-			ends.Mark, ends.Text = mark{"warn", "warn", ends.Text}, ""
+			ends.Badge, ends.Text = badge{"warn", "warn", ends.Text}, ""
 		}
 		people.Rows = append(people.Rows, row{
 			Name: t.Name, More: t.ID, Cells: []cell{{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used},
-			Acts: v.acts(act{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Colour: "quiet"}, act{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Colour: "quiet"}),
+			Buttons: v.buttons(button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"}, button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
 		})
 	}
 	machines := table{
 		Title: v.T("Join tokens"), Note: v.T("for new nodes"), Of: v.T("Token"), Head: []string{v.T("Uses"), v.T("Expires")},
-		None: v.T("No join tokens. Create one to add a node."), Acts: v.acts(act{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
+		None: v.T("No join tokens. Create one to add a node."), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
 	}
 	for _, t := range joins.Items {
 		if t.State == api.TokenValid {
 			machines.Rows = append(machines.Rows, row{
 				Name: t.ID, Cells: text(v.T("%d of %d", t.Used, t.Uses), v.When(t.Expires)),
-				Acts: v.acts(act{Name: v.T("Revoke"), Href: at("join-tokens", t.ID, "revoke"), Needs: "admin", Colour: "quiet"}),
+				Buttons: v.buttons(button{Name: v.T("Revoke"), Href: at("join-tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
 			})
 		}
 	}
 	sent := table{
 		Title: v.T("Secrets"), Note: v.T("for tasks"), Of: v.T("Secret"), Head: []string{v.T("Updated"), v.T("Used by")},
-		None: v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."), Acts: v.acts(act{Name: v.T("Set secret"), Href: at("set-secret"), Needs: "scheduler"}),
+		None: v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."), Buttons: v.buttons(button{Name: v.T("Set secret"), Href: at("set-secret"), Needs: "scheduler"}),
 	}
 	for _, s := range secrets.Items {
 		sent.Rows = append(sent.Rows, row{
 			Name: s.Name, Cells: text(v.Day(s.At), strings.Join(s.Tasks, ", ")),
-			Acts: v.acts(act{Name: v.T("Delete"), Href: at("secrets", s.Name, "delete"), Needs: "scheduler", Colour: "quiet", Off: len(s.Tasks) > 0}),
+			Buttons: v.buttons(button{Name: v.T("Delete"), Href: at("secrets", s.Name, "delete"), Needs: "scheduler", Class: "quiet", Off: len(s.Tasks) > 0}),
 		})
 	}
-	return v.tables(&sheet{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
+	return v.tables(&pageModel{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
 }
 
-// lives returns the choices for a token's lifetime.
-func (v *visit) lives() []option {
+// lifetimes returns the choices for a token's lifetime.
+func (v *request) lifetimes() []option {
 	return []option{{"24h", v.T("1 day")}, {"720h", v.T("30 days")}, {"2160h", v.T("90 days")}, {"8760h", v.T("1 year")}}
 }
 
-// life parses the token lifetime selected in the form.
-func (v *visit) life(form url.Values) (api.Duration, error) {
+// parseLifetime parses the token lifetime selected in the form.
+func (v *request) parseLifetime(form url.Values) (api.Duration, error) {
 	d, err := time.ParseDuration(form.Get("ttl"))
 	if err != nil {
 		return 0, &fieldError{"ttl", v.T("Select one of the options.")}
@@ -90,20 +90,20 @@ func (v *visit) life(form url.Values) (api.Duration, error) {
 }
 
 // roles returns the choices for a token's role, least privileged first.
-func (v *visit) roles() []option {
+func (v *request) roles() []option {
 	return []option{
 		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")}, {"author", v.T("author: manages library files")},
 		{"scheduler", v.T("scheduler: manages tasks")}, {"license", v.T("license: manages licenses and seats")}, {"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: full access")},
 	}
 }
 
-func askToken(v *visit) (*question, error) {
-	return &question{
+func tokenDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("New API token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it has the permissions of its role.")}, Back: at("access"), Do: v.T("Create token"),
 		Fields: []field{
-			{Name: "name", Label: v.T("Name"), Hint: "prometheus", Must: true},
+			{Name: "name", Label: v.T("Name"), Hint: "prometheus", Required: true},
 			{Name: "role", Label: v.T("Role"), Kind: "select", Options: v.roles()},
-			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lives()},
+			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
 			{Name: "documents", Label: v.T("Limit to documents"), Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all.")},
 			{Name: "tags", Label: v.T("Limit to node tags")},
 			{Name: "tasks", Label: v.T("Limit to tasks")},
@@ -112,8 +112,8 @@ func askToken(v *visit) (*question, error) {
 	}, nil
 }
 
-func newToken(v *visit, form url.Values) (*sheet, error) {
-	ttl, err := v.life(form)
+func newToken(v *request, form url.Values) (*pageModel, error) {
+	ttl, err := v.parseLifetime(form)
 	if err != nil {
 		return nil, err
 	}
@@ -125,33 +125,33 @@ func newToken(v *visit, form url.Values) (*sheet, error) {
 
 // secretPage displays a secret, such as a new token, that is shown only once.
 type secretPage struct {
-	*visit
+	*request
 	Text, Back string
 	Codes      []string
 }
 
-func (v *visit) secret(title, text, back string, codes ...string) *sheet {
+func (v *request) secret(title, text, back string, codes ...string) *pageModel {
 	v.r.Header.Del("Accept-Encoding") // the size of a compressed page can leak the secrets in it (BREACH)
-	return &sheet{Title: title, Parts: []string{"secret"}, Data: &secretPage{v, text, back, codes}}
+	return &pageModel{Title: title, Parts: []string{"secret"}, Data: &secretPage{v, text, back, codes}}
 }
 
-func askRotate(v *visit) (*question, error) {
+func rotateDialog(v *request) (*dialog, error) {
 	t, err := v.api.Token(v.ctx(), v.r.PathValue("token"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Rotate the token %s?", t.Name), Text: []string{v.T("The new token has the same role and scope. The old token stays valid for a while so that you can update its clients.")},
 		Fields: []field{
 			{Name: "overlap", Label: v.T("Old token expires"), Kind: "select", Value: "1h", Options: []option{{"0s", v.T("now")}, {"1h", v.T("in an hour")}, {"24h", v.T("in a day")}, {"168h", v.T("in a week")}}},
-			{Name: "ttl", Label: v.T("New token is valid for"), Kind: "select", Value: "2160h", Options: v.lives()},
+			{Name: "ttl", Label: v.T("New token is valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
 		},
 		Command: command("usher", "token", "rotate", t.ID, "--overlap", "1h"), Do: v.T("Rotate"), Back: at("access"),
 	}, nil
 }
 
-func rotate(v *visit, form url.Values) (*sheet, error) {
-	ttl, err := v.life(form)
+func rotate(v *request, form url.Values) (*pageModel, error) {
+	ttl, err := v.parseLifetime(form)
 	if err != nil {
 		return nil, err
 	}
@@ -163,12 +163,12 @@ func rotate(v *visit, form url.Values) (*sheet, error) {
 	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
 
-func askRevoke(v *visit) (*question, error) {
+func revokeDialog(v *request) (*dialog, error) {
 	t, err := v.api.Token(v.ctx(), v.r.PathValue("token"))
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Revoke the token %s?", t.Name), Text: []string{v.T("All clients that use this token lose access immediately, including browsers that signed in with it.")},
 		Command: command("usher", "token", "revoke", t.ID), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}
@@ -178,13 +178,13 @@ func askRevoke(v *visit) (*question, error) {
 	return q, nil
 }
 
-func revoke(v *visit, _ url.Values) (*sheet, error) {
+func revoke(v *request, _ url.Values) (*pageModel, error) {
 	_, err := v.api.RevokeToken(v.ctx(), v.r.PathValue("token"))
-	return goTo(at("access")), err
+	return redirectTo(at("access")), err
 }
 
-func askJoinToken(v *visit) (*question, error) {
-	return &question{
+func joinTokenDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Add node"), Text: []string{v.T("Install usher on the new machine, then run the join command that you create here.")},
 		Fields: []field{
 			{Name: "uses", Label: v.T("Number of nodes"), Kind: "number", Value: "1"},
@@ -194,7 +194,7 @@ func askJoinToken(v *visit) (*question, error) {
 	}, nil
 }
 
-func newJoinToken(v *visit, form url.Values) (*sheet, error) {
+func newJoinToken(v *request, form url.Values) (*pageModel, error) {
 	uses, err := number(v, form, "uses")
 	if err != nil {
 		return nil, err
@@ -204,40 +204,40 @@ func newJoinToken(v *visit, form url.Values) (*sheet, error) {
 	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root. It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
 }
 
-func askRevokeJoin(v *visit) (*question, error) {
+func revokeJoinDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("token")
-	return &question{
+	return &dialog{
 		Title: v.T("Revoke this join token?"), Text: []string{v.T("No more nodes can join with this token. Nodes that have already joined are not affected.")},
 		Command: command("usher", "join-token", "revoke", id), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}, nil
 }
 
-func revokeJoin(v *visit, _ url.Values) (*sheet, error) {
+func revokeJoin(v *request, _ url.Values) (*pageModel, error) {
 	_, err := v.api.RevokeJoinToken(v.ctx(), v.r.PathValue("token"))
-	return goTo(at("access")), err
+	return redirectTo(at("access")), err
 }
 
-func askSecret(v *visit) (*question, error) {
-	return &question{
+func secretDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Set secret"), Text: []string{v.T("The secret is stored encrypted and is never shown. It replaces any secret with the same name.")},
-		Fields:  []field{{Name: "name", Label: v.T("Name"), Hint: "hook", Must: true}, {Name: "value", Label: v.T("Value"), Kind: "password", Must: true}},
+		Fields:  []field{{Name: "name", Label: v.T("Name"), Hint: "hook", Required: true}, {Name: "value", Label: v.T("Value"), Kind: "password", Required: true}},
 		Command: command("usher", "secret", "set", "NAME", "--file", "FILE"), Do: v.T("Save"), Back: at("access"),
 	}, nil
 }
 
-func setSecret(v *visit, form url.Values) (*sheet, error) {
+func setSecret(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.PutSecret(v.ctx(), strings.TrimSpace(form.Get("name")), form.Get("value"))
-	return goTo(at("access")), err
+	return redirectTo(at("access")), err
 }
 
-func askDeleteSecret(v *visit) (*question, error) {
+func deleteSecretDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("secret")
-	return &question{
+	return &dialog{
 		Title: v.T("Delete the secret %s?", name), Text: []string{v.T("No task uses this secret.")}, Command: command("usher", "secret", "remove", name),
 		Do: v.T("Delete"), Danger: true, Back: at("access"),
 	}, nil
 }
 
-func deleteSecret(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("access")), v.api.RemoveSecret(v.ctx(), v.r.PathValue("secret"))
+func deleteSecret(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("access")), v.api.RemoveSecret(v.ctx(), v.r.PathValue("secret"))
 }

@@ -13,7 +13,7 @@ type alarm struct {
 	api.Warning
 	Line, Step string // Line says what happened; Step gives the cause or what to do
 	Bad        bool
-	Acts       []act
+	Buttons    []button
 }
 
 // isBad reports whether a warning describes an actual failure rather than an impending one.
@@ -21,78 +21,78 @@ func isBad(w api.Warning) bool {
 	return w.Severity == api.SeverityCritical || w.Code == api.WarnTaskFailed || w.Code == api.WarnNodeFailed
 }
 
-func (v *visit) alarm(w api.Warning) alarm {
+func (v *request) alarm(w api.Warning) alarm {
 	a := alarm{Warning: w, Line: sentence(w.Text), Step: sentence(w.Next), Bad: isBad(w)}
 	if w.Code == api.WarnTaskFailed && w.Reason != "" { // The API's text shows the time in UTC, and the buttons replace its advice.
 		a.Line, a.Step = v.T("%s failed %s at %s.", w.Object.Name, v.Day(w.Since), w.Since.In(v.Location).Format("15:04")), sentence(w.Reason)
 	}
-	look := act{Name: v.T("Details"), Page: true}
+	details := button{Name: v.T("Details"), Page: true}
 	switch w.Object.Kind {
 	case "node", "engine":
 		node, _, _ := strings.Cut(w.Object.Name, "/")
-		look.Href = at("nodes", node)
+		details.Href = at("nodes", node)
 	case "task":
-		look.Name, look.Href = v.T("Details"), at("tasks", w.Object.Name)
+		details.Name, details.Href = v.T("Details"), at("tasks", w.Object.Name)
 	case "license":
-		look.Href = at("license")
+		details.Href = at("license")
 	case "application":
-		look.Href = at("applications")
+		details.Href = at("applications")
 	case "library":
-		look.Href = at("libraries")
+		details.Href = at("libraries")
 	case "token":
-		look.Href, look.Needs = at("access"), "admin"
+		details.Href, details.Needs = at("access"), "admin"
 	}
-	var all []act
-	if look.Href != "" {
-		all = append(all, look)
+	var all []button
+	if details.Href != "" {
+		all = append(all, details)
 	}
 	if w.Event && w.Acknowledged == nil {
-		all = append(all, act{Name: v.T("Acknowledge"), Href: at("alarms", w.ID, "acknowledge"), Needs: "operator"})
+		all = append(all, button{Name: v.T("Acknowledge"), Href: at("alarms", w.ID, "acknowledge"), Needs: "operator"})
 	}
 	if w.Code == api.WarnLicense {
-		all = append(all, act{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license"})
+		all = append(all, button{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license"})
 	}
 	if w.Code == api.WarnTest {
-		all = append(all, act{Name: v.T("End test"), Href: at("end-alarm-test"), Needs: "operator"})
+		all = append(all, button{Name: v.T("End test"), Href: at("end-alarm-test"), Needs: "operator"})
 	}
 	if w.Code == api.WarnTaskFailed {
-		all = append(all, act{Name: v.T("Run again"), Href: at("tasks", w.Object.Name, "run"), Needs: "runner", Colour: "main"})
+		all = append(all, button{Name: v.T("Run again"), Href: at("tasks", w.Object.Name, "run"), Needs: "runner", Class: "main"})
 	}
-	a.Acts = v.acts(all...)
+	a.Buttons = v.buttons(all...)
 	return a
 }
 
 // alarmsPage lists the active, acknowledged and silenced alarms.
 type alarmsPage struct {
-	*visit
+	*request
 	Open, Seen, Silent []alarm
 	Finder             *finder // pagination, based on the longest of the three lists
 }
 
-func alarms(v *visit) (*sheet, error) {
+func alarms(v *request) (*pageModel, error) {
 	all, err := v.api.Warnings(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
 	}
-	p := &alarmsPage{visit: v}
+	p := &alarmsPage{request: v}
 	for _, w := range v.Alarms {
 		a := v.alarm(w)
 		if w.Code != api.WarnTest {
-			a.Acts = append(a.Acts, v.acts(act{Name: v.T("Silence"), Href: at("alarms", w.ID, "silence"), Needs: "operator"})...)
+			a.Buttons = append(a.Buttons, v.buttons(button{Name: v.T("Silence"), Href: at("alarms", w.ID, "silence"), Needs: "operator"})...)
 		}
 		p.Open = append(p.Open, a)
 	}
 	for _, w := range all.Items {
 		switch {
 		case w.Silenced != nil:
-			p.Silent = append(p.Silent, alarm{Warning: w, Line: v.alarm(w).Line, Acts: v.acts(act{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Colour: "quiet"})})
+			p.Silent = append(p.Silent, alarm{Warning: w, Line: v.alarm(w).Line, Buttons: v.buttons(button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"})})
 		case w.Acknowledged != nil:
 			p.Seen = append(p.Seen, v.alarm(w))
 		}
 	}
-	s := &sheet{
+	s := &pageModel{
 		Title: v.T("No problems"), Parts: []string{"alarms", "silent-alarms", "seen-alarms"}, Data: p,
-		Acts: v.acts(act{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"}),
+		Buttons: v.buttons(button{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"}),
 	}
 	if len(p.Open) > 0 {
 		s.Title = v.needs(len(p.Open))
@@ -104,9 +104,9 @@ func alarms(v *visit) (*sheet, error) {
 	return s, nil
 }
 
-func askAcknowledge(v *visit) (*question, error) {
+func acknowledgeDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
-	q := &question{
+	q := &dialog{
 		Title: v.T("Acknowledge this alarm?"), Text: []string{v.T("The alarm is cleared for everyone until it occurs again.")},
 		Fields:  []field{{Name: "note", Label: v.T("Note"), Hint: v.T("The data source was down")}},
 		Command: command("usher", "warning", "acknowledge", id), Do: v.T("Acknowledge"), Back: at("alarms"),
@@ -119,22 +119,22 @@ func askAcknowledge(v *visit) (*question, error) {
 	return q, nil
 }
 
-func acknowledge(v *visit, form url.Values) (*sheet, error) {
+func acknowledge(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.AcknowledgeWarning(v.ctx(), api.AcknowledgeWarning{ID: v.r.PathValue("alarm"), Note: form.Get("note")})
-	return goTo(at("alarms")), err
+	return redirectTo(at("alarms")), err
 }
 
 // SilentFor describes when a silence ends.
-func (v *visit) SilentFor(s *api.Silence) string {
+func (v *request) SilentFor(s *api.Silence) string {
 	if s.Until.IsZero() {
 		return v.T("until resolved")
 	}
 	return v.T("until %s", v.When(s.Until))
 }
 
-func askSilence(v *visit) (*question, error) {
+func silenceDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
-	q := &question{
+	q := &dialog{
 		Title: v.T("Silence this alarm?"), Text: []string{v.T("The alarm is hidden on all nodes and listed under Silenced. Prometheus keeps alerting, so silence it in Alertmanager too.")},
 		Fields: []field{
 			{Name: "for", Label: v.T("Duration"), Kind: "select", Value: "8h", Options: []option{
@@ -152,30 +152,30 @@ func askSilence(v *visit) (*question, error) {
 	return q, nil
 }
 
-func silence(v *visit, form url.Values) (*sheet, error) {
+func silence(v *request, form url.Values) (*pageModel, error) {
 	d, err := time.ParseDuration(form.Get("for"))
 	if err != nil {
 		return nil, &fieldError{"for", v.T("Select one of the options.")}
 	}
 	_, err = v.api.SilenceWarning(v.ctx(), api.SilenceWarning{ID: v.r.PathValue("alarm"), For: api.Duration(d), Reason: strings.TrimSpace(form.Get("reason"))})
-	return goTo(at("alarms")), err
+	return redirectTo(at("alarms")), err
 }
 
-func askShowAlarm(v *visit) (*question, error) {
+func unsilenceDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
-	return &question{
+	return &dialog{
 		Title: v.T("Unsilence this alarm?"), Text: []string{v.T("The alarm will be visible to everyone again until it is resolved.")},
 		Command: command("usher", "warning", "silence", id, "--end"), Do: v.T("Unsilence"), Back: at("alarms"),
 	}, nil
 }
 
-func showAlarm(v *visit, _ url.Values) (*sheet, error) {
+func unsilence(v *request, _ url.Values) (*pageModel, error) {
 	_, err := v.api.SilenceWarning(v.ctx(), api.SilenceWarning{ID: v.r.PathValue("alarm"), End: true})
-	return goTo(at("alarms")), err
+	return redirectTo(at("alarms")), err
 }
 
-func askTestAlarms(v *visit) (*question, error) {
-	return &question{
+func testAlarmsDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Send a test alarm?"),
 		Text: []string{
 			v.T("This raises a test alarm for ten minutes. Recipients should be notified within minutes, so let them know beforehand."),
@@ -185,33 +185,33 @@ func askTestAlarms(v *visit) (*question, error) {
 	}, nil
 }
 
-func testAlarms(v *visit, _ url.Values) (*sheet, error) {
+func testAlarms(v *request, _ url.Values) (*pageModel, error) {
 	got, err := v.api.TestAlarm(v.ctx(), api.TestAlarm{})
 	if err != nil {
 		return nil, err
 	}
-	q, err := askTestAlarms(v)
+	q, err := testAlarmsDialog(v)
 	if err != nil {
 		return nil, err
 	}
-	q.Title, q.Do, q.Leave = v.T("The test alarm is active until %s", v.When(got.Until)), v.T("Restart test"), v.T("Back")
+	q.Title, q.Do, q.CancelLabel = v.T("The test alarm is active until %s", v.When(got.Until)), v.T("Restart test"), v.T("Back")
 	q.Text = []string{v.T("Check that the recipients were notified.")}
 	if r := got.MetricsRead; r != nil {
-		q.Tried = []string{v.T("The metrics of %s were last scraped at %s by %s.", got.Node.Name, v.Second(r.At), r.From)}
+		q.Preview = []string{v.T("The metrics of %s were last scraped at %s by %s.", got.Node.Name, v.Second(r.At), r.From)}
 	} else {
-		q.Tried = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.", got.Node.Name)}
+		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.", got.Node.Name)}
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
-func askEndTest(v *visit) (*question, error) {
-	return &question{
+func endTestDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("End the alarm test?"), Text: []string{v.T("If the recipients were not notified, check that Prometheus scrapes this cluster's metrics.")},
 		Command: command("usher", "warning", "test", "--end"), Do: v.T("End test"), Back: at("alarms"),
 	}, nil
 }
 
-func endTest(v *visit, _ url.Values) (*sheet, error) {
+func endTest(v *request, _ url.Values) (*pageModel, error) {
 	_, err := v.api.TestAlarm(v.ctx(), api.TestAlarm{End: true})
-	return goTo(at("alarms")), err
+	return redirectTo(at("alarms")), err
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // applications builds the page that lists the applications with their hosts and engines.
-func applications(v *visit) (*sheet, error) {
+func applications(v *request) (*pageModel, error) {
 	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
@@ -20,22 +20,22 @@ func applications(v *visit) (*sheet, error) {
 		None: v.T("All hosts and engines belong to the default application. Add an application to give it its own hosts."),
 	}
 	for _, a := range all.Items {
-		state := cell{Mark: mark{"on", "on", v.T("available")}}
+		state := cell{Badge: badge{"on", "on", v.T("available")}}
 		if a.Maintenance != "" {
-			state = cell{Mark: mark{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
+			state = cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
 		}
 		t.Rows = append(t.Rows, row{
 			Name: a.Name, Cells: []cell{{Text: strings.Join(a.Hosts, ", ")}, {Text: strings.Join(a.Engines, ", "), More: v.Count(len(a.EngineIDs), "1 matching engine", "%s matching engines")}, state},
-			Acts: v.acts(
-				act{Name: v.T("Maintenance"), Href: at("applications", a.Name, "maintenance"), Needs: "admin", Colour: "quiet"},
-				act{Name: v.T("Edit"), Href: at("applications", a.Name, "edit"), Needs: "admin", Colour: "quiet"},
-				act{Name: v.T("Delete"), Href: at("applications", a.Name, "delete"), Needs: "admin", Colour: "quiet"},
+			Buttons: v.buttons(
+				button{Name: v.T("Maintenance"), Href: at("applications", a.Name, "maintenance"), Needs: "admin", Class: "quiet"},
+				button{Name: v.T("Edit"), Href: at("applications", a.Name, "edit"), Needs: "admin", Class: "quiet"},
+				button{Name: v.T("Delete"), Href: at("applications", a.Name, "delete"), Needs: "admin", Class: "quiet"},
 			),
 		})
 	}
-	return v.tables(&sheet{
+	return v.tables(&pageModel{
 		Title: v.T("Applications"), Lead: v.T("Each application has its own hosts, engines and settings. All other hosts and engines belong to the default application."),
-		Acts: v.acts(act{Name: v.T("Test routing"), Href: at("route"), Page: true}, act{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Colour: "main"}),
+		Buttons: v.buttons(button{Name: v.T("Test routing"), Href: at("route"), Page: true}, button{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Class: "main"}),
 	}, t), nil
 }
 
@@ -47,13 +47,13 @@ func firstLine(text string) string {
 	return line
 }
 
-func askApplication(v *visit) (*question, error) {
-	q := &question{
+func applicationDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("New application"), Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engines", "PATTERN"), Do: v.T("Save"), Back: at("applications"),
 		Fields: []field{
-			{Name: "name", Label: v.T("Name"), Must: true},
-			{Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com", Help: v.T("Host names, separated by commas. *.example.com matches all subdomains."), Must: true},
-			{Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."), Must: true},
+			{Name: "name", Label: v.T("Name"), Required: true},
+			{Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com", Help: v.T("Host names, separated by commas. *.example.com matches all subdomains."), Required: true},
+			{Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."), Required: true},
 			{Name: "settings", Label: v.T("Setting overrides"), Kind: "area", Rows: 4, Help: v.T("One per line, e.g. session.idle_timeout=1h.")},
 			{Name: "request", Label: v.T("Request header overrides"), Kind: "area", Rows: 2, Help: v.T("One per line, e.g. X-Tenant: sales. An empty value removes the header.")},
 			{Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2, Help: v.T("Same format as above. Anyone with the viewer role can read these values.")},
@@ -84,7 +84,7 @@ func askApplication(v *visit) (*question, error) {
 	return q, nil
 }
 
-func putApplication(v *visit, form url.Values) (*sheet, error) {
+func putApplication(v *request, form url.Values) (*pageModel, error) {
 	name, spec := v.r.PathValue("application"), api.ApplicationSpec{}
 	only := api.IfAbsent()
 	if name == "" {
@@ -116,11 +116,11 @@ func putApplication(v *visit, form url.Values) (*sheet, error) {
 		return nil, err
 	}
 	_, err = v.api.PutApplication(v.ctx(), name, spec, only)
-	return goTo(at("applications")), err
+	return redirectTo(at("applications")), err
 }
 
 // headers parses a form field that contains one "Name: value" header per line.
-func headers(v *visit, form url.Values, field string) (map[string]string, error) {
+func headers(v *request, form url.Values, field string) (map[string]string, error) {
 	out := map[string]string{}
 	for _, line := range lines(form.Get(field)) {
 		name, value, ok := strings.Cut(line, ":")
@@ -140,36 +140,36 @@ func headerLines(headers map[string]string) string {
 	return out.String()
 }
 
-func askMaintenance(v *visit) (*question, error) {
+func maintenanceDialog(v *request) (*dialog, error) {
 	a, err := v.api.Application(v.ctx(), v.r.PathValue("application"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Maintenance mode for %s", a.Name), Text: []string{v.T("Users see this message instead of the application. Clear it to end maintenance mode.")},
 		Fields:  []field{{Name: "text", Label: v.T("Message (the first line is the heading)"), Kind: "area", Value: a.Maintenance}, {Name: "etag", Kind: "hidden", Value: a.Etag}},
 		Command: command("usher", "application", "set", a.Name, "--maintenance", "TEXT"), Do: v.T("Save"), Back: at("applications"),
 	}, nil
 }
 
-func maintain(v *visit, form url.Values) (*sheet, error) {
+func maintain(v *request, form url.Values) (*pageModel, error) {
 	a, err := v.api.Application(v.ctx(), v.r.PathValue("application"))
 	if err != nil {
 		return nil, err
 	}
 	a.Maintenance = strings.TrimSpace(strings.ReplaceAll(form.Get("text"), "\r\n", "\n"))
 	_, err = v.api.PutApplication(v.ctx(), a.Name, a.ApplicationSpec, api.IfMatch(form.Get("etag")))
-	return goTo(at("applications")), err
+	return redirectTo(at("applications")), err
 }
 
-func askDeleteApplication(v *visit) (*question, error) {
+func deleteApplicationDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("application")
-	return &question{
+	return &dialog{
 		Title: v.T("Delete the application %s?", name), Text: []string{v.T("Its hosts and engines move to the default application. Its users get new sessions."), v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them.")},
 		Command: command("usher", "application", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("applications"),
 	}, nil
 }
 
-func deleteApplication(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("applications")), v.api.RemoveApplication(v.ctx(), v.r.PathValue("application"))
+func deleteApplication(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("applications")), v.api.RemoveApplication(v.ctx(), v.r.PathValue("application"))
 }

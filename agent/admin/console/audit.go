@@ -10,15 +10,15 @@ import (
 
 // auditPage shows the audit log.
 type auditPage struct {
-	*visit
+	*request
 	Filter api.AuditFilter
 	Rows   []api.Audit
 	More   string // URL of the page with older rows
 }
 
-func audit(v *visit) (*sheet, error) {
-	p := &auditPage{visit: v, Filter: api.AuditFilter{Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since")}}
-	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(rowsAtOnce, v.Query("before")))
+func audit(v *request) (*pageModel, error) {
+	p := &auditPage{request: v, Filter: api.AuditFilter{Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since")}}
+	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")))
 	if err != nil {
 		return nil, err
 	}
@@ -26,21 +26,21 @@ func audit(v *visit) (*sheet, error) {
 	if l.Next != "" {
 		p.More = v.With("before", l.Next)
 	}
-	return &sheet{
+	return &pageModel{
 		Title: v.T("Audit log"), Lead: v.T("Changes requested by users and API clients, including those that were denied."), Parts: []string{"audit-filter", "audit"}, Data: p,
-		Acts: v.acts(v.accessesAct(), act{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"}, act{Name: v.T("Download"), Href: "/v1/audit/export", Page: true}),
+		Buttons: v.buttons(v.signInLogButton(), button{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"}, button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true}),
 	}, nil
 }
 
-// changeInWords is an audit entry formatted for display.
-type changeInWords struct {
+// auditText is an audit entry formatted for display.
+type auditText struct {
 	Action, Name, Detail string
 	Href                 string // URL of the changed object; empty if it has no page or was deleted
 }
 
 // Change formats an audit entry. most limits the number of changed fields that are listed.
-func (v *visit) Change(a api.Audit, most int) changeInWords {
-	out := changeInWords{Action: a.Action, Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
+func (v *request) Change(a api.Audit, most int) auditText {
+	out := auditText{Action: a.Action, Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
 	switch kind, did, _ := strings.Cut(a.Action, "."); {
 	case out.Name == "" || did == "remove" || did == "delete":
 	case a.Action == "setting.set" || a.Action == "setting.unset":
@@ -50,7 +50,7 @@ func (v *visit) Change(a api.Audit, most int) changeInWords {
 	case a.Action == "task.put":
 		out.Href = at("tasks", a.Target)
 	}
-	var said []string
+	var parts []string
 	for _, c := range a.Changes[:min(most, len(a.Changes))] {
 		text := v.T("%s, now %s", c.Before, c.After)
 		switch {
@@ -62,25 +62,25 @@ func (v *visit) Change(a api.Audit, most int) changeInWords {
 		if c.Field != "" {
 			text = c.Field + ": " + text
 		}
-		said = append(said, text)
+		parts = append(parts, text)
 	}
 	if len(a.Changes) > most {
-		said = append(said, "…")
+		parts = append(parts, "…")
 	}
-	if len(said) > 0 {
-		out.Detail = strings.Join(said, "; ")
+	if len(parts) > 0 {
+		out.Detail = strings.Join(parts, "; ")
 	}
 	return out
 }
 
-func askCompareAudits(v *visit) (*question, error) {
-	return &question{
+func compareAuditsDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Verify the audit log?"), Text: []string{v.T("Each voter keeps a copy of the audit log. Comparing the copies shows whether one was tampered with.")},
 		Command: command("usher", "audit", "verify"), Do: v.T("Verify"), Back: at("audit"),
 	}, nil
 }
 
-func compareAudits(v *visit, _ url.Values) (*sheet, error) {
+func compareAudits(v *request, _ url.Values) (*pageModel, error) {
 	got, err := v.api.VerifyAudit(v.ctx())
 	if err != nil {
 		return nil, err
@@ -88,14 +88,14 @@ func compareAudits(v *visit, _ url.Values) (*sheet, error) {
 	title := map[string]string{api.AuditSame: v.T("All copies match"), api.AuditDifferent: v.T("Copies differ"), api.AuditIncomplete: v.T("Some nodes did not respond; all other copies match")}[got.Result]
 	t := table{Title: v.T("Copies"), Of: v.T("Node"), Head: []string{v.T("Result"), v.T("Entries"), v.T("Checksum")}}
 	for _, c := range got.Copies {
-		t.Rows = append(t.Rows, row{Name: c.Node.Name, Wants: c.Result == api.AuditDifferent, Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}}})
+		t.Rows = append(t.Rows, row{Name: c.Node.Name, NeedsAttention: c.Result == api.AuditDifferent, Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}}})
 	}
-	return v.tables(&sheet{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
+	return v.tables(&pageModel{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
 }
 
 // Who formats an actor that the API identifies as token:ID, user:PROVIDER/NAME or local:USER. It shows a token's name instead of
 // its ID if the token still exists and the caller may view tokens.
-func (v *visit) Who(actor string) string {
+func (v *request) Who(actor string) string {
 	if actor == "none" { // the actor of a new cluster's initial state
 		return v.T("the cluster")
 	}
@@ -109,7 +109,7 @@ func (v *visit) Who(actor string) string {
 	return v.word(kind) + " " + name
 }
 
-func (v *visit) tokenName(id string) string {
+func (v *request) tokenName(id string) string {
 	if name := v.tokens[id]; name != "" {
 		return name
 	}

@@ -15,22 +15,22 @@ import (
 // A change is a form with its own URL. Its first function builds the dialog for a GET. The second applies a POST and returns the
 // page to show next.
 type change struct {
-	ask func(*visit) (*question, error)
-	do  func(*visit, url.Values) (*sheet, error)
+	dialog func(*request) (*dialog, error)
+	apply  func(*request, url.Values) (*pageModel, error)
 }
 
-// question is the form or confirmation that the user sees before making a change.
-type question struct {
-	Title   string
-	Text    []string // paragraphs that explain the consequences
-	Fields  []field
-	Command string // the equivalent command line
-	Do      string // label of the submit button
-	Leave   string // label of the cancel button; empty means "Cancel"
-	Danger  bool
-	Back    string   // URL that the cancel button returns to
-	Try     string   // label of the optional preview button, which submits the form with "try" set
-	Tried   []string // results of the preview
+// dialog is the form or confirmation that the user sees before making a change.
+type dialog struct {
+	Title       string
+	Text        []string // paragraphs that explain the consequences
+	Fields      []field
+	Command     string // the equivalent command line
+	Do          string // label of the submit button
+	CancelLabel string // label of the cancel button; empty means "Cancel"
+	Danger      bool
+	Back        string   // URL that the cancel button returns to
+	Try         string   // label of the optional preview button, which submits the form with "try" set
+	Preview     []string // results of the preview
 
 	Key     string // idempotency key, so that a resubmitted form is applied only once
 	Problem *api.Problem
@@ -42,9 +42,9 @@ type field struct {
 	Kind               string // text, area, password, file, check, select or hidden
 	Hint, Help         string // the placeholder, and the help text below the field
 	Options            []option
-	Code, Must         bool
+	Code, Required     bool
 	Rows               int    // height of a text area; 0 means 6
-	Wrong              string // validation error
+	Invalid            string // validation error
 	Contested          bool   // the user edited Value while another user saved a different one
 
 	stored *string // the saved value, if Value has been replaced; see propose
@@ -61,19 +61,19 @@ func (e *fieldError) Error() string { return e.Field + ": " + e.Text }
 // maxForm is the size limit of a form in bytes. The largest field is an uploaded task file.
 const maxForm = 8 << 20
 
-func (c *console) serveQuestion(ch change) http.HandlerFunc {
+func (c *console) serveDialog(ch change) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, err := c.enter(w, r)
 		if err != nil {
 			v.fail(w, err)
 			return
 		}
-		q, err := ch.ask(v)
+		q, err := ch.dialog(v)
 		if err != nil {
 			v.fail(w, err)
 			return
 		}
-		v.show(w, v.questionSheet(q))
+		v.show(w, v.dialogModel(q))
 	}
 }
 
@@ -101,21 +101,21 @@ func (c *console) serveChange(ch change) http.HandlerFunc {
 			return
 		}
 		v.calls.key, v.calls.widen = form.Get("key"), form.Get(widenField) != ""
-		next, err := ch.do(v, form)
+		next, err := ch.apply(v, form)
 		v.calls.key = ""
 		if err == nil {
-			if to, err := url.Parse(next.Elsewhere); err == nil && next.Elsewhere != "" {
+			if to, err := url.Parse(next.Redirect); err == nil && next.Redirect != "" {
 				q := to.Query()
 				if !q.Has("done") {
 					q.Set("done", "1")
 				}
 				to.RawQuery = q.Encode()
-				next.Elsewhere = to.String()
+				next.Redirect = to.String()
 			}
 			v.show(w, next)
 			return
 		}
-		v.askAgain(w, ch, form, err)
+		v.showDialogError(w, ch, form, err)
 	}
 }
 
@@ -144,33 +144,33 @@ func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	return r.PostForm, nil
 }
 
-// askAgain shows the form again with the user's input and the error.
-func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err error) {
-	q, askErr := ch.ask(v)
-	if askErr != nil {
+// showDialogError shows the form again with the user's input and the error.
+func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Values, err error) {
+	q, dialogErr := ch.dialog(v)
+	if dialogErr != nil {
 		v.fail(w, err)
 		return
 	}
 	q.refill(form)
-	s := v.questionSheet(q)
+	s := v.dialogModel(q)
 	s.Code = http.StatusUnprocessableEntity
 	var p *api.Problem
 	wrong, ofField := errors.AsType[*fieldError](err)
 	if ofField {
 		if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == wrong.Field }); i >= 0 {
-			q.Fields[i].Wrong = wrong.Text
+			q.Fields[i].Invalid = wrong.Text
 		}
 	}
 	switch blank := q.blankField(form); {
 	case blank != nil: // browsers accept spaces in required fields, and the API's error is unhelpful
-		blank.Wrong = v.T("This field is required.")
+		blank.Invalid = v.T("This field is required.")
 	case ofField:
 	case !errors.As(err, &p) || p.Code == api.CodeUnauthenticated:
 		v.fail(w, err)
 		return
 	default:
 		s.Code, q.Problem = p.Status, p
-		v.askToWiden(q, form)
+		v.confirmWidening(q, form)
 		if p.MaybeDone {
 			q.Key = form.Get("key")
 		}
@@ -179,9 +179,9 @@ func (v *visit) askAgain(w http.ResponseWriter, ch change, form url.Values, err 
 }
 
 // blankField returns the first required field that was submitted blank, or nil.
-func (q *question) blankField(form url.Values) *field {
+func (q *dialog) blankField(form url.Values) *field {
 	for i, f := range q.Fields {
-		if f.Must && f.Kind != "file" && form.Has(f.Name) && strings.TrimSpace(form.Get(f.Name)) == "" {
+		if f.Required && f.Kind != "file" && form.Has(f.Name) && strings.TrimSpace(form.Get(f.Name)) == "" {
 			return &q.Fields[i]
 		}
 	}
@@ -189,19 +189,19 @@ func (q *question) blankField(form url.Values) *field {
 }
 
 // Opened reports whether the collapsible section at index fold starts expanded, because a field in it has a value or an error.
-func (q *question) Opened(fold int) bool {
+func (q *dialog) Opened(fold int) bool {
 	for _, f := range q.Fields[fold+1:] {
 		if f.Kind == "end" {
 			break
 		}
-		if f.Value != "" || f.Wrong != "" {
+		if f.Value != "" || f.Invalid != "" {
 			return true
 		}
 	}
 	return false
 }
 
-func (v *visit) questionSheet(q *question) *sheet {
+func (v *request) dialogModel(q *dialog) *pageModel {
 	if q.Key == "" {
 		b := make([]byte, 16)
 		if _, err := io.ReadFull(v.console.cfg.Rand, b); err != nil {
@@ -209,19 +209,19 @@ func (v *visit) questionSheet(q *question) *sheet {
 		}
 		q.Key = hex.EncodeToString(b)
 	}
-	return &sheet{Title: q.Title, Bare: true, Parts: []string{"question"}, Data: &questionPage{v, q}}
+	return &pageModel{Title: q.Title, Bare: true, Parts: []string{"question"}, Data: &dialogPage{v, q}}
 }
 
-type questionPage struct {
-	*visit
-	*question
+type dialogPage struct {
+	*request
+	*dialog
 }
 
 // Action returns the URL to which the form is submitted.
-func (p *questionPage) Action() string { return p.r.URL.EscapedPath() }
+func (p *dialogPage) Action() string { return p.r.URL.EscapedPath() }
 
 // Encoding returns the form's enctype attribute.
-func (p *questionPage) Encoding() string {
+func (p *dialogPage) Encoding() string {
 	if slices.ContainsFunc(p.Fields, func(f field) bool { return f.Kind == "file" }) {
 		return "multipart/form-data"
 	}

@@ -35,7 +35,7 @@ func tenths(n int) string {
 
 // runs draws one bar for each recent run of a task, with a height proportional to its duration, and highlights failed runs. altText
 // describes the chart for screen readers.
-func runs(said string, all []api.PastRun) template.HTML {
+func runs(altText string, all []api.PastRun) template.HTML {
 	const places, height = 14, 24
 	var longest time.Duration
 	for _, r := range all {
@@ -45,7 +45,7 @@ func runs(said string, all []api.PastRun) template.HTML {
 		return ""
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="runs" role="img" aria-label="%s">`, template.HTMLEscapeString(said))
+	fmt.Fprintf(&b, `<svg class="runs" role="img" aria-label="%s">`, template.HTMLEscapeString(altText))
 	for i, r := range all[max(0, len(all)-places):] {
 		high, class := 3, ""
 		if longest > 0 {
@@ -67,7 +67,7 @@ func isFailure(state string) bool { return state == "failed" || state == "lost" 
 
 // took draws the durations of recent runs over a band that marks the usual duration. altText describes the chart for screen
 // readers.
-func took(said string, all []api.PastRun, usual time.Duration) template.HTML {
+func took(altText string, all []api.PastRun, usual time.Duration) template.HTML {
 	const height = 72
 	longest := usual
 	for _, r := range all {
@@ -78,7 +78,7 @@ func took(said string, all []api.PastRun, usual time.Duration) template.HTML {
 	}
 	high := func(d time.Duration) int { return int(d * (height - 6) / longest) }
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="chart" height="%d" role="img" aria-label="%s">`, height, template.HTMLEscapeString(said))
+	fmt.Fprintf(&b, `<svg class="chart" height="%d" role="img" aria-label="%s">`, height, template.HTMLEscapeString(altText))
 	if usual > 0 {
 		fmt.Fprintf(&b, `<rect class="band" y="%d" width="100%%" height="%d"/>`, max(0, height-high(usual*5/4)), max(2, high(usual/2)))
 	}
@@ -97,10 +97,10 @@ func took(said string, all []api.PastRun, usual time.Duration) template.HTML {
 
 // spread draws a histogram of equal ranges from 0 to 100% and labels each bar with its count. The highest range has the error
 // color. altText describes the chart for screen readers.
-func spread(said string, counts []int) template.HTML {
+func spread(altText string, counts []int) template.HTML {
 	const height, base = 80, 62
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="chart axis" height="%d" role="img" aria-label="%s">`, height, template.HTMLEscapeString(said))
+	fmt.Fprintf(&b, `<svg class="chart axis" height="%d" role="img" aria-label="%s">`, height, template.HTMLEscapeString(altText))
 	top, wide := max(1, slices.Max(counts)), 1000/len(counts)
 	for i, n := range counts {
 		class, high := "run", max(1, n*(base-16)/top)
@@ -118,11 +118,11 @@ func spread(said string, counts []int) template.HTML {
 	return template.HTML(b.String() + "</svg>") //nolint:gosec // contains only numbers and escaped text
 }
 
-// miniSteps is the minimum number of values in a sparkline. With fewer, it would look empty.
-const miniSteps = 5
+// minSparklineValues is the minimum number of values in a sparkline. With fewer, it would look empty.
+const minSparklineValues = 5
 
-// mini draws values as a sparkline for a table row.
-func mini(values []int) template.HTML {
+// sparkline draws values as a sparkline for a table row.
+func sparkline(values []int) template.HTML {
 	const height = 24
 	known := 0
 	for _, n := range values {
@@ -130,7 +130,7 @@ func mini(values []int) template.HTML {
 			known++
 		}
 	}
-	if known < miniSteps || slices.Max(values) <= 0 {
+	if known < minSparklineValues || slices.Max(values) <= 0 {
 		return ""
 	}
 	return template.HTML(`<svg class="mini" viewBox="0 0 1000 24" preserveAspectRatio="none" aria-hidden="true">` + area(values, height, height-2) + "</svg>") //nolint:gosec // contains only numbers

@@ -82,7 +82,7 @@ func New(cfg Config) http.Handler {
 		mux.HandleFunc("GET "+root+address, c.servePage(p))
 	}
 	for address, ch := range changes() {
-		mux.HandleFunc("GET "+root+address, c.serveQuestion(ch))
+		mux.HandleFunc("GET "+root+address, c.serveDialog(ch))
 		mux.HandleFunc("POST "+root+address, c.serveChange(ch))
 	}
 	mux.HandleFunc("GET "+root+"enter", c.serveSignIn)
@@ -90,7 +90,7 @@ func New(cfg Config) http.Handler {
 	mux.HandleFunc("POST "+root+"sign-out", c.signOut)
 	mux.HandleFunc("GET "+root+"link/{code}", c.serveLink)
 	mux.HandleFunc("POST "+root+"link/{code}", c.useLink)
-	mux.HandleFunc(root, c.serveNothing)
+	mux.HandleFunc(root, c.serveNotFound)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", policy)
 		// With no-referrer, browsers send forms with "Origin: null". Over plain HTTP that header is all that shows where a form
@@ -106,7 +106,7 @@ func serveFile(mux *http.ServeMux, name, contentType string) string {
 	if err != nil {
 		panic(err) // the file is embedded at build time
 	}
-	text = shorten(name, text)
+	text = minify(name, text)
 	sum := sha256.Sum256(text)
 	version := hex.EncodeToString(sum[:4])
 	small := sync.OnceValue(func() []byte { return compress(text, gzip.BestCompression) })
@@ -125,8 +125,8 @@ var ( // text that minification removes
 	aroundSigns = regexp.MustCompile(`\s*([{};,])\s*`)
 )
 
-// shorten strips comments and indentation from a style sheet or script. It also strips most other whitespace from a style sheet.
-func shorten(name string, text []byte) []byte {
+// minify strips comments and indentation from a style sheet or script. It also strips most other whitespace from a style sheet.
+func minify(name string, text []byte) []byte {
 	text = indentation.ReplaceAll(comments.ReplaceAll(text, nil), []byte("\n"))
 	if path.Ext(name) == ".css" {
 		text = bytes.TrimSpace(bytes.ReplaceAll(aroundSigns.ReplaceAll(text, []byte("$1")), []byte(": "), []byte(":")))

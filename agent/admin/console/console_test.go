@@ -35,8 +35,8 @@ func noQuorum() fakeAPI {
 	return f
 }
 
-// partOnly returns the API as seen with a token scoped to the document "sales".
-func partOnly() fakeAPI {
+// scopedToken returns the API as seen with a token scoped to the document "sales".
+func scopedToken() fakeAPI {
 	f := testCluster()
 	f["GET /v1/whoami"] = api.Whoami{Kind: "token", ID: "abcdefgh", Name: "sales-only", Role: "runner", Documents: []string{"sales"}}
 	for _, path := range []string{"status", "warnings", "license", "audit", "settings"} {
@@ -111,7 +111,7 @@ var views = []struct {
 	{"ask-move-refused", "POST", "/console/sessions/26085aa748002d16-user-17/move", "to=bi3%2Fqvs&from=id-of-bi2%2Fqvs&key=k", func() fakeAPI {
 		return testCluster().with(fakeAPI{"POST /v1/sessions/26085aa748002d16-user-17/move": &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "<b>bi3</b>/qvs is full", Next: "the session goes on where it is"}})
 	}, 409},
-	{"sessions-part", "GET", "/console/sessions", "", partOnly, 200},
+	{"sessions-part", "GET", "/console/sessions", "", scopedToken, 200},
 	{"documents", "GET", "/console/documents", "", testCluster, 200},
 	{"document", "GET", "/console/documents/sales", "", testCluster, 200},
 	{"tasks", "GET", "/console/tasks", "", testCluster, 200},
@@ -119,7 +119,7 @@ var views = []struct {
 	{"task-running", "GET", "/console/tasks/stock", "", testCluster, 200},
 	{"task-held", "GET", "/console/tasks/report-orders", "", testCluster, 200},
 	{"ask-run", "GET", "/console/tasks/orders-daily/run", "", testCluster, 200},
-	{"tasks-part", "GET", "/console/tasks", "", partOnly, 200},
+	{"tasks-part", "GET", "/console/tasks", "", scopedToken, 200},
 	{"settings", "GET", "/console/settings?open=session.idle_timeout", "", testCluster, 200},
 	{"settings-changed-twice", "GET", "/console/settings?open=session.idle_timeout", "", changedTwice, 200},
 	{"accesses", "GET", "/console/audit/access?kind=refused", "", testCluster, 200},

@@ -10,7 +10,7 @@ import (
 )
 
 // cron describes a common cron expression in words. It returns other expressions unchanged.
-func (v *visit) cron(expression string) string {
+func (v *request) cron(expression string) string {
 	f := strings.Fields(expression)
 	if len(f) != 5 || f[3] != "*" {
 		return expression
@@ -41,7 +41,7 @@ func (v *visit) cron(expression string) string {
 }
 
 // zoneOf returns a suffix that names the time zone of a task's schedule, or "" if the page shows its times in the same zone.
-func (v *visit) zoneOf(t api.TaskSpec) string {
+func (v *request) zoneOf(t api.TaskSpec) string {
 	if zone := cmp.Or(t.Zone, "UTC"); zone != v.Zone() {
 		return " (" + zone + ")"
 	}

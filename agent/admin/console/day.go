@@ -14,15 +14,15 @@ import (
 
 // day is a chart of the last 24 hours. Its lanes are stacked on one time axis so that simultaneous events line up.
 type day struct {
-	Title string
-	Said  string // description for screen readers
-	Steps int
-	Step  int // minutes
-	From  int // start of the chart, in minutes after midnight
-	Share int // percentage of the width that shows the past; the rest shows the future
-	Lanes []lane
-	Axis  template.HTML
-	Table string // URL of the same statistics as a table
+	Title   string
+	Summary string // description for screen readers
+	Steps   int
+	Step    int // minutes
+	From    int // start of the chart, in minutes after midnight
+	Share   int // percentage of the width that shows the past; the rest shows the future
+	Lanes   []lane
+	Axis    template.HTML
+	Table   string // URL of the same statistics as a table
 
 	scale scale
 	due   []api.Task // tasks whose upcoming runs are drawn
@@ -39,10 +39,10 @@ type lane struct {
 // dayStep is the resolution of a chart, which gives 144 values per day.
 const dayStep = 10 * time.Minute
 
-// askFigures fetches 24 hours of statistics for a node, or for the cluster if node is empty. If only the last hour has data, it
+// loadStatistics fetches 24 hours of statistics for a node, or for the cluster if node is empty. If only the last hour has data, it
 // returns that hour at one-minute resolution, so that the chart is not almost empty. The result is empty if the API has no
 // statistics.
-func (v *visit) askFigures(node string) (api.Figures, error) {
+func (v *request) loadStatistics(node string) (api.Figures, error) {
 	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Step: api.Duration(dayStep)})
 	before := f.Sessions[:max(0, len(f.Sessions)-int(time.Hour/dayStep))]
 	if err == nil && len(before) > 0 && slices.Max(before) == api.Unknown {
@@ -54,10 +54,10 @@ func (v *visit) askFigures(node string) (api.Figures, error) {
 	return f, err
 }
 
-// askDay builds the chart for the cluster or a node, including the upcoming runs of the tasks in due. It returns nil if there are
+// loadChart builds the chart for the cluster or a node, including the upcoming runs of the tasks in due. It returns nil if there are
 // no statistics.
-func (v *visit) askDay(node string, due []api.Task) (*day, error) {
-	f, err := v.askFigures(node)
+func (v *request) loadChart(node string, due []api.Task) (*day, error) {
+	f, err := v.loadStatistics(node)
 	if err != nil || len(f.Sessions) < 2 {
 		return nil, err
 	}
@@ -70,10 +70,10 @@ func (v *visit) askDay(node string, due []api.Task) (*day, error) {
 	return d, v.addRuns(d, f, node)
 }
 
-func (v *visit) newDay(f api.Figures, table string, due []api.Task) *day {
+func (v *request) newDay(f api.Figures, table string, due []api.Task) *day {
 	s := v.scaleOf(f, len(due) > 0)
 	d := &day{
-		Title: v.T("Last 24 hours"), Said: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1, From: s.from.Hour()*60 + s.from.Minute(),
+		Title: v.T("Last 24 hours"), Summary: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1, From: s.from.Hour()*60 + s.from.Minute(),
 		Step: int(f.Step.D() / time.Minute), Share: s.now / 10, Axis: s.axis(), Table: table, scale: s, due: due,
 	}
 	if f.Step.D() < dayStep {
@@ -82,14 +82,14 @@ func (v *visit) newDay(f api.Figures, table string, due []api.Task) *day {
 	return d
 }
 
-func (v *visit) addFigures(d *day, f api.Figures) {
+func (v *request) addFigures(d *day, f api.Figures) {
 	add := func(name, unit string, height int, values []int, shapes func([]int, int) string) {
 		if slices.Max(values) <= 0 && unit != "" { // omit lanes without data
 			return
 		}
 		text, now := steps(values)
-		said := v.T("%s: peak %d%s, now %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
-		d.Lanes = append(d.Lanes, lane{Name: name, Now: now, Unit: unit, Values: text, Picture: d.scale.draw("img", said, height, shapes(values, height))})
+		altText := v.T("%s: peak %d%s, now %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
+		d.Lanes = append(d.Lanes, lane{Name: name, Now: now, Unit: unit, Values: text, Picture: d.scale.draw("img", altText, height, shapes(values, height))})
 	}
 	curve := d.scale.curve
 	if f.Node == nil {
@@ -99,7 +99,7 @@ func (v *visit) addFigures(d *day, f api.Figures) {
 		add(v.T("Latency (p95)"), " ms", 56, f.AnswerP95, curve)
 		return
 	}
-	add(v.T("Sessions"), "", 50, f.Sessions, func(values []int, height int) string { return curve(values, height) + d.scale.lastLoss() })
+	add(v.T("Sessions"), "", 50, f.Sessions, func(values []int, height int) string { return curve(values, height) + d.scale.lastOutage() })
 	add(v.T("CPU"), " %", 50, per(f.CPU, 10), curve)
 	add(v.T("Memory"), " %", 50, per(f.Memory, 10), curve)
 }
@@ -130,7 +130,7 @@ func per(values []int, n int) []int {
 }
 
 // figures builds the page that shows the chart's statistics as a table with one row per hour.
-func figures(v *visit) (*sheet, error) {
+func figures(v *request) (*pageModel, error) {
 	node := v.Query("node")
 	f, err := v.api.Figures(v.ctx(), api.FiguresFilter{Node: node, Step: api.Duration(time.Hour)})
 	if err != nil {
@@ -149,7 +149,7 @@ func figures(v *visit) (*sheet, error) {
 			known(per(f.CPU, 10), i, " %"), known(per(f.Memory, 10), i, " %"), known(f.Running, i, ""), known(f.Nodes, i, ""),
 		)})
 	}
-	s := &sheet{Title: v.T("Last 24 hours"), Up: &link{v.T("Home"), root}}
+	s := &pageModel{Title: v.T("Last 24 hours"), Up: &link{v.T("Home"), root}}
 	if node != "" {
 		s.Title, s.Up = v.T("Last 24 hours on %s", node), &link{node, at("nodes", node)}
 	}
@@ -160,7 +160,7 @@ func figures(v *visit) (*sheet, error) {
 }
 
 // absences returns a table of node outages, newest first.
-func (v *visit) absences(all []api.Absence) table {
+func (v *request) absences(all []api.Absence) table {
 	t := table{Title: v.T("Outages"), Note: v.T("as seen from %s", v.Cluster.Node.Name), Of: v.T("Node"), Head: []string{v.T("From"), v.T("Until"), v.T("State")}}
 	for _, a := range slices.Backward(all) {
 		until, how := v.T("now"), v.T("unreachable")

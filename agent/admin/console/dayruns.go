@@ -17,12 +17,12 @@ const (
 	leastRunsHeight = 56 // the height of the other lanes
 )
 
-// askDayOfRuns builds a chart that shows only the task runs of the last 24 hours. It returns nil if there is no data.
-func (v *visit) askDayOfRuns() (*day, error) {
-	if v.Partial() { // a scoped token cannot read cluster-wide statistics
+// loadRunChart builds a chart that shows only the task runs of the last 24 hours. It returns nil if there is no data.
+func (v *request) loadRunChart() (*day, error) {
+	if v.Scoped() { // a scoped token cannot read cluster-wide statistics
 		return nil, nil
 	}
-	f, err := v.askFigures("")
+	f, err := v.loadStatistics("")
 	if err != nil || len(f.Sessions) < 2 {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (v *visit) askDayOfRuns() (*day, error) {
 }
 
 // addRuns adds a lane of task runs to the chart, if there are past or upcoming runs.
-func (v *visit) addRuns(d *day, f api.Figures, node string) error {
+func (v *request) addRuns(d *day, f api.Figures, node string) error {
 	all, err := v.api.DayRuns(v.ctx(), node)
 	if err != nil || len(all.Runs)+len(d.due) == 0 {
 		return err
@@ -51,7 +51,7 @@ func (v *visit) addRuns(d *day, f api.Figures, node string) error {
 
 // drawRuns draws a bar spanning each run and an outline for each upcoming run. Failed runs link to their details, and the latest
 // failure is labeled with the task's name.
-func (v *visit) drawRuns(said string, all []api.DayRun, d *day) template.HTML {
+func (v *request) drawRuns(altText string, all []api.DayRun, d *day) template.HTML {
 	s := d.scale
 	var free [runRows]int // the position from which each row is free
 	var bars strings.Builder
@@ -71,7 +71,7 @@ func (v *visit) drawRuns(said string, all []api.DayRun, d *day) template.HTML {
 		y := row*rowHeight + 6
 		bar := func(class string) string {
 			return fmt.Sprintf(`<rect class="%s" x="%s%%" y="%d" width="%s%%" height="%d" rx="2"><title>%s</title></rect>`,
-				class, tenths(from), y, tenths(to-from), rowHeight-3, template.HTMLEscapeString(v.runSaid(r)))
+				class, tenths(from), y, tenths(to-from), rowHeight-3, template.HTMLEscapeString(v.describeRun(r)))
 		}
 		if isFailure(r.State) {
 			fmt.Fprintf(&bars, `<a href="%s">%s</a>`, template.HTMLEscapeString(runAt(r.Task, r.ID)), bar("err"))
@@ -89,7 +89,7 @@ func (v *visit) drawRuns(said string, all []api.DayRun, d *day) template.HTML {
 			}
 		}
 	}
-	return s.draw("group", said, max(used*rowHeight+9, leastRunsHeight), bars.String()+label)
+	return s.draw("group", altText, max(used*rowHeight+9, leastRunsHeight), bars.String()+label)
 }
 
 // rowFrom returns the first row that is free at position from, or else the row that becomes free soonest.
@@ -115,8 +115,8 @@ func failureLabel(text string, from, to, y int) string {
 	return fmt.Sprintf(`<text class="note bad over wide" x="%s%%" y="%d" text-anchor="%s">%s</text>`, tenths(x), y+rowHeight-4, anchor, template.HTMLEscapeString(text))
 }
 
-// runSaid describes a run for its tooltip.
-func (v *visit) runSaid(r api.DayRun) string {
+// describeRun describes a run for its tooltip.
+func (v *request) describeRun(r api.DayRun) string {
 	if r.Ended.IsZero() {
 		return v.T("%s, running since %s", r.Task, v.When(r.Began))
 	}

@@ -9,21 +9,21 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// EngineMark returns an engine's status badge. Health problems take precedence over the administrative state.
-func (v *visit) EngineMark(e api.Engine) mark {
+// EngineBadge returns an engine's status badge. Health problems take precedence over the administrative state.
+func (v *request) EngineBadge(e api.Engine) badge {
 	switch {
 	case e.Health == "":
-		return mark{"", "wait", e.Name}
+		return badge{"", "wait", e.Name}
 	case e.Health != peer.Healthy:
-		return mark{"bad", "bad", e.Name + ", " + v.word(string(e.Health))}
+		return badge{"bad", "bad", e.Name + ", " + v.word(string(e.Health))}
 	case e.State == peer.StateDraining:
-		return mark{"", "pause", e.Name + ", " + v.T("draining")}
+		return badge{"", "pause", e.Name + ", " + v.T("draining")}
 	}
-	return mark{"", "ok", e.Name}
+	return badge{"", "ok", e.Name}
 }
 
 // UsageText is an engine's load with the signal that determined it, or "" if it is unknown.
-func (v *visit) UsageText(u api.Usage) string {
+func (v *request) UsageText(u api.Usage) string {
 	signal := string(u.Signal)
 	switch u.Signal {
 	case "":
@@ -49,18 +49,18 @@ func (v *visit) UsageText(u api.Usage) string {
 	return v.Percent(u.Permille) + " (" + signal + ")"
 }
 
-// EngineActs returns the buttons for one of the node's engines.
-func (p *nodePage) EngineActs(e api.Engine) []act {
+// EngineButtons returns the buttons for one of the node's engines.
+func (p *nodePage) EngineButtons(e api.Engine) []button {
 	to := func(what string) string { return at("nodes", p.Node.Name, "engines", e.Name, what) }
-	state := act{Name: p.T("Drain"), Href: to("drain"), Needs: "operator"}
+	state := button{Name: p.T("Drain"), Href: to("drain"), Needs: "operator"}
 	if e.State == peer.StateDraining {
 		state.Name, state.Href = p.T("Activate"), to("activate")
 	}
-	return p.acts(state, act{Name: p.T("Weight"), Href: to("weigh"), Needs: "operator"})
+	return p.buttons(state, button{Name: p.T("Weight"), Href: to("weigh"), Needs: "operator"})
 }
 
-// engineAsked fetches the engine identified by the URL path.
-func (v *visit) engineAsked() (api.Engine, error) {
+// requestedEngine fetches the engine identified by the URL path.
+func (v *request) requestedEngine() (api.Engine, error) {
 	return v.api.Engine(v.ctx(), peer.MakeEngineID(peer.ID(v.r.PathValue("node")), v.r.PathValue("engine")))
 }
 
@@ -69,12 +69,12 @@ func engineCommand(do string, e api.Engine, more ...string) string {
 	return command(append([]string{"usher", "node", do, e.Node.Name, "--engine", e.Name}, more...)...)
 }
 
-func askDrainEngine(v *visit) (*question, error) {
-	e, err := v.engineAsked()
+func drainEngineDialog(v *request) (*dialog, error) {
+	e, err := v.requestedEngine()
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Drain engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("New sessions will go to other engines.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Engine upgrade")}},
 		Command: engineCommand("drain", e), Do: v.T("Drain"), Back: at("nodes", e.Node.Name),
@@ -88,37 +88,37 @@ func askDrainEngine(v *visit) (*question, error) {
 	return q, nil
 }
 
-func drainEngine(v *visit, form url.Values) (*sheet, error) {
+func drainEngine(v *request, form url.Values) (*pageModel, error) {
 	return v.setEngineState(form, v.api.DrainEngine)
 }
 
-func askActivateEngine(v *visit) (*question, error) {
-	e, err := v.engineAsked()
+func activateEngineDialog(v *request) (*dialog, error) {
+	e, err := v.requestedEngine()
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Activate engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("It starts accepting new sessions immediately.")},
 		Command: engineCommand("activate", e), Do: v.T("Activate"), Back: at("nodes", e.Node.Name),
 	}, nil
 }
 
-func activateEngine(v *visit, form url.Values) (*sheet, error) {
+func activateEngine(v *request, form url.Values) (*pageModel, error) {
 	return v.setEngineState(form, v.api.ActivateEngine)
 }
 
-func (v *visit) setEngineState(form url.Values, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error)) (*sheet, error) {
+func (v *request) setEngineState(form url.Values, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error)) (*pageModel, error) {
 	node := v.r.PathValue("node")
 	_, err := set(v.ctx(), peer.MakeEngineID(peer.ID(node), v.r.PathValue("engine")), api.StateChange{Reason: form.Get("reason")})
-	return goTo(at("nodes", node)), err
+	return redirectTo(at("nodes", node)), err
 }
 
-func askWeighEngine(v *visit) (*question, error) {
-	e, err := v.engineAsked()
+func weighEngineDialog(v *request) (*dialog, error) {
+	e, err := v.requestedEngine()
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Weight of engine %s on %s", e.Name, e.Node.Name), Command: engineCommand("set", e, "--weight", strconv.Itoa(e.Weight)),
 		Fields: []field{{
 			Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(e.Weight), Kind: "number",
@@ -128,12 +128,12 @@ func askWeighEngine(v *visit) (*question, error) {
 	}, nil
 }
 
-func weighEngine(v *visit, form url.Values) (*sheet, error) {
+func weighEngine(v *request, form url.Values) (*pageModel, error) {
 	weight, err := number(v, form, "weight")
 	if err != nil {
 		return nil, err
 	}
 	node := v.r.PathValue("node")
 	_, err = v.api.UpdateEngine(v.ctx(), peer.MakeEngineID(peer.ID(node), v.r.PathValue("engine")), api.EngineUpdate{Weight: &weight})
-	return goTo(at("nodes", node)), err
+	return redirectTo(at("nodes", node)), err
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // libraryPage lists one folder of a library, or the search results in that folder and its subfolders.
-func libraryPage(v *visit) (*sheet, error) {
+func libraryPage(v *request) (*pageModel, error) {
 	l, err := v.api.Library(v.ctx(), v.r.PathValue("library"), api.FewCarriers(1))
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func libraryPage(v *visit) (*sheet, error) {
 	for _, e := range entries {
 		t.Rows = append(t.Rows, v.entry(l, folder, e))
 	}
-	s := &sheet{Title: l.Name, Lead: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes), Up: &link{v.T("Libraries"), at("libraries")}}
+	s := &pageModel{Title: l.Name, Lead: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes), Up: &link{v.T("Libraries"), at("libraries")}}
 	if folder != "" {
 		above, name, nested := cutLast(folder)
 		s.Title, s.Lead, s.Up = name, v.T("In the library %s.", l.Name), &link{l.Name, at("libraries", l.Name)}
@@ -43,11 +43,11 @@ func libraryPage(v *visit) (*sheet, error) {
 			s.Up = &link{above, folderAddress(l.Name, above)}
 		}
 	}
-	show := act{Name: v.T("Show deleted files"), Href: v.With("deleted", "yes"), Page: true}
+	show := button{Name: v.T("Show deleted files"), Href: v.With("deleted", "yes"), Page: true}
 	if deleted {
-		show = act{Name: v.T("Hide deleted files"), Href: v.With("deleted", ""), Page: true}
+		show = button{Name: v.T("Hide deleted files"), Href: v.With("deleted", ""), Page: true}
 	}
-	s.Acts = v.acts(show, act{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"})
+	s.Buttons = v.buttons(show, button{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"})
 	return v.tables(s, t), nil
 }
 
@@ -63,23 +63,23 @@ func cutLast(path string) (above, name string, nested bool) {
 	return "", path, false
 }
 
-func (v *visit) entry(l api.Library, folder string, e api.Entry) row {
+func (v *request) entry(l api.Library, folder string, e api.Entry) row {
 	r := row{Key: e.Path, Name: strings.TrimPrefix(strings.TrimPrefix(e.Path, folder), "/"), Cells: []cell{{Text: v.Size(e.Size)}, {Text: v.When(e.At)}, {Text: v.Who(e.By)}}}
 	switch {
 	case e.Folder:
 		r.Href, r.Cells[0].More = folderAddress(l.Name, strings.TrimSuffix(e.Path, "/")), v.Count(e.Files, "1 file", "%s files")
 		return r
 	case e.Deleted:
-		r.Cells[0] = cell{Mark: mark{"", "off", v.T("deleted")}}
+		r.Cells[0] = cell{Badge: badge{"", "off", v.T("deleted")}}
 	case v.holds(l):
-		r.Acts = v.acts(act{Name: v.T("Download"), Href: download(l.Name, e.Path, 0), Needs: "author", Colour: "quiet", Page: true})
+		r.Buttons = v.buttons(button{Name: v.T("Download"), Href: download(l.Name, e.Path, 0), Needs: "author", Class: "quiet", Page: true})
 	}
 	r.Href = at("libraries", l.Name, "files", e.Path)
 	return r
 }
 
 // holds reports whether the node that serves the console has a replica of the library, which downloads require.
-func (v *visit) holds(l api.Library) bool {
+func (v *request) holds(l api.Library) bool {
 	return slices.ContainsFunc(l.Carriers, func(c api.Carrier) bool { return c.Node.ID == v.Me.Node.ID && c.Folder != "" })
 }
 
@@ -97,7 +97,7 @@ func download(library, path string, revision uint64) string {
 }
 
 // filePage lists the versions of a file.
-func filePage(v *visit) (*sheet, error) {
+func filePage(v *request) (*pageModel, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
 	l, err := v.api.Library(v.ctx(), library, api.FewCarriers(1))
 	if err != nil {
@@ -108,7 +108,7 @@ func filePage(v *visit) (*sheet, error) {
 		return nil, err
 	}
 	folder, name, _ := cutLast(path)
-	s := &sheet{Title: name, Up: &link{strings.TrimSuffix(library+"/"+folder, "/"), at("libraries", library)}}
+	s := &pageModel{Title: name, Up: &link{strings.TrimSuffix(library+"/"+folder, "/"), at("libraries", library)}}
 	if folder != "" {
 		s.Up.Href = folderAddress(library, folder)
 	}
@@ -124,13 +124,13 @@ func filePage(v *visit) (*sheet, error) {
 		revision := strconv.FormatUint(f.Revision, 10)
 		r := row{Key: revision, Name: v.When(f.At), Cells: []cell{{Text: v.Size(f.Size)}, {Text: v.Who(f.By)}, {Text: strings.Join(nodes, ", ")}, {Text: revision}}}
 		if f.Deleted {
-			r.Cells[0] = cell{Mark: mark{"", "off", v.T("deleted")}}
+			r.Cells[0] = cell{Badge: badge{"", "off", v.T("deleted")}}
 		} else {
 			if v.holds(l) {
-				r.Acts = v.acts(act{Name: v.T("Download"), Href: download(library, path, f.Revision), Needs: "author", Colour: "quiet", Page: true})
+				r.Buttons = v.buttons(button{Name: v.T("Download"), Href: download(library, path, f.Revision), Needs: "author", Class: "quiet", Page: true})
 			}
 			if i > 0 {
-				r.Acts = append(r.Acts, v.acts(act{Name: v.T("Restore"), Href: at("libraries", library, "files", path, revision, "restore"), Needs: "author", Colour: "quiet"})...)
+				r.Buttons = append(r.Buttons, v.buttons(button{Name: v.T("Restore"), Href: at("libraries", library, "files", path, revision, "restore"), Needs: "author", Class: "quiet"})...)
 			}
 		}
 		t.Rows = append(t.Rows, r)
@@ -138,40 +138,40 @@ func filePage(v *visit) (*sheet, error) {
 	switch present := len(all.Items) > 0 && !all.Items[0].Deleted; {
 	case present:
 		s.Lead = v.T("The current version is %s old.", v.Took(v.Now.Sub(all.Items[0].At)))
-		s.Acts = v.acts(act{Name: v.T("Delete"), Href: at("libraries", library, "files", path, "delete"), Needs: "author", Colour: "danger"})
+		s.Buttons = v.buttons(button{Name: v.T("Delete"), Href: at("libraries", library, "files", path, "delete"), Needs: "author", Class: "danger"})
 	default:
 		s.Lead = v.T("This file was deleted. To recover it, restore a previous version.")
 	}
 	return v.tables(s, t), nil
 }
 
-func askRestoreFile(v *visit) (*question, error) {
+func restoreFileDialog(v *request) (*dialog, error) {
 	library, path, revision := v.r.PathValue("library"), v.r.PathValue("file"), v.r.PathValue("revision")
-	return &question{
+	return &dialog{
 		Title: v.T("Restore this version of %s?", path), Text: []string{v.T("It becomes the current version on all nodes. You can still restore the version that it replaces.")},
 		Command: command("usher", "file", "restore", library+"/"+path+"@"+revision), Do: v.T("Restore"), Back: at("libraries", library, "files", path),
 	}, nil
 }
 
-func restoreFile(v *visit, _ url.Values) (*sheet, error) {
+func restoreFile(v *request, _ url.Values) (*pageModel, error) {
 	path := v.r.PathValue("file")
 	return v.changeFile(api.FileChange{Path: path, From: path + "@" + v.r.PathValue("revision")})
 }
 
-func askDeleteFile(v *visit) (*question, error) {
+func deleteFileDialog(v *request) (*dialog, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
-	return &question{
+	return &dialog{
 		Title: v.T("Delete %s?", path), Text: []string{v.T("The file is deleted on all nodes. Previous versions can be restored for a limited time.")},
 		Command: command("usher", "file", "remove", library+"/"+path), Do: v.T("Delete"), Danger: true, Back: at("libraries", library, "files", path),
 	}, nil
 }
 
-func deleteFile(v *visit, _ url.Values) (*sheet, error) {
+func deleteFile(v *request, _ url.Values) (*pageModel, error) {
 	return v.changeFile(api.FileChange{Path: v.r.PathValue("file"), Delete: true})
 }
 
-func (v *visit) changeFile(change api.FileChange) (*sheet, error) {
+func (v *request) changeFile(change api.FileChange) (*pageModel, error) {
 	library := v.r.PathValue("library")
 	_, err := v.api.ChangeFiles(v.ctx(), library, []api.FileChange{change}, nil)
-	return goTo(at("libraries", library, "files", change.Path)), err
+	return redirectTo(at("libraries", library, "files", change.Path)), err
 }

@@ -20,10 +20,10 @@ type finder struct {
 	States      []chip
 	Shown, Rows int
 	More        string         // URL that shows more rows; empty if there is none
-	Able        bool           // whether the list is searchable; false if nodes of an older version contribute to it
+	Searchable  bool           // whether the list is searchable; false if nodes of an older version contribute to it
 	counts      map[string]int // number of rows in each state
 	sort        string
-	v           *visit
+	v           *request
 }
 
 // chip is a link that filters a list by state.
@@ -33,11 +33,11 @@ type chip struct {
 	Here, Bad  bool
 }
 
-// rowsAtOnce is the initial number of rows in a list, and the number that "Show more" adds.
-const rowsAtOnce = 50
+// pageSize is the initial number of rows in a list, and the number that "Show more" adds.
+const pageSize = 50
 
 // find fetches the rows of a list, applying the search, sort order and filter in the page's URL.
-func find[T any](v *visit, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option) ([]T, *finder, error) {
+func find[T any](v *request, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option) ([]T, *finder, error) {
 	rows := v.rowsWanted()
 	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: v}
 	also = slices.Clip(append(slices.Clone(also), api.Page(rows, ""), api.Search(v.Query("search"))))
@@ -54,32 +54,32 @@ func find[T any](v *visit, list func(context.Context, ...api.Option) (api.List[T
 		f.More = v.moreRows()
 	}
 	if l.Totals != nil {
-		f.Able, f.Rows, f.counts = true, l.Totals.Rows, l.Totals.States
+		f.Searchable, f.Rows, f.counts = true, l.Totals.Rows, l.Totals.States
 		f.States = []chip{f.chip("", v.T("All"), l.Totals.All)}
 	}
 	return l.Items, f, nil
 }
 
 // rowsWanted returns the number of rows requested in the page's URL.
-func (v *visit) rowsWanted() int {
+func (v *request) rowsWanted() int {
 	rows, err := strconv.Atoi(v.Query("rows"))
 	if err != nil || rows < 1 || rows > api.MaxPage {
-		return rowsAtOnce
+		return pageSize
 	}
 	return rows
 }
 
 // moreRows returns the URL that shows more rows, or "" if the page already shows the maximum.
-func (v *visit) moreRows() string {
+func (v *request) moreRows() string {
 	if rows := v.rowsWanted(); rows < api.MaxPage {
-		return v.With("rows", strconv.Itoa(min(rows+rowsAtOnce, api.MaxPage)))
+		return v.With("rows", strconv.Itoa(min(rows+pageSize, api.MaxPage)))
 	}
 	return ""
 }
 
 // narrow adds search and pagination to a table whose rows the API returns all at once. It leaves a short table unchanged.
-func (v *visit) narrow(t table) table {
-	if len(t.Rows) <= rowsAtOnce {
+func (v *request) narrow(t table) table {
+	if len(t.Rows) <= pageSize {
 		return t
 	}
 	words := strings.Fields(strings.ToLower(v.Query("search")))
@@ -88,12 +88,12 @@ func (v *visit) narrow(t table) table {
 		return slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(text, w) })
 	})
 	t.None, t.Finder = v.T("No results for %s", v.Query("search")), v.first(len(t.Rows))
-	t.Finder.Able, t.Finder.Hint, t.Rows = true, t.Of, t.Rows[:t.Finder.Shown]
+	t.Finder.Searchable, t.Finder.Hint, t.Rows = true, t.Of, t.Rows[:t.Finder.Shown]
 	return t
 }
 
 // first returns the pagination for a list with the given total number of rows.
-func (v *visit) first(rows int) *finder {
+func (v *request) first(rows int) *finder {
 	f := &finder{Shown: min(rows, v.rowsWanted()), Rows: rows, v: v}
 	if f.Shown < rows {
 		f.More = v.moreRows()
@@ -113,7 +113,7 @@ func (f *finder) chip(state, name string, count int) chip {
 
 // state adds a filter for a state. If bad is true, the filter is highlighted whenever it matches any rows.
 func (f *finder) state(state, name string, bad bool) {
-	if f.Able {
+	if f.Searchable {
 		c := f.chip(state, name, f.counts[state])
 		c.Bad = bad && c.Count > 0
 		f.States = append(f.States, c)
@@ -145,7 +145,7 @@ type column struct {
 // Column returns a heading that sorts the list by the API's sort key when it is clicked.
 func (f *finder) Column(key, name string) column {
 	c := column{Name: name}
-	if f.Able {
+	if f.Searchable {
 		c.Href = f.v.With("sort", key)
 		switch f.sort {
 		case key:
@@ -161,7 +161,7 @@ func (f *finder) Column(key, name string) column {
 func (f *finder) NumberColumn(key, name string) column {
 	c := f.Column(key, name)
 	c.Num = true
-	if f.Able && c.Order != "descending" {
+	if f.Searchable && c.Order != "descending" {
 		c.Href = f.v.With("sort", "-"+key)
 	}
 	return c

@@ -13,7 +13,7 @@ import (
 )
 
 // grants returns the table of grants for the Users page.
-func (v *visit) grants() ([]table, error) {
+func (v *request) grants() ([]table, error) {
 	all, f, err := find(v, v.api.Grants, "name", v.T("Group, user or document"))
 	if err != nil {
 		return nil, err
@@ -26,47 +26,47 @@ func (v *visit) grants() ([]table, error) {
 	}
 	t := table{
 		Title: v.T("Grants"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("Users and groups"), v.T("Application")}, Finder: f,
-		None: v.T("No grants. Anyone with access to an application can open everything in it. The first grant restricts the application to users with a grant."),
-		Acts: v.acts(act{Name: v.T("Check access"), Href: at("people", "may"), Page: true}, act{Name: v.T("New grant"), Href: at("new-grant"), Needs: "admin", Colour: "main"}),
+		None:    v.T("No grants. Anyone with access to an application can open everything in it. The first grant restricts the application to users with a grant."),
+		Buttons: v.buttons(button{Name: v.T("Check access"), Href: at("people", "may"), Page: true}, button{Name: v.T("New grant"), Href: at("new-grant"), Needs: "admin", Class: "main"}),
 	}
 	if v.Query("search")+v.Query("state") != "" {
 		t.None = v.T("No matching grants.")
 	}
 	for _, g := range all {
 		t.Rows = append(t.Rows, row{
-			Name: g.Name, Href: at("people", "grants", g.Name), Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}}, Acts: v.grantActs(g, "quiet"),
+			Name: g.Name, Href: at("people", "grants", g.Name), Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}}, Buttons: v.grantButtons(g, "quiet"),
 		})
 	}
 	return []table{t}, nil
 }
 
-func (v *visit) grantActs(g api.Grant, colour string) []act {
-	return v.acts(
-		act{Name: v.T("Edit"), Href: at("grants", g.Name, "edit"), Needs: "admin", Colour: colour},
-		act{Name: v.T("Remove"), Href: at("grants", g.Name, "remove"), Needs: "admin", Colour: colour},
+func (v *request) grantButtons(g api.Grant, style string) []button {
+	return v.buttons(
+		button{Name: v.T("Edit"), Href: at("grants", g.Name, "edit"), Needs: "admin", Class: style},
+		button{Name: v.T("Remove"), Href: at("grants", g.Name, "remove"), Needs: "admin", Class: style},
 	)
 }
 
 // grantPage shows one grant, with warnings about ways in which it may not work as expected.
 type grantPage struct {
-	*visit
+	*request
 	Notes []string
 }
 
-func showGrant(v *visit) (*sheet, error) {
+func showGrant(v *request) (*pageModel, error) {
 	g, err := v.api.Grant(v.ctx(), v.r.PathValue("grant"))
 	if err != nil {
 		return nil, err
 	}
-	return &sheet{
+	return &pageModel{
 		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
-		Up: &link{v.T("Users"), at("people")}, Acts: v.grantActs(g, ""),
+		Up: &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
 		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
 	}, nil
 }
 
-func askGrant(v *visit) (*question, error) {
-	q := &question{
+func grantDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("New grant"), Text: []string{v.T("Any matching grant allows access. Grants cannot deny access.")}, Do: v.T("Grant access"), Back: at("people"),
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
@@ -98,7 +98,7 @@ func askGrant(v *visit) (*question, error) {
 }
 
 // applicationOptions returns all applications as options for a select field, starting with the default application.
-func (v *visit) applicationOptions() ([]option, error) {
+func (v *request) applicationOptions() ([]option, error) {
 	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
 	out := []option{{fsm.DefaultApplication, fsm.DefaultApplication}}
 	for _, a := range all.Items {
@@ -107,7 +107,7 @@ func (v *visit) applicationOptions() ([]option, error) {
 	return out, err
 }
 
-func putGrant(v *visit, form url.Values) (*sheet, error) {
+func putGrant(v *request, form url.Values) (*pageModel, error) {
 	spec := api.GrantSpec{
 		Application: cmp.Or(form.Get("application"), fsm.DefaultApplication), Document: strings.TrimSpace(form.Get("document")), Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
 	}
@@ -124,7 +124,7 @@ func putGrant(v *visit, form url.Values) (*sheet, error) {
 		}
 		spec.Application = g.Application
 		_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfMatch(form.Get("etag")))
-		return goTo(at("people", "grants", name)), err
+		return redirectTo(at("people", "grants", name)), err
 	}
 	all, err := api.All(v.ctx(), v.api.Grants)
 	if err != nil {
@@ -142,11 +142,11 @@ func putGrant(v *visit, form url.Values) (*sheet, error) {
 		name = names[max(0, slices.IndexFunc(names, free))]
 	}
 	_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfAbsent())
-	return goTo(at("people", "grants", name)), err
+	return redirectTo(at("people", "grants", name)), err
 }
 
 // firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.
-func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) {
+func (v *request) firstGrant(spec api.GrantSpec, form url.Values) (*pageModel, error) {
 	documents, err := api.All(v.ctx(), v.api.Documents)
 	if err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) 
 	for _, a := range applications[1:] {
 		names = append(names, a.Value)
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true, Back: at("people"),
 		Text:    []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.", strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
 		Command: command(grantCommand(spec)...),
@@ -171,11 +171,11 @@ func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) 
 	for _, name := range []string{"document", "path", "to", "name", "application"} {
 		q.Fields = append(q.Fields, field{Name: name, Kind: "hidden", Value: form.Get(name)})
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
 // closes returns the sentence that lists the documents that will become inaccessible.
-func (v *visit) closes(documents []string) string {
+func (v *request) closes(documents []string) string {
 	const most = 10
 	switch more := len(documents) - most; {
 	case len(documents) == 0:
@@ -202,12 +202,12 @@ func grantCommand(spec api.GrantSpec) []string {
 	return out
 }
 
-func askRemoveGrant(v *visit) (*question, error) {
+func removeGrantDialog(v *request) (*dialog, error) {
 	g, err := v.api.Grant(v.ctx(), v.r.PathValue("grant"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
 		Text: []string{
 			v.T("These users lose access within two seconds, even to open documents, unless another grant applies."),
@@ -218,19 +218,19 @@ func askRemoveGrant(v *visit) (*question, error) {
 	}, nil
 }
 
-func removeGrant(v *visit, form url.Values) (*sheet, error) {
-	return goTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
+func removeGrant(v *request, form url.Values) (*pageModel, error) {
+	return redirectTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
 }
 
-// mayPage is the "Check access" page, which tests whether a user may open a document or path.
-type mayPage struct {
-	*visit
+// checkAccessPage is the "Check access" page, which tests whether a user may open a document or path.
+type checkAccessPage struct {
+	*request
 	Applications []option
 }
 
-func may(v *visit) (*sheet, error) {
-	p := &mayPage{visit: v}
-	s := &sheet{
+func checkAccess(v *request) (*pageModel, error) {
+	p := &checkAccessPage{request: v}
+	s := &pageModel{
 		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."), Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
 	}
 	var err error
@@ -258,10 +258,10 @@ func may(v *visit) (*sheet, error) {
 		if user != "" {
 			to = fsm.ToUser + user
 		}
-		s.Acts = v.acts(act{Name: v.T("Grant access"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Colour: "main"})
+		s.Buttons = v.buttons(button{Name: v.T("Grant access"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Class: "main"})
 	case r.Grant != "":
 		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("Allowed by the grant %s.", r.Grant)
-		s.Acts = v.acts(act{Name: v.T("View grant"), Href: at("people", "grants", r.Grant), Page: true})
+		s.Buttons = v.buttons(button{Name: v.T("View grant"), Href: at("people", "grants", r.Grant), Page: true})
 	default:
 		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
 	}
@@ -269,7 +269,7 @@ func may(v *visit) (*sheet, error) {
 }
 
 // hostOf returns a host name that is routed to the application, or "" for the default application.
-func (v *visit) hostOf(application string) (string, error) {
+func (v *request) hostOf(application string) (string, error) {
 	if application == "" || application == fsm.DefaultApplication {
 		return "", nil
 	}
@@ -283,8 +283,8 @@ func (v *visit) hostOf(application string) (string, error) {
 // widenField is the check box with which the user agrees that a change widens access.
 const widenField = "widen"
 
-// askToWiden adds the widenField check box to a form whose change was rejected because it widens access.
-func (v *visit) askToWiden(q *question, form url.Values) {
+// confirmWidening adds the widenField check box to a form whose change was rejected because it widens access.
+func (v *request) confirmWidening(q *dialog, form url.Values) {
 	if q.Problem.Code != api.CodeWidensAccess {
 		return
 	}

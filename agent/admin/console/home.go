@@ -11,7 +11,7 @@ import (
 
 // homePage is the dashboard. It shows whether the cluster is serving users and what needs attention.
 type homePage struct {
-	*visit
+	*request
 	Todo  []alarm
 	Day   *day // nil if there are no statistics
 	Nodes []api.Node
@@ -33,33 +33,33 @@ const (
 	homeChanges = 5
 )
 
-func home(v *visit) (*sheet, error) {
+func home(v *request) (*pageModel, error) {
 	switch {
 	case v.Query("login") != "": // the URL that usher login prints
-		return goTo(at("terminal") + "?" + v.r.URL.RawQuery), nil
-	case v.Partial():
-		return goTo(at("tasks")), nil
+		return redirectTo(at("terminal") + "?" + v.r.URL.RawQuery), nil
+	case v.Scoped():
+		return redirectTo(at("tasks")), nil
 	case v.NoQuorum():
-		return noMajority(v)
+		return noQuorumHome(v)
 	}
-	p := &homePage{visit: v}
+	p := &homePage{request: v}
 	for _, w := range v.Alarms[:min(len(v.Alarms), homeAlarms)] {
 		p.Todo = append(p.Todo, v.alarm(w))
 	}
-	for _, ask := range []func() error{p.askNodes, p.askTasks, p.askChanges, p.askLicense} {
-		if err := ask(); err != nil {
+	for _, load := range []func() error{p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
+		if err := load(); err != nil {
 			return nil, err
 		}
 	}
 	var err error
-	if p.Day, err = v.askDay("", p.Next); err != nil {
+	if p.Day, err = v.loadChart("", p.Next); err != nil {
 		return nil, err
 	}
-	return &sheet{Title: v.served(), Lead: v.agreed(), Parts: []string{"home-todo", "day", "home"}, Data: p}, nil
+	return &pageModel{Title: v.headline(), Lead: v.healthSummary(), Parts: []string{"home-todo", "day", "home"}, Data: p}, nil
 }
 
-// served returns the page's headline: whether users are being served, and the number of problems.
-func (v *visit) served() string {
+// headline returns the page's headline: whether users are being served, and the number of problems.
+func (v *request) headline() string {
 	needs := v.T("No problems.")
 	if n := len(v.Alarms); n > 0 {
 		needs = v.needs(n) + "."
@@ -74,7 +74,7 @@ func (v *visit) served() string {
 }
 
 // needs returns the text for n problems. Small numbers are spelled out.
-func (v *visit) needs(n int) string {
+func (v *request) needs(n int) string {
 	words := []string{"", v.T("One problem needs attention"), v.T("Two problems need attention"), v.T("Three problems need attention"), v.T("Four problems need attention"), v.T("Five problems need attention")}
 	if n < len(words) {
 		return words[n]
@@ -82,8 +82,8 @@ func (v *visit) needs(n int) string {
 	return v.T("%s problems need attention", v.Number(n))
 }
 
-// agreed summarizes the health of the voters and engines, and names the central node.
-func (v *visit) agreed() string {
+// healthSummary summarizes the health of the voters and engines, and names the central node.
+func (v *request) healthSummary() string {
 	s, c := v.Cluster.Servers, v.Cluster.Counts
 	var out []string
 	switch {
@@ -108,7 +108,7 @@ func (v *visit) agreed() string {
 	return strings.Join(out, " ")
 }
 
-func (p *homePage) askNodes() error {
+func (p *homePage) loadNodes() error {
 	if p.All = p.Cluster.Counts.Nodes <= homeNodes; p.All {
 		all, err := p.api.Nodes(p.ctx(), api.Page(homeNodes, ""), api.WithDay())
 		p.Nodes = all.Items
@@ -129,14 +129,14 @@ func (p *homePage) Spread() template.HTML {
 	if len(all) == 0 {
 		return ""
 	}
-	each, said := 100/len(all), make([]string, len(all))
+	each, labels := 100/len(all), make([]string, len(all))
 	for i, n := range all {
-		said[i] = p.T("%s from %d %%", p.Number(n), i*each)
+		labels[i] = p.T("%s from %d %%", p.Number(n), i*each)
 	}
-	return spread(p.T("Nodes by CPU")+": "+strings.Join(said, ", "), all)
+	return spread(p.T("Nodes by CPU")+": "+strings.Join(labels, ", "), all)
 }
 
-func (p *homePage) askTasks() error {
+func (p *homePage) loadTasks() error {
 	running, err := p.api.Occurrences(p.ctx(), api.OccurrenceFilter{State: "claimed,started"}, api.Page(homeTasks, ""))
 	if err != nil {
 		return err
@@ -147,7 +147,7 @@ func (p *homePage) askTasks() error {
 	return err
 }
 
-func (p *homePage) askChanges() error {
+func (p *homePage) loadChanges() error {
 	if !p.May("operator") {
 		return nil
 	}
@@ -156,7 +156,7 @@ func (p *homePage) askChanges() error {
 	return err
 }
 
-func (p *homePage) askLicense() error {
+func (p *homePage) loadLicense() error {
 	l, err := p.api.License(p.ctx())
 	if err == nil && l.Limited {
 		p.License = &l
@@ -166,17 +166,17 @@ func (p *homePage) askLicense() error {
 
 // quorumPage replaces the home page while the cluster has no quorum. It shows what still works and what is suspended.
 type quorumPage struct {
-	*visit
+	*request
 	Servers []api.Node // the voters, unreachable ones first
 	Must    int
 }
 
-func noMajority(v *visit) (*sheet, error) {
+func noQuorumHome(v *request) (*pageModel, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
 	}
-	p := &quorumPage{visit: v, Must: v.Cluster.Servers.Voters/2 + 1}
+	p := &quorumPage{request: v, Must: v.Cluster.Servers.Voters/2 + 1}
 	for _, n := range all.Items {
 		if n.Voter {
 			p.Servers = append(p.Servers, n)
@@ -189,7 +189,7 @@ func noMajority(v *visit) (*sheet, error) {
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
 		title = v.T("The cluster is read-only and is refusing new sessions.")
 	}
-	return &sheet{
+	return &pageModel{
 		Title: title, Lead: v.T("This is the last state known to %s, as of %s. The page updates automatically when the quorum is restored.", v.Cluster.Node.Name, v.Second(v.AsOf())),
 		Parts: []string{"no-majority"}, Data: p,
 	}, nil

@@ -20,8 +20,8 @@ func icon(name string) template.HTML {
 }
 
 // badge shows a status as an icon and a word. Color is reserved for statuses that deserve attention.
-type mark struct {
-	Colour string // bad, warn, on or ""
-	Icon   string
-	Text   string
+type badge struct {
+	Class string // bad, warn, on or ""
+	Icon  string
+	Text  string
 }

@@ -12,14 +12,14 @@ import (
 )
 
 // libraries builds the page that shows whether each library's replicas are in sync.
-func libraries(v *visit) (*sheet, error) {
+func libraries(v *request) (*pageModel, error) {
 	all, err := v.api.Libraries(v.ctx(), api.Page(api.MaxPage, ""), api.FewCarriers(v.rowsWanted()))
 	if err != nil {
 		return nil, err
 	}
-	s := &sheet{
+	s := &pageModel{
 		Title: v.T("All replicas are in sync"), Lead: v.T("A library is a folder that is replicated across nodes."),
-		Acts: v.acts(act{Name: v.T("New library"), Href: at("new-library"), Needs: "admin", Colour: "main"}),
+		Buttons: v.buttons(button{Name: v.T("New library"), Href: at("new-library"), Needs: "admin", Class: "main"}),
 	}
 	var out []table
 	behind, bare := 0, 0
@@ -27,11 +27,11 @@ func libraries(v *visit) (*sheet, error) {
 		t := table{
 			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Replica"), v.T("Folder")}, None: v.T("No node has a replica of this library."),
 			Note: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes),
-			Acts: v.acts(
-				act{Name: v.T("Files"), Href: at("libraries", l.Name), Page: true},
-				act{Name: v.T("Edit"), Href: at("libraries", l.Name, "edit"), Needs: "admin"},
-				act{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"},
-				act{Name: v.T("Remove"), Href: at("libraries", l.Name, "remove"), Needs: "admin", Colour: "danger"},
+			Buttons: v.buttons(
+				button{Name: v.T("Files"), Href: at("libraries", l.Name), Page: true},
+				button{Name: v.T("Edit"), Href: at("libraries", l.Name, "edit"), Needs: "admin"},
+				button{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"},
+				button{Name: v.T("Remove"), Href: at("libraries", l.Name, "remove"), Needs: "admin", Class: "danger"},
 			),
 		}
 		if l.Quota > 0 {
@@ -41,14 +41,14 @@ func libraries(v *visit) (*sheet, error) {
 		t.Finder, behind = v.first(l.Whole+l.Behind), behind+l.Behind
 		bare += b2i(len(l.Carriers) == 0)
 		for _, c := range l.Carriers {
-			copied := mark{"", "ok", v.T("in sync")}
+			copied := badge{"", "ok", v.T("in sync")}
 			if !c.Complete {
-				copied = mark{"warn", "wait", v.Count(c.Missing, "1 file pending", "%s files pending")}
+				copied = badge{"warn", "wait", v.Count(c.Missing, "1 file pending", "%s files pending")}
 			}
 			if c.Complete && c.Warning != "" {
-				copied = mark{"warn", "wait", v.T("needs attention")}
+				copied = badge{"warn", "wait", v.T("needs attention")}
 			}
-			t.Rows = append(t.Rows, row{Name: c.Node.Name, Href: at("nodes", c.Node.Name), Cells: []cell{{Mark: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}}})
+			t.Rows = append(t.Rows, row{Name: c.Node.Name, Href: at("nodes", c.Node.Name), Cells: []cell{{Badge: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}}})
 		}
 		out = append(out, t)
 	}
@@ -68,12 +68,12 @@ const gib = 1 << 30
 // wholeGiB converts bytes to GiB. It rounds up so that a small quota does not become 0, which means unlimited.
 func wholeGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
 
-func askLibrary(v *visit) (*question, error) {
-	q := &question{
+func libraryDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("New library"), Text: []string{v.T("Every node with an engine keeps a full replica in a local folder.")},
 		Command: command("usher", "library", "add", "NAME"), Do: v.T("Save"), Back: at("libraries"),
 		Fields: []field{
-			{Name: "name", Label: v.T("Name"), Hint: "documents", Must: true},
+			{Name: "name", Label: v.T("Name"), Hint: "documents", Required: true},
 			{Name: "mode", Label: v.T("Mode"), Kind: "select", Options: []option{{"publish", v.T("publish: files are changed only through usher")}, {"folder", v.T("folder: files can also be changed directly in a node's folder")}}},
 			{Name: "copies", Label: v.T("Replicas to wait for on each write"), Kind: "number", Value: "2"},
 			{Name: "least", Label: v.T("Minimum replicas required to write"), Kind: "number", Value: "1"},
@@ -98,7 +98,7 @@ func askLibrary(v *visit) (*question, error) {
 	return q, nil
 }
 
-func putLibrary(v *visit, form url.Values) (*sheet, error) {
+func putLibrary(v *request, form url.Values) (*pageModel, error) {
 	var n [3]int
 	for i, field := range []string{"copies", "least", "quota"} {
 		var err error
@@ -122,12 +122,12 @@ func putLibrary(v *visit, form url.Values) (*sheet, error) {
 		}
 	}
 	_, err := v.api.PutLibrary(v.ctx(), name, spec, only)
-	return goTo(at("libraries")), err
+	return redirectTo(at("libraries")), err
 }
 
-func askClean(v *visit) (*question, error) {
+func cleanDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("library")
-	return &question{
+	return &dialog{
 		Title: v.T("Delete old versions in %s?", name), Text: []string{v.T("Previous file versions are permanently deleted on all nodes. Current files are not affected.")},
 		Fields: []field{{Name: "older", Label: v.T("Delete versions replaced"), Kind: "select", Value: "720h", Options: []option{
 			{"24h", v.T("more than a day ago")}, {"168h", v.T("more than a week ago")}, {"720h", v.T("more than 30 days ago")}, {"2160h", v.T("more than 90 days ago")},
@@ -136,7 +136,7 @@ func askClean(v *visit) (*question, error) {
 	}, nil
 }
 
-func clean(v *visit, form url.Values) (*sheet, error) {
+func clean(v *request, form url.Values) (*pageModel, error) {
 	older, err := time.ParseDuration(form.Get("older"))
 	if err != nil {
 		return nil, &fieldError{"older", v.T("Select one of the options.")}
@@ -144,26 +144,26 @@ func clean(v *visit, form url.Values) (*sheet, error) {
 	dry := form.Get("try") != ""
 	got, err := v.api.CleanLibrary(v.ctx(), v.r.PathValue("library"), api.CleanSpec{Older: api.Duration(older), Dry: dry})
 	if err != nil || !dry {
-		return goTo(at("libraries")), err
+		return redirectTo(at("libraries")), err
 	}
-	q, err := askClean(v)
+	q, err := cleanDialog(v)
 	if err != nil {
 		return nil, err
 	}
 	q.refill(form)
 	q.Command = command("usher", "library", "clean", v.r.PathValue("library"), "--older", strconv.Itoa(int(older.Hours()/24))+"d")
-	q.Tried = []string{v.T("This would delete %s and free up to %s on each node.", v.Count(got.Versions, "1 version", "%s versions"), v.Size(got.Bytes))}
-	return v.questionSheet(q), nil
+	q.Preview = []string{v.T("This would delete %s and free up to %s on each node.", v.Count(got.Versions, "1 version", "%s versions"), v.Size(got.Bytes))}
+	return v.dialogModel(q), nil
 }
 
-func askRemoveLibrary(v *visit) (*question, error) {
+func removeLibraryDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("library")
-	return &question{
+	return &dialog{
 		Title: v.T("Remove the library %s?", name), Text: []string{v.T("The files remain on the nodes but are no longer replicated. Previous versions are lost.")},
 		Command: command("usher", "library", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("libraries"),
 	}, nil
 }
 
-func removeLibrary(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("libraries")), v.api.RemoveLibrary(v.ctx(), v.r.PathValue("library"))
+func removeLibrary(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("libraries")), v.api.RemoveLibrary(v.ctx(), v.r.PathValue("library"))
 }

@@ -14,7 +14,7 @@ import (
 
 // licensePage shows the license's validity and the use of its seats.
 type licensePage struct {
-	*visit
+	*request
 	License api.License
 	Seats   []api.Seat
 	More    string // URL of the next page of seats
@@ -22,43 +22,43 @@ type licensePage struct {
 	Pace    []string // sentences about the rate at which seats are being assigned
 }
 
-func license(v *visit) (*sheet, error) {
+func license(v *request) (*pageModel, error) {
 	l, err := v.api.License(v.ctx())
 	if err != nil {
 		return nil, err
 	}
-	seats, err := v.api.Seats(v.ctx(), api.SeatFilter{User: v.Query("user")}, api.Page(rowsAtOnce, v.Query("after")))
+	seats, err := v.api.Seats(v.ctx(), api.SeatFilter{User: v.Query("user")}, api.Page(pageSize, v.Query("after")))
 	if err != nil {
 		return nil, err
 	}
-	history, err := v.api.LicenseHistory(v.ctx(), api.Page(rowsAtOnce, ""))
+	history, err := v.api.LicenseHistory(v.ctx(), api.Page(pageSize, ""))
 	if err != nil {
 		return nil, err
 	}
-	p := &licensePage{visit: v, License: l, Seats: seats.Items, History: history.Items}
+	p := &licensePage{request: v, License: l, Seats: seats.Items, History: history.Items}
 	if seats.Next != "" {
 		p.More = v.With("after", seats.Next)
 	}
-	if err := p.askPace(); err != nil {
+	if err := p.loadForecast(); err != nil {
 		return nil, err
 	}
-	acts := []act{{Name: v.T("Apply license"), Href: at("apply-license"), Needs: "license", Colour: "main"}}
+	buttons := []button{{Name: v.T("Apply license"), Href: at("apply-license"), Needs: "license", Class: "main"}}
 	if l.Standing != "none" {
-		acts = []act{
-			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Colour: "main"}, {Name: v.T("Download"), Href: "/v1/license/file", Page: true},
+		buttons = []button{
+			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Class: "main"}, {Name: v.T("Download"), Href: "/v1/license/file", Page: true},
 			{Name: v.T("Remove"), Href: at("remove-license"), Needs: "license"},
 		}
 	}
-	return &sheet{
-		Title: v.T("License"), Lead: v.standing(l), Parts: []string{"license", "license-history"}, Data: p, Acts: v.acts(acts...),
+	return &pageModel{
+		Title: v.T("License"), Lead: v.standing(l), Parts: []string{"license", "license-history"}, Data: p, Buttons: v.buttons(buttons...),
 	}, nil
 }
 
 // paceDays is the number of past days on which the seat forecast is based.
 const paceDays = 30
 
-// askPace forecasts when the named seats will run out, and stores the text in p.Pace.
-func (p *licensePage) askPace() error {
+// loadForecast forecasts when the named seats will run out, and stores the text in p.Pace.
+func (p *licensePage) loadForecast() error {
 	i := slices.IndexFunc(p.License.Seats, func(s api.SeatUse) bool { return s.Kind == "named" && s.Owned > 0 })
 	if i < 0 {
 		return nil
@@ -78,7 +78,7 @@ func (p *licensePage) askPace() error {
 }
 
 // standing describes the license's status and its effect on users.
-func (v *visit) standing(l api.License) string {
+func (v *request) standing(l api.License) string {
 	switch l.Standing {
 	case "none":
 		return v.T("No license is applied. Users do not need seats.")
@@ -99,7 +99,7 @@ func (v *visit) standing(l api.License) string {
 }
 
 // SeatKind returns the display name of a seat type.
-func (v *visit) SeatKind(kind string) string {
+func (v *request) SeatKind(kind string) string {
 	switch kind {
 	case "named":
 		return v.T("Named")
@@ -114,7 +114,7 @@ func (v *visit) SeatKind(kind string) string {
 }
 
 // SeatMeter draws the usage bar for a seat type.
-func (v *visit) SeatMeter(s api.SeatUse) template.HTML {
+func (v *request) SeatMeter(s api.SeatUse) template.HTML {
 	if s.Owned == 0 {
 		return ""
 	}
@@ -130,8 +130,8 @@ func (p *licensePage) ByGroup(s api.Seat) string {
 	return group
 }
 
-// LastCame returns when the seat was last used, or "" if that is unknown.
-func (p *licensePage) LastCame(s api.Seat) string {
+// LastSeen returns when the seat was last used, or "" if that is unknown.
+func (p *licensePage) LastSeen(s api.Seat) string {
 	switch {
 	case s.Sessions > 0:
 		return p.T("now")
@@ -143,13 +143,13 @@ func (p *licensePage) LastCame(s api.Seat) string {
 	return ""
 }
 
-// House draws the seat map for a seat type.
-func (p *licensePage) House(s api.SeatUse) template.HTML {
-	return house(p.T("%d seats: %d used, %d pending release, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
+// SeatMap draws the seat map for a seat type.
+func (p *licensePage) SeatMap(s api.SeatUse) template.HTML {
+	return seatMap(p.T("%d seats: %d used, %d pending release, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
 }
 
-// house draws rows of seats, as in a theater. Above 2,500 seats, each drawn seat represents several.
-func house(said string, s api.SeatUse) template.HTML {
+// seatMap draws rows of seats, as in a theater. Above 2,500 seats, each drawn seat represents several.
+func seatMap(altText string, s api.SeatUse) template.HTML {
 	const inRow, most = 25, 2500
 	each := (s.Owned + most - 1) / most
 	if s.Owned <= 0 {
@@ -158,7 +158,7 @@ func house(said string, s api.SeatUse) template.HTML {
 	all := (s.Owned + each - 1) / each
 	taken, back := (s.Taken-s.Returning+each-1)/each, s.Returning/each
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="house" viewBox="0 0 706 %d" role="img" aria-label="%s">`, (all+inRow-1)/inRow*21+26, template.HTMLEscapeString(said))
+	fmt.Fprintf(&b, `<svg class="house" viewBox="0 0 706 %d" role="img" aria-label="%s">`, (all+inRow-1)/inRow*21+26, template.HTMLEscapeString(altText))
 	for i := range all {
 		x := 12 + i%inRow*26
 		switch column := i % inRow; { // two aisles
@@ -181,19 +181,19 @@ func house(said string, s api.SeatUse) template.HTML {
 	return template.HTML(b.String()) //nolint:gosec // contains only numbers and escaped text
 }
 
-// ReleaseActs returns the Release button if the seat can be released.
-func (p *licensePage) ReleaseActs(s api.Seat) []act {
+// ReleaseButtons returns the Release button if the seat can be released.
+func (p *licensePage) ReleaseButtons(s api.Seat) []button {
 	if s.User == "" || s.State == api.SeatReleased || s.State == api.SeatReturning || s.Kind != "named" && s.Kind != "document" {
 		return nil
 	}
-	return p.acts(act{Name: p.T("Release"), Href: at("seats", s.User, "release") + "?" + url.Values{"document": {s.Document}}.Encode(), Needs: "license", Colour: "quiet"})
+	return p.buttons(button{Name: p.T("Release"), Href: at("seats", s.User, "release") + "?" + url.Values{"document": {s.Document}}.Encode(), Needs: "license", Class: "quiet"})
 }
 
-func askApplyLicense(v *visit) (*question, error) {
-	return &question{
+func applyLicenseDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Apply license"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Preview changes"), Back: at("license"),
 		Fields: []field{
-			{Name: "text", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("You can review the changes before they are applied.")},
+			{Name: "text", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("You can review the changes before they are applied.")},
 			{Name: "serial", Label: v.T("Serial number (supplied with the file)")},
 			{Name: "control", Label: v.T("Control number (supplied with the file)")},
 		},
@@ -201,7 +201,7 @@ func askApplyLicense(v *visit) (*question, error) {
 }
 
 // applyLicense previews the changes on the first submission, and applies the license once the user confirms them.
-func applyLicense(v *visit, form url.Values) (*sheet, error) {
+func applyLicense(v *request, form url.Values) (*pageModel, error) {
 	spec := api.LicenseSpec{Text: form.Get("text"), Serial: form.Get("serial"), Control: form.Get("control")}
 	if form.Get("sure") != "" {
 		only := api.IfAbsent()
@@ -209,13 +209,13 @@ func applyLicense(v *visit, form url.Values) (*sheet, error) {
 			only = api.IfMatch(etag)
 		}
 		_, err := v.api.ApplyLicense(v.ctx(), spec, only)
-		return goTo(at("license")), err
+		return redirectTo(at("license")), err
 	}
 	would, err := v.api.CheckLicense(v.ctx(), spec)
 	if err != nil {
 		return nil, err
 	}
-	q := &question{Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"), Danger: len(would.Losses) > 0, Back: at("license")}
+	q := &dialog{Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"), Danger: len(would.Losses) > 0, Back: at("license")}
 	for _, o := range []option{{spec.Text, "text"}, {spec.Serial, "serial"}, {spec.Control, "control"}, {would.Etag, "etag"}, {"yes", "sure"}} {
 		q.Fields = append(q.Fields, field{Name: o.Name, Kind: "hidden", Value: o.Value})
 	}
@@ -226,12 +226,12 @@ func applyLicense(v *visit, form url.Values) (*sheet, error) {
 		q.Text = append(q.Text, sentence(loss))
 	}
 	for _, c := range would.Changes {
-		q.Tried = append(q.Tried, strings.TrimSpace(v.T("%s: from %s to %s", c.Field, orDash(c.Before), orDash(c.After))))
+		q.Preview = append(q.Preview, strings.TrimSpace(v.T("%s: from %s to %s", c.Field, orDash(c.Before), orDash(c.After))))
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
-func askRemoveLicense(v *visit) (*question, error) {
+func removeLicenseDialog(v *request) (*dialog, error) {
 	l, err := v.api.License(v.ctx())
 	if err != nil {
 		return nil, err
@@ -244,15 +244,15 @@ func askRemoveLicense(v *visit) (*question, error) {
 	if required.Value == "true" {
 		then = v.T("New sessions will be refused, because license.required is set.")
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the license file first if you might need it again.")}, Fields: []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
 		Command: command("usher", "license", "remove"), Do: v.T("Remove"), Danger: true, Back: at("license"),
 	}, nil
 }
 
-func removeLicense(v *visit, form url.Values) (*sheet, error) {
+func removeLicense(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.RemoveLicense(v.ctx(), api.IfMatch(form.Get("etag")))
-	return goTo(at("license")), err
+	return redirectTo(at("license")), err
 }
 
 // Grants summarizes the entitlements of a license in the history.
@@ -274,32 +274,32 @@ func orDash(text string) string {
 	return text
 }
 
-func askGiveSeat(v *visit) (*question, error) {
-	return &question{
+func giveSeatDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Assign seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Assign seat"), Back: at("license"),
-		Fields: []field{{Name: "user", Label: v.T("User"), Must: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")}},
+		Fields: []field{{Name: "user", Label: v.T("User"), Required: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")}},
 	}, nil
 }
 
-func giveSeat(v *visit, form url.Values) (*sheet, error) {
+func giveSeat(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.AssignSeat(v.ctx(), api.SeatSpec{User: strings.TrimSpace(form.Get("user")), Document: strings.TrimSpace(form.Get("document"))})
-	return goTo(at("license")), err
+	return redirectTo(at("license")), err
 }
 
-func askRelease(v *visit) (*question, error) {
+func releaseDialog(v *request) (*dialog, error) {
 	user := v.r.PathValue("user")
 	words := []string{"usher", "license", "release", user}
 	if document := v.Query("document"); document != "" {
 		words = append(words, "--document", document)
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Release the seat of %s?", user), Text: []string{v.T("Open sessions continue. The seat becomes available to other users after a waiting period set by the license.")},
 		Fields:  []field{{Name: "document", Kind: "hidden", Value: v.Query("document")}},
 		Command: command(words...), Do: v.T("Release"), Back: at("license"),
 	}, nil
 }
 
-func release(v *visit, form url.Values) (*sheet, error) {
+func release(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.ReleaseSeat(v.ctx(), v.r.PathValue("user"), form.Get("document"))
-	return goTo(at("license")), err
+	return redirectTo(at("license")), err
 }

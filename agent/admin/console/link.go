@@ -9,7 +9,7 @@ import (
 // linkPage shows the identity that a sign-in link grants. The user must press a button to sign in, so that a program that merely
 // fetches the link does not use it up.
 type linkPage struct {
-	*visit
+	*request
 	Who api.Whoami
 }
 

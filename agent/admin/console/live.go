@@ -29,14 +29,14 @@ var pollParameter = regexp.MustCompile(`(^|&)poll=[^&]*$`)
 const liveWait = 25 * time.Second
 
 // A page fetches its data from the API and returns the model to render.
-type page func(*visit) (*sheet, error)
+type page func(*request) (*pageModel, error)
 
 func (c *console) servePage(p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if has := r.Header.Get(partsHeader); has != "" {
 			r = r.Clone(r.Context())
 			r.URL.RawQuery = pollParameter.ReplaceAllString(r.URL.RawQuery, "")
-			c.serveNews(w, r, p, strings.Fields(has))
+			c.servePoll(w, r, p, strings.Fields(has))
 			return
 		}
 		v, err := c.enter(w, r)
@@ -52,19 +52,19 @@ func (c *console) servePage(p page) http.HandlerFunc {
 			v.fail(w, err)
 			return
 		}
-		v.Live = !s.Still && s.Code == 0
+		v.Live = !s.Static && s.Code == 0
 		v.show(w, s)
 	}
 }
 
-// serveNews handles a poll. It responds when a part of the page differs from the browser's version. Errors are returned as a bare
+// servePoll handles a poll. It responds when a part of the page differs from the browser's version. Errors are returned as a bare
 // status: the script retries, or reloads the page if the user is no longer signed in.
-func (c *console) serveNews(w http.ResponseWriter, r *http.Request, p page, has []string) {
+func (c *console) servePoll(w http.ResponseWriter, r *http.Request, p page, has []string) {
 	v := c.begin(w, r)
 	v.calls.cookies = nil
-	over, cancel := context.WithTimeout(r.Context(), liveWait)
+	ctx, cancel := context.WithTimeout(r.Context(), liveWait)
 	defer cancel()
-	f, err := v.follow(over, p, has)
+	f, err := v.follow(ctx, p, has)
 	if err != nil {
 		status := http.StatusServiceUnavailable
 		if p := new(api.Problem); errors.As(err, &p) {
@@ -77,8 +77,8 @@ func (c *console) serveNews(w http.ResponseWriter, r *http.Request, p page, has 
 }
 
 // follow waits until the page differs from the parts listed in has, or until the context ends. It returns the changed parts.
-func (v *visit) follow(over context.Context, p page, has []string) (*frame, error) {
-	if err := v.recognize(); err != nil {
+func (v *request) follow(ctx context.Context, p page, has []string) (*frame, error) {
+	if err := v.authenticate(); err != nil {
 		return nil, err
 	}
 	audience := v.audience()
@@ -88,14 +88,14 @@ func (v *visit) follow(over context.Context, p page, has []string) (*frame, erro
 	// The browser may already show a newer revision, for example after making a change itself.
 	old := last != nil && last.Cluster.Revision < v.Me.Revision
 	for ; ; old = false {
-		if last != nil && (!old && !last.began.Before(loaded) || over.Err() != nil) {
-			if f := last.without(has); len(f.Made) > 0 || over.Err() != nil {
+		if last != nil && (!old && !last.began.Before(loaded) || ctx.Err() != nil) {
+			if f := last.without(has); len(f.Rendered) > 0 || ctx.Err() != nil {
 				return f, nil
 			}
 		}
 		var err error
-		if last, err = o.next(over, v, p, last); err == nil {
-			err = v.recognize() // another request may have rendered the page, so check that this user is still signed in
+		if last, err = o.next(ctx, v, p, last); err == nil {
+			err = v.authenticate() // another request may have rendered the page, so check that this user is still signed in
 		}
 		switch {
 		case err != nil:

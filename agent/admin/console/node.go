@@ -11,19 +11,19 @@ import (
 
 // nodePage shows one node's engines, sessions and properties.
 type nodePage struct {
-	*visit
+	*request
 	Node     api.Node
 	Engines  []api.Engine // includes details from the node's agent, if it responds
 	Sessions []api.Session
 	Day      *day // nil if there are no statistics
 }
 
-func node(v *visit) (*sheet, error) {
+func node(v *request) (*pageModel, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
 	}
-	p := &nodePage{visit: v, Node: n}
+	p := &nodePage{request: v, Node: n}
 	for _, e := range n.Engines {
 		if own, err := v.api.Engine(v.ctx(), e.ID); err == nil {
 			e = own
@@ -37,13 +37,13 @@ func node(v *visit) (*sheet, error) {
 	if p.Sessions = sessions.Items; isCounted(sessions) {
 		p.Node.Load.Sessions = sessions.Totals.States[n.Name]
 	}
-	if !v.Partial() && n.Status == peer.StatusAlive {
-		p.Day, _ = v.askDay(n.Name, nil) // fails if the node is unreachable, which the page already shows
+	if !v.Scoped() && n.Status == peer.StatusAlive {
+		p.Day, _ = v.loadChart(n.Name, nil) // fails if the node is unreachable, which the page already shows
 		if p.Day != nil {
 			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // match the summary; statistics lag by a minute or two
 		}
 	}
-	return &sheet{Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Acts: p.acts(p.all()...), Parts: []string{"day", "node"}, Data: p}, nil
+	return &pageModel{Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Buttons: p.buttons(p.all()...), Parts: []string{"day", "node"}, Data: p}, nil
 }
 
 func (p *nodePage) lead() string {
@@ -74,37 +74,37 @@ func (p *nodePage) lead() string {
 	return strings.Join(out, " ")
 }
 
-func (p *nodePage) all() []act {
+func (p *nodePage) all() []button {
 	name := p.Node.Name
-	var out []act
+	var out []button
 	if p.Node.State == peer.StateActive {
-		out = append(out, act{Name: p.T("Drain"), Href: at("nodes", name, "drain"), Needs: "operator", Colour: "main"})
+		out = append(out, button{Name: p.T("Drain"), Href: at("nodes", name, "drain"), Needs: "operator", Class: "main"})
 	} else {
-		out = append(out, act{Name: p.T("Activate"), Href: at("nodes", name, "activate"), Needs: "operator", Colour: "main"})
+		out = append(out, button{Name: p.T("Activate"), Href: at("nodes", name, "activate"), Needs: "operator", Class: "main"})
 	}
 	if p.Node.State != peer.StateStandby {
-		out = append(out, act{Name: p.T("Standby"), Href: at("nodes", name, "standby"), Needs: "operator"})
+		out = append(out, button{Name: p.T("Standby"), Href: at("nodes", name, "standby"), Needs: "operator"})
 	}
-	if p.Partial() {
+	if p.Scoped() {
 		return out
 	}
 	if p.Node.Voter && !p.Node.Central {
-		out = append(out, act{Name: p.T("Make central"), Href: at("move-central") + "?" + url.Values{"to": {name}}.Encode(), Needs: "operator"})
+		out = append(out, button{Name: p.T("Make central"), Href: at("move-central") + "?" + url.Values{"to": {name}}.Encode(), Needs: "operator"})
 	}
 	return append(out,
-		act{Name: p.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
-		act{Name: p.T("Run diagnostics"), Href: at("nodes", name, "examine"), Needs: "operator"},
-		act{Name: p.T("Edit"), Href: at("nodes", name, "edit"), Needs: "admin"},
-		act{Name: p.T("Remove"), Href: at("nodes", name, "remove"), Needs: "admin", Colour: "danger"},
+		button{Name: p.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
+		button{Name: p.T("Run diagnostics"), Href: at("nodes", name, "examine"), Needs: "operator"},
+		button{Name: p.T("Edit"), Href: at("nodes", name, "edit"), Needs: "admin"},
+		button{Name: p.T("Remove"), Href: at("nodes", name, "remove"), Needs: "admin", Class: "danger"},
 	)
 }
 
-func askEditNode(v *visit) (*question, error) {
+func editNodeDialog(v *request) (*dialog, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Edit %s", n.Name), Command: command("usher", "node", "set", n.Name, "--weight", strconv.Itoa(n.Weight)), Do: v.T("Save"), Back: at("nodes", n.Name),
 		Fields: []field{
 			{Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number", Help: v.T("Relative share of new sessions, from 1 to 1000. The default is 100.")},
@@ -116,7 +116,7 @@ func askEditNode(v *visit) (*question, error) {
 	}, nil
 }
 
-func editNode(v *visit, form url.Values) (*sheet, error) {
+func editNode(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	weight, err := number(v, form, "weight")
 	if err != nil {
@@ -128,11 +128,11 @@ func editNode(v *visit, form url.Values) (*sheet, error) {
 	}
 	tags, public := words(form.Get("tags")), form.Get("public")
 	_, err = v.api.UpdateNode(v.ctx(), name, api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")))
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
 // number parses an integer form field.
-func number(v *visit, form url.Values, name string) (int, error) {
+func number(v *request, form url.Values, name string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSpace(form.Get(name)))
 	if err != nil {
 		return 0, &fieldError{name, v.T("Enter a whole number.")}
@@ -162,12 +162,12 @@ func lines(text string) []string {
 	return out
 }
 
-func askRemoveNode(v *visit) (*question, error) {
+func removeNodeDialog(v *request) (*dialog, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Permanently remove %s?", n.Name), Danger: true, Text: []string{v.T("This cannot be undone. To use the machine again, join it as a new node.")},
 		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses its quorum and becomes read-only"), Kind: "check"}},
 		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Back: at("nodes", n.Name),
@@ -181,6 +181,6 @@ func askRemoveNode(v *visit) (*question, error) {
 	return q, nil
 }
 
-func removeNode(v *visit, form url.Values) (*sheet, error) {
-	return goTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "")
+func removeNode(v *request, form url.Values) (*pageModel, error) {
+	return redirectTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "")
 }

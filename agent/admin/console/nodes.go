@@ -13,12 +13,12 @@ import (
 
 // nodesPage lists the nodes with their status and load.
 type nodesPage struct {
-	*visit
+	*request
 	Finder *finder
 	Nodes  []api.Node
 }
 
-func nodes(v *visit) (*sheet, error) {
+func nodes(v *request) (*pageModel, error) {
 	list, f, err := find(v, v.api.Nodes, "name", v.T("Name, tag or address"), api.WithDay())
 	if err != nil {
 		return nil, err
@@ -27,8 +27,8 @@ func nodes(v *visit) (*sheet, error) {
 	f.state("draining", v.T("Draining"), false)
 	f.state("standby", v.T("Standby"), false)
 	f.state("away", v.T("Down"), true)
-	s := &sheet{Title: v.T("Nodes"), Acts: v.acts(act{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Colour: "main"}), Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list}}
-	if !v.Partial() {
+	s := &pageModel{Title: v.T("Nodes"), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Class: "main"}), Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list}}
+	if !v.Scoped() {
 		c := v.Cluster.Counts
 		s.Lead = v.T("%d of %d nodes are up, serving %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
 		s.Parts = append(s.Parts, "voters")
@@ -36,45 +36,45 @@ func nodes(v *visit) (*sheet, error) {
 	return s, nil
 }
 
-// NodeMark returns a node's status badge. Reachability problems take precedence over the administrative state.
-func (v *visit) NodeMark(n api.Node) mark {
+// NodeBadge returns a node's status badge. Reachability problems take precedence over the administrative state.
+func (v *request) NodeBadge(n api.Node) badge {
 	switch {
 	case n.Status != peer.StatusAlive:
 		return v.Reach(n)
 	case n.State == peer.StateDraining:
-		return mark{"", "pause", v.T("draining")}
+		return badge{"", "pause", v.T("draining")}
 	case n.State == peer.StateStandby:
-		return mark{"", "off", v.T("standby")}
+		return badge{"", "off", v.T("standby")}
 	}
-	return mark{"on", "on", v.T("active")}
+	return badge{"on", "on", v.T("active")}
 }
 
 // DayOf draws a sparkline of a node's sessions over the last 24 hours. It is empty unless the node is up and active.
-func (v *visit) DayOf(n api.Node) template.HTML {
+func (v *request) DayOf(n api.Node) template.HTML {
 	if n.Status != peer.StatusAlive || n.State != peer.StateActive {
 		return ""
 	}
-	return mini(n.DaySessions)
+	return sparkline(n.DaySessions)
 }
 
 // Reach returns the badge that shows whether a node is reachable.
-func (v *visit) Reach(n api.Node) mark {
+func (v *request) Reach(n api.Node) badge {
 	switch n.Status {
 	case peer.StatusAlive:
-		return mark{"on", "on", v.T("up")}
+		return badge{"on", "on", v.T("up")}
 	case peer.StatusSuspect:
-		return mark{"warn", "warn", v.T("not responding")}
+		return badge{"warn", "warn", v.T("not responding")}
 	}
-	return mark{"bad", "bad", v.T("unreachable")}
+	return badge{"bad", "bad", v.T("unreachable")}
 }
 
 // Reports is false for a node that is down, whose load is therefore unknown.
-func (v *visit) Reports(n api.Node) bool {
+func (v *request) Reports(n api.Node) bool {
 	return n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect
 }
 
 // Memory returns the node's memory usage in thousandths.
-func (v *visit) Memory(n api.Node) int {
+func (v *request) Memory(n api.Node) int {
 	total := n.Load.MemTotalBytes
 	if total == 0 {
 		return 0
@@ -103,19 +103,19 @@ func (p *nodesPage) Note(n api.Node) string {
 	return ""
 }
 
-// NodeActs returns the buttons for a node's row in a list.
-func (v *visit) NodeActs(n api.Node) []act {
+// NodeButtons returns the buttons for a node's row in a list.
+func (v *request) NodeButtons(n api.Node) []button {
 	if n.State == peer.StateActive {
 		if len(n.Engines) == 0 {
 			return nil
 		}
-		return v.acts(act{Name: v.T("Drain"), Href: at("nodes", n.Name, "drain"), Needs: "operator", Colour: "quiet"})
+		return v.buttons(button{Name: v.T("Drain"), Href: at("nodes", n.Name, "drain"), Needs: "operator", Class: "quiet"})
 	}
-	return v.acts(act{Name: v.T("Activate"), Href: at("nodes", n.Name, "activate"), Needs: "operator", Colour: "quiet"})
+	return v.buttons(button{Name: v.T("Activate"), Href: at("nodes", n.Name, "activate"), Needs: "operator", Class: "quiet"})
 }
 
 // others returns the names of the nodes other than n that currently accept new sessions.
-func (v *visit) others(n api.Node) ([]string, error) {
+func (v *request) others(n api.Node) ([]string, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	var out []string
 	for _, o := range all.Items {
@@ -127,7 +127,7 @@ func (v *visit) others(n api.Node) ([]string, error) {
 }
 
 // Some joins the first three names and summarizes the rest as "and N more".
-func (v *visit) Some(all []string) string {
+func (v *request) Some(all []string) string {
 	const few = 3
 	if len(all) > few {
 		return v.T("%s and %d more", strings.Join(all[:few], ", "), len(all)-few)
@@ -135,7 +135,7 @@ func (v *visit) Some(all []string) string {
 	return strings.Join(all, ", ")
 }
 
-func askDrain(v *visit) (*question, error) {
+func drainDialog(v *request) (*dialog, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func askDrain(v *visit) (*question, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Drain %s?", n.Name), Command: command("usher", "node", "drain", n.Name), Back: at("nodes", n.Name),
 		Do: v.T("Drain %s", n.Name),
 		Fields: []field{
@@ -168,7 +168,7 @@ func askDrain(v *visit) (*question, error) {
 	return q, nil
 }
 
-func drain(v *visit, form url.Values) (*sheet, error) {
+func drain(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	change := api.StateChange{Reason: form.Get("reason")}
 	if text := form.Get("deadline"); text != "" {
@@ -182,49 +182,49 @@ func drain(v *visit, form url.Values) (*sheet, error) {
 		change.Then = peer.StateStandby
 	}
 	_, err := v.api.Drain(v.ctx(), name, change)
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-func askActivate(v *visit) (*question, error) {
+func activateDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
-	return &question{
+	return &dialog{
 		Title: v.T("Activate %s?", name), Text: []string{v.T("It starts accepting new sessions immediately.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
 		Command: command("usher", "node", "activate", name), Do: v.T("Activate %s", name), Back: at("nodes", name),
 	}, nil
 }
 
-func activate(v *visit, form url.Values) (*sheet, error) {
+func activate(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	_, err := v.api.Activate(v.ctx(), name, api.StateChange{Reason: form.Get("reason")})
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-func askStandby(v *visit) (*question, error) {
+func standbyDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
-	return &question{
+	return &dialog{
 		Title: v.T("Put %s on standby?", name), Text: []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
 		Command: command("usher", "node", "standby", name), Do: v.T("Put on standby"), Back: at("nodes", name),
 	}, nil
 }
 
-func standby(v *visit, form url.Values) (*sheet, error) {
+func standby(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	_, err := v.api.Standby(v.ctx(), name, api.StateChange{Reason: form.Get("reason")})
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-// VoterActs returns the buttons of the Quorum section.
-func (p *nodesPage) VoterActs() []act {
+// VoterButtons returns the buttons of the Quorum section.
+func (p *nodesPage) VoterButtons() []button {
 	if p.Cluster.Servers.Voters < 2 {
 		return nil
 	}
-	return p.acts(act{Name: p.T("Change central node"), Href: at("move-central"), Needs: "operator"})
+	return p.buttons(button{Name: p.T("Change central node"), Href: at("move-central"), Needs: "operator"})
 }
 
-func askMoveCentral(v *visit) (*question, error) {
-	q := &question{
+func moveCentralDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("Change the central node?"), Text: []string{v.T("The central node schedules tasks and coordinates the cluster. Sessions are not affected.")},
 		Fields:  []field{{Name: "to", Label: v.T("Move to"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("choose automatically")}}}},
 		Command: command("usher", "central", "move"), Do: v.T("Move"), Back: at("nodes"),
@@ -240,7 +240,7 @@ func askMoveCentral(v *visit) (*question, error) {
 	return q, nil
 }
 
-func moveCentral(v *visit, form url.Values) (*sheet, error) {
+func moveCentral(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.MoveCentral(v.ctx(), form.Get("to"))
-	return goTo(at("nodes")), err
+	return redirectTo(at("nodes")), err
 }

@@ -14,17 +14,17 @@ import (
 // 1% of a core while the cluster state is unchanged. For example, a page that took 5 ms to render is not rendered again for at
 // least 500 ms.
 const (
-	liveLeast  = 200 * time.Millisecond // minimum interval, used while the state changes constantly
-	liveSoon   = 800 * time.Millisecond // ensures that a state change appears within a second, even on a busy machine
-	liveMost   = time.Second            // interval for data outside the replicated state, such as load
-	liveTired  = 5 * time.Second        // upper limit of that interval on a busy machine
-	gatherLook = 10 * time.Second       // upper limit for pages that wait for slow responses from other nodes
+	minRefresh       = 200 * time.Millisecond // minimum interval, used while the state changes constantly
+	maxChangeDelay   = 800 * time.Millisecond // ensures that a state change appears within a second, even on a busy machine
+	idleRefresh      = time.Second            // interval for data outside the replicated state, such as load
+	maxIdleRefresh   = 5 * time.Second        // upper limit of that interval on a busy machine
+	maxFanOutRefresh = 10 * time.Second       // upper limit for pages that wait for slow responses from other nodes
 
 	// Refreshing a cached list uses part of the 1% budget for each node, so larger clusters render less often between refreshes.
-	restPerNode = 10 * time.Millisecond
+	delayPerNode = 10 * time.Millisecond
 
-	partialLook = 5 * time.Second // interval for scoped tokens, which may not wait for state changes
-	keepLook    = 10 * time.Second
+	scopedRefresh = 5 * time.Second // interval for scoped tokens, which may not wait for state changes
+	keepUnwatched = 10 * time.Second
 )
 
 // openPages tracks the pages that browsers are polling.
@@ -41,16 +41,16 @@ type openPage struct {
 	left     time.Time     // when a browser last left; guarded by openPages.mu
 
 	mu     sync.Mutex
-	last   *moment
+	last   *snapshot
 	loaded time.Time // time of the last full page load, which is not shared between browsers
 }
 
-// moment is a page as rendered at one point in time.
-type moment struct {
+// snapshot is a page as rendered at one point in time.
+type snapshot struct {
 	*frame
 	began, at time.Time // when rendering started and finished
 	gathered  bool      // whether rendering waited for other nodes
-	kept      keptList
+	kept      cachedList
 	newer     chan struct{} // closed when a newer snapshot exists
 }
 
@@ -58,7 +58,7 @@ func (a *openPages) join(audience string) *openPage {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for key, o := range a.all {
-		if o.browsers == 0 && time.Since(o.left) > keepLook {
+		if o.browsers == 0 && time.Since(o.left) > keepUnwatched {
 			delete(a.all, key)
 		}
 	}
@@ -102,11 +102,11 @@ func (o *openPage) lastLoad() time.Time {
 }
 
 // latest returns the most recent snapshot, or nil if it is too old to show.
-func (o *openPage) latest() *moment {
+func (o *openPage) latest() *snapshot {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if l := o.last; l != nil {
-		if _, most := l.rest(); time.Since(l.at) < most+liveMost {
+		if _, most := l.rest(); time.Since(l.at) < most+idleRefresh {
 			return l
 		}
 	}
@@ -115,7 +115,7 @@ func (o *openPage) latest() *moment {
 
 // next returns a snapshot newer than seen, either by waiting for another request to render one or by rendering it. If seen is nil,
 // there is no delay before rendering. If the context ends first, next returns seen.
-func (o *openPage) next(over context.Context, v *visit, p page, seen *moment) (*moment, error) {
+func (o *openPage) next(ctx context.Context, v *request, p page, seen *snapshot) (*snapshot, error) {
 	var newer chan struct{}
 	if seen != nil {
 		newer = seen.newer
@@ -124,9 +124,9 @@ func (o *openPage) next(over context.Context, v *visit, p page, seen *moment) (*
 	case o.turn <- struct{}{}:
 		defer func() { <-o.turn }()
 	case <-newer:
-	case <-over.Done():
+	case <-ctx.Done():
 		if seen == nil {
-			return nil, over.Err()
+			return nil, ctx.Err()
 		}
 		return seen, nil
 	}
@@ -134,11 +134,11 @@ func (o *openPage) next(over context.Context, v *visit, p page, seen *moment) (*
 		return l, nil
 	}
 	if seen != nil {
-		if err := v.pause(over, seen); err != nil || over.Err() != nil {
+		if err := v.pause(ctx, seen); err != nil || ctx.Err() != nil {
 			return seen, err
 		}
 	}
-	l, err := v.lookAt(p)
+	l, err := v.renderSnapshot(p)
 	if err != nil {
 		return nil, err
 	}
@@ -152,107 +152,107 @@ func (o *openPage) next(over context.Context, v *visit, p page, seen *moment) (*
 }
 
 // rest returns the delay before the next rendering. least always applies; most applies if the cluster state does not change.
-func (l *moment) rest() (least, most time.Duration) {
-	if l.Partial() {
-		return partialLook, partialLook
+func (l *snapshot) rest() (least, most time.Duration) {
+	if l.Scoped() {
+		return scopedRefresh, scopedRefresh
 	}
-	tired := 100 * l.at.Sub(l.began)
-	least, most = min(max(tired, liveLeast), liveSoon), min(max(3*tired, liveMost), liveTired)
+	budget := 100 * l.at.Sub(l.began)
+	least, most = min(max(budget, minRefresh), maxChangeDelay), min(max(3*budget, idleRefresh), maxIdleRefresh)
 	if l.gathered {
-		least = min(max(tired, liveLeast), gatherLook)
+		least = min(max(budget, minRefresh), maxFanOutRefresh)
 		most = max(most, least)
 	}
 	if left := l.kept.left; left > 0 {
-		most = max(most, restPerNode*time.Duration(l.Cluster.Counts.Nodes))
-		if left < most+liveMost {
-			most = max(left, least) + liveMost // allow the nodes a second to respond; see pause
+		most = max(most, delayPerNode*time.Duration(l.Cluster.Counts.Nodes))
+		if left < most+idleRefresh {
+			most = max(left, least) + idleRefresh // allow the nodes a second to respond; see pause
 		}
 	}
 	return least, most
 }
 
 // pause waits until the page should be rendered again.
-func (v *visit) pause(over context.Context, seen *moment) error {
+func (v *request) pause(ctx context.Context, seen *snapshot) error {
 	least, most := seen.rest()
 	t := time.NewTimer(time.Until(seen.at.Add(least)))
 	defer t.Stop()
 	select {
 	case <-t.C:
-	case <-over.Done():
+	case <-ctx.Done():
 		return v.ctx().Err()
 	}
 	if left := seen.kept.left; left > 0 && left < most { // refresh the list first; rendering now would show nothing new
-		if stop, err := v.awaitChange(over, seen, left); stop || err != nil {
+		if stop, err := v.awaitChange(ctx, seen, left); stop || err != nil {
 			return err
 		}
 		v.calls.renew(v.ctx(), seen.kept)
 	}
-	_, err := v.awaitChange(over, seen, most)
+	_, err := v.awaitChange(ctx, seen, most)
 	return err
 }
 
 // awaitChange waits until the snapshot reaches the given age. It returns early, with stopped set, if the cluster state changes or
 // the context ends.
-func (v *visit) awaitChange(over context.Context, seen *moment, age time.Duration) (stopped bool, err error) {
+func (v *request) awaitChange(ctx context.Context, seen *snapshot, age time.Duration) (stopped bool, err error) {
 	wait := age - time.Since(seen.at)
-	end, ends := over.Deadline()
+	end, ends := ctx.Deadline()
 	if ends {
 		wait = min(wait, time.Until(end))
 	}
 	if wait > 0 {
-		if err := v.recognize(api.WaitIndex(seen.Cluster.Revision, wait)); err != nil {
+		if err := v.authenticate(api.WaitIndex(seen.Cluster.Revision, wait)); err != nil {
 			return true, err
 		}
 	}
 	if ends && time.Until(end) <= 0 {
-		<-over.Done() // the context's timer may fire slightly late
+		<-ctx.Done() // the context's timer may fire slightly late
 		return true, nil
 	}
 	return v.Me.Revision > seen.Cluster.Revision, nil
 }
 
-// lookAt renders a snapshot of the page for the caller's whole audience.
-func (v *visit) lookAt(p page) (*moment, error) {
+// renderSnapshot renders a snapshot of the page for the caller's whole audience.
+func (v *request) renderSnapshot(p page) (*snapshot, error) {
 	began := time.Now()
 	all := v.shared()
-	v.calls.gathered, v.calls.kept = false, keptList{}
-	if err := all.look(); err != nil {
+	v.calls.gathered, v.calls.kept = false, cachedList{}
+	if err := all.loadStatus(); err != nil {
 		return nil, err
 	}
 	s, err := p(all)
 	switch {
 	case err != nil:
 		return nil, err
-	case s.Elsewhere != "":
+	case s.Redirect != "":
 		return nil, &api.Problem{Status: 410}
 	}
 	f, err := all.render(s)
-	return &moment{frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
+	return &snapshot{frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
 }
 
 // audience returns a key that is equal for all browsers that see the same content as this one.
-func (v *visit) audience() string { return v.audienceOf(v.r.URL.Query()) }
+func (v *request) audience() string { return v.audienceOf(v.r.URL.Query()) }
 
 // audienceOf is like audience, but uses the given query.
-func (v *visit) audienceOf(query url.Values) string {
+func (v *request) audienceOf(query url.Values) string {
 	who := v.Me.Role
-	if v.isAlone() {
+	if v.hasPrivateView() {
 		who += " " + v.Me.Kind + " " + v.Me.ID
 	}
 	return strings.Join([]string{who, v.Language, v.Zone(), v.r.URL.EscapedPath(), query.Encode()}, "\n")
 }
 
-// isAlone reports whether the API's responses to this caller differ from those to other callers with the same role.
-func (v *visit) isAlone() bool {
+// hasPrivateView reports whether the API's responses to this caller differ from those to other callers with the same role.
+func (v *request) hasPrivateView() bool {
 	endsSoon := !v.Me.Expires.IsZero() && v.Me.Expires.Sub(v.console.cfg.Now()) < api.ExpirySoon // the API warns the token's holder
-	return v.Partial() || v.Me.Kind == "token" && endsSoon
+	return v.Scoped() || v.Me.Kind == "token" && endsSoon
 }
 
 // shared returns a copy of v for rendering a shared page. It keeps the caller's permissions but drops the identity, unless the page
 // is specific to the caller.
-func (v *visit) shared() *visit {
-	all := &visit{Locale: v.Locale, console: v.console, r: v.r, calls: v.calls, api: v.api, Me: v.Me}
-	if !v.isAlone() {
+func (v *request) shared() *request {
+	all := &request{Locale: v.Locale, console: v.console, r: v.r, calls: v.calls, api: v.api, Me: v.Me}
+	if !v.hasPrivateView() {
 		all.Me = api.Whoami{Role: v.Me.Role, Node: v.Me.Node}
 	}
 	all.Now = v.console.cfg.Now()

@@ -18,8 +18,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// patient returns an API whose long polls block because the state never changes. It counts the requests for the cluster's status.
-func patient(who api.Whoami, looks *atomic.Int64) fakeAPI {
+// blockingAPI returns an API whose long polls block because the state never changes. It counts the requests for the cluster's status.
+func blockingAPI(who api.Whoami, renders *atomic.Int64) fakeAPI {
 	f := testCluster()
 	status := f["GET /v1/status"]
 	return f.with(fakeAPI{
@@ -30,7 +30,7 @@ func patient(who api.Whoami, looks *atomic.Int64) fakeAPI {
 			return who
 		},
 		"GET /v1/status": func(*http.Request) any {
-			looks.Add(1)
+			renders.Add(1)
 			return status
 		},
 	})
@@ -65,14 +65,14 @@ func followFor(t *testing.T, h http.Handler, address string, d time.Duration) {
 // Browsers that see the same content share one rendering, even after the browser whose request rendered it disconnects.
 func TestOpenPagesShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int64
-		h := New(Config{API: patient(api.Whoami{Role: "admin"}, &looks)})
+		var renders atomic.Int64
+		h := New(Config{API: blockingAPI(api.Whoami{Role: "admin"}, &renders)})
 		var all sync.WaitGroup
 		for i := range 50 {
 			all.Go(func() { followFor(t, h, "/console/nodes", time.Duration(i+10)*time.Second) })
 		}
 		all.Wait()
-		if n := looks.Load(); n < 50 || n > 70 {
+		if n := renders.Load(); n < 50 || n > 70 {
 			t.Errorf("the cluster was looked at %d times in 60 seconds", n)
 		}
 	})
@@ -86,9 +86,9 @@ func TestNoOlderPage(t *testing.T) {
 
 func noOlderPage(t *testing.T, after string) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int64
+		var renders atomic.Int64
 		revision := "7"
-		f := patient(api.Whoami{Role: "admin"}, &looks)
+		f := blockingAPI(api.Whoami{Role: "admin"}, &renders)
 		h := New(Config{API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			f.ServeHTTP(atRevision{w, revision}, r)
 		})})
@@ -105,7 +105,7 @@ func noOlderPage(t *testing.T, after string) {
 // A browser never receives a snapshot whose rendering was already in progress when it loaded the page.
 func TestNoLookFromBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := patient(api.Whoami{Role: "admin"}, new(atomic.Int64))
+		f := blockingAPI(api.Whoami{Role: "admin"}, new(atomic.Int64))
 		before := f["GET /v1/nodes"].(api.List[api.Node])
 		after := before
 		after.Items = slices.Clone(before.Items)
@@ -165,7 +165,7 @@ func TestWhatIsNotShared(t *testing.T) {
 	audience := func(me api.Whoami) string {
 		v := c.begin(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/nodes", http.NoBody))
 		v.Me = me
-		if shared := v.shared().Me; shared.ID != "" && !v.isAlone() {
+		if shared := v.shared().Me; shared.ID != "" && !v.hasPrivateView() {
 			t.Errorf("others see %s", shared.ID)
 		}
 		return v.audience()
@@ -189,8 +189,8 @@ func TestWhatIsNotShared(t *testing.T) {
 // A browser whose sign-in expires gets no more updates, even if another browser's request renders the page.
 func TestSignedOutWhileFollowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int64
-		f := patient(api.Whoami{Role: "admin"}, &looks)
+		var renders atomic.Int64
+		f := blockingAPI(api.Whoami{Role: "admin"}, &renders)
 		began, who := time.Now(), f["GET /v1/whoami"].(func(*http.Request) any)
 		f["GET /v1/whoami"] = func(r *http.Request) any {
 			if r.Header.Get("Cookie") == "a=short" && time.Since(began) > 3*time.Second {
@@ -234,8 +234,8 @@ func TestKeptListIsRenewed(t *testing.T) {
 		nodes, between int
 	}{{"sessions", 3, 8}, {"sessions", 1000, 0}, {"sessions?open=any", 1000, 0}} {
 		synctest.Test(t, func(t *testing.T) {
-			list := &keptFake{fakeAPI: patient(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: c.nodes, done: time.Now()}
-			followFor(t, New(Config{API: list}), "/console/"+c.page, 10*(gatherLook+gatheringTakes)+time.Second)
+			list := &keptFake{fakeAPI: blockingAPI(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: c.nodes, done: time.Now()}
+			followFor(t, New(Config{API: list}), "/console/"+c.page, 10*(maxFanOutRefresh+gatheringTakes)+time.Second)
 			fresh := slices.DeleteFunc(slices.Clone(list.shown), func(age time.Duration) bool { return age > time.Second })
 			if list.renewals != 10 || len(fresh) < 11 || slices.Min(list.shown) < 0 || (len(list.shown)-11)/10 != c.between {
 				t.Errorf("%+v: %d renewals; the page showed lists of these ages: %v", c, list.renewals, list.shown)
@@ -246,7 +246,7 @@ func TestKeptListIsRenewed(t *testing.T) {
 
 // A state change is displayed without waiting for a cached list's refresh.
 func TestChangeBesideAKeptList(t *testing.T) {
-	for _, after := range []time.Duration{100 * time.Millisecond, 5 * time.Second, gatherLook + 100*time.Millisecond} {
+	for _, after := range []time.Duration{100 * time.Millisecond, 5 * time.Second, maxFanOutRefresh + 100*time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			changes := time.Now().Add(after)
 			f := testCluster().with(fakeAPI{"GET /v1/whoami": func(r *http.Request) any {
@@ -260,7 +260,7 @@ func TestChangeBesideAKeptList(t *testing.T) {
 			}})
 			list := &keptFake{fakeAPI: f, nodes: 1000, done: time.Now(), changes: changes}
 			followFor(t, New(Config{API: list}), "/console/sessions", after+time.Second)
-			if list.looked.Before(changes) {
+			if list.rendered.Before(changes) {
 				t.Errorf("a change after %v is not shown a second later", after)
 			}
 		})
@@ -275,11 +275,11 @@ type keptFake struct {
 	nodes   int
 	changes time.Time // when the state changes; zero means never
 
-	done     time.Time // when the list's refresh finished or will finish
-	renewals int
-	looked   time.Time       // when the page was last rendered
-	looking  bool            // whether the page is being rendered
-	shown    []time.Duration // the age of the list at each rendering
+	done      time.Time // when the list's refresh finished or will finish
+	renewals  int
+	rendered  time.Time       // when the page was last rendered
+	rendering bool            // whether the page is being rendered
+	shown     []time.Duration // the age of the list at each rendering
 }
 
 // ServeHTTP implements http.Handler.
@@ -289,17 +289,17 @@ func (k *keptFake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/v1/status":
 		status := testCluster()["GET /v1/status"].(api.Status)
 		status.Counts.Nodes = k.nodes
-		f, k.looked, k.looking = fakeAPI{"GET /v1/status": status}, time.Now(), true
+		f, k.rendered, k.rendering = fakeAPI{"GET /v1/status": status}, time.Now(), true
 	case "/v1/sessions":
-		if time.Since(k.done) >= gatherLook {
+		if time.Since(k.done) >= maxFanOutRefresh {
 			k.done = time.Now().Add(gatheringTakes)
 			k.renewals++
 		}
 		if age := time.Since(k.done); age >= 0 {
-			w.Header().Set(api.HeaderKept, (gatherLook - age).String())
+			w.Header().Set(api.HeaderKept, (maxFanOutRefresh - age).String())
 		}
-		if k.looking {
-			k.shown, k.looking = append(k.shown, time.Since(k.done)), false
+		if k.rendering {
+			k.shown, k.rendering = append(k.shown, time.Since(k.done)), false
 		}
 	}
 	answer := httptest.NewRecorder()

@@ -10,23 +10,23 @@ import (
 
 // portalPage lists the catalog entries, which control how documents appear in the portal.
 type portalPage struct {
-	*visit
+	*request
 	Finder *finder
 	Tables []table
 }
 
-func portal(v *visit) (*sheet, error) {
+func portal(v *request) (*pageModel, error) {
 	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
 	if err != nil && !hasStatus(err, http.StatusNotFound) { // the setting is missing until the cluster is fully upgraded
 		return nil, err
 	}
-	s := &sheet{
+	s := &pageModel{
 		Title: v.T("Portal"), Lead: v.T("The portal shows users the documents that they can open. Customize how documents appear in it."), Parts: []string{"finder", "tables"},
-		Acts: v.acts(act{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Colour: "main"}),
+		Buttons: v.buttons(button{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Class: "main"}),
 	}
 	if enabled.Value != "true" {
 		s.Lead = v.T("The portal is disabled. Enable it to show users the documents that they can open.")
-		s.Acts = append(v.acts(act{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}), s.Acts...)
+		s.Buttons = append(v.buttons(button{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}), s.Buttons...)
 	}
 	list, f, err := find(v, v.api.Catalogue, "document", v.T("Document"))
 	if err != nil {
@@ -39,15 +39,15 @@ func portal(v *visit) (*sheet, error) {
 		None: v.T("No documents have custom details. The portal shows the document names that it finds in tasks, libraries and engines."),
 	}
 	for _, e := range list {
-		state := cell{Mark: mark{"on", "on", v.T("visible")}}
+		state := cell{Badge: badge{"on", "on", v.T("visible")}}
 		if e.Hidden {
 			state = cell{Text: v.T("hidden")}
 		}
 		t.Rows = append(t.Rows, row{
 			Name: e.Document, Cells: []cell{{Text: e.Title, More: e.Text}, {Text: e.Category}, {Text: strings.ToUpper(strings.TrimPrefix(e.PictureType, "image/"))}, state},
-			Acts: v.acts(
-				act{Name: v.T("Edit"), Href: at("portal", e.Document, "edit"), Needs: "operator", Colour: "quiet"},
-				act{Name: v.T("Remove"), Href: at("portal", e.Document, "forget"), Needs: "operator", Colour: "quiet"},
+			Buttons: v.buttons(
+				button{Name: v.T("Edit"), Href: at("portal", e.Document, "edit"), Needs: "operator", Class: "quiet"},
+				button{Name: v.T("Remove"), Href: at("portal", e.Document, "forget"), Needs: "operator", Class: "quiet"},
 			),
 		})
 	}
@@ -55,12 +55,12 @@ func portal(v *visit) (*sheet, error) {
 	return s, nil
 }
 
-func askDescribe(v *visit) (*question, error) {
+func describeDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("document")
-	q := &question{
+	q := &dialog{
 		Title: v.T("Add document details"), Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"), Do: v.T("Save"), Back: at("portal"),
 		Fields: []field{
-			{Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."), Must: true},
+			{Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."), Required: true},
 			{Name: "title", Label: v.T("Title"), Help: v.T("Shown to users instead of the document name.")},
 			{Name: "text", Label: v.T("Description")},
 			{Name: "category", Label: v.T("Category")},
@@ -86,7 +86,7 @@ func askDescribe(v *visit) (*question, error) {
 	return q, nil
 }
 
-func describe(v *visit, form url.Values) (*sheet, error) {
+func describe(v *request, form url.Values) (*pageModel, error) {
 	name, only := v.r.PathValue("document"), api.IfMatch(form.Get("etag"))
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("document")), api.IfAbsent()
@@ -98,17 +98,17 @@ func describe(v *visit, form url.Values) (*sheet, error) {
 		change.Picture = &b
 	}
 	_, err := v.api.PutCatalogueEntry(v.ctx(), name, change, only)
-	return goTo(at("portal")), err
+	return redirectTo(at("portal")), err
 }
 
-func askForget(v *visit) (*question, error) {
+func removeDetailsDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("document")
-	return &question{
+	return &dialog{
 		Title: v.T("Remove the portal details of %s?", name), Text: []string{v.T("The portal will show the document's name without an image. The document itself is not deleted.")},
 		Command: command("usher", "catalogue", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("portal"),
 	}, nil
 }
 
-func forget(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("portal")), v.api.RemoveCatalogueEntry(v.ctx(), v.r.PathValue("document"))
+func removeDetails(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("portal")), v.api.RemoveCatalogueEntry(v.ctx(), v.r.PathValue("document"))
 }

@@ -9,45 +9,45 @@ import (
 )
 
 // providers returns the table of identity providers and their allowed users.
-func (v *visit) providers() (table, error) {
+func (v *request) providers() (table, error) {
 	t := table{
 		Title: v.T("Identity providers"), Note: v.T("for user sign-in"), Of: v.T("Provider"), Head: []string{v.T("Address"), v.T("Allowed users"), v.T("State")},
-		None: v.T("No identity providers. Add one so that users can sign in with their company account."),
-		Acts: v.acts(act{Name: v.T("Add provider"), Href: at("new-provider"), Needs: "admin"}),
+		None:    v.T("No identity providers. Add one so that users can sign in with their company account."),
+		Buttons: v.buttons(button{Name: v.T("Add provider"), Href: at("new-provider"), Needs: "admin"}),
 	}
 	all, err := v.api.Providers(v.ctx(), api.Page(api.MaxPage, ""))
 	for _, p := range all.Items {
-		state, use := cell{Text: v.T("not in use")}, []act{{Name: v.T("Activate"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(), Needs: "admin", Colour: "quiet"}}
-		remove := []act{{Name: v.T("Remove"), Href: at("providers", p.Name, "remove"), Needs: "admin", Colour: "quiet"}}
+		state, use := cell{Text: v.T("not in use")}, []button{{Name: v.T("Activate"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(), Needs: "admin", Class: "quiet"}}
+		remove := []button{{Name: v.T("Remove"), Href: at("providers", p.Name, "remove"), Needs: "admin", Class: "quiet"}}
 		if p.InUse {
-			state, use, remove = cell{Mark: mark{"on", "on", v.T("in use")}}, nil, nil
+			state, use, remove = cell{Badge: badge{"on", "on", v.T("in use")}}, nil, nil
 		}
 		allow := cell{Text: strings.Join(p.Allow, ", ")}
 		if slices.Contains(p.Allow, "everybody") {
 			allow.More = v.T("anyone with an account at this provider")
 		}
-		edit := []act{{Name: v.T("Edit"), Href: at("providers", p.Name, "edit"), Needs: "admin", Colour: "quiet"}}
+		edit := []button{{Name: v.T("Edit"), Href: at("providers", p.Name, "edit"), Needs: "admin", Class: "quiet"}}
 		if p.Kind == "local" { // the local provider has nothing to edit
 			edit = nil
 		}
 		t.Rows = append(t.Rows, row{
 			Name: p.Name, Cells: []cell{where(v, p), allow, state},
-			Acts: v.acts(slices.Concat(use, []act{
-				{Name: v.T("Test"), Href: at("providers", p.Name, "test"), Needs: "admin", Colour: "quiet"},
+			Buttons: v.buttons(slices.Concat(use, []button{
+				{Name: v.T("Test"), Href: at("providers", p.Name, "test"), Needs: "admin", Class: "quiet"},
 			}, edit, remove)...),
 		})
 	}
 	return t, err
 }
 
-func askProvider(v *visit) (*question, error) {
-	q := &question{
+func providerDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("Add provider"), Do: v.T("Save"), Back: at("people"),
 		Command: command("usher", "provider", "add", "NAME", "--issuer", "URL", "--client-id", "ID", "--secret-file", "FILE", "--allow", "WHO"),
 		Fields: []field{
-			{Name: "name", Label: v.T("Name"), Hint: "corp", Must: true},
-			{Name: "issuer", Label: v.T("Issuer URL"), Hint: "https://login.example.com", Code: true, Must: true, Help: v.T("Must match the issuer in the provider's tokens.")},
-			{Name: "client", Label: v.T("Client ID"), Must: true, Help: v.T("The ID under which this cluster is registered with the provider.")},
+			{Name: "name", Label: v.T("Name"), Hint: "corp", Required: true},
+			{Name: "issuer", Label: v.T("Issuer URL"), Hint: "https://login.example.com", Code: true, Required: true, Help: v.T("Must match the issuer in the provider's tokens.")},
+			{Name: "client", Label: v.T("Client ID"), Required: true, Help: v.T("The ID under which this cluster is registered with the provider.")},
 			{Name: "secret", Label: v.T("Client secret"), Kind: "password", Help: v.T("The secret is stored encrypted and is never shown.")},
 			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Help: v.T("One per line: group:NAME (members of a group), domain:corp.example (verified email addresses in a domain) or everybody (all accounts at the provider).")},
 			{Name: "scopes", Label: v.T("Scopes (in addition to openid)"), Hint: "email, profile"},
@@ -67,9 +67,9 @@ func askProvider(v *visit) (*question, error) {
 	switch p.Kind {
 	case "":
 	case "saml":
-		return v.askSAML(p), nil
+		return v.samlDialog(p), nil
 	default:
-		return v.askDirectory(p), nil
+		return v.ldapDialog(p), nil
 	}
 	q.Title, q.Command = v.T("Edit the provider %s", name), command("usher", "provider", "set", name, "--allow", "WHO")
 	q.Text = []string{v.T("If you change anything other than the secret or the scopes, all users must sign in again, usually without entering a password."), v.callback(p.Callback)}
@@ -83,9 +83,9 @@ func askProvider(v *visit) (*question, error) {
 	return q, nil
 }
 
-// askDirectory builds the edit form for an LDAP provider. The form does not change the provider's certificates.
-func (v *visit) askDirectory(p api.Provider) *question {
-	return &question{
+// ldapDialog builds the edit form for an LDAP provider. The form does not change the provider's certificates.
+func (v *request) ldapDialog(p api.Provider) *dialog {
+	return &dialog{
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"),
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
@@ -100,9 +100,9 @@ func (v *visit) askDirectory(p api.Provider) *question {
 	}
 }
 
-// askSAML builds the edit form for a SAML provider. Its metadata can be changed only from the command line.
-func (v *visit) askSAML(p api.Provider) *question {
-	return &question{
+// samlDialog builds the edit form for a SAML provider. Its metadata can be changed only from the command line.
+func (v *request) samlDialog(p api.Provider) *dialog {
+	return &dialog{
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"), Text: []string{v.callback(p.Callback)},
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
@@ -114,7 +114,7 @@ func (v *visit) askSAML(p api.Provider) *question {
 }
 
 // callback returns the sentence that states the redirect URI to register with the provider.
-func (v *visit) callback(address string) string {
+func (v *request) callback(address string) string {
 	if address == "" {
 		if s, err := v.api.Setting(v.ctx(), "sign_in.url"); err == nil && s.Value != "" {
 			address = strings.TrimSuffix(s.Value, "/") + "/usher/sign-in/callback"
@@ -126,7 +126,7 @@ func (v *visit) callback(address string) string {
 	return v.T("The redirect URI is %s.", address)
 }
 
-func putProvider(v *visit, form url.Values) (*sheet, error) {
+func putProvider(v *request, form url.Values) (*pageModel, error) {
 	text := func(name string) string { return strings.TrimSpace(form.Get(name)) }
 	name, only := v.r.PathValue("provider"), api.IfMatch(form.Get("etag"))
 	change := api.ProviderChange{Secret: text("secret")}
@@ -152,49 +152,49 @@ func putProvider(v *visit, form url.Values) (*sheet, error) {
 		return nil, &fieldError{"allow", v.T("Specify who may sign in. An account at the provider is not enough.")}
 	}
 	_, err := v.api.PutProvider(v.ctx(), name, change, only)
-	return goTo(at("people")), err
+	return redirectTo(at("people")), err
 }
 
-func askRemoveProvider(v *visit) (*question, error) {
+func removeProviderDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("provider")
-	return &question{
+	return &dialog{
 		Title: v.T("Remove the provider %s?", name), Text: []string{v.T("Users will not be able to sign in with this provider. Its secret will be deleted.")},
 		Command: command("usher", "provider", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, nil
 }
 
-func removeProvider(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("people")), v.api.RemoveProvider(v.ctx(), v.r.PathValue("provider"))
+func removeProvider(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("people")), v.api.RemoveProvider(v.ctx(), v.r.PathValue("provider"))
 }
 
-func askTestProvider(v *visit) (*question, error) {
+func testProviderDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("provider")
-	return &question{
+	return &dialog{
 		Title: v.T("Test the provider %s?", name), Text: []string{v.T("%s checks that the provider accepts this cluster's configuration. The test does not sign in any user.", v.Me.Node.Name)},
 		Command: command("usher", "provider", "test", name), Do: v.T("Test"), Back: at("people"),
 	}, nil
 }
 
-func testProvider(v *visit, _ url.Values) (*sheet, error) {
+func testProvider(v *request, _ url.Values) (*pageModel, error) {
 	got, err := v.api.TestProvider(v.ctx(), v.r.PathValue("provider"))
 	if err != nil {
 		return nil, err
 	}
-	q, err := askTestProvider(v)
+	q, err := testProviderDialog(v)
 	if err != nil {
 		return nil, err
 	}
-	q.Text, q.Leave = nil, v.T("Back")
+	q.Text, q.CancelLabel = nil, v.T("Back")
 	q.Title, q.Do = v.T("The provider %s passed the test", v.r.PathValue("provider")), v.T("Test again")
 	if !got.OK {
-		q.Title, q.Tried = v.T("The provider %s failed the test", v.r.PathValue("provider")), []string{sentence(got.Problem)}
+		q.Title, q.Preview = v.T("The provider %s failed the test", v.r.PathValue("provider")), []string{sentence(got.Problem)}
 	}
-	q.Tried = append(got.Steps, q.Tried...)
+	q.Preview = append(got.Steps, q.Preview...)
 	if got.Callback != "" {
-		q.Tried = append(q.Tried, v.T("This redirect URI must also be registered with the provider: %s", got.Callback))
+		q.Preview = append(q.Preview, v.T("This redirect URI must also be registered with the provider: %s", got.Callback))
 	}
 	for _, problem := range got.HostProblems {
-		q.Tried = append(q.Tried, sentence(problem))
+		q.Preview = append(q.Preview, sentence(problem))
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }

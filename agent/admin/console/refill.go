@@ -36,7 +36,7 @@ func (f field) typed() bool {
 }
 
 // fingerprint returns a digest of value that ignores the ways in which browsers alter an unedited field when they submit it.
-func (f field) mark(value string) string {
+func (f field) fingerprint(value string) string {
 	if f.Kind == "check" && value != "" {
 		value = "yes"
 	}
@@ -47,7 +47,7 @@ func (f field) mark(value string) string {
 func withLF(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
 // etag returns the etag of the object that the form edits, and whether the form has one.
-func (q *question) etag() (string, bool) {
+func (q *dialog) etag() (string, bool) {
 	i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == "etag" })
 	if i < 0 {
 		return "", false
@@ -56,21 +56,21 @@ func (q *question) etag() (string, bool) {
 }
 
 // Saw returns the value of sawField, or "" for a form without an etag, which cannot have edit conflicts.
-func (q *question) Saw() string {
+func (q *dialog) Saw() string {
 	if _, ok := q.etag(); !ok {
 		return ""
 	}
 	saw := url.Values{}
 	for _, f := range q.Fields {
 		if f.typed() {
-			saw.Set(f.Name, f.mark(f.Stored()))
+			saw.Set(f.Name, f.fingerprint(f.Stored()))
 		}
 	}
 	return saw.Encode()
 }
 
 // refill merges the submitted values into the form.
-func (q *question) refill(form url.Values) {
+func (q *dialog) refill(form url.Values) {
 	etag, ok := q.etag()
 	changed := ok && form.Get("etag") != etag
 	saw, _ := url.ParseQuery(form.Get(sawField)) // if it is missing, every field is treated as edited
@@ -80,9 +80,9 @@ func (q *question) refill(form url.Values) {
 		switch {
 		case f.Kind == "hidden" && f.Name != "etag":
 			f.Value = sent
-		case f.typed() && (!changed || f.mark(sent) != before):
-			now := f.mark(f.Stored())
-			f.Contested = changed && now != before && now != f.mark(sent)
+		case f.typed() && (!changed || f.fingerprint(sent) != before):
+			now := f.fingerprint(f.Stored())
+			f.Contested = changed && now != before && now != f.fingerprint(sent)
 			f.propose(sent)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // ruleList builds the page that lists the placement rules for sessions and tasks.
-func ruleList(v *visit) (*sheet, error) {
+func ruleList(v *request) (*pageModel, error) {
 	all, err := v.api.Rules(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
@@ -25,20 +25,20 @@ func ruleList(v *visit) (*sheet, error) {
 		}
 		t.Rows = append(t.Rows, row{
 			Name: r.Name, More: r.Comment, Cells: []cell{{Text: r.Resource, Code: true}, {Text: r.Condition, Code: true}, {Text: strconv.Itoa(r.Priority)}},
-			Acts: v.acts(act{Name: v.T("Edit"), Href: at("rules", r.Name, "edit"), Needs: "admin", Colour: "quiet"}, act{Name: v.T("Delete"), Href: at("rules", r.Name, "delete"), Needs: "admin", Colour: "quiet"}),
+			Buttons: v.buttons(button{Name: v.T("Edit"), Href: at("rules", r.Name, "edit"), Needs: "admin", Class: "quiet"}, button{Name: v.T("Delete"), Href: at("rules", r.Name, "delete"), Needs: "admin", Class: "quiet"}),
 		})
 	}
-	return v.tables(&sheet{
+	return v.tables(&pageModel{
 		Title: v.T("Rules"), Lead: v.T("If several rules match, those with the lowest priority number apply. Open sessions are not moved."),
-		Acts: v.acts(act{Name: v.T("Test routing"), Href: at("route"), Page: true}, act{Name: v.T("New rule"), Href: at("new-rule"), Needs: "admin", Colour: "main"}),
+		Buttons: v.buttons(button{Name: v.T("Test routing"), Href: at("route"), Page: true}, button{Name: v.T("New rule"), Href: at("new-rule"), Needs: "admin", Class: "main"}),
 	}, opens, runs), nil
 }
 
-func askRule(v *visit) (*question, error) {
-	q := &question{
+func ruleDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("New rule"), Command: command("usher", "rule", "add", "--resource", "PATTERN", "--condition", "EXPRESSION"), Do: v.T("Save"), Try: v.T("Test"), Back: at("rules"),
 		Fields: []field{
-			{Name: "name", Label: v.T("Name"), Must: true},
+			{Name: "name", Label: v.T("Name"), Required: true},
 			{Name: "action", Label: v.T("Controls"), Kind: "select", Options: []option{{api.RuleOpens, v.T("which engines accept new sessions")}, {api.RuleRuns, v.T("which nodes run tasks")}}},
 			{Name: "resource", Label: v.T("Applies to documents or tasks"), Value: "*", Code: true, Help: v.T("You can use the wildcards * and ?.")},
 			{Name: "condition", Label: v.T("Condition"), Kind: "area", Hint: "'fast' in node.tags", Help: v.T("An expression that the engine or node must satisfy, e.g. 'fast' in node.tags.")},
@@ -66,7 +66,7 @@ func askRule(v *visit) (*question, error) {
 	return q, nil
 }
 
-func putRule(v *visit, form url.Values) (*sheet, error) {
+func putRule(v *request, form url.Values) (*pageModel, error) {
 	if form.Get("try") != "" {
 		return v.tryRule(form)
 	}
@@ -81,20 +81,20 @@ func putRule(v *visit, form url.Values) (*sheet, error) {
 	_, err = v.api.PutRule(v.ctx(), name, api.RuleSpec{
 		Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")), Priority: &priority, Comment: form.Get("comment"),
 	}, only)
-	return goTo(at("rules")), err
+	return redirectTo(at("rules")), err
 }
 
 // tryRule previews which engines or nodes a rule would allow, without saving it.
-func (v *visit) tryRule(form url.Values) (*sheet, error) {
-	ask := api.RuleTest{Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")), RouteQuery: api.RouteQuery{User: form.Get("user")}}
-	if ask.Document = form.Get("document"); ask.Action == api.RuleRuns {
-		ask.Task, ask.Document = ask.Document, ""
+func (v *request) tryRule(form url.Values) (*pageModel, error) {
+	test := api.RuleTest{Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")), RouteQuery: api.RouteQuery{User: form.Get("user")}}
+	if test.Document = form.Get("document"); test.Action == api.RuleRuns {
+		test.Task, test.Document = test.Document, ""
 	}
-	got, err := v.api.TestRule(v.ctx(), ask)
+	got, err := v.api.TestRule(v.ctx(), test)
 	if err != nil {
 		return nil, err
 	}
-	q, err := askRule(v)
+	q, err := ruleDialog(v)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func (v *visit) tryRule(form url.Values) (*sheet, error) {
 		}
 		switch {
 		case e.Error != "":
-			q.Tried = append(q.Tried, name+": "+e.Error)
+			q.Preview = append(q.Preview, name+": "+e.Error)
 		case e.Allowed:
 			yes = append(yes, name)
 		default:
@@ -114,41 +114,41 @@ func (v *visit) tryRule(form url.Values) (*sheet, error) {
 		}
 	}
 	if !got.Fits {
-		q.Tried = append(q.Tried, v.T("The pattern does not match, so this rule would not apply."))
+		q.Preview = append(q.Preview, v.T("The pattern does not match, so this rule would not apply."))
 	}
 	if len(yes) > 0 {
-		q.Tried = append(q.Tried, v.T("Allowed: %s.", v.Some(yes)))
+		q.Preview = append(q.Preview, v.T("Allowed: %s.", v.Some(yes)))
 	}
 	if len(no) > 0 {
-		q.Tried = append(q.Tried, v.T("Not allowed: %s.", v.Some(no)))
+		q.Preview = append(q.Preview, v.T("Not allowed: %s.", v.Some(no)))
 	}
 	q.refill(form)
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
-func askDeleteRule(v *visit) (*question, error) {
+func deleteRuleDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("rule")
-	return &question{
+	return &dialog{
 		Title: v.T("Delete the rule %s?", name), Text: []string{v.T("Open sessions are not moved. The remaining rules apply to new sessions.")},
 		Command: command("usher", "rule", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("rules"),
 	}, nil
 }
 
-func deleteRule(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("rules")), v.api.RemoveRule(v.ctx(), v.r.PathValue("rule"))
+func deleteRule(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("rules")), v.api.RemoveRule(v.ctx(), v.r.PathValue("rule"))
 }
 
 // routePage shows where a new session would be placed, and why.
 type routePage struct {
-	*visit
+	*request
 	Host  string
 	Route api.Route
 	All   int // total number of engines; Route may list only the first ones
 }
 
-func route(v *visit) (*sheet, error) {
-	p := &routePage{visit: v, Host: v.Query("host")}
-	opts := []api.Option{api.Page(rowsAtOnce, "")}
+func route(v *request) (*pageModel, error) {
+	p := &routePage{request: v, Host: v.Query("host")}
+	opts := []api.Option{api.Page(pageSize, "")}
 	if p.Host != "" {
 		opts = append(opts, api.AtHost(p.Host))
 	}
@@ -164,16 +164,16 @@ func route(v *visit) (*sheet, error) {
 		}
 	}
 	p.All = len(p.Route.Engines) + p.Route.MoreEngines
-	return &sheet{Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
+	return &pageModel{Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
 }
 
 // EngineVerdict returns the badge that shows whether placement selected, considered or excluded an engine.
-func (p *routePage) EngineVerdict(e api.RouteEngine) mark {
+func (p *routePage) EngineVerdict(e api.RouteEngine) badge {
 	switch e.Verdict {
 	case api.RouteChosen:
-		return mark{"on", "ok", p.T("selected")}
+		return badge{"on", "ok", p.T("selected")}
 	case api.RouteIn:
-		return mark{"", "on", p.T("eligible")}
+		return badge{"", "on", p.T("eligible")}
 	}
-	return mark{"", "off", p.T("excluded")}
+	return badge{"", "off", p.T("excluded")}
 }

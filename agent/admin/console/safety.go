@@ -11,7 +11,7 @@ import (
 )
 
 // safety builds the Resilience page, which shows whether the cluster would survive a disk failure.
-func safety(v *visit) (*sheet, error) {
+func safety(v *request) (*pageModel, error) {
 	ca, err := v.api.Authority(v.ctx())
 	if err != nil {
 		return nil, err
@@ -34,16 +34,16 @@ func safety(v *visit) (*sheet, error) {
 
 // survives returns a heading that says how many disk failures the cluster can tolerate. The voters must keep a quorum, and each
 // library must keep a complete replica.
-func (v *visit) survives(libraries []api.Library) *sheet {
+func (v *request) survives(libraries []api.Library) *pageModel {
 	s := v.Cluster.Servers
 	spare := s.Reachable - s.Voters/2 - 1
 	switch {
 	case s.Voters == 1:
-		return &sheet{Title: v.T("The cluster would not survive a disk failure"), Lead: v.T("Settings, tasks, licenses and tokens are stored on a single voter. Keep a backup elsewhere, or add two voters.")}
+		return &pageModel{Title: v.T("The cluster would not survive a disk failure"), Lead: v.T("Settings, tasks, licenses and tokens are stored on a single voter. Keep a backup elsewhere, or add two voters.")}
 	case spare < 0:
-		return &sheet{Title: v.T("The cluster is read-only"), Lead: v.T("Too few voters are reachable, and the latest changes may exist only on the unreachable ones. Bring them back online.")}
+		return &pageModel{Title: v.T("The cluster is read-only"), Lead: v.T("Too few voters are reachable, and the latest changes may exist only on the unreachable ones. Bring them back online.")}
 	case spare == 0:
-		return &sheet{Title: v.T("One disk failure would make the cluster read-only"), Lead: v.T("The remaining voters would not form a quorum. Bring unreachable voters back online, or add a voter.")}
+		return &pageModel{Title: v.T("One disk failure would make the cluster read-only"), Lead: v.T("The remaining voters would not form a quorum. Bring unreachable voters back online, or add a voter.")}
 	}
 	var alone []string
 	for _, l := range libraries {
@@ -56,12 +56,12 @@ func (v *visit) survives(libraries []api.Library) *sheet {
 		}
 	}
 	if len(alone) > 0 {
-		return &sheet{
+		return &pageModel{
 			Title: v.T("One disk failure could lose files"), Lead: v.T("These libraries have fewer than two complete replicas: %s. Settings, tasks, licenses and tokens would survive.", v.Some(alone)),
-			Acts: v.acts(act{Name: v.T("Libraries"), Href: at("libraries"), Page: true, Colour: "main"}),
+			Buttons: v.buttons(button{Name: v.T("Libraries"), Href: at("libraries"), Page: true, Class: "main"}),
 		}
 	}
-	out := &sheet{
+	out := &pageModel{
 		Title: v.Count(spare, "The cluster would survive one disk failure", "The cluster would survive %s disk failures"),
 		Lead:  v.T("Every voter stores the full cluster state: settings, tasks, licenses and tokens. Data in the engines' memory is not included."),
 	}
@@ -71,28 +71,28 @@ func (v *visit) survives(libraries []api.Library) *sheet {
 	return out
 }
 
-func (v *visit) savedSnapshots() (table, error) {
+func (v *request) savedSnapshots() (table, error) {
 	t := table{
 		Title: v.T("Backups"), Note: v.T("for disaster recovery"), Of: v.T("Saved"), Head: []string{v.T("Node"), v.T("Size"), v.T("File")},
-		None: v.T("No backups have been reported. Voters save one every day; also keep a copy outside the cluster."),
-		Acts: v.acts(act{Name: v.T("Download backup"), Href: "/v1/snapshot", Needs: "admin", Page: true}),
+		None:    v.T("No backups have been reported. Voters save one every day; also keep a copy outside the cluster."),
+		Buttons: v.buttons(button{Name: v.T("Download backup"), Href: "/v1/snapshot", Needs: "admin", Page: true}),
 	}
-	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(rowsAtOnce, ""), api.Soon())
+	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(pageSize, ""), api.Soon())
 	for _, s := range all.Items {
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, {Text: s.Name, Code: true}}})
 	}
 	t.Gathered = gatheredOf(v, all)
-	v.calls.kept = keptList{} // few nodes contribute to this list, so it must not slow down the page's updates
+	v.calls.kept = cachedList{} // few nodes contribute to this list, so it must not slow down the page's updates
 	return t, err
 }
 
-func (v *visit) servers() (table, error) {
+func (v *request) servers() (table, error) {
 	t := table{Title: v.T("Voters"), Of: v.T("Node"), Head: []string{v.T("Voter")}, None: v.T("No entries.")}
 	add := func(all []api.Ref, votes string) {
 		for _, s := range all {
 			t.Rows = append(t.Rows, row{
 				Name: s.Name, Href: at("nodes", s.Name), Cells: text(votes),
-				Acts: v.acts(act{Name: v.T("Run diagnostics"), Href: at("nodes", s.Name, "examine"), Needs: "operator", Colour: "quiet"}),
+				Buttons: v.buttons(button{Name: v.T("Run diagnostics"), Href: at("nodes", s.Name, "examine"), Needs: "operator", Class: "quiet"}),
 			})
 		}
 	}
@@ -105,28 +105,28 @@ func (v *visit) servers() (table, error) {
 			case err != nil:
 				return t, err
 			case n.Status != peer.StatusAlive:
-				t.Rows[i].More, t.Rows[i].Wants = v.Reach(n).Text, true
+				t.Rows[i].More, t.Rows[i].NeedsAttention = v.Reach(n).Text, true
 			}
 		}
 	}
-	add(v.Cluster.Raft.Nonvoters[:min(len(v.Cluster.Raft.Nonvoters), rowsAtOnce)], v.T("not yet"))
+	add(v.Cluster.Raft.Nonvoters[:min(len(v.Cluster.Raft.Nonvoters), pageSize)], v.T("not yet"))
 	return t, nil
 }
 
-func (v *visit) authority(ca api.Authority) table {
+func (v *request) authority(ca api.Authority) table {
 	t := table{
 		Title: v.T("Certificates"), Note: v.T("renewed automatically"), Of: v.T("Node"), Head: []string{v.T("Expires")}, None: v.T("No entries."),
-		Acts: v.acts(act{Name: v.T("Rotate CA"), Href: at("replace-authority"), Needs: "admin", Off: ca.Phase != "done"}),
+		Buttons: v.buttons(button{Name: v.T("Rotate CA"), Href: at("replace-authority"), Needs: "admin", Off: ca.Phase != "done"}),
 	}
 	if ca.Phase != "done" {
 		t.Note = v.T("CA rotation in progress: %s", ca.Phase)
 	}
-	if len(ca.Members) > rowsAtOnce {
+	if len(ca.Members) > pageSize {
 		t.Note += "; " + v.T("showing those that expire first")
 		slices.SortFunc(ca.Members, func(a, b api.Certificate) int {
 			return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Node.Name, b.Node.Name))
 		})
-		ca.Members = ca.Members[:rowsAtOnce]
+		ca.Members = ca.Members[:pageSize]
 	}
 	slices.SortFunc(ca.Members, func(a, b api.Certificate) int { return cmp.Compare(a.Node.Name, b.Node.Name) })
 	for _, m := range ca.Members {
@@ -135,43 +135,43 @@ func (v *visit) authority(ca api.Authority) table {
 	return t
 }
 
-func askReplaceAuthority(v *visit) (*question, error) {
-	return &question{
+func replaceAuthorityDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title:   v.T("Rotate the certificate authority?"),
 		Text:    []string{v.T("Rotate the CA if a node that holds its key may have been compromised. Remove that node first. Every node gets a new certificate, and sessions continue. The rotation waits for unreachable nodes.")},
 		Command: command("usher", "ca", "rotate"), Do: v.T("Rotate"), Danger: true, Back: at("safety"),
 	}, nil
 }
 
-func replaceAuthority(v *visit, _ url.Values) (*sheet, error) {
+func replaceAuthority(v *request, _ url.Values) (*pageModel, error) {
 	_, err := v.api.RotateCA(v.ctx())
-	return goTo(at("safety")), err
+	return redirectTo(at("safety")), err
 }
 
-func askExamine(v *visit) (*question, error) {
+func examineDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
-	return &question{
+	return &dialog{
 		Title: v.T("Run diagnostics on %s?", name), Text: []string{v.T("The node checks its disk, clock, certificates, ports and connections to other nodes. This takes about ten seconds and does not affect users.")},
 		Command: command("usher", "node", "doctor", name), Do: v.T("Run diagnostics"), Back: at("nodes", name),
 	}, nil
 }
 
-func examine(v *visit, _ url.Values) (*sheet, error) {
+func examine(v *request, _ url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	found, err := v.api.DoctorOf(v.ctx(), name)
 	if err != nil {
 		return nil, err
 	}
 	t := table{Title: v.T("Checks"), Of: v.T("Check"), Head: []string{v.T("Result"), v.T("Details")}}
-	marks := map[api.Verdict]mark{
+	badges := map[api.Verdict]badge{
 		api.VerdictOK: {"", "ok", v.T("passed")}, api.VerdictWarning: {"warn", "warn", v.T("warning")}, api.VerdictFailed: {"bad", "bad", v.T("failed")}, api.VerdictSkipped: {"", "off", v.T("skipped")},
 	}
 	order := []api.Verdict{api.VerdictFailed, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped}
 	slices.SortStableFunc(found.Checks, func(a, b api.Line) int { return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict) })
 	for _, c := range found.Checks {
-		t.Rows = append(t.Rows, row{Name: c.Check, Wants: c.Verdict == api.VerdictFailed, Cells: []cell{{Mark: marks[c.Verdict]}, {Text: c.Seen, More: c.Next}}})
+		t.Rows = append(t.Rows, row{Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed, Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}}})
 	}
-	s := &sheet{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}
+	s := &pageModel{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}
 	if n := api.Tally(found.Checks); n[api.VerdictFailed]+n[api.VerdictWarning] > 0 {
 		s.Title = v.T("Checks on %s: %d failed, %d with warnings", name, n[api.VerdictFailed], n[api.VerdictWarning])
 	}

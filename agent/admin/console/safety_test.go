@@ -33,7 +33,7 @@ func TestSurvives(t *testing.T) {
 		{"one copy is whole", 3, 3, library(1, true, false), "Files could be lost"},
 		{"an empty library", 3, 3, library(0), "would survive one lost disk"},
 	} {
-		v := &visit{Cluster: api.Status{Servers: api.Servers{Voters: tt.voters, Reachable: tt.reachable}}}
+		v := &request{Cluster: api.Status{Servers: api.Servers{Voters: tt.voters, Reachable: tt.reachable}}}
 		if got := v.survives(tt.libraries).Title; !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}

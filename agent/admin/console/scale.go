@@ -13,11 +13,11 @@ import (
 
 // scale is the time axis that all lanes of a chart share. Positions are in thousandths of its width.
 type scale struct {
-	from   time.Time
-	length time.Duration
-	now    int // position of the current time; upcoming runs are drawn after it
-	ticks  []tick
-	losses []tick // starts of node outages, oldest first
+	from    time.Time
+	length  time.Duration
+	now     int // position of the current time; upcoming runs are drawn after it
+	ticks   []tick
+	outages []tick // starts of node outages, oldest first
 }
 
 // tick is a labeled position on the axis.
@@ -26,11 +26,11 @@ type tick struct {
 	Text string
 }
 
-// mostLosses limits the outages marked in a chart, because more lines would hide the data.
-const mostLosses = 8
+// maxOutages limits the outages marked in a chart, because more lines would hide the data.
+const maxOutages = 8
 
 // scaleOf returns the axis for the statistics f. If ahead is true, the last fifth of the axis shows the future.
-func (v *visit) scaleOf(f api.Figures, ahead bool) scale {
+func (v *request) scaleOf(f api.Figures, ahead bool) scale {
 	past := time.Duration(max(1, len(f.Sessions)-1)) * f.Step.D()
 	s := scale{from: f.From.In(v.Location), length: past, now: 1000}
 	if ahead {
@@ -50,13 +50,13 @@ func (v *visit) scaleOf(f api.Figures, ahead bool) scale {
 		}
 		s.ticks = append(s.ticks, tick{s.place(t), text})
 	}
-	for _, a := range f.Absences[max(0, len(f.Absences)-mostLosses):] {
-		s.losses = append(s.losses, tick{min(s.place(a.From), s.now), v.absenceSaid(a)})
+	for _, a := range f.Absences[max(0, len(f.Absences)-maxOutages):] {
+		s.outages = append(s.outages, tick{min(s.place(a.From), s.now), v.describeOutage(a)})
 	}
 	return s
 }
 
-func (v *visit) absenceSaid(a api.Absence) string {
+func (v *request) describeOutage(a api.Absence) string {
 	if a.Until.IsZero() {
 		return v.T("%s has been down since %s", a.Node.Name, v.When(a.From))
 	}
@@ -86,12 +86,12 @@ func (s scale) axis() template.HTML {
 
 // draw wraps shapes, which must be safe markup, in an SVG element with the grid lines and the cursor that all lanes share. altText
 // describes the lane for screen readers.
-func (s scale) draw(role, said string, height int, shapes string) template.HTML {
+func (s scale) draw(role, altText string, height int, shapes string) template.HTML {
 	var b strings.Builder
 	line := func(class string, at int) {
 		fmt.Fprintf(&b, `<line class="%s" x1="%[2]s%%" x2="%[2]s%%" y2="%d"/>`, class, tenths(at), height)
 	}
-	fmt.Fprintf(&b, `<svg class="chart" height="%d" role="%s" aria-label="%s">`, height, role, template.HTMLEscapeString(said))
+	fmt.Fprintf(&b, `<svg class="chart" height="%d" role="%s" aria-label="%s">`, height, role, template.HTMLEscapeString(altText))
 	if s.now < 1000 {
 		fmt.Fprintf(&b, `<rect class="later" x="%s%%" width="%s%%" height="%d"/>`, tenths(s.now), tenths(1000-s.now), height)
 		line("now", s.now)
@@ -99,7 +99,7 @@ func (s scale) draw(role, said string, height int, shapes string) template.HTML 
 	for _, t := range s.ticks {
 		line("tick", t.At)
 	}
-	for _, t := range s.losses {
+	for _, t := range s.outages {
 		line("flag", t.At)
 	}
 	fmt.Fprintf(&b, `%s<line class="cursor" y2="%d"/></svg>`, shapes, height)
@@ -125,14 +125,14 @@ func (s scale) failures(values []int, height int) string {
 	if bars.Len() > 0 {
 		out = fmt.Sprintf(`<svg width="%s%%" height="%[2]d" viewBox="0 0 1000 %[2]d" preserveAspectRatio="none"><path class="err" d="%s"/></svg>`, tenths(s.now), height, bars.String())
 	}
-	return out + s.lastLoss()
+	return out + s.lastOutage()
 }
 
-// lastLoss draws the label of the latest node outage.
-func (s scale) lastLoss() string {
-	if len(s.losses) == 0 {
+// lastOutage draws the label of the latest node outage.
+func (s scale) lastOutage() string {
+	if len(s.outages) == 0 {
 		return ""
 	}
-	last := s.losses[len(s.losses)-1]
+	last := s.outages[len(s.outages)-1]
 	return failureLabel(last.Text, last.At, last.At, 4)
 }

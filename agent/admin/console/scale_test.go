@@ -53,7 +53,7 @@ func TestLongListsAreCut(t *testing.T) {
 	f = f.with(fakeAPI{"GET /v1/status": status, "GET /v1/user-tokens": tokens})
 	for address, want := range map[string]int{"access": 50, "access?rows=100": 100, "access?search=MANY-11": 10, "alarms": 50, "alarms?rows=150": 120} {
 		page := visitPage(t, f, "GET", "/console/"+address, "").Body.String()
-		if got, more := strings.Count(page, `data-key="one-of-many-`), strings.Contains(page, "rows="+strconv.Itoa(want+rowsAtOnce)); got != want || more != (want%rowsAtOnce == 0) {
+		if got, more := strings.Count(page, `data-key="one-of-many-`), strings.Contains(page, "rows="+strconv.Itoa(want+pageSize)); got != want || more != (want%pageSize == 0) {
 			t.Errorf("%s has %d rows, want %d; it offers more: %v", address, got, want, more)
 		}
 	}

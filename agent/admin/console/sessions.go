@@ -11,7 +11,7 @@ import (
 
 // sessionsPage lists the sessions and explains their placement.
 type sessionsPage struct {
-	*visit
+	*request
 	Finder   *finder
 	Sessions []api.Session
 	Open     *api.Session // details of the expanded row, if any
@@ -21,8 +21,8 @@ type sessionsPage struct {
 // nodeChips limits the node filters above the list. Any other node's sessions can be reached from that node's page.
 const nodeChips = 12
 
-func sessions(v *visit) (*sheet, error) {
-	p := &sessionsPage{visit: v}
+func sessions(v *request) (*pageModel, error) {
+	p := &sessionsPage{request: v}
 	filter, open := api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, v.Cluster.Counts.Sessions
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
@@ -44,10 +44,10 @@ func sessions(v *visit) (*sheet, error) {
 		}
 	}
 	lead := v.T("Open user sessions on the engines.")
-	if !v.Partial() {
+	if !v.Scoped() {
 		lead = v.Count(open, "One session is open.", "%s sessions are open.")
 	}
-	return &sheet{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
+	return &pageModel{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
 }
 
 // isCounted reports whether a list has current totals from every node. If so, a page shows those totals rather than the slightly
@@ -65,7 +65,7 @@ func names(all []api.Ref) []string {
 }
 
 // UserOf returns the display name of a session's user.
-func (v *visit) UserOf(s api.Session) string {
+func (v *request) UserOf(s api.Session) string {
 	if s.User == "" {
 		return v.T("anonymous")
 	}
@@ -98,22 +98,22 @@ func (p *sessionsPage) Why() string {
 	return p.T("The session started on this node at %s.", p.When(p.Open.Created))
 }
 
-// SessionActs returns the buttons for a session's row in a list.
-func (v *visit) SessionActs(s api.Session) []act {
-	return v.acts(act{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Colour: "quiet"})
+// SessionButtons returns the buttons for a session's row in a list.
+func (v *request) SessionButtons(s api.Session) []button {
+	return v.buttons(button{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Class: "quiet"})
 }
 
-// OpenActs returns the buttons for the expanded session.
-func (p *sessionsPage) OpenActs() []act {
+// OpenButtons returns the buttons for the expanded session.
+func (p *sessionsPage) OpenButtons() []button {
 	route := url.Values{"user": {p.Open.User}, "client": {p.Open.Client}, "document": p.Open.Documents[:min(1, len(p.Open.Documents))]}
-	return p.acts(
-		act{Name: p.T("Test routing"), Href: at("route") + "?" + route.Encode(), Page: true},
-		act{Name: p.T("Move to another node"), Href: at("sessions", p.Open.ID, "move"), Needs: "operator"},
-		act{Name: p.T("End session"), Href: at("sessions", p.Open.ID, "end"), Needs: "operator", Colour: "danger"},
+	return p.buttons(
+		button{Name: p.T("Test routing"), Href: at("route") + "?" + route.Encode(), Page: true},
+		button{Name: p.T("Move to another node"), Href: at("sessions", p.Open.ID, "move"), Needs: "operator"},
+		button{Name: p.T("End session"), Href: at("sessions", p.Open.ID, "end"), Needs: "operator", Class: "danger"},
 	)
 }
 
-func askMoveSession(v *visit) (*question, error) {
+func moveSessionDialog(v *request) (*dialog, error) {
 	s, err := v.api.Session(v.ctx(), v.r.PathValue("session"))
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func askMoveSession(v *visit) (*question, error) {
 		name := v.EngineName(e)
 		to = append(to, option{name, name})
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Move the session of %s off %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
 		Text: []string{
 			v.T("The user's selections and unsaved work will be lost, because only the current engine has them. The next request goes to the new engine."),
@@ -141,8 +141,8 @@ func sessionAddress(id string) string {
 	return at("sessions") + "?" + url.Values{"open": {id}}.Encode()
 }
 
-// enginesFor returns up to rowsAtOnce other engines that could accept the session now, best first.
-func (v *visit) enginesFor(s api.Session) []peer.EngineID {
+// enginesFor returns up to pageSize other engines that could accept the session now, best first.
+func (v *request) enginesFor(s api.Session) []peer.EngineID {
 	q := api.RouteQuery{User: s.User, Client: s.Client}
 	if len(s.Documents) > 0 {
 		q.Document = s.Documents[0]
@@ -153,43 +153,43 @@ func (v *visit) enginesFor(s api.Session) []peer.EngineID {
 	}
 	var out []peer.EngineID
 	for _, e := range r.Engines {
-		if e.Verdict == api.RouteIn && e.Engine != s.Engine && len(out) < rowsAtOnce {
+		if e.Verdict == api.RouteIn && e.Engine != s.Engine && len(out) < pageSize {
 			out = append(out, e.Engine)
 		}
 	}
 	return out
 }
 
-func moveSession(v *visit, form url.Values) (*sheet, error) {
+func moveSession(v *request, form url.Values) (*pageModel, error) {
 	id := v.r.PathValue("session")
 	_, err := v.api.MoveSession(v.ctx(), id, api.SessionMove{To: form.Get("to"), From: peer.EngineID(form.Get("from"))})
-	return goTo(sessionAddress(id)), err
+	return redirectTo(sessionAddress(id)), err
 }
 
-func askEndSession(v *visit) (*question, error) {
+func endSessionDialog(v *request) (*dialog, error) {
 	s, err := v.api.Session(v.ctx(), v.r.PathValue("session"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title:   v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
 		Text:    []string{v.T("Last seen: %s. Unsaved work will be lost. The user's next request starts a new session.", v.Ago(s.LastSeen))},
 		Command: command("usher", "session", "close", s.ID), Do: v.T("End session"), Danger: true, Back: at("sessions"),
 	}, nil
 }
 
-func endSession(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("sessions")), v.api.CloseSession(v.ctx(), v.r.PathValue("session"))
+func endSession(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("sessions")), v.api.CloseSession(v.ctx(), v.r.PathValue("session"))
 }
 
 // EngineName formats an engine ID as NODE/ENGINE, using the node's name.
-func (v *visit) EngineName(id peer.EngineID) string {
+func (v *request) EngineName(id peer.EngineID) string {
 	name, known := v.nodes[id.Node()]
 	if !known {
 		if n, err := v.api.Node(v.ctx(), string(id.Node())); err == nil { // on error, fall back to the ID
 			name = n.Name
 		}
-		v.know(api.Ref{ID: id.Node(), Name: name})
+		v.cacheNames(api.Ref{ID: id.Node(), Name: name})
 	}
 	if name != "" {
 		return name + "/" + id.Name()
@@ -197,8 +197,8 @@ func (v *visit) EngineName(id peer.EngineID) string {
 	return string(id)
 }
 
-// know caches node names so that EngineName does not have to fetch them.
-func (v *visit) know(nodes ...api.Ref) {
+// cacheNames caches node names so that EngineName does not have to fetch them.
+func (v *request) cacheNames(nodes ...api.Ref) {
 	if v.nodes == nil {
 		v.nodes = map[peer.ID]string{}
 	}

@@ -10,15 +10,15 @@ import (
 
 // settingsPage lists the settings and lets the user edit one inline.
 type settingsPage struct {
-	*visit
+	*request
 	Finder   *finder
 	Settings []api.Setting
 	Open     string // key of the expanded setting
 	History  []api.Audit
 }
 
-func settings(v *visit) (*sheet, error) {
-	p := &settingsPage{visit: v, Open: v.Query("open")}
+func settings(v *request) (*pageModel, error) {
+	p := &settingsPage{request: v, Open: v.Query("open")}
 	var err error
 	if p.Settings, p.Finder, err = find(v, v.api.Settings, "key", v.T("Search settings")); err != nil {
 		return nil, err
@@ -40,14 +40,14 @@ func settings(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &sheet{
+	return &pageModel{
 		Title: v.T("Settings"), Lead: differ + v.T("Changes take effect immediately on all nodes and can be undone."),
-		Acts: v.acts(act{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"}, act{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"}, act{Name: v.T("Download"), Href: "/v1/settings/export", Page: true}), Parts: []string{"finder", "settings"}, Data: p,
+		Buttons: v.buttons(button{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"}, button{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"}, button{Name: v.T("Download"), Href: "/v1/settings/export", Page: true}), Parts: []string{"finder", "settings"}, Data: p,
 	}, nil
 }
 
 // differing returns a sentence that lists the changed settings, followed by a space.
-func (v *visit) differing() (string, error) {
+func (v *request) differing() (string, error) {
 	l, err := v.api.Settings(v.ctx(), api.InState("changed"), api.Page(api.MaxPage, ""))
 	switch {
 	case len(l.Items) == 0:
@@ -67,7 +67,7 @@ func settingAt(key string) string {
 }
 
 // SettingText formats a setting's value for display.
-func (v *visit) SettingText(s api.Setting) string {
+func (v *request) SettingText(s api.Setting) string {
 	if s.Type != "picture" || s.Value == "" {
 		return s.Value
 	}
@@ -75,8 +75,8 @@ func (v *visit) SettingText(s api.Setting) string {
 	return v.T("image, %s", v.Size(int64(len(text))*3/4))
 }
 
-// SettingActs returns the buttons that reset a setting or undo its last change.
-func (p *settingsPage) SettingActs(s api.Setting) []act {
+// SettingButtons returns the buttons that reset a setting or undo its last change.
+func (p *settingsPage) SettingButtons(s api.Setting) []button {
 	if s.Source == api.SourceDefault {
 		return nil
 	}
@@ -84,11 +84,11 @@ func (p *settingsPage) SettingActs(s api.Setting) []act {
 	if s.Default != "" && len(s.Default) < 20 {
 		name = p.T("Reset to %s", s.Default)
 	}
-	all := []act{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
+	all := []button{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
 	if before := valueBefore(s, p.History); before != "" {
-		all = append(all, act{Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(), Needs: "admin"})
+		all = append(all, button{Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(), Needs: "admin"})
 	}
-	return p.acts(all...)
+	return p.buttons(all...)
 }
 
 // valueBefore returns a setting's value before its last change, given its history, newest first. It returns "" if that value was
@@ -105,14 +105,14 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 }
 
 // SetCommand returns the command line that is equivalent to the setting's form.
-func (v *visit) SetCommand(s api.Setting) string {
+func (v *request) SetCommand(s api.Setting) string {
 	if s.Type == "secret" || s.Type == "picture" {
 		return command("usher", "setting", "set", s.Key, "--file", "FILE")
 	}
 	return command("usher", "setting", "set", s.Key, "--", "VALUE")
 }
 
-func askSet(v *visit) (*question, error) {
+func setDialog(v *request) (*dialog, error) {
 	s, err := v.api.Setting(v.ctx(), v.r.PathValue("key"))
 	if err != nil {
 		return nil, err
@@ -127,14 +127,14 @@ func askSet(v *visit) (*question, error) {
 	for _, value := range s.Values {
 		f.Kind, f.Options = "select", append(f.Options, option{value, value})
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Change %s", s.Key), Text: []string{sentence(s.Help), v.T("The change takes effect immediately on all nodes.")},
 		Fields:  []field{f, {Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: v.SetCommand(s), Do: v.T("Save"), Back: at("settings"),
 	}, nil
 }
 
-func set(v *visit, form url.Values) (*sheet, error) {
+func set(v *request, form url.Values) (*pageModel, error) {
 	key := v.r.PathValue("key")
 	only := api.IfAbsent()
 	if etag := form.Get("etag"); etag != "" { // a setting that has its default value has no etag
@@ -145,29 +145,29 @@ func set(v *visit, form url.Values) (*sheet, error) {
 }
 
 // afterSetting redirects to the changed setting. If the change produced warnings, it shows those first.
-func (v *visit) afterSetting(key string, warnings []string) *sheet {
+func (v *request) afterSetting(key string, warnings []string) *pageModel {
 	if len(warnings) == 0 {
-		return goTo(settingAt(key))
+		return redirectTo(settingAt(key))
 	}
 	for i, w := range warnings {
 		warnings[i] = sentence(w)
 	}
-	return &sheet{Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
+	return &pageModel{Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Static: true, Buttons: []button{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
 }
 
-func askUnset(v *visit) (*question, error) {
+func unsetDialog(v *request) (*dialog, error) {
 	s, err := v.api.Setting(v.ctx(), v.r.PathValue("key"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Reset %s to its default?", s.Key), Text: []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), s.Default)},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Reset"), Back: at("settings"),
 	}, nil
 }
 
-func unset(v *visit, form url.Values) (*sheet, error) {
+func unset(v *request, form url.Values) (*pageModel, error) {
 	key := v.r.PathValue("key")
 	var only []api.Option
 	if etag := form.Get("etag"); etag != "" {
@@ -177,18 +177,18 @@ func unset(v *visit, form url.Values) (*sheet, error) {
 	return v.afterSetting(key, s.Warnings), err
 }
 
-func askImport(v *visit) (*question, error) {
-	return &question{
+func importDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Import settings"), Text: []string{v.T("The file is applied completely or not at all. It takes effect immediately on all nodes.")},
 		Fields: []field{
-			{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("Use a file downloaded from the Settings page.")},
+			{Name: "file", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("Use a file downloaded from the Settings page.")},
 			{Name: "reset", Label: v.T("Reset settings that are not in the file to their defaults"), Kind: "check"},
 		},
 		Command: command("usher", "setting", "import", "FILE"), Do: v.T("Import"), Back: at("settings"),
 	}, nil
 }
 
-func importSettings(v *visit, form url.Values) (*sheet, error) {
+func importSettings(v *request, form url.Values) (*pageModel, error) {
 	var in api.Settings
 	if err := json.Unmarshal([]byte(form.Get("file")), &in); err != nil || len(in.Settings) == 0 {
 		return nil, &fieldError{"file", v.T("This is not a valid settings file. Use a file downloaded from the Settings page.")}
@@ -199,19 +199,19 @@ func importSettings(v *visit, form url.Values) (*sheet, error) {
 		for i, w := range out.Warnings {
 			out.Warnings[i] = sentence(w)
 		}
-		return &sheet{Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: at("settings"), Page: true}}}, nil
+		return &pageModel{Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Static: true, Buttons: []button{{Name: v.T("Back"), Href: at("settings"), Page: true}}}, nil
 	}
-	return goTo(at("settings") + "?state=changed"), err
+	return redirectTo(at("settings") + "?state=changed"), err
 }
 
-func askRename(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Rename cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")}, Fields: []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Must: true}},
+func renameDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Rename cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")}, Fields: []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Required: true}},
 		Command: command("usher", "cluster", "rename", "NAME"), Do: v.T("Rename"), Back: at("settings"),
 	}, nil
 }
 
-func rename(v *visit, form url.Values) (*sheet, error) {
+func rename(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.RenameCluster(v.ctx(), strings.TrimSpace(form.Get("name")))
-	return goTo(at("settings")), err
+	return redirectTo(at("settings")), err
 }

@@ -12,40 +12,40 @@ import (
 	"strings"
 )
 
-// sheet describes the main content of a page, which is everything except the menu.
-type sheet struct {
-	Code  int    // HTTP status; 0 means 200
-	Title string // the heading, which often states the page's main finding
-	Lead  string // the summary below the heading
-	Up    *link  // the parent page
-	Acts  []act
-	Bare  bool     // omit the heading, because the parts have their own
-	Still bool     // disable live updates
-	Parts []string // templates to execute with Data; each one is updated separately in the browser
-	Data  any
+// pageModel describes the main content of a page, which is everything except the menu.
+type pageModel struct {
+	Code    int    // HTTP status; 0 means 200
+	Title   string // the heading, which often states the page's main finding
+	Lead    string // the summary below the heading
+	Up      *link  // the parent page
+	Buttons []button
+	Bare    bool     // omit the heading, because the parts have their own
+	Static  bool     // disable live updates
+	Parts   []string // templates to execute with Data; each one is updated separately in the browser
+	Data    any
 
-	Elsewhere string // if set, redirect to this URL instead of rendering
-	File      string // if set, send Data as a download with this file name instead of rendering
+	Redirect string // if set, redirect to this URL instead of rendering
+	File     string // if set, send Data as a download with this file name instead of rendering
 }
 
-// goTo returns a model that redirects the browser.
-func goTo(address string) *sheet { return &sheet{Elsewhere: address} }
+// redirectTo returns a model that redirects the browser.
+func redirectTo(address string) *pageModel { return &pageModel{Redirect: address} }
 
 // link is a hyperlink to another page.
 type link struct{ Name, Href string }
 
-// act is a button that opens a dialog or links to a page.
-type act struct {
+// button is a button that opens a dialog or links to a page.
+type button struct {
 	Name, Href string
-	Colour     string // main, danger, quiet or ""
+	Class      string // main, danger, quiet or ""
 	Needs      string // the required role
 	Page       bool   // links to a page instead of opening a dialog, and changes nothing
 	Off        bool   // the action is currently unavailable
 }
 
-// acts returns the buttons that the caller's role allows. Without a quorum, it disables those that make changes.
-func (v *visit) acts(all ...act) []act {
-	var out []act
+// buttons returns the buttons that the caller's role allows. Without a quorum, it disables those that make changes.
+func (v *request) buttons(all ...button) []button {
+	var out []button
 	for _, a := range all {
 		if v.May(a.Needs) {
 			a.Off = a.Off || !a.Page && v.NoQuorum()
@@ -67,21 +67,21 @@ func at(names ...string) string {
 }
 
 func parseTemplates() *template.Template {
-	return template.Must(template.New("").Funcs(template.FuncMap{"icon": icon, "at": at, "join": strings.Join, "meter": meter, "mini": mini, "runs": runs, "took": took}).ParseFS(files, "pages/*.html"))
+	return template.Must(template.New("").Funcs(template.FuncMap{"icon": icon, "at": at, "join": strings.Join, "meter": meter, "sparkline": sparkline, "runs": runs, "took": took}).ParseFS(files, "pages/*.html"))
 }
 
 // frame is the data for the layout templates.
 type frame struct {
-	*visit
-	*sheet
-	Names string // space-separated names of all parts, in order
-	Made  []part
+	*request
+	*pageModel
+	Names    string // space-separated names of all parts, in order
+	Rendered []part
 }
 
 // without returns a copy of f that omits the parts that the browser already has. has lists them as NAME=VERSION.
 func (f *frame) without(has []string) *frame {
 	out := *f
-	out.Made = slices.DeleteFunc(slices.Clone(f.Made), func(p part) bool { return slices.Contains(has, p.Name+"="+p.Version) })
+	out.Rendered = slices.DeleteFunc(slices.Clone(f.Rendered), func(p part) bool { return slices.Contains(has, p.Name+"="+p.Version) })
 	return &out
 }
 
@@ -93,19 +93,19 @@ type part struct {
 
 // Part returns the part with the given name.
 func (f *frame) Part(name string) part {
-	return f.Made[slices.IndexFunc(f.Made, func(p part) bool { return p.Name == name })]
+	return f.Rendered[slices.IndexFunc(f.Rendered, func(p part) bool { return p.Name == name })]
 }
 
 // Main returns the parts of the main content area.
-func (f *frame) Main() []part { return f.Made[slices.Index(frameParts, "head"):] }
+func (f *frame) Main() []part { return f.Rendered[slices.Index(frameParts, "head"):] }
 
 // frameParts are the parts that every page has: two in the sidebar, followed by the page heading.
 var frameParts = []string{"state", "menu", "head"}
 
 // render executes the templates of all parts of a page.
-func (v *visit) render(s *sheet) (*frame, error) {
+func (v *request) render(s *pageModel) (*frame, error) {
 	names := slices.Concat(frameParts, s.Parts)
-	f := &frame{visit: v, sheet: s, Names: strings.Join(names, " ")}
+	f := &frame{request: v, pageModel: s, Names: strings.Join(names, " ")}
 	for i, name := range names {
 		data := s.Data
 		if i < len(frameParts) {
@@ -116,15 +116,15 @@ func (v *visit) render(s *sheet) (*frame, error) {
 			return nil, fmt.Errorf("render %s: %w", name, err)
 		}
 		sum := sha256.Sum256(b.Bytes())
-		f.Made = append(f.Made, part{name, hex.EncodeToString(sum[:4]), template.HTML(b.String())}) //nolint:gosec // template output
+		f.Rendered = append(f.Rendered, part{name, hex.EncodeToString(sum[:4]), template.HTML(b.String())}) //nolint:gosec // template output
 	}
 	return f, nil
 }
 
 // show responds with a full page, a redirect or a download, as s specifies.
-func (v *visit) show(w http.ResponseWriter, s *sheet) {
-	if s.Elsewhere != "" {
-		http.Redirect(w, v.r, s.Elsewhere, http.StatusSeeOther)
+func (v *request) show(w http.ResponseWriter, s *pageModel) {
+	if s.Redirect != "" {
+		http.Redirect(w, v.r, s.Redirect, http.StatusSeeOther)
 		return
 	}
 	if s.File != "" {
@@ -139,7 +139,7 @@ func (v *visit) show(w http.ResponseWriter, s *sheet) {
 	v.write(w, max(s.Code, http.StatusOK), "frame", f)
 }
 
-func (v *visit) write(w http.ResponseWriter, status int, name string, data any) {
+func (v *request) write(w http.ResponseWriter, status int, name string, data any) {
 	var b bytes.Buffer
 	if err := v.console.templates.ExecuteTemplate(&b, name, data); err != nil {
 		panic(err)

@@ -12,7 +12,7 @@ import (
 
 // signInPage is shown to users without a valid sign-in cookie.
 type signInPage struct {
-	*visit
+	*request
 	To       string // the page to open after signing in
 	Provider string // the provider for single sign-on, which the API serves at /console/sign-in
 	Problem  string
@@ -32,7 +32,7 @@ func (c *console) serveSignIn(w http.ResponseWriter, r *http.Request) {
 	v.showSignIn(w, http.StatusOK, v.Query("to"), "")
 }
 
-func (v *visit) showSignIn(w http.ResponseWriter, status int, to, problem string) {
+func (v *request) showSignIn(w http.ResponseWriter, status int, to, problem string) {
 	offer, _ := v.api.SignInOffer(v.ctx()) // on error, the page still offers sign-in with a token
 	v.write(w, status, "sign-in", &signInPage{v, to, offer.Provider, problem})
 }
@@ -42,14 +42,14 @@ const maxKeptForm = 256 << 10
 
 // keptFormPage holds a form that was submitted after the sign-in had expired.
 type keptFormPage struct {
-	*visit
+	*request
 	Action string
 	Form   url.Values // nil if it could not be kept
 }
 
 // keepForm returns a submitted form to a browser whose sign-in has expired, so that the user can submit it again. The user signs in
 // from another tab, because single sign-on navigates away from this site. Cross-site forms never get here; see New.
-func (v *visit) keepForm(w http.ResponseWriter) {
+func (v *request) keepForm(w http.ResponseWriter) {
 	v.r.Body = http.MaxBytesReader(w, v.r.Body, maxKeptForm)
 	form, err := readForm(w, v.r)
 	// A hidden field would alter the bytes of a file.
@@ -92,10 +92,10 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, at("enter"), http.StatusSeeOther)
 }
 
-func askSignOutEverywhere(v *visit) (*question, error) {
-	q := &question{
+func signOutEverywhereDialog(v *request) (*dialog, error) {
+	q := &dialog{
 		Title: v.T("Sign out all browsers?"), Text: []string{v.T("All browsers that signed in with the token %s will be signed out, including this one. The token remains valid.", v.Name())},
-		Command: command("usher", "token", "sign-out", v.Me.ID), Do: v.T("Sign out everywhere"), Leave: v.T("Stay signed in"), Back: root,
+		Command: command("usher", "token", "sign-out", v.Me.ID), Do: v.T("Sign out everywhere"), CancelLabel: v.T("Stay signed in"), Back: root,
 	}
 	if v.Me.Kind == "user" {
 		q.Text = []string{v.T("%s will be signed out of the console and all applications in every browser. Unsaved work will be lost.", v.Name())}
@@ -104,7 +104,7 @@ func askSignOutEverywhere(v *visit) (*question, error) {
 	return q, nil
 }
 
-func signOutEverywhere(v *visit, _ url.Values) (*sheet, error) {
+func signOutEverywhere(v *request, _ url.Values) (*pageModel, error) {
 	var err error
 	if v.Me.Kind == "user" {
 		err = v.api.SignOutUser(v.ctx(), v.Me.Name)
@@ -115,11 +115,11 @@ func signOutEverywhere(v *visit, _ url.Values) (*sheet, error) {
 		return nil, err
 	}
 	v.calls.key = ""
-	return goTo(at("enter")), v.api.SignOut(v.ctx())
+	return redirectTo(at("enter")), v.api.SignOut(v.ctx())
 }
 
 // Name returns the caller's display name.
-func (v *visit) Name() string {
+func (v *request) Name() string {
 	if v.Me.Name != "" {
 		return v.Me.Name
 	}

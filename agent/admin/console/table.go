@@ -2,7 +2,7 @@ package console
 
 // tablesPage is a page that consists only of tables, as most pages do.
 type tablesPage struct {
-	*visit
+	*request
 	Tables []table
 }
 
@@ -15,20 +15,20 @@ type table struct {
 	None        string   // text to show if there are no rows
 	Gathered    gathered // set if the rows are collected from all nodes
 	Finder      *finder  // nil if the table has no search or pagination
-	Acts        []act
+	Buttons     []button
 }
 
 type row struct {
 	Key              string // identifies the row in live updates; defaults to Name
 	Name, Href, More string
 	Cells            []cell
-	Acts             []act
-	Wants            bool // the row needs attention
+	Buttons          []button
+	NeedsAttention   bool // the row needs attention
 }
 
 type cell struct {
 	Text, More string
-	Mark       mark // shown before the text
+	Badge      badge // shown before the text
 	Code       bool
 }
 
@@ -43,15 +43,15 @@ func text(all ...string) []cell {
 
 // found is the data for the templates that render a list's controls.
 type found struct {
-	*visit
+	*request
 	Finder *finder
 }
 
 // Around returns the data that the templates in list.html need for t.
-func (p *tablesPage) Around(t table) found { return found{p.visit, t.Finder} }
+func (p *tablesPage) Around(t table) found { return found{p.request, t.Finder} }
 
 // tables sets the content of s to the given tables and returns s.
-func (v *visit) tables(s *sheet, all ...table) *sheet {
+func (v *request) tables(s *pageModel, all ...table) *pageModel {
 	s.Parts, s.Data = []string{"tables"}, &tablesPage{v, all}
 	return s
 }

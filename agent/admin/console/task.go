@@ -12,7 +12,7 @@ import (
 
 // taskPage shows one task: its status, its latest run and output, its dependencies and its upcoming runs.
 type taskPage struct {
-	*visit
+	*request
 	Task    api.Task
 	Last    *api.Occurrence // the displayed run, including its attempts
 	Output  *api.Output
@@ -26,21 +26,21 @@ const (
 	taskOutput  = 16 << 10 // bytes from the end
 )
 
-func task(v *visit) (*sheet, error) {
+func task(v *request) (*pageModel, error) {
 	t, err := v.api.Task(v.ctx(), v.r.PathValue("task"), api.NextTimes(taskTimes), api.LastRuns(api.MaxRuns))
 	if err != nil {
 		return nil, err
 	}
-	p := &taskPage{visit: v, Task: t}
+	p := &taskPage{request: v, Task: t}
 	history, err := v.api.TaskOccurrences(v.ctx(), t.Name, api.Page(taskHistory, ""))
 	if err != nil {
 		return nil, err
 	}
 	p.History = history.Items
-	if err := p.askRun(); err != nil {
+	if err := p.loadRun(); err != nil {
 		return nil, err
 	}
-	return &sheet{Title: t.Name, Lead: p.lead(), Up: &link{v.T("Tasks"), at("tasks")}, Acts: p.acts(p.all()...), Parts: []string{"task-causes", "task-run", "task"}, Data: p}, nil
+	return &pageModel{Title: t.Name, Lead: p.lead(), Up: &link{v.T("Tasks"), at("tasks")}, Buttons: p.buttons(p.all()...), Parts: []string{"task-causes", "task-run", "task"}, Data: p}, nil
 }
 
 // latest returns the task's most relevant run: one in progress, or else the latest one that was not skipped.
@@ -56,8 +56,8 @@ func (p *taskPage) latest() *api.Occurrence {
 	return p.Task.Last
 }
 
-// askRun fetches the run to display, with its output. That is the run given by ?run=, or else the latest one.
-func (p *taskPage) askRun() error {
+// loadRun fetches the run to display, with its output. That is the run given by ?run=, or else the latest one.
+func (p *taskPage) loadRun() error {
 	id := p.Query("run")
 	if id == "" {
 		latest := p.latest()
@@ -155,30 +155,30 @@ func (p *taskPage) afterFailure() string {
 	return strings.Join(out, " ")
 }
 
-func (p *taskPage) all() []act {
+func (p *taskPage) all() []button {
 	name, o := p.Task.Name, p.latest()
-	out := []act{{Name: p.T("Run now"), Href: at("tasks", name, "run"), Needs: "runner", Colour: "main"}}
+	out := []button{{Name: p.T("Run now"), Href: at("tasks", name, "run"), Needs: "runner", Class: "main"}}
 	if o != nil && isFailure(o.State) {
 		out[0].Name = p.T("Run again")
 	}
 	if len(p.Task.HeldBy) > 0 { // de-emphasize the button, because the failed dependency should run first
-		out[0].Colour = ""
+		out[0].Class = ""
 	}
 	if p.Last != nil && p.Last.Ended.IsZero() {
-		out = append(out, act{Name: p.T("Cancel run"), Href: at("runs", p.Last.ID, "cancel"), Needs: "runner"})
+		out = append(out, button{Name: p.T("Cancel run"), Href: at("runs", p.Last.ID, "cancel"), Needs: "runner"})
 	}
 	if p.Task.Paused {
-		out = append(out, act{Name: p.T("Resume"), Href: at("tasks", name, "resume"), Needs: "scheduler"})
+		out = append(out, button{Name: p.T("Resume"), Href: at("tasks", name, "resume"), Needs: "scheduler"})
 	} else {
-		out = append(out, act{Name: p.T("Pause"), Href: at("tasks", name, "pause"), Needs: "scheduler"})
+		out = append(out, button{Name: p.T("Pause"), Href: at("tasks", name, "pause"), Needs: "scheduler"})
 	}
-	return append(out, act{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"}, act{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Colour: "danger"})
+	return append(out, button{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"}, button{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Class: "danger"})
 }
 
-// TookSaid describes the chart of run durations for screen readers.
-func (p *taskPage) TookSaid() string {
+// DurationAltText describes the chart of run durations for screen readers.
+func (p *taskPage) DurationAltText() string {
 	if p.Task.Usual == 0 {
-		return p.RunsSaid(p.Task.Runs)
+		return p.RunsAltText(p.Task.Runs)
 	}
-	return p.T("%s; usually %s", p.RunsSaid(p.Task.Runs), p.Took(p.Task.Usual.D()))
+	return p.T("%s; usually %s", p.RunsAltText(p.Task.Runs), p.Took(p.Task.Usual.D()))
 }

@@ -30,17 +30,17 @@ func (p *taskPage) ChainSteps() [][]api.Link {
 	return out
 }
 
-// LinkMark returns the status badge of a task in a chain.
-func (v *visit) LinkMark(l api.Link) mark {
+// LinkBadge returns the status badge of a task in a chain.
+func (v *request) LinkBadge(l api.Link) badge {
 	switch {
 	case len(l.HeldBy) > 0 && !isRunning(l.State) && l.State != "pending":
-		return mark{"warn", "wait", v.T("waiting")}
+		return badge{"warn", "wait", v.T("waiting")}
 	case l.Paused && !isRunning(l.State):
-		return mark{"", "pause", v.T("paused")}
+		return badge{"", "pause", v.T("paused")}
 	case l.State == "":
-		return mark{"", "off", v.T("never run")}
+		return badge{"", "off", v.T("never run")}
 	}
-	return v.RunMark(api.Occurrence{State: l.State, Started: l.At})
+	return v.RunBadge(api.Occurrence{State: l.State, Started: l.At})
 }
 
 // Causes returns the failed tasks that block this one.
@@ -48,7 +48,7 @@ func (p *taskPage) Causes() []api.Link {
 	return slices.DeleteFunc(slices.Clone(p.Task.Chain), func(l api.Link) bool { return !slices.Contains(p.Task.HeldBy, l.Task) })
 }
 
-// CauseActs returns the buttons that open and rerun a failed dependency.
-func (p *taskPage) CauseActs(l api.Link) []act {
-	return p.acts(act{Name: p.T("Details"), Href: at("tasks", l.Task), Page: true}, act{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Colour: "main"})
+// CauseButtons returns the buttons that open and rerun a failed dependency.
+func (p *taskPage) CauseButtons(l api.Link) []button {
+	return p.buttons(button{Name: p.T("Details"), Href: at("tasks", l.Task), Page: true}, button{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Class: "main"})
 }

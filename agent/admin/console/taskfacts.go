@@ -47,7 +47,7 @@ func (p *taskPage) Facts() []fact {
 }
 
 // named returns the label of the option with the given value, or the value itself if there is no such option.
-func (v *visit) named(all []option, value string) string {
+func (v *request) named(all []option, value string) string {
 	for _, o := range all {
 		if o.Value == value {
 			return o.Name
@@ -57,21 +57,21 @@ func (v *visit) named(all []option, value string) string {
 }
 
 // overlaps returns the policies for a run that becomes due while the previous one is unfinished.
-func (v *visit) overlaps() []option {
+func (v *request) overlaps() []option {
 	return []option{{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")}, {"cancel-previous", v.T("cancel the previous run")}}
 }
 
 // missed returns the policies for runs that were due while no node could run the task.
-func (v *visit) missed() []option {
+func (v *request) missed() []option {
 	return []option{{"", v.T("run the latest")}, {"run-all", v.T("run the latest ten")}, {"skip", v.T("skip them")}}
 }
 
-func (v *visit) spreads() []option {
+func (v *request) spreads() []option {
 	return []option{{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")}, {"at-once", v.T("all eligible nodes or engines, in parallel")}}
 }
 
-// moreOfTask returns the collapsible "Advanced options" fields of the task form.
-func (v *visit) moreOfTask(t api.TaskSpec) []field {
+// advancedFields returns the collapsible "Advanced options" fields of the task form.
+func (v *request) advancedFields(t api.TaskSpec) []field {
 	catchUp, priority := "", ""
 	if t.CatchUp > 0 && t.CatchUp != taskspec.WithDefaults(api.TaskSpec{}).CatchUp {
 		catchUp = t.CatchUp.String()
@@ -92,8 +92,8 @@ func (v *visit) moreOfTask(t api.TaskSpec) []field {
 	}
 }
 
-// moreOfCall returns the collapsible "HTTP request" fields of the task form.
-func (v *visit) moreOfCall(call *api.HTTPCall) []field {
+// httpFields returns the collapsible "HTTP request" fields of the task form.
+func (v *request) httpFields(call *api.HTTPCall) []field {
 	if call == nil {
 		call = &api.HTTPCall{}
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // exportTasks returns all tasks as a download, in the format of usher task export.
-func exportTasks(v *visit) (*sheet, error) {
+func exportTasks(v *request) (*pageModel, error) {
 	all, err := api.All(v.ctx(), v.api.Tasks)
 	if err != nil {
 		return nil, err
@@ -26,30 +26,30 @@ func exportTasks(v *visit) (*sheet, error) {
 		f.Tasks[t.Name] = t.TaskSpec
 	}
 	text, err := f.YAML()
-	return &sheet{File: "tasks.yaml", Data: text}, err
+	return &pageModel{File: "tasks.yaml", Data: text}, err
 }
 
-func askImportTasks(v *visit) (*question, error) {
-	return &question{
+func importTasksDialog(v *request) (*dialog, error) {
+	return &dialog{
 		Title: v.T("Import tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("Preview changes"), Back: at("tasks"),
-		Fields: fileOfTasks(v),
+		Fields: importFields(v),
 	}, nil
 }
 
-func fileOfTasks(v *visit) []field {
+func importFields(v *request) []field {
 	return []field{
-		{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("Use a file downloaded from the Tasks page. You can review the changes before they are applied.")},
+		{Name: "file", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("Use a file downloaded from the Tasks page. You can review the changes before they are applied.")},
 		{Name: "remove", Label: v.T("Delete tasks that are not in the file"), Kind: "check"},
 	}
 }
 
 const (
-	shownChanges = 50  // maximum number of changes listed in the preview
-	mostChanges  = 500 // maximum per import, because the browser waits while they are applied one by one
+	shownChanges     = 50  // maximum number of changes listed in the preview
+	maxImportChanges = 500 // maximum per import, because the browser waits while they are applied one by one
 )
 
 // importTasks previews the changes in an uploaded file, and applies them once the user has confirmed that preview.
-func importTasks(v *visit, form url.Values) (*sheet, error) {
+func importTasks(v *request, form url.Values) (*pageModel, error) {
 	text := form.Get("file")
 	f, err := taskspec.ParseFile([]byte(text))
 	if err != nil {
@@ -71,16 +71,16 @@ func importTasks(v *visit, form url.Values) (*sheet, error) {
 	switch {
 	case len(changes) == 0:
 		return nil, &fieldError{"file", v.T("Nothing to import: all tasks already match this file.")}
-	case len(changes) > mostChanges:
-		return nil, &fieldError{"file", v.T("This file changes %s tasks, but the console can import at most %s. Use the command below.", v.Number(len(changes)), v.Number(mostChanges))}
+	case len(changes) > maxImportChanges:
+		return nil, &fieldError{"file", v.T("This file changes %s tasks, but the console can import at most %s. Use the command below.", v.Number(len(changes)), v.Number(maxImportChanges))}
 	case refused > 0 || form.Get("seen") != seen:
 		return v.showChanges(changes, refused, form, seen), nil
 	}
-	return goTo(at("tasks")), v.changeTasks(changes, f)
+	return redirectTo(at("tasks")), v.changeTasks(changes, f)
 }
 
 // changeTasks applies the changes one by one. If one fails, the error says how many were applied.
-func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
+func (v *request) changeTasks(changes []taskspec.Change, f taskspec.File) error {
 	key := v.calls.key
 	for i, c := range changes {
 		if key != "" {
@@ -100,7 +100,7 @@ func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
 	return nil
 }
 
-func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
+func (v *request) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 	only := api.IfAbsent()
 	if c.Etag != "" {
 		only = api.IfMatch(c.Etag)
@@ -113,27 +113,27 @@ func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 }
 
 // showChanges requests confirmation of the changes. If any task is invalid, it lists the errors and requests another file instead.
-func (v *visit) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *sheet {
-	q := &question{
+func (v *request) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *pageModel {
+	q := &dialog{
 		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Import"), Back: at("tasks"),
 		Fields: []field{{Name: "file", Kind: "hidden", Value: form.Get("file")}, {Name: "remove", Kind: "hidden", Value: form.Get("remove")}, {Name: "seen", Kind: "hidden", Value: seen}},
 	}
 	if refused > 0 {
 		q.Title, q.Do = v.Count(refused, "1 task cannot be imported", "%s tasks cannot be imported"), v.T("Preview changes")
-		q.Text, q.Fields = []string{v.T("Nothing was changed. Correct the file and choose it again.")}, fileOfTasks(v)
+		q.Text, q.Fields = []string{v.T("Nothing was changed. Correct the file and choose it again.")}, importFields(v)
 		q.refill(form)
 		changes = slices.DeleteFunc(slices.Clone(changes), func(c taskspec.Change) bool { return c.Does != "refuse" })
 	}
 	for _, c := range changes[:min(len(changes), shownChanges)] {
-		q.Tried = append(q.Tried, v.changeSaid(c))
+		q.Preview = append(q.Preview, v.describeChange(c))
 	}
 	if more := len(changes) - shownChanges; more > 0 {
-		q.Tried = append(q.Tried, v.T("and %s more", v.Number(more)))
+		q.Preview = append(q.Preview, v.T("and %s more", v.Number(more)))
 	}
-	return v.questionSheet(q)
+	return v.dialogModel(q)
 }
 
-func (v *visit) changeSaid(c taskspec.Change) string {
+func (v *request) describeChange(c taskspec.Change) string {
 	switch c.Does {
 	case "make":
 		return v.T("%s will be created", c.Task)

@@ -17,15 +17,15 @@ const (
 	doesProgram = "program"
 )
 
-// askTask builds the form that creates a task, or edits the one named in the URL. Options that the form does not show are
+// taskDialog builds the form that creates a task, or edits the one named in the URL. Options that the form does not show are
 // preserved.
-func askTask(v *visit) (*question, error) {
+func taskDialog(v *request) (*dialog, error) {
 	t := api.Task{TaskSpec: api.TaskSpec{Zone: v.Zone()}}
-	q := &question{
+	q := &dialog{
 		Title: v.T("New task"), Command: command("usher", "task", "add", "NAME", "--document", "DOCUMENT", "--cron", "0 3 * * 1-5"),
 		Do: v.T("Save"), Try: v.T("Preview schedule"), Back: at("tasks"),
 	}
-	first := field{Name: "name", Label: v.T("Name"), Must: true}
+	first := field{Name: "name", Label: v.T("Name"), Required: true}
 	if name := v.r.PathValue("task"); name != "" {
 		var err error
 		if t, err = v.api.Task(v.ctx(), name); err != nil {
@@ -54,7 +54,7 @@ func askTask(v *visit) (*question, error) {
 	q.Fields = []field{
 		first,
 		{Name: "does", Label: v.T("Action"), Kind: "select", Value: does, Options: []option{{doesReload, v.T("reload a document")}, {doesCall, v.T("call a URL")}, {doesProgram, v.T("run a program configured on the nodes")}}},
-		{Name: "what", Label: v.T("Document, URL or program"), Value: what, Must: true},
+		{Name: "what", Label: v.T("Document, URL or program"), Value: what, Required: true},
 		{Name: "cron", Label: v.T("Cron schedule (minute, hour, day, month, weekday)"), Value: t.Cron, Code: true, Hint: "0 3 * * 1-5", Help: v.T("0 3 * * 1-5 is Monday to Friday at 03:00.")},
 		{Name: "zone", Label: v.T("Time zone"), Value: t.Zone, Hint: "Europe/Berlin"},
 		{Name: "every", Label: v.T("Interval (instead of cron)"), Value: every, Hint: "1h30m"},
@@ -64,13 +64,13 @@ func askTask(v *visit) (*question, error) {
 		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
 		{Name: "seen", Kind: "hidden"}, // digest of the schedule that the user has previewed
 	}
-	q.Fields = slices.Concat(q.Fields, v.moreOfTask(t.TaskSpec), v.moreOfCall(t.HTTP))
+	q.Fields = slices.Concat(q.Fields, v.advancedFields(t.TaskSpec), v.httpFields(t.HTTP))
 	return q, nil
 }
 
 // taskSpec applies the submitted form to the task's current definition. During a rolling upgrade, a form from an older node may
 // lack some fields; those keep their values.
-func (v *visit) taskSpec(form url.Values) (api.TaskSpec, error) {
+func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 	t := api.TaskSpec{}
 	if name := v.r.PathValue("task"); name != "" {
 		now, err := v.api.Task(v.ctx(), name)

@@ -13,7 +13,7 @@ import (
 func isRunning(state string) bool { return state == "started" || state == "claimed" }
 
 // Why describes what triggered a run.
-func (v *visit) Why(o api.Occurrence) string {
+func (v *request) Why(o api.Occurrence) string {
 	switch {
 	case o.Cause == "after", o.Cause == "all-of":
 		by := o.By
@@ -56,13 +56,13 @@ func (p *taskPage) Steps() []step {
 	if !o.Claimed.IsZero() && o.Node != nil {
 		out = append(out, step{At: o.Claimed, Icon: "run", What: p.T("Assigned to %s", o.Node.Name)})
 	}
-	switch m := p.RunMark(*o); {
+	switch m := p.RunBadge(*o); {
 	case !o.Ended.IsZero():
 		more := o.Error
 		if more == "" && o.Took > 0 {
 			more = p.T("Duration: %s.", p.Took(o.Took.D()))
 		}
-		out = append(out, step{At: o.Ended, Icon: m.Icon, Bad: m.Colour == "bad", What: capital(m.Text), More: more})
+		out = append(out, step{At: o.Ended, Icon: m.Icon, Bad: m.Class == "bad", What: capital(m.Text), More: more})
 	case o.Waits != "":
 		out = append(out, step{At: p.Now, Icon: "wait", What: p.T("Waiting"), More: o.Waits})
 	case !o.Started.IsZero():
@@ -79,19 +79,19 @@ func (p *taskPage) onNode(name, text string) string {
 	return text + " (" + p.T("on %s", name) + ")"
 }
 
-func askCancel(v *visit) (*question, error) {
+func cancelDialog(v *request) (*dialog, error) {
 	o, err := v.api.Occurrence(v.ctx(), v.r.PathValue("run"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Cancel this run of %s?", o.Task), Text: []string{v.T("The run stops within a second and is not retried. Future runs are not affected.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
-		Command: command("usher", "task", "cancel", o.ID), Do: v.T("Cancel run"), Leave: v.T("Keep running"), Danger: true, Back: at("tasks", o.Task),
+		Command: command("usher", "task", "cancel", o.ID), Do: v.T("Cancel run"), CancelLabel: v.T("Keep running"), Danger: true, Back: at("tasks", o.Task),
 	}, nil
 }
 
-func cancelRun(v *visit, form url.Values) (*sheet, error) {
+func cancelRun(v *request, form url.Values) (*pageModel, error) {
 	o, err := v.api.CancelOccurrence(v.ctx(), v.r.PathValue("run"), form.Get("reason"))
-	return goTo(at("tasks", o.Task)), err
+	return redirectTo(at("tasks", o.Task)), err
 }

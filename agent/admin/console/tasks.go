@@ -11,13 +11,13 @@ import (
 
 // tasksPage lists the tasks with their last and next runs.
 type tasksPage struct {
-	*visit
+	*request
 	Finder *finder
 	Tasks  []api.Task
 	Day    *day // nil if there are no statistics
 }
 
-func tasks(v *visit) (*sheet, error) {
+func tasks(v *request) (*pageModel, error) {
 	list, f, err := find(v, v.api.Tasks, "attention", v.T("Task, document or label"), api.LastRuns(14))
 	if err != nil {
 		return nil, err
@@ -26,12 +26,12 @@ func tasks(v *visit) (*sheet, error) {
 	f.state("running", v.T("Running"), false)
 	f.state("waiting", v.T("Waiting"), false)
 	f.state("paused", v.T("Paused"), false)
-	runs, err := v.askDayOfRuns()
+	runs, err := v.loadRunChart()
 	if err != nil {
 		return nil, err
 	}
 	lead := v.T("Tasks reload documents, call URLs and run programs.")
-	if c := v.Cluster.Counts; !v.Partial() && !c.TasksUnknown {
+	if c := v.Cluster.Counts; !v.Scoped() && !c.TasksUnknown {
 		lead = v.Count(c.Tasks, "There is one task.", "There are %s tasks.")
 		if n := f.counts["failed"]; n > 0 && v.Query("search") == "" {
 			lead += " " + v.Count(n, "One failed.", "%s failed.")
@@ -43,17 +43,17 @@ func tasks(v *visit) (*sheet, error) {
 			lead += " " + v.Count(c.TasksPaused, "One is paused.", "%s are paused.")
 		}
 	}
-	all := act{Name: v.T("Pause all"), Href: at("pause-tasks"), Needs: "admin"}
+	all := button{Name: v.T("Pause all"), Href: at("pause-tasks"), Needs: "admin"}
 	if slices.ContainsFunc(v.Cluster.Alarms, func(w api.Warning) bool { return w.Code == api.WarnSchedulePaused }) {
-		all = act{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
+		all = button{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
 		lead = v.T("All tasks are paused.") + " " + lead
 	}
-	acts := v.acts(all, act{Name: v.T("Import"), Href: at("import-tasks"), Needs: "scheduler"}, act{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true}, act{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Colour: "main"})
-	return &sheet{Title: v.T("Tasks"), Lead: lead, Acts: acts, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs}}, nil
+	buttons := v.buttons(all, button{Name: v.T("Import"), Href: at("import-tasks"), Needs: "scheduler"}, button{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true}, button{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Class: "main"})
+	return &pageModel{Title: v.T("Tasks"), Lead: lead, Buttons: buttons, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs}}, nil
 }
 
 // Does returns a short description of a task's action.
-func (v *visit) Does(t api.TaskSpec) string {
+func (v *request) Does(t api.TaskSpec) string {
 	switch {
 	case t.HTTP != nil:
 		host := t.HTTP.URL
@@ -68,7 +68,7 @@ func (v *visit) Does(t api.TaskSpec) string {
 }
 
 // Starts describes a task's schedule and other triggers.
-func (v *visit) Starts(t api.TaskSpec) string {
+func (v *request) Starts(t api.TaskSpec) string {
 	var out []string
 	if t.Cron != "" {
 		out = append(out, v.cron(t.Cron)+v.zoneOf(t))
@@ -86,7 +86,7 @@ func (v *visit) Starts(t api.TaskSpec) string {
 }
 
 // trigger describes a common trigger in words. It returns other triggers unchanged.
-func (v *visit) trigger(text string) string {
+func (v *request) trigger(text string) string {
 	if other, ok := strings.CutPrefix(text, "after "); ok {
 		if other, ok = strings.CutSuffix(other, " succeeded"); ok {
 			return v.T("after %s", strings.Trim(other, `"`))
@@ -98,43 +98,43 @@ func (v *visit) trigger(text string) string {
 	return text
 }
 
-// RunMark returns a run's status badge.
-func (v *visit) RunMark(o api.Occurrence) mark {
+// RunBadge returns a run's status badge.
+func (v *request) RunBadge(o api.Occurrence) badge {
 	switch o.State {
 	case "succeeded":
-		return mark{"", "ok", v.T("succeeded")}
+		return badge{"", "ok", v.T("succeeded")}
 	case "failed", "lost", "missed":
-		return mark{"bad", "bad", v.word(o.State)}
+		return badge{"bad", "bad", v.word(o.State)}
 	case "claimed", "started":
 		if o.Started.IsZero() {
-			return mark{"on", "run", v.T("starting")}
+			return badge{"on", "run", v.T("starting")}
 		}
-		return mark{"on", "run", v.T("running, %s", v.Took(max(0, v.Now.Sub(o.Started))))}
+		return badge{"on", "run", v.T("running, %s", v.Took(max(0, v.Now.Sub(o.Started))))}
 	case "pending":
-		return mark{"warn", "wait", v.T("waiting")}
+		return badge{"warn", "wait", v.T("waiting")}
 	}
-	return mark{"", "pause", v.word(o.State)} // skipped or canceled
+	return badge{"", "pause", v.word(o.State)} // skipped or canceled
 }
 
-// TaskMark returns a task's status badge, which shows the state of its latest run or why it will not run.
-func (v *visit) TaskMark(t api.Task) mark {
+// TaskBadge returns a task's status badge, which shows the state of its latest run or why it will not run.
+func (v *request) TaskBadge(t api.Task) badge {
 	switch {
 	case t.Error != "":
-		return mark{"bad", "bad", v.T("cannot run")}
+		return badge{"bad", "bad", v.T("cannot run")}
 	case t.Paused && t.Open == 0:
-		return mark{"", "pause", v.T("paused")}
+		return badge{"", "pause", v.T("paused")}
 	case t.Open == 0 && len(t.HeldBy) > 0:
-		return mark{"warn", "wait", v.T("waiting")}
+		return badge{"warn", "wait", v.T("waiting")}
 	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // skipped because another run is in progress
-		return mark{"on", "run", v.T("running")}
+		return badge{"on", "run", v.T("running")}
 	case t.Last != nil:
-		return v.RunMark(*t.Last)
+		return v.RunBadge(*t.Last)
 	}
-	return mark{"", "off", v.T("never run")}
+	return badge{"", "off", v.T("never run")}
 }
 
 // TaskNote returns the detail text below the task's status badge.
-func (v *visit) TaskNote(t api.Task) string {
+func (v *request) TaskNote(t api.Task) string {
 	switch {
 	case t.Error != "":
 		return t.Error
@@ -154,11 +154,11 @@ func (v *visit) TaskNote(t api.Task) string {
 	return ""
 }
 
-// Wants reports whether a task needs attention.
-func (v *visit) Wants(t api.Task) bool { return v.TaskMark(t).Colour == "bad" }
+// NeedsAttention reports whether a task needs attention.
+func (v *request) NeedsAttention(t api.Task) bool { return v.TaskBadge(t).Class == "bad" }
 
 // NextTime describes when a task runs next.
-func (v *visit) NextTime(t api.Task) string {
+func (v *request) NextTime(t api.Task) string {
 	switch {
 	case len(t.Next) > 0:
 		return v.When(t.Next[0])
@@ -170,17 +170,17 @@ func (v *visit) NextTime(t api.Task) string {
 	return ""
 }
 
-// TaskActs returns the buttons for a task's row in a list.
-func (v *visit) TaskActs(t api.Task) []act {
-	return v.acts(act{Name: v.T("Run"), Href: at("tasks", t.Name, "run"), Needs: "runner", Colour: "quiet"})
+// TaskButtons returns the buttons for a task's row in a list.
+func (v *request) TaskButtons(t api.Task) []button {
+	return v.buttons(button{Name: v.T("Run"), Href: at("tasks", t.Name, "run"), Needs: "runner", Class: "quiet"})
 }
 
-func askRun(v *visit) (*question, error) {
+func runDialog(v *request) (*dialog, error) {
 	t, err := v.api.Task(v.ctx(), v.r.PathValue("task"))
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))}, Fields: v.nodesFor(t),
 		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}
@@ -197,7 +197,7 @@ func askRun(v *visit) (*question, error) {
 }
 
 // nodesFor returns a field for choosing the node that runs the task, or nil unless several nodes are eligible.
-func (v *visit) nodesFor(t api.Task) []field {
+func (v *request) nodesFor(t api.Task) []field {
 	const most = 50 // with more nodes, the field is a text input instead of a list
 	would, err := v.api.PreviewTask(v.ctx(), t.TaskSpec, api.NextTimes(1))
 	if err != nil || len(would.Nodes) < 2 {
@@ -213,7 +213,7 @@ func (v *visit) nodesFor(t api.Task) []field {
 	return []field{f}
 }
 
-func run(v *visit, form url.Values) (*sheet, error) {
+func run(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("task")
 	var err error
 	if node := strings.TrimSpace(form.Get("node")); node != "" {
@@ -221,7 +221,7 @@ func run(v *visit, form url.Values) (*sheet, error) {
 	} else {
 		_, err = v.api.RunTask(v.ctx(), name)
 	}
-	return goTo(at("tasks", name) + "?done=started"), err // the task's page shows the outcome
+	return redirectTo(at("tasks", name) + "?done=started"), err // the task's page shows the outcome
 }
 
 // HasRuns reports whether any of the tasks has past runs.
@@ -234,8 +234,8 @@ func (p *tasksPage) HasRuns() bool {
 	return false
 }
 
-// RunsSaid describes the chart of recent runs for screen readers.
-func (v *visit) RunsSaid(all []api.PastRun) string {
+// RunsAltText describes the chart of recent runs for screen readers.
+func (v *request) RunsAltText(all []api.PastRun) string {
 	failed := 0
 	for _, r := range all {
 		failed += b2i(isFailure(r.State))

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
-func putTask(v *visit, form url.Values) (*sheet, error) {
+func putTask(v *request, form url.Values) (*pageModel, error) {
 	t, err := v.taskSpec(form)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func putTask(v *visit, form url.Values) (*sheet, error) {
 		return v.previewTask(t, form, !try)
 	}
 	_, err = v.api.PutTask(v.ctx(), name, t, only)
-	return goTo(at("tasks", name)), err
+	return redirectTo(at("tasks", name)), err
 }
 
 // timing returns a digest of the fields that determine when a task runs.
@@ -47,12 +47,12 @@ func timing(t api.TaskSpec) string {
 
 // previewTask shows when and where a task would run, without saving it. saving is true if the user tried to save a changed schedule
 // without previewing it.
-func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet, error) {
+func (v *request) previewTask(t api.TaskSpec, form url.Values, saving bool) (*pageModel, error) {
 	would, err := v.api.PreviewTask(v.ctx(), t, api.NextTimes(taskTimes))
 	if err != nil {
 		return nil, err
 	}
-	q, err := askTask(v)
+	q, err := taskDialog(v)
 	if err != nil {
 		return nil, err
 	}
@@ -62,29 +62,29 @@ func (v *visit) previewTask(t api.TaskSpec, form url.Values, asked bool) (*sheet
 	}
 	saved := v.r.PathValue("task") // empty for a new task
 	q.Command = taskCommand(cmp.Or(saved, strings.TrimSpace(form.Get("name")), "NAME"), t, saved != "")
-	if asked {
+	if saving {
 		q.Text = append(q.Text, v.T("Not saved yet, because this changes the schedule. Review the run times below and save again."))
 	}
 	if saved != "" {
 		if was, err := v.api.Task(v.ctx(), saved, api.NextTimes(taskTimes)); err == nil && !slices.EqualFunc(was.Next, would.Next, time.Time.Equal) {
-			q.Tried = append(q.Tried, v.T("Current schedule: %s.", v.times(was.Next)))
+			q.Preview = append(q.Preview, v.T("Current schedule: %s.", v.times(was.Next)))
 		}
 	}
-	q.Tried = append(q.Tried, v.T("New schedule: %s.", v.times(would.Next)))
+	q.Preview = append(q.Preview, v.T("New schedule: %s.", v.times(would.Next)))
 	var nodes []string
 	for _, n := range would.Nodes {
 		nodes = append(nodes, n.Name)
 	}
 	if len(nodes) == 0 {
-		q.Tried = append(q.Tried, v.T("No node is currently eligible to run this task."))
+		q.Preview = append(q.Preview, v.T("No node is currently eligible to run this task."))
 	} else {
-		q.Tried = append(q.Tried, v.T("Eligible nodes: %s.", v.Some(nodes)))
+		q.Preview = append(q.Preview, v.T("Eligible nodes: %s.", v.Some(nodes)))
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
 // times formats a list of run times.
-func (v *visit) times(all []time.Time) string {
+func (v *request) times(all []time.Time) string {
 	if len(all) == 0 {
 		return v.T("no scheduled runs")
 	}

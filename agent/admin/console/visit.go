@@ -16,13 +16,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// visit holds the state of one browser request: the caller, and the data that every page shows. Templates call its methods. It is
+// request holds the state of one browser request: the caller, and the data that every page shows. Templates call its methods. It is
 // not safe for concurrent use.
-type visit struct {
+type request struct {
 	locale.Locale
 	console *console
 	r       *http.Request
-	calls   *calls
+	calls   *apiTransport
 	api     *api.Client
 
 	Me      api.Whoami
@@ -35,30 +35,30 @@ type visit struct {
 }
 
 // begin creates the state for a request without authenticating the caller.
-func (c *console) begin(w http.ResponseWriter, r *http.Request) *visit {
-	v := &visit{Locale: locale.InLanguageOf(r, c.cfg.Now()), console: c, r: r}
-	v.calls = &calls{api: c.cfg.API, browser: r, cookies: func(line string) { w.Header().Add("Set-Cookie", line) }}
+func (c *console) begin(w http.ResponseWriter, r *http.Request) *request {
+	v := &request{Locale: locale.InLanguageOf(r, c.cfg.Now()), console: c, r: r}
+	v.calls = &apiTransport{api: c.cfg.API, browser: r, cookies: func(line string) { w.Header().Add("Set-Cookie", line) }}
 	v.api, _ = api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: v.calls, UserAgent: r.UserAgent()}) // the address is valid
 	return v
 }
 
 // enter authenticates the caller and loads the cluster's status.
-func (c *console) enter(w http.ResponseWriter, r *http.Request) (*visit, error) {
+func (c *console) enter(w http.ResponseWriter, r *http.Request) (*request, error) {
 	v := c.begin(w, r)
-	if err := v.recognize(); err != nil {
+	if err := v.authenticate(); err != nil {
 		return v, err
 	}
-	return v, v.look()
+	return v, v.loadStatus()
 }
 
-func (v *visit) recognize(opts ...api.Option) (err error) {
+func (v *request) authenticate(opts ...api.Option) (err error) {
 	v.Me, err = v.api.Whoami(v.ctx(), opts...)
 	return err
 }
 
 // loadStatus fetches the cluster's status. If there is a quorum, this read is confirmed by it, so later reads need no confirmation.
-func (v *visit) look() error {
-	if v.Partial() {
+func (v *request) loadStatus() error {
+	if v.Scoped() {
 		return nil
 	}
 	v.calls.confirmed, v.Now = false, v.console.cfg.Now()
@@ -72,16 +72,16 @@ func (v *visit) look() error {
 	return nil
 }
 
-func (v *visit) ctx() context.Context { return v.r.Context() }
+func (v *request) ctx() context.Context { return v.r.Context() }
 
-// Partial reports whether the caller has a scoped token and can therefore see only part of the cluster.
-func (v *visit) Partial() bool { return len(v.Me.Documents)+len(v.Me.Tags)+len(v.Me.Tasks) > 0 }
+// Scoped reports whether the caller has a scoped token and can therefore see only part of the cluster.
+func (v *request) Scoped() bool { return len(v.Me.Documents)+len(v.Me.Tags)+len(v.Me.Tasks) > 0 }
 
 // NoQuorum reports whether the cluster is known to have no quorum, which makes it read-only.
-func (v *visit) NoQuorum() bool { return !v.Partial() && !v.Cluster.Quorum }
+func (v *request) NoQuorum() bool { return !v.Scoped() && !v.Cluster.Quorum }
 
 // May reports whether the caller has the permissions of role. An empty role requires no permissions.
-func (v *visit) May(role string) bool {
+func (v *request) May(role string) bool {
 	switch has := v.Me.Role; {
 	case role == "" || role == has || has == "admin":
 		return true
@@ -94,10 +94,10 @@ func (v *visit) May(role string) bool {
 }
 
 // Query returns a query parameter of the page's URL.
-func (v *visit) Query(name string) string { return v.r.URL.Query().Get(name) }
+func (v *request) Query(name string) string { return v.r.URL.Query().Get(name) }
 
 // With returns the page's URL with one query parameter replaced. An empty value removes the parameter.
-func (v *visit) With(name, value string) string {
+func (v *request) With(name, value string) string {
 	q := v.r.URL.Query()
 	q.Del("done")
 	if q.Set(name, value); value == "" {
@@ -110,7 +110,7 @@ func (v *visit) With(name, value string) string {
 }
 
 // fail responds with an error page, or redirects to the sign-in page if the caller is not authenticated.
-func (v *visit) fail(w http.ResponseWriter, err error) {
+func (v *request) fail(w http.ResponseWriter, err error) {
 	var p *api.Problem
 	if !errors.As(err, &p) {
 		p = &api.Problem{Status: http.StatusBadGateway, Detail: err.Error()}
@@ -132,27 +132,27 @@ func (v *visit) fail(w http.ResponseWriter, err error) {
 	case api.CodeNoQuorum:
 		title = v.T("The cluster has no quorum")
 	}
-	s := &sheet{Code: p.Status, Title: title, Lead: sentence(p.Detail), Parts: []string{"problem"}, Data: &problemPage{v, p}}
+	s := &pageModel{Code: p.Status, Title: title, Lead: sentence(p.Detail), Parts: []string{"problem"}, Data: &problemPage{v, p}}
 	if v.Me.ID == "" {
-		v.write(w, p.Status, "bare", &frame{visit: v, sheet: s})
+		v.write(w, p.Status, "bare", &frame{request: v, pageModel: s})
 		return
 	}
 	v.show(w, s)
 }
 
 type problemPage struct {
-	*visit
+	*request
 	Problem *api.Problem
 }
 
 // Sentence makes the sentence function available to templates.
-func (v *visit) Sentence(text string) string { return sentence(text) }
+func (v *request) Sentence(text string) string { return sentence(text) }
 
 // AsOf returns the time at which a quorum last confirmed the displayed state.
-func (v *visit) AsOf() time.Time { return v.Now.Add(-v.Cluster.Age.D()) }
+func (v *request) AsOf() time.Time { return v.Now.Add(-v.Cluster.Age.D()) }
 
 // Theme returns the theme selected in this browser, or "" for the system's theme.
-func (v *visit) Theme() string {
+func (v *request) Theme() string {
 	if k, err := v.r.Cookie("usher_theme"); err == nil && (k.Value == "light" || k.Value == "dark") {
 		return k.Value
 	}
@@ -160,8 +160,8 @@ func (v *visit) Theme() string {
 }
 
 // Style and Script return the URLs of the style sheet and the script.
-func (v *visit) Style() string  { return v.console.style }
-func (v *visit) Script() string { return v.console.script }
+func (v *request) Style() string  { return v.console.style }
+func (v *request) Script() string { return v.console.script }
 
 // sentence turns an API message into a sentence by capitalizing it and adding a period. It leaves commands unchanged and does not
 // capitalize setting names.
@@ -187,7 +187,7 @@ func capital(text string) string {
 	return string(unicode.ToUpper(first)) + text[size:]
 }
 
-// serveNothing responds with the "Not found" page.
-func (c *console) serveNothing(w http.ResponseWriter, r *http.Request) {
+// serveNotFound responds with the "Not found" page.
+func (c *console) serveNotFound(w http.ResponseWriter, r *http.Request) {
 	c.begin(w, r).fail(w, &api.Problem{Status: http.StatusNotFound, Code: api.CodeNotFound, Detail: "there is no page at this address"})
 }

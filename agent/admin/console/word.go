@@ -2,7 +2,7 @@ package console
 
 // word translates an enumeration value from the API: the state of a run, an engine or an audit log copy, a seat type, or an actor
 // type.
-func (v *visit) word(word string) string {
+func (v *request) word(word string) string {
 	switch word {
 	case "succeeded":
 		return v.T("succeeded")

@@ -51,10 +51,10 @@ func (p Peer) back(f Facts, check string) api.Line {
 	switch {
 	case f.Offline != "":
 		return skipped(check, f.Offline)
-	case !p.Asked:
+	case !p.Queried:
 		return skipped(check, p.Name+" is unreachable")
-	case p.AskErr != nil:
-		return skipped(check, p.Name+" did not respond: "+oneLine(p.AskErr))
+	case p.QueryErr != nil:
+		return skipped(check, p.Name+" did not respond: "+oneLine(p.QueryErr))
 	case p.BackErr != nil:
 		return ok(check, "%s cannot connect to this node: %s", p.Name, oneLine(p.BackErr)).As(api.VerdictFailed,
 			"check that this machine's firewall allows connections to the cluster port from "+p.Name+", and that the advertised address is correct")
@@ -101,7 +101,7 @@ func clock(f Facts) []api.Line {
 	case off > ClockFailed:
 		l.Seen += "; the cluster no longer uses this clock"
 	}
-	return one(judged(l, off > ClockFailed, true, "run chronyc tracking or timedatectl timesync-status on both machines, and correct the clock that is wrong"))
+	return one(withVerdict(l, off > ClockFailed, true, "run chronyc tracking or timedatectl timesync-status on both machines, and correct the clock that is wrong"))
 }
 
 // String describes the clock's node and its offset from the cluster's time.
@@ -129,11 +129,11 @@ func quorum(f Facts) []api.Line {
 	if r == nil {
 		return f.unknown(check)
 	}
-	reached := len(r.Voters) - len(r.Away)
+	reached := len(r.Voters) - len(r.Unreachable)
 	servers := fmt.Sprintf("%d of %d voters reachable", reached, len(r.Voters))
 	switch {
 	case reached <= len(r.Voters)/2: // failed dials reveal this slightly before Raft notices
-		return one(ok(check, "no quorum: %s%s", servers, missing(r.Away)).As(api.VerdictFailed,
+		return one(ok(check, "no quorum: %s%s", servers, missing(r.Unreachable)).As(api.VerdictFailed,
 			"start the unreachable voters; if most voters and their disks are permanently lost, run usher recover on a remaining one"))
 	case !r.Quorum, r.Central == "":
 		return one(ok(check, "%s, but there is no central node", servers).As(api.VerdictFailed, "wait for an election; if no central node is elected, check the clocks, ports and disks of the voters"))
@@ -143,8 +143,8 @@ func quorum(f Facts) []api.Line {
 			last = "last contacted this node " + durationText(r.LastContact) + " ago"
 		}
 		return one(ok(check, "%s; %s is central, but %s", servers, r.Central, last).As(api.VerdictWarning, "see the other checks that mention "+r.Central))
-	case len(r.Away) > 0:
-		return one(ok(check, "%s%s; %s is central", servers, missing(r.Away), r.Central).As(api.VerdictWarning,
+	case len(r.Unreachable) > 0:
+		return one(ok(check, "%s%s; %s is central", servers, missing(r.Unreachable), r.Central).As(api.VerdictWarning,
 			"start the unreachable voters; if one is permanently lost, run usher node remove NODE and join a replacement"))
 	case len(r.Voters) == 2:
 		return one(ok(check, "%s; %s is central; a cluster with two voters cannot tolerate a failure", servers, r.Central).As(api.VerdictWarning, "add a third voter; it can run with --engine none"))
@@ -195,7 +195,7 @@ func versions(f Facts) []api.Line {
 	}
 	slices.Sort(parts)
 	l := ok(check, "%s", strings.Join(parts, "; "))
-	return one(judged(l, false, len(by) > 1, "this is expected during an upgrade; otherwise upgrade the older nodes, because new "+
+	return one(withVerdict(l, false, len(by) > 1, "this is expected during an upgrade; otherwise upgrade the older nodes, because new "+
 		"features require support on every Raft member"))
 }
 
@@ -218,7 +218,7 @@ func engines(f Facts) []api.Line {
 			l.Seen += ": " + strings.Join(strings.Fields(e.Err), " ")
 		}
 		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy
-		out = append(out, judged(l, bad, e.Health != peer.Healthy, "check that the engine is running; to repeat the agent's health probe, run: "+e.Ask))
+		out = append(out, withVerdict(l, bad, e.Health != peer.Healthy, "check that the engine is running; to repeat the agent's health probe, run: "+e.ProbeCommand))
 		out = append(out, engineLoad(e)...)
 	}
 	return out
@@ -242,7 +242,7 @@ func engineLoad(e Engine) []api.Line {
 func users(f Facts) []api.Line {
 	var out []api.Line
 	for _, a := range f.Users {
-		out = append(out, judged(ok(a.About, "%s", a.Seen), false, true, a.Next))
+		out = append(out, withVerdict(ok(a.About, "%s", a.Seen), false, true, a.Next))
 	}
 	return out
 }
@@ -257,5 +257,5 @@ func licenseLines(f Facts) []api.Line {
 	if w := f.License.Warnings; len(w) > 0 {
 		l.Seen = strings.Join(w, "; ")
 	}
-	return one(judged(l, f.License.Closed, len(f.License.Warnings) > 0, "run usher license show for details"))
+	return one(withVerdict(l, f.License.Closed, len(f.License.Warnings) > 0, "run usher license show for details"))
 }

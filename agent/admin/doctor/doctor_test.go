@@ -21,8 +21,8 @@ var update = flag.Bool("update", false, "rewrite golden files")
 
 func now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 
-// well returns the facts of a healthy node.
-func well() Facts {
+// healthy returns the facts of a healthy node.
+func healthy() Facts {
 	return Facts{
 		Now:      now(),
 		Dir:      &Dir{Path: "/var/lib/usher", Mode: fs.ModeDir | 0o700, Owner: "usher"},
@@ -36,11 +36,11 @@ func well() Facts {
 		Memory:   &Memory{Free: 4 << 30, Total: 8 << 30, Own: 60 << 20},
 		Raft:     &Raft{State: "follower", Central: "n2", Quorum: true, Voter: true, Voters: []string{"n1", "n2", "n3"}, LastContact: 30 * time.Millisecond},
 		Peers: []Peer{
-			{Name: "n2", Addrs: []string{"10.0.0.2:14747"}, Asked: true, Timed: true, Offset: 3 * time.Millisecond, Within: time.Millisecond},
-			{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Asked: true, Timed: true, Offset: -2 * time.Millisecond, Within: time.Millisecond},
+			{Name: "n2", Addrs: []string{"10.0.0.2:14747"}, Queried: true, Timed: true, Offset: 3 * time.Millisecond, Within: time.Millisecond},
+			{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Queried: true, Timed: true, Offset: -2 * time.Millisecond, Within: time.Millisecond},
 		},
 		Versions: []Version{{"n1", "v0.2.0", 1}, {"n2", "v0.2.0", 1}, {"n3", "v0.2.0", 1}},
-		Engines:  []Engine{{Name: "shiny", URL: "http://127.0.0.1:3838", Ask: "curl -v --head http://127.0.0.1:3838/up", Health: peer.Healthy, Since: now().Add(-time.Hour)}},
+		Engines:  []Engine{{Name: "shiny", URL: "http://127.0.0.1:3838", ProbeCommand: "curl -v --head http://127.0.0.1:3838/up", Health: peer.Healthy, Since: now().Add(-time.Hour)}},
 	}
 }
 
@@ -50,7 +50,7 @@ func library() Library {
 
 // outside returns the facts that can be collected without a running agent.
 func outside() Facts {
-	f := well()
+	f := healthy()
 	f.Offline = "the agent is not responding"
 	f.Raft, f.Versions, f.Engines, f.Files = nil, nil, nil, nil
 	for i := range f.Ports {
@@ -126,11 +126,11 @@ func cases() []struct {
 		{"memory gone", func(f *Facts) { f.Memory.Free = 60 << 20 }},
 		{"peer away", func(f *Facts) {
 			f.Peers[1] = Peer{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Err: errDial}
-			f.Raft.Away = []string{"n3"}
+			f.Raft.Unreachable = []string{"n3"}
 		}},
 		{"no way back", func(f *Facts) { f.Peers[1].BackErr = errors.New("dial 10.0.0.1:14747: i/o timeout") }},
 		{"peer too old to be asked", func(f *Facts) {
-			f.Peers[1].AskErr, f.Peers[1].Timed = errors.New("there is nothing at /v1/internal/reach"), false
+			f.Peers[1].QueryErr, f.Peers[1].Timed = errors.New("there is nothing at /v1/internal/reach"), false
 		}},
 		{"users", func(f *Facts) {
 			f.Users = []Advice{{"token audience", "tokens are believed", "set an audience"}, {"identity headers", "headers are believed", "name them"}}
@@ -148,8 +148,8 @@ func cases() []struct {
 		{"clock of one 3 s", func(f *Facts) { f.Peers[0].Offset = -3 * time.Second }},
 		{"wrong clocks", func(f *Facts) { f.WrongClocks = []Clock{{"", -90 * time.Second}, {"n2", 2 * time.Hour}} }},
 		{"own clock 40 s", func(f *Facts) { f.Peers[0].Offset, f.Peers[1].Offset = 40*time.Second, 41*time.Second }},
-		{"no quorum", func(f *Facts) { f.Raft.Quorum, f.Raft.Away, f.Raft.Central = false, []string{"n2", "n3"}, "" }},
-		{"no quorum in a moment", func(f *Facts) { f.Raft.Away = []string{"n2", "n3"} }},
+		{"no quorum", func(f *Facts) { f.Raft.Quorum, f.Raft.Unreachable, f.Raft.Central = false, []string{"n2", "n3"}, "" }},
+		{"no quorum in a moment", func(f *Facts) { f.Raft.Unreachable = []string{"n2", "n3"} }},
 		{"an election", func(f *Facts) { f.Raft.Quorum, f.Raft.Central = false, "" }},
 		{"no central", func(f *Facts) { f.Raft.Central = "" }},
 		{"central silent", func(f *Facts) { f.Raft.LastContact = 20 * time.Second }},
@@ -161,7 +161,7 @@ func cases() []struct {
 			f.Engines[0].Health, f.Engines[0].Err = peer.Dead, "dial tcp 127.0.0.1:3838: connect:\nconnection refused"
 		}},
 		{"engine not probed", func(f *Facts) {
-			f.Engines[0] = Engine{Name: "shiny", URL: "http://127.0.0.1:3838", Ask: "curl -v --head http://127.0.0.1:3838/up"}
+			f.Engines[0] = Engine{Name: "shiny", URL: "http://127.0.0.1:3838", ProbeCommand: "curl -v --head http://127.0.0.1:3838/up"}
 		}},
 		{"engine load", func(f *Facts) { f.Engines[0].Driver, f.Engines[0].Permille = "process", 425 }},
 		{"engine load call fails", func(f *Facts) { f.Engines[0].LoadErr = "load report: the engine answered 500" }},
@@ -179,9 +179,9 @@ func cases() []struct {
 			all[2].Closed = "/srv/usher"
 			all[3].Free = 9 << 30
 			all[4].Free, all[4].Past = 200<<20, 7<<30
-			all[5].BesideLog = true
-			all[6].BesideLog, all[6].Bytes, all[6].Quota = true, 10<<30, 60<<30
-			all[7].BesideLog, all[7].Bytes, all[7].Quota = true, 10<<30, 40<<30 // the remaining quota fits on the disk
+			all[5].SharesDataDisk = true
+			all[6].SharesDataDisk, all[6].Bytes, all[6].Quota = true, 10<<30, 60<<30
+			all[7].SharesDataDisk, all[7].Bytes, all[7].Quota = true, 10<<30, 40<<30 // the remaining quota fits on the disk
 			for i, bytes := range []int64{79, 80, 95} {
 				all[8+i].Bytes, all[8+i].Quota = bytes<<30, 100<<30
 			}
@@ -193,12 +193,12 @@ func cases() []struct {
 // TestJudgeGolden records, for each case, the report lines that differ from those of a healthy node.
 func TestJudgeGolden(t *testing.T) {
 	usual := map[api.Line]bool{}
-	for _, l := range Judge(well()) {
+	for _, l := range Judge(healthy()) {
 		usual[l] = true
 	}
 	var b strings.Builder
 	for _, c := range cases() {
-		f := well()
+		f := healthy()
 		c.change(&f)
 		fmt.Fprintf(&b, "# %s\n", c.name)
 		seen := map[string]bool{}
@@ -265,7 +265,7 @@ func golden(t *testing.T, name, got string) {
 
 // A healthy node passes every check.
 func TestWellIsWell(t *testing.T) {
-	lines := Judge(well())
+	lines := Judge(healthy())
 	if n := api.Tally(lines); n[api.VerdictOK] != len(lines) || len(lines) < 15 {
 		t.Errorf("%v of %d lines: %+v", n, len(lines), lines)
 	}

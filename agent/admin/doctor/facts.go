@@ -142,7 +142,7 @@ type Raft struct {
 	Quorum      bool
 	Voter       bool          // whether this node is a voter
 	Voters      []string      // names
-	Away        []string      // names of the unreachable voters
+	Unreachable []string      // names of the unreachable voters
 	LastContact time.Duration // time since the last contact with the leader; negative if there was none
 	Differing   []string      // names of the nodes whose state differs from this node's
 }
@@ -153,9 +153,9 @@ type Peer struct {
 	Addrs []string // the addresses that were dialed
 	Err   error    // error from opening a new connection to the peer
 
-	Asked   bool  // whether the peer was asked to connect back
-	AskErr  error // set if the peer did not respond to that request
-	BackErr error // the peer's error from opening a new connection to this node
+	Queried  bool  // whether the peer was asked to connect back
+	QueryErr error // set if the peer did not respond to that request
+	BackErr  error // the peer's error from opening a new connection to this node
 
 	Timed  bool          // whether the peer's clock was read
 	Offset time.Duration // how far the peer's clock is ahead of the local one
@@ -191,11 +191,11 @@ type License struct {
 
 // Engine describes one of this node's engines.
 type Engine struct {
-	Name, URL string
-	Health    peer.Health
-	Since     time.Time
-	Err       string // error from the last health probe
-	Ask       string // a shell command that repeats the health probe
+	Name, URL    string
+	Health       peer.Health
+	Since        time.Time
+	Err          string // error from the last health probe
+	ProbeCommand string // a shell command that repeats the health probe
 
 	Driver   string // the driver that reports the load; empty if none does
 	Permille int    // the load that it reports
@@ -209,12 +209,12 @@ type Library struct {
 	Problem      string // why replication has stopped; empty if it has not
 	// Closed is a path that only its owner can read, or a parent directory that only its owner can traverse. It is empty if there
 	// is no such path, or if no engine can be running as a different user.
-	Closed      string
-	Free, Total uint64 // space on the folder's file system, in bytes
-	BesideLog   bool   // whether the data directory is on the same file system
-	Bytes       int64  // total size of the current files
-	Quota       int64  // 0 means unlimited
-	Past        uint64 // bytes of past versions
+	Closed         string
+	Free, Total    uint64 // space on the folder's file system, in bytes
+	SharesDataDisk bool   // whether the data directory is on the same file system
+	Bytes          int64  // total size of the current files
+	Quota          int64  // 0 means unlimited
+	Past           uint64 // bytes of past versions
 }
 
 // Unit describes the systemd service. A nil *Unit means that the machine does not run systemd.

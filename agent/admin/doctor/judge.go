@@ -122,8 +122,8 @@ func skipped(check, why string) api.Line {
 	return api.Line{Check: check, Verdict: api.VerdictSkipped, Seen: why}
 }
 
-// judged marks l as failed or as a warning if the corresponding argument is true, and attaches next as the advice.
-func judged(l api.Line, failed, warning bool, next string) api.Line {
+// withVerdict marks l as failed or as a warning if the corresponding argument is true, and attaches next as the advice.
+func withVerdict(l api.Line, failed, warning bool, next string) api.Line {
 	switch {
 	case failed:
 		return l.As(api.VerdictFailed, next)

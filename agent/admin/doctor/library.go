@@ -27,21 +27,21 @@ func (l Library) judge() []api.Line {
 			"move libraries to a folder that engines can read (docs/libraries.md, Folders); ignore this if all engines run as the "+
 				"agent's user"))
 	}
-	room := ok(check+", room", "%s free of %s at %s", bytesText(l.Free), bytesText(l.Total), l.Folder)
+	space := ok(check+", room", "%s free of %s at %s", bytesText(l.Free), bytesText(l.Total), l.Folder)
 	frees := "free up space or grow the file system"
 	if l.Past > 0 {
 		frees += "; usher library clean " + l.Name + " deletes previous versions, which use up to " + bytesText(l.Past)
 	}
-	room = judged(room, l.Free < DiskFailed, l.Free < DiskWarning || l.Free < l.Total/100*diskWarningPercent, frees)
-	if room.Verdict != api.VerdictOK {
-		out = append(out, room)
+	space = withVerdict(space, l.Free < DiskFailed, l.Free < DiskWarning || l.Free < l.Total/100*diskWarningPercent, frees)
+	if space.Verdict != api.VerdictOK {
+		out = append(out, space)
 	}
 	if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
 		quota := ok(check+", quota", "%d%% in use: %s of %s", used, bytesText(uint64(l.Bytes)), bytesText(uint64(l.Quota))) //nolint:gosec // not negative
-		out = append(out, judged(quota, used >= api.QuotaUrgent, true, "delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
+		out = append(out, withVerdict(quota, used >= api.QuotaUrgent, true, "delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
 	}
 	left := uint64(max(l.Quota-l.Bytes, 0)) //nolint:gosec // not negative
-	if l.BesideLog && (l.Quota == 0 || left > l.Free) {
+	if l.SharesDataDisk && (l.Quota == 0 || left > l.Free) {
 		seen := "has no quota"
 		if l.Quota > 0 {
 			seen = "may grow by " + bytesText(left) + ", and " + bytesText(l.Free) + " are free"

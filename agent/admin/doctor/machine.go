@@ -20,7 +20,7 @@ func disk(f Facts) []api.Line {
 		percent = d.Free / max(d.Total/100, 1)
 	}
 	l := ok(check, "%s free of %s (%d %%) at %s", bytesText(d.Free), bytesText(d.Total), percent, d.Path)
-	return one(judged(l, d.Free < DiskFailed, d.Free < DiskWarning || percent < diskWarningPercent,
+	return one(withVerdict(l, d.Free < DiskFailed, d.Free < DiskWarning || percent < diskWarningPercent,
 		"free up space or grow the file system: the agent exits if it cannot write its Raft log"))
 }
 
@@ -34,7 +34,7 @@ func syncTime(f Facts) []api.Line {
 		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, "check the disk and its mount: findmnt -T "+s.Path+", dmesg"))
 	}
 	l := ok(check, "syncing a 4 KiB write takes %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
-	return one(judged(l, s.Median > SyncFailed, s.Median > SyncWarning,
+	return one(withVerdict(l, s.Median > SyncFailed, s.Median > SyncWarning,
 		"move the data directory to a faster or less busy disk: every change to the cluster waits for this disk"))
 }
 
@@ -50,11 +50,11 @@ func files(f Facts) []api.Line {
 	const next = "set LimitNOFILE=262144 (systemctl edit usher), or raise ulimit -n before starting: each user connection needs one " +
 		"descriptor, plus one for the engine connection"
 	if n.Open < 0 {
-		return one(judged(ok(check, "limit %d", n.Limit), n.Limit < filesFailed, n.Limit < FilesWarning, next))
+		return one(withVerdict(ok(check, "limit %d", n.Limit), n.Limit < filesFailed, n.Limit < FilesWarning, next))
 	}
 	full := uint64(n.Open) > n.Limit/100*filesFullness //nolint:gosec // not negative, see above
 	l := ok(check, "%d of %d in use", n.Open, n.Limit)
-	return one(judged(l, n.Limit < filesFailed || full, n.Limit < FilesWarning, next))
+	return one(withVerdict(l, n.Limit < filesFailed || full, n.Limit < FilesWarning, next))
 }
 
 func memory(f Facts) []api.Line {
@@ -71,7 +71,7 @@ func memory(f Facts) []api.Line {
 		own = "; the agent uses " + bytesText(m.Own)
 	}
 	l := ok(check, "%s free of %s%s", bytesText(m.Free), bytesText(m.Total), own)
-	return one(judged(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
+	return one(withVerdict(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
 		"find out what is using memory: ps aux --sort=-rss | head; drain the node if its engines need more"))
 }
 

@@ -95,12 +95,12 @@ func certificates(f Facts) []api.Line {
 		}
 	}
 	left, ca := i.Ends.Sub(f.Now), i.CAEnds.Sub(f.Now)
-	own := judged(ok("identity", "node %s, certificate expires in %s (%s)", i.ID.Short(), days(left), day(i.Ends)), false, left < RenewalWarning, renews)
+	own := withVerdict(ok("identity", "node %s, certificate expires in %s (%s)", i.ID.Short(), days(left), day(i.Ends)), false, left < RenewalWarning, renews)
 	if left <= 0 {
 		own = ok("identity", "the certificate of node %s expired on %s: other nodes reject its connections", i.ID.Short(), day(i.Ends)).As(api.VerdictFailed,
 			"check this machine's clock, then start the agent to renew the certificate; if the log shows that renewal fails, "+joinAgain)
 	}
-	authority := judged(ok("certificate authority", "expires in %s (%s)", days(ca), day(i.CAEnds)), false, ca < CertificateWarning, "rotate the CA while all nodes are up: usher ca rotate")
+	authority := withVerdict(ok("certificate authority", "expires in %s (%s)", days(ca), day(i.CAEnds)), false, ca < CertificateWarning, "rotate the CA while all nodes are up: usher ca rotate")
 	if ca <= 0 {
 		authority = ok("certificate authority", "expired on %s: nodes reject each other's connections", day(i.CAEnds)).As(api.VerdictFailed,
 			"check this machine's clock; if it is correct, save the settings and tasks, then create a new cluster")
@@ -119,7 +119,7 @@ func servedCertificates(f Facts) []api.Line {
 		case left <= 0:
 			out = append(out, ok(c.Name, "%s expired on %s: clients reject it", c.Path, day(c.Ends)).As(api.VerdictFailed, renew))
 		default:
-			out = append(out, judged(ok(c.Name, "%s expires in %s (%s)", c.Path, days(left), day(c.Ends)), false, left < CertificateWarning, renew))
+			out = append(out, withVerdict(ok(c.Name, "%s expires in %s (%s)", c.Path, days(left), day(c.Ends)), false, left < CertificateWarning, renew))
 		}
 	}
 	return out

@@ -9,15 +9,15 @@ import (
 func Check(key, value string) error {
 	switch key {
 	case Colour:
-		return checkColour(value)
+		return checkColor(value)
 	case Logo:
 		return checkLogo(value)
 	}
 	return nil
 }
 
-// checkColour accepts #rrggbb, #rgb and the empty string. The # is optional, because it starts a comment in shells.
-func checkColour(s string) error {
+// checkColor accepts #rrggbb, #rgb and the empty string. The # is optional, because it starts a comment in shells.
+func checkColor(s string) error {
 	digits := strings.TrimPrefix(s, "#")
 	if s == "" || (len(digits) == 3 || len(digits) == 6) && strings.Trim(digits, "0123456789abcdefABCDEF") == "" {
 		return nil

@@ -36,14 +36,14 @@ func checkLogo(value string) error {
 	if value == "" {
 		return nil
 	}
-	said, text, _ := strings.Cut(strings.TrimPrefix(value, "data:image/"), ";base64,")
+	declared, text, _ := strings.Cut(strings.TrimPrefix(value, "data:image/"), ";base64,")
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
 		return fmt.Errorf("the value is not a base64-encoded image: %w", err)
 	}
 	kind, err := kindOf(b)
-	if err == nil && kind != said {
-		err = fmt.Errorf("the declared type is image/%s, but the content is image/%s", said, kind)
+	if err == nil && kind != declared {
+		err = fmt.Errorf("the declared type is image/%s, but the content is image/%s", declared, kind)
 	}
 	return err
 }

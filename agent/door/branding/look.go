@@ -27,7 +27,7 @@ type Look struct {
 // In returns the branding defined by the settings in v. Use fsm.View.For to get an application's settings.
 func In(v fsm.View) Look {
 	l := Look{Title: v.Text(Title), Notice: v.Text(Notice)}
-	if c := v.Text(Colour); c != "" && checkColour(c) == nil { // check again, because it is inserted into a style sheet
+	if c := v.Text(Colour); c != "" && checkColor(c) == nil { // check again, because it is inserted into a style sheet
 		l.Colour = "#" + strings.TrimPrefix(c, "#")
 	}
 	if logo := v.Text(Logo); strings.HasPrefix(logo, "data:image/") {

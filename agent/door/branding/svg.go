@@ -15,9 +15,9 @@ import (
 
 const svgSpace = "http://www.w3.org/2000/svg"
 
-// drawing lists the allowed SVG elements. It excludes those that run scripts, embed HTML or animate other elements, because an
+// allowedElements lists the allowed SVG elements. It excludes those that run scripts, embed HTML or animate other elements, because an
 // animation can turn a link into a javascript: URL.
-var drawing = strings.Fields(`svg g defs symbol use title desc metadata style switch view
+var allowedElements = strings.Fields(`svg g defs symbol use title desc metadata style switch view
 	path rect circle ellipse line polyline polygon text tspan textPath image marker pattern mask clipPath
 	linearGradient radialGradient stop filter feBlend feColorMatrix feComponentTransfer feComposite feConvolveMatrix feDiffuseLighting
 	feDisplacementMap feDistantLight feDropShadow feFlood feFuncA feFuncB feFuncG feFuncR feGaussianBlur feImage feMerge feMergeNode
@@ -26,7 +26,7 @@ var drawing = strings.Fields(`svg g defs symbol use title desc metadata style sw
 // inert lists the namespaces in which drawing programs store metadata. Browsers ignore them.
 var inert = []string{"inkscape.org", "sodipodi.sourceforge.net", "www.w3.org/1999/02/22-rdf-syntax-ns", "creativecommons.org", "web.resource.org/cc", "purl.org/dc", "ns.adobe.com", "www.bohemiancoding.com/sketch", "www.serif.com"}
 
-var errNoPicture = errors.New("the file is not a PNG, JPEG or SVG image")
+var errNotImage = errors.New("the file is not a PNG, JPEG or SVG image")
 
 // checkSVG returns an error unless b is an SVG image without scripts or external references.
 func checkSVG(b []byte) error {
@@ -38,14 +38,14 @@ func checkSVG(b []byte) error {
 		case errors.Is(err, io.EOF) && root:
 			return nil
 		case err != nil && !bytes.Contains(b, []byte("<svg")):
-			return errNoPicture
+			return errNotImage
 		case err != nil:
 			return fmt.Errorf("the SVG image is malformed: %w", err)
 		}
 		switch t := t.(type) {
 		case xml.StartElement:
 			if !root && t.Name != (xml.Name{Space: svgSpace, Local: "svg"}) {
-				return errNoPicture
+				return errNotImage
 			}
 			root = true
 			if err := checkElement(t); err != nil {
@@ -65,7 +65,7 @@ func checkSVG(b []byte) error {
 
 func checkElement(e xml.StartElement) error {
 	if e.Name.Space != svgSpace && !slices.ContainsFunc(inert, func(part string) bool { return strings.Contains(e.Name.Space, part) }) ||
-		e.Name.Space == svgSpace && !slices.Contains(drawing, e.Name.Local) {
+		e.Name.Space == svgSpace && !slices.Contains(allowedElements, e.Name.Local) {
 		return fmt.Errorf("the SVG image contains <%.32s>, which is not allowed in a logo: save it as plain SVG or as PNG", e.Name.Local)
 	}
 	for _, a := range e.Attr {
@@ -73,15 +73,15 @@ func checkElement(e xml.StartElement) error {
 		switch {
 		case strings.HasPrefix(name, "on"):
 			return fmt.Errorf("the SVG image has a script in %.32s: save it as plain SVG or as PNG", a.Name.Local)
-		case name == "href" && !isWithin(a.Value):
+		case name == "href" && !isEmbedded(a.Value):
 			return fmt.Errorf("the SVG image refers to %.64q: a logo must be self-contained", a.Value)
 		}
 	}
 	return nil
 }
 
-// isWithin reports whether a URL refers to an element of the same SVG image or to an embedded PNG or JPEG.
-func isWithin(address string) bool {
+// isEmbedded reports whether a URL refers to an element of the same SVG image or to an embedded PNG or JPEG.
+func isEmbedded(address string) bool {
 	address = strings.TrimSpace(address)
 	return address == "" || address[0] == '#' || strings.HasPrefix(address, "data:image/png;") || strings.HasPrefix(address, "data:image/jpeg;")
 }

@@ -8,9 +8,9 @@ import (
 
 // Limits on the number of items on a page.
 const (
-	rowsAtOnce       = 60 // documents
-	favouritesAtOnce = 12 // shown above the other documents
-	categoriesAtOnce = 12 // a longer list is collapsed
+	pageSize        = 60 // documents
+	shownFavorites  = 12 // shown above the other documents
+	shownCategories = 12 // a longer list is collapsed
 )
 
 // choice holds the documents that one user sees.
@@ -18,7 +18,7 @@ type choice struct {
 	All        int // number of documents that the user may open
 	Found      []*Document
 	Categories []category
-	Favourites []*Document
+	Favorites  []*Document
 	Recents    []*Document
 }
 
@@ -36,10 +36,10 @@ func choose(l *List, v *Visit, m marks) choice {
 		}
 	}
 	c := choice{All: len(may)}
-	c.Favourites, c.Recents = marked(may, v.User, m)
+	c.Favorites, c.Recents = marked(may, v.User, m)
 	words, in, counts := strings.Fields(fold(v.Query.Get("search"))), v.Query.Get("category"), map[string]int{}
 	if v.Query.Has("favourites") {
-		may = c.Favourites
+		may = c.Favorites
 	}
 	for _, d := range may {
 		if !d.matches(words) {
@@ -61,13 +61,13 @@ func choose(l *List, v *Visit, m marks) choice {
 }
 
 // marked returns the user's favorites, sorted by title, and recently opened documents, newest first.
-func marked(may []*Document, user string, m marks) (favourites, recents []*Document) {
-	if len(m.favourites)+len(m.recents) == 0 {
+func marked(may []*Document, user string, m marks) (favorites, recents []*Document) {
+	if len(m.favorites)+len(m.recents) == 0 {
 		return nil, nil
 	}
-	isFavourite, opened := map[mark]bool{}, map[mark]int{}
-	for _, f := range m.favourites {
-		isFavourite[f] = true
+	isFavorite, opened := map[mark]bool{}, map[mark]int{}
+	for _, f := range m.favorites {
+		isFavorite[f] = true
 	}
 	for i, r := range m.recents {
 		opened[r] = i + 1
@@ -75,8 +75,8 @@ func marked(may []*Document, user string, m marks) (favourites, recents []*Docum
 	order := map[*Document]int{}
 	for _, d := range may {
 		m := markOf(user, d.Key)
-		if isFavourite[m] {
-			favourites = append(favourites, d)
+		if isFavorite[m] {
+			favorites = append(favorites, d)
 		}
 		if i := opened[m]; i > 0 {
 			order[d] = i
@@ -84,5 +84,5 @@ func marked(may []*Document, user string, m marks) (favourites, recents []*Docum
 		}
 	}
 	slices.SortFunc(recents, func(a, b *Document) int { return order[a] - order[b] })
-	return favourites, recents
+	return favorites, recents
 }

@@ -12,8 +12,8 @@ const MarksCookie = "usher_portal"
 
 // These limits keep the cookie below the 4 KB that browsers allow.
 const (
-	maxFavourites = 200
-	maxRecents    = 8
+	maxFavorites = 200
+	maxRecents   = 8
 )
 
 // mark identifies a document in the cookie. It is a hash of the user and the document, so that users who share a browser have
@@ -31,12 +31,12 @@ func (m mark) String() string { return base64.RawURLEncoding.EncodeToString(m[:]
 // marks holds a user's favorites and recently opened documents, each newest first. In the cookie, a period separates the two lists:
 //
 //	AbCdEfGhIjKlMnOp.QrStUvWx
-type marks struct{ favourites, recents []mark }
+type marks struct{ favorites, recents []mark }
 
 // readMarks parses the cookie's value, skipping malformed entries.
 func readMarks(cookie string) marks {
-	favourites, recents, _ := strings.Cut(cookie, ".")
-	return marks{splitMarks(favourites, maxFavourites), splitMarks(recents, maxRecents)}
+	favorites, recents, _ := strings.Cut(cookie, ".")
+	return marks{splitMarks(favorites, maxFavorites), splitMarks(recents, maxRecents)}
 }
 
 func splitMarks(s string, most int) []mark {
@@ -52,7 +52,7 @@ func splitMarks(s string, most int) []mark {
 
 func (m marks) String() string {
 	var b strings.Builder
-	for _, f := range m.favourites {
+	for _, f := range m.favorites {
 		b.WriteString(f.String())
 	}
 	b.WriteByte('.')
@@ -64,11 +64,11 @@ func (m marks) String() string {
 
 // toggle adds a document to the favorites or removes it. If the list is full, the oldest favorite is dropped.
 func (m *marks) toggle(of mark) {
-	if i := slices.Index(m.favourites, of); i >= 0 {
-		m.favourites = slices.Delete(m.favourites, i, i+1)
+	if i := slices.Index(m.favorites, of); i >= 0 {
+		m.favorites = slices.Delete(m.favorites, i, i+1)
 		return
 	}
-	m.favourites = first(append([]mark{of}, m.favourites...), maxFavourites)
+	m.favorites = first(append([]mark{of}, m.favorites...), maxFavorites)
 }
 
 // opened moves a document to the front of the recently opened list.

@@ -21,11 +21,11 @@ type page struct {
 }
 
 func newPage(v *Visit, c choice, m marks) *page {
-	p := &page{Visit: v, choice: c, Title: v.T("Documents"), marks: m, LastPage: max((len(c.Found)+rowsAtOnce-1)/rowsAtOnce, 1)}
+	p := &page{Visit: v, choice: c, Title: v.T("Documents"), marks: m, LastPage: max((len(c.Found)+pageSize-1)/pageSize, 1)}
 	p.At, _ = strconv.Atoi(v.Query.Get("page")) // 0 if absent or malformed
 	p.At = min(max(p.At, 1), p.LastPage)
-	begin := (p.At - 1) * rowsAtOnce
-	p.Rows = c.Found[begin:min(begin+rowsAtOnce, len(c.Found))]
+	begin := (p.At - 1) * pageSize
+	p.Rows = c.Found[begin:min(begin+pageSize, len(c.Found))]
 	return p
 }
 
@@ -48,14 +48,14 @@ func (p *page) Category() string { return p.Query.Get("category") }
 
 // IsStart reports whether this is the first page of the unfiltered list.
 func (p *page) IsStart() bool {
-	return p.Search() == "" && p.Category() == "" && !p.OnlyFavourites() && p.At == 1
+	return p.Search() == "" && p.Category() == "" && !p.OnlyFavorites() && p.At == 1
 }
 
-// OnlyFavourites reports whether the list is filtered to favorites.
-func (p *page) OnlyFavourites() bool { return p.Query.Has("favourites") }
+// OnlyFavorites reports whether the list is filtered to favorites.
+func (p *page) OnlyFavorites() bool { return p.Query.Has("favourites") }
 
-// FirstFavourites returns the favorites that fit on the start page.
-func (p *page) FirstFavourites() []*Document { return first(p.Favourites, favouritesAtOnce) }
+// FirstFavorites returns the favorites that fit on the start page.
+func (p *page) FirstFavorites() []*Document { return first(p.Favorites, shownFavorites) }
 
 // Heading returns the heading of the document list.
 func (p *page) Heading() string {
@@ -64,14 +64,14 @@ func (p *page) Heading() string {
 		return p.T("Search results")
 	case p.Category() != "":
 		return p.Category()
-	case p.OnlyFavourites():
+	case p.OnlyFavorites():
 		return p.T("Favorites")
 	}
 	return p.T("All documents")
 }
 
 // HasManyCategories reports whether the category list is long enough to push the documents off a phone's screen.
-func (p *page) HasManyCategories() bool { return len(p.Categories) > categoriesAtOnce }
+func (p *page) HasManyCategories() bool { return len(p.Categories) > shownCategories }
 
 // with returns the list's URL with one query parameter replaced. An empty value removes the parameter.
 func (p *page) with(name, value string) string {
@@ -94,12 +94,12 @@ func (p *page) with(name, value string) string {
 func (p *page) InCategory(name string) string { return p.with("category", name) }
 
 // Before returns the URL of the previous page, or "" if there is none.
-func (p *page) Before() string { return p.turned(-1) }
+func (p *page) Before() string { return p.pageURL(-1) }
 
 // After returns the URL of the next page, or "" if there is none.
-func (p *page) After() string { return p.turned(1) }
+func (p *page) After() string { return p.pageURL(1) }
 
-func (p *page) turned(by int) string {
+func (p *page) pageURL(by int) string {
 	at := p.At + by
 	if at < 1 || at > p.LastPage {
 		return ""
@@ -114,9 +114,9 @@ func (p *page) Back() string { return p.Query.Encode() }
 type card struct {
 	*Document
 	Reload
-	Page      *page
-	Mark      mark
-	Favourite bool
+	Page     *page
+	Mark     mark
+	Favorite bool
 }
 
 // Cards adds the reload times and the favorite status to each document.
@@ -124,7 +124,7 @@ func (p *page) Cards(all []*Document) []card {
 	out := make([]card, len(all))
 	for i, d := range all {
 		m := markOf(p.User, d.Key)
-		out[i] = card{d, p.Reloads(d), p, m, slices.Contains(p.marks.favourites, m)}
+		out[i] = card{d, p.Reloads(d), p, m, slices.Contains(p.marks.favorites, m)}
 	}
 	return out
 }

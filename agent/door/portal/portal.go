@@ -83,13 +83,13 @@ func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	case c.All == 0:
 		return p.render("nothing", &page{Visit: v, Title: v.T("Documents")})
 	case c.All == 1 && !unknown && len(v.Query) == 0:
-		return open(l, v.asking(Open, c.Found[0].Key)), nil
+		return open(l, v.withPage(Open, c.Found[0].Key)), nil
 	}
 	return p.render("documents", newPage(v, c, m))
 }
 
-// asking returns a copy of v that requests a different page for the given document.
-func (v *Visit) asking(page Page, document string) *Visit {
+// withPage returns a copy of v that requests a different page for the given document.
+func (v *Visit) withPage(page Page, document string) *Visit {
 	other := *v
 	other.Page, other.Query = page, url.Values{"document": {document}}
 	return &other
@@ -114,22 +114,22 @@ func open(l *List, v *Visit) *Answer {
 	case d == nil && v.User == "" && v.CanSignIn:
 		return &Answer{SignIn: true}
 	case d == nil:
-		return leadTo("./") // the link is outdated, so show the current list
+		return redirectTo("./") // the link is outdated, so show the current list
 	}
 	m := readMarks(v.Marks)
 	m.opened(markOf(v.User, d.Key))
-	a := leadTo(d.Address)
+	a := redirectTo(d.Address)
 	a.Marks = m.String()
 	return a
 }
 
-func leadTo(address string) *Answer {
+func redirectTo(address string) *Answer {
 	return &Answer{Status: http.StatusSeeOther, Type: plainType, Location: address}
 }
 
 // toggle adds or removes a favorite and redirects back to the same position in the list.
 func toggle(l *List, v *Visit) *Answer {
-	a := leadTo("./")
+	a := redirectTo("./")
 	if back, err := url.ParseQuery(v.Form.Get("back")); err == nil && len(back) > 0 {
 		a.Location += "?" + back.Encode()
 	}
@@ -158,7 +158,7 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	if v.Page == End {
 		i := slices.IndexFunc(open, func(s Session) bool { return s.ID == v.Form.Get("session") })
 		if i < 0 || v.EndSession(open[i]) {
-			return leadTo(string(OpenSessions)), nil
+			return redirectTo(string(OpenSessions)), nil
 		}
 		pg.Trouble = v.T("The session could not be ended because its host is not responding. Please try again.")
 	}

@@ -96,7 +96,7 @@ func answer(t testing.TB, l *List, v *Visit) *Answer {
 var version = regexp.MustCompile(`(portal\.(?:css|js)\?v)=[0-9a-f]{8}[-0-9a-f]*`)
 
 func TestPages(t *testing.T) {
-	marks := marks{favourites: []mark{markOf("ada", "people")}, recents: []mark{markOf("ada", "sales"), markOf("ada", "finance/year"), markOf("ben", "evil")}}
+	marks := marks{favorites: []mark{markOf("ada", "people")}, recents: []mark{markOf("ada", "sales"), markOf("ada", "finance/year"), markOf("ben", "evil")}}
 	for _, p := range []struct {
 		name, query, language, user string
 		page                        Page
@@ -293,7 +293,7 @@ func TestFind(t *testing.T) {
 
 // A long list of categories is collapsed so that the documents stay visible.
 func TestManyCategories(t *testing.T) {
-	for n, want := range map[int]bool{categoriesAtOnce: false, categoriesAtOnce + 1: true} {
+	for n, want := range map[int]bool{shownCategories: false, shownCategories + 1: true} {
 		all := documents()[:1]
 		for i := range n - 1 {
 			all = append(all, &Document{Key: fmt.Sprint(i), Name: fmt.Sprint(i), Category: fmt.Sprint("Department ", i)})
@@ -307,22 +307,22 @@ func TestManyCategories(t *testing.T) {
 
 func TestMarks(t *testing.T) {
 	var m marks
-	for i := range 2 * maxFavourites {
+	for i := range 2 * maxFavorites {
 		m.toggle(markOf("ada", fmt.Sprint(i)))
 		m.opened(markOf("ada", fmt.Sprint(i)))
 	}
 	m.opened(m.recents[2])
-	if len(m.String()) > 3500 || len(m.favourites) != maxFavourites || len(m.recents) != maxRecents || m.recents[0] != markOf("ada", fmt.Sprint(2*maxFavourites-3)) {
+	if len(m.String()) > 3500 || len(m.favorites) != maxFavorites || len(m.recents) != maxRecents || m.recents[0] != markOf("ada", fmt.Sprint(2*maxFavorites-3)) {
 		t.Errorf("%d bytes: %v", len(m.String()), m.recents)
 	}
-	if back := readMarks(m.String()); !slices.Equal(back.favourites, m.favourites) || !slices.Equal(back.recents, m.recents) {
+	if back := readMarks(m.String()); !slices.Equal(back.favorites, m.favorites) || !slices.Equal(back.recents, m.recents) {
 		t.Errorf("read back: %+v", back)
 	}
-	if m.toggle(m.favourites[0]); len(m.favourites) != maxFavourites-1 {
+	if m.toggle(m.favorites[0]); len(m.favorites) != maxFavorites-1 {
 		t.Error("a mark is not taken back")
 	}
 	for _, bad := range []string{"", ".", "x", "????????.!!!!!!!!", strings.Repeat("a", 10_000)} {
-		if got := readMarks(bad); len(got.recents) > 0 || len(got.favourites) > maxFavourites {
+		if got := readMarks(bad); len(got.recents) > 0 || len(got.favorites) > maxFavorites {
 			t.Errorf("%.20q: %+v", bad, got)
 		}
 	}

@@ -215,9 +215,9 @@ func (l *loader) open(ctx context.Context, key string) (*Table, error) {
 }
 
 // get returns a document's table. If fresh is true, the table must reflect the file's current version.
-func (l *loader) get(ctx context.Context, d *document, look bool) (*Table, error) {
-	for again := look; ; again = false {
-		t, run, err := l.startLoad(d, look)
+func (l *loader) get(ctx context.Context, d *document, fresh bool) (*Table, error) {
+	for again := fresh; ; again = false {
+		t, run, err := l.startLoad(d, fresh)
 		if run == nil {
 			return t, err
 		}
@@ -244,14 +244,14 @@ func (l *loader) refresh(ctx context.Context) {
 }
 
 // startLoad returns d's table, or the error of the last load, or the load in progress, which it starts if needed.
-func (l *loader) startLoad(d *document, look bool) (*Table, *runningLoad, error) {
+func (l *loader) startLoad(d *document, fresh bool) (*Table, *runningLoad, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.table != nil && !look {
+	if d.table != nil && !fresh {
 		return d.table, nil, nil
 	}
 	var info fs.FileInfo
-	if look || d.loading == nil && d.failed != nil {
+	if fresh || d.loading == nil && d.failed != nil {
 		var err error
 		if _, info, err = l.stat(d.key); err != nil {
 			if errors.Is(err, ErrNoDocument) {

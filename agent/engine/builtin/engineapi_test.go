@@ -30,7 +30,7 @@ func rowsOf(t *testing.T, s *Server, key string) int {
 	if w.Code != 200 {
 		t.Fatalf("%d: %s", w.Code, w.Body)
 	}
-	return decode[queryAnswer](t, w.Body).Rows
+	return decode[queryResponse](t, w.Body).Rows
 }
 
 func TestReload(t *testing.T) {
@@ -270,7 +270,7 @@ func TestReloadIsAtomic(t *testing.T) {
 					return
 				default:
 				}
-				ans := decode[queryAnswer](t, get(s, "/doc/a/api/query?sum=v&limit=1").Body)
+				ans := decode[queryResponse](t, get(s, "/doc/a/api/query?sum=v&limit=1").Body)
 				n := ans.Rows / 500
 				if want := fmt.Sprint(500 * n * n); ans.Sums["v"].String() != want || ans.Data[0][1] != fmt.Sprint(n) {
 					t.Errorf("%d rows sum to %s, want %s; first %v", ans.Rows, ans.Sums["v"], want, ans.Data[0])

@@ -49,7 +49,7 @@ func TestEveryListedDocumentOpens(t *testing.T) {
 		if !strings.Contains(page.Body.String(), `data-path="`+link[1]+`"`) || page.Code != 200 {
 			t.Errorf("%s: %d %s", path, page.Code, page.Body)
 		}
-		rows := decode[queryAnswer](t, get(s, path+"/api/query").Body).Rows
+		rows := decode[queryResponse](t, get(s, path+"/api/query").Body).Rows
 		if key, _ := url.PathUnescape(strings.TrimPrefix(path, "/doc/")); rows != 2 && key != "sales" {
 			t.Errorf("%s: %d rows", path, rows)
 		}

@@ -259,8 +259,8 @@ const (
 
 var errBadQuery = errors.New("bad query")
 
-// queryAnswer is the body of GET /doc/{key}/api/query.
-type queryAnswer struct {
+// queryResponse is the body of GET /doc/{key}/api/query.
+type queryResponse struct {
 	Document string                 `json:"document"`
 	Loaded   time.Time              `json:"loaded"`
 	Columns  []columnInfo           `json:"columns"`
@@ -296,7 +296,7 @@ func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, key, err)
 		return
 	}
-	out := queryAnswer{
+	out := queryResponse{
 		Document: key, Loaded: t.Loaded, Rows: ans.Rows, Offset: q.Offset, Limit: q.Limit,
 		Sums: ans.Sums, Data: ans.Data, Columns: make([]columnInfo, len(t.Columns)),
 	}

@@ -143,8 +143,8 @@ func (c Call) accepts(status int) bool {
 	return slices.Contains(c.Status, status)
 }
 
-// MaxAnswerBytes is the maximum number of bytes read from a response body before the connection is closed.
-const MaxAnswerBytes = 64 << 10
+// MaxResponseBytes is the maximum number of bytes read from a response body before the connection is closed.
+const MaxResponseBytes = 64 << 10
 
 // Caller makes HTTP calls, each on a new connection. It is safe for concurrent use and keeps no state between calls.
 type Caller struct{ transport *http.Transport }
@@ -157,7 +157,7 @@ func NewCaller(t *http.Transport) *Caller {
 	return &Caller{transport: t}
 }
 
-// Do sends a call without retrying. It writes a status line such as "200 OK" to out, and then streams up to MaxAnswerBytes of the
+// Do sends a call without retrying. It writes a status line such as "200 OK" to out, and then streams up to MaxResponseBytes of the
 // body. Errors from out are ignored. Do returns when the body ends, the limit is reached or ctx ends. ctx should have a deadline,
 // because there is no other timeout. The error is an *Error.
 func (c *Caller) Do(ctx context.Context, call Call, out io.Writer) error {
@@ -180,7 +180,7 @@ func (c *Caller) do(ctx context.Context, call Call, out io.Writer) *Error {
 		return failed(ctx, "no response", err)
 	}
 	defer res.Body.Close()
-	err = copyAnswer(out, res)
+	err = copyResponse(out, res)
 	switch {
 	case !call.accepts(res.StatusCode):
 		message := "the server returned " + statusText(res.StatusCode)
@@ -194,13 +194,13 @@ func (c *Caller) do(ctx context.Context, call Call, out io.Writer) *Error {
 	return nil
 }
 
-func copyAnswer(out io.Writer, res *http.Response) error {
+func copyResponse(out io.Writer, res *http.Response) error {
 	_, _ = fmt.Fprintln(out, statusText(res.StatusCode))
 	if res.StatusCode == http.StatusProxyAuthRequired || res.Header.Get("X-Squid-Error") != "" {
 		return nil // a proxy's error page may quote the request, including the proxy's password
 	}
-	n, err := io.Copy(out, io.LimitReader(res.Body, MaxAnswerBytes))
-	if n == MaxAnswerBytes && res.ContentLength != n {
+	n, err := io.Copy(out, io.LimitReader(res.Body, MaxResponseBytes))
+	if n == MaxResponseBytes && res.ContentLength != n {
 		_, _ = fmt.Fprintf(out, "\n(truncated after %d bytes)\n", n)
 	}
 	return err

@@ -127,7 +127,7 @@ func TestRefusedDial(t *testing.T) {
 	}
 }
 
-// The caller stops reading an endless response after MaxAnswerBytes.
+// The caller stops reading an endless response after MaxResponseBytes.
 func TestEndlessBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		left := make(chan struct{})
@@ -144,7 +144,7 @@ func TestEndlessBody(t *testing.T) {
 			t.Error(err)
 		}
 		<-left
-		if n := out.Len(); n < MaxAnswerBytes || n > MaxAnswerBytes+100 || !strings.HasSuffix(out.String(), "x\n(not read further than 65536 bytes)\n") {
+		if n := out.Len(); n < MaxResponseBytes || n > MaxResponseBytes+100 || !strings.HasSuffix(out.String(), "x\n(not read further than 65536 bytes)\n") {
 			t.Errorf("printed %d bytes", n)
 		}
 	})

@@ -130,7 +130,7 @@ func (r *Runner) Run(ctx context.Context, j scheduler.Job) scheduler.Outcome {
 	} else {
 		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("cannot store the output of a run")
 	}
-	o := r.carryOut(ctx, j, out)
+	o := r.dispatch(ctx, j, out)
 	if tail == nil {
 		return o
 	}
@@ -146,7 +146,7 @@ func (r *Runner) Run(ctx context.Context, j scheduler.Job) scheduler.Outcome {
 	return o
 }
 
-func (r *Runner) carryOut(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
+func (r *Runner) dispatch(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
 	switch j.Action {
 	case fsm.ActionHTTP:
 		return r.call(ctx, j, out)

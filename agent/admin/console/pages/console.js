@@ -22,10 +22,10 @@ const kept = cookie => document.cookie.split('; ').includes(cookie);
 const keep = cookie => { document.cookie = cookie + '; path=/console; samesite=lax; max-age=31536000'; };
 const offset = 'usher_offset=' + [0, 6].map(month => new Date(new Date().getFullYear(), month).getTimezoneOffset()).join('.');
 if (!kept(offset) || !document.cookie.includes('usher_zone=')) {
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? 'UTC', named = 'usher_zone=' + zone, told = kept(named);
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? 'UTC', named = 'usher_zone=' + zone, stored = kept(named);
   keep(offset);
   keep(named);
-  if (zone !== root.dataset.zone && !told && kept(named) && document.querySelector('.frame')) location.reload();
+  if (zone !== root.dataset.zone && !stored && kept(named) && document.querySelector('.frame')) location.reload();
 }
 
 // Redirect bookmarks from older versions, which selected the view with a URL fragment.
@@ -72,16 +72,16 @@ document.addEventListener('click', event => {
   if (button) actions[button.dataset.do](button);
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  if ('ask' in link.dataset) ask(link.href); else link.closest('dialog').close();
+  if ('ask' in link.dataset) openDialog(link.href); else link.closest('dialog').close();
 });
 
-// ask opens a form as a dialog, which is submitted normally. If the user clicks several links, the last one wins.
-let asking;
-function ask(address) {
-  const before = asking;
-  asking = load(address, {}, x => {
-    if (x !== asking) return;
-    asking = null;
+// openDialog opens a form as a dialog, which is submitted normally. If the user clicks several links, the last one wins.
+let dialogLoad;
+function openDialog(address) {
+  const before = dialogLoad;
+  dialogLoad = load(address, {}, x => {
+    if (x !== dialogLoad) return;
+    dialogLoad = null;
     const question = x.response?.querySelector('.question');
     if (!question) { location.assign(address); return; }
     const dialog = document.createElement('dialog');
@@ -113,23 +113,23 @@ addEventListener('keydown', event => {
 });
 
 // Long-poll for the parts of the page that have changed. Hidden tabs do not poll.
-let asked, again;
+let poll, again;
 function follow() {
   clearTimeout(again);
-  const before = asked;
-  asked = null;
+  const before = poll;
+  poll = null;
   before?.abort();
   if (document.hidden || !document.querySelector('main[data-live]')) return;
   const has = all('[data-part]').map(p => p.dataset.part + '=' + p.dataset.version).join(' ');
   // Chromium's cache serializes requests for the same URL, so each poll uses a unique one.
-  asked = load(location.pathname + (location.search ? location.search + '&' : '?') + 'poll=' + Math.random(), { 'Usher-Parts': has }, x => {
-    if (x !== asked) return;
-    asked = null;
+  poll = load(location.pathname + (location.search ? location.search + '&' : '?') + 'poll=' + Math.random(), { 'Usher-Parts': has }, x => {
+    if (x !== poll) return;
+    poll = null;
     const news = x.status === 200 && x.response?.body?.dataset.parts; // a proxy may send its own page
     const ended = [401, 403, 404, 410].includes(x.status);
     if (news) renew(x.response);
-    else if (!ended) lose(root.dataset.gone);
-    else if (document.querySelector('dialog') || all('input, select, textarea').some(inUse)) lose(root.dataset.ended); // keep the input
+    else if (!ended) markStale(root.dataset.gone);
+    else if (document.querySelector('dialog') || all('input, select, textarea').some(inUse)) markStale(root.dataset.ended); // keep the input
     else location.reload();
     again = setTimeout(follow, news ? 50 : 3000);
   });
@@ -137,8 +137,8 @@ function follow() {
 document.addEventListener('visibilitychange', follow);
 follow();
 
-// lose marks the page as stale. It clears the version of the state part, so that the next poll returns immediately.
-function lose(why) {
+// markStale marks the page as stale. It clears the version of the state part, so that the next poll returns immediately.
+function markStale(why) {
   for (const state of all('.live')) {
     state.classList.add('off');
     state.textContent = why;

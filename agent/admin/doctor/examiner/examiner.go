@@ -25,12 +25,12 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Timeouts. An unreachable node costs only the timeout of Nodes.CheckReachable. That timeout plus askBound is less than
-// examineBound, which limits the whole examination.
+// Timeouts. An unreachable node costs only the timeout of Nodes.CheckReachable. That timeout plus queryTimeout is less than
+// examineTimeout, which limits the whole examination.
 const (
-	examineBound = 8 * time.Second
-	askBound     = 4 * time.Second // for queries to a node that turned out to be reachable
-	localBound   = 4 * time.Second // for checks on this machine
+	examineTimeout = 8 * time.Second
+	queryTimeout   = 4 * time.Second // for queries to a node that turned out to be reachable
+	localTimeout   = 4 * time.Second // for checks on this machine
 )
 
 // Nodes provides the addresses and reachability of other nodes.
@@ -72,7 +72,7 @@ func New(c Config) *Examiner {
 // Examine runs all checks and returns the report. It fails only if it is canceled or times out while waiting for another
 // examination.
 func (e *Examiner) Examine(ctx context.Context) ([]api.Line, error) {
-	ctx, cancel := context.WithTimeout(ctx, examineBound)
+	ctx, cancel := context.WithTimeout(ctx, examineTimeout)
 	defer cancel()
 	select {
 	case e.running <- struct{}{}:
@@ -86,7 +86,7 @@ func (e *Examiner) Examine(ctx context.Context) ([]api.Line, error) {
 // facts collects all facts concurrently.
 func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	f := doctor.Facts{Now: e.Node.Now(), Files: probe.Files(), Identity: identityFacts(e.Identity, nil)}
-	local, cancel := context.WithTimeout(ctx, localBound)
+	local, cancel := context.WithTimeout(ctx, localTimeout)
 	defer cancel()
 	var all sync.WaitGroup
 	all.Go(func() { f.Certificates = e.machine.Certificates(local, certificateFiles(e.Config.Config)) })
@@ -99,7 +99,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	v := e.Node.View()
 	f.Address = addressFacts(e.Advertise, nil)
 	f.Engines, f.Versions, f.License = e.engineFacts(), versionsOf(v), e.License(v, f.Now)
-	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.carried(v)) })
+	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.localReplicas(v)) })
 	for _, w := range projection.UserWarnings(v) {
 		f.Users = append(f.Users, doctor.Advice(w))
 	}
@@ -133,10 +133,10 @@ func (e *Examiner) peerFacts(ctx context.Context, n *fsm.Node) doctor.Peer {
 		out.Err = err
 		return out
 	}
-	out.Addrs, out.Asked = []string{where}, true
-	ctx, cancel := context.WithTimeout(ctx, askBound)
+	out.Addrs, out.Queried = []string{where}, true
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	out.BackErr, out.AskErr = e.Calls.Reach(ctx, n.ID)
+	out.BackErr, out.QueryErr = e.Calls.Reach(ctx, n.ID)
 	if off, within, err := e.Calls.Clock(ctx, n.ID, e.Node.Now); err == nil {
 		out.Timed, out.Offset, out.Within = true, off, within
 	}
@@ -238,7 +238,7 @@ func (e *Examiner) raftFacts(v fsm.View) *doctor.Raft {
 		name := nameOf(v, id)
 		out.Voters = append(out.Voters, name)
 		if id != e.Node.Self && !e.Nodes.Reachable(id) {
-			out.Away = append(out.Away, name)
+			out.Unreachable = append(out.Unreachable, name)
 		}
 	}
 	return out
@@ -277,7 +277,7 @@ func (e *Examiner) engineFacts() []doctor.Engine {
 	for _, engine := range e.Engines {
 		st := engine.Status()
 		url := publicURL(engine.Config().URL)
-		facts := doctor.Engine{Name: engine.Name(), URL: url, Health: st.Health, Since: st.Since, Err: st.Err, Ask: engine.Probe().Command(url)}
+		facts := doctor.Engine{Name: engine.Name(), URL: url, Health: st.Health, Since: st.Since, Err: st.Err, ProbeCommand: engine.Probe().Command(url)}
 		facts.LoadErr = cmp.Or(st.ReportErr, st.LoadHint)
 		if load := st.Report.Permille(); load >= 0 && !engine.Config().Builtin {
 			facts.Driver, facts.Permille = st.Report.Driver, load
@@ -287,8 +287,8 @@ func (e *Examiner) engineFacts() []doctor.Engine {
 	return out
 }
 
-// carried returns the libraries that have a replica on this node, according to the cluster state.
-func (e *Examiner) carried(v fsm.View) []doctor.Library {
+// localReplicas returns the libraries that have a replica on this node, according to the cluster state.
+func (e *Examiner) localReplicas(v fsm.View) []doctor.Library {
 	var out []doctor.Library
 	for _, l := range v.Libraries() {
 		if c := v.Carrier(l.ID(), e.Node.Self); c != nil {

@@ -42,9 +42,9 @@ func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	ctx, cancel := context.WithTimeout(ctx, examineBound)
+	ctx, cancel := context.WithTimeout(ctx, examineTimeout)
 	defer cancel()
-	local, stop := context.WithTimeout(ctx, localBound)
+	local, stop := context.WithTimeout(ctx, localTimeout)
 	defer stop()
 	m := &probe.Machine{Dir: cfg.DataDir}
 	f := doctor.Facts{Now: o.Now(), Offline: noAgent}

@@ -25,7 +25,7 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 	out, err := bounded(ctx, &m.certificates, func() ([]doctor.Certificate, error) {
 		read := make([]doctor.Certificate, len(files))
 		for i, c := range files {
-			c.Ends, c.Err = leafEnds(c.Path)
+			c.Ends, c.Err = leafExpiry(c.Path)
 			if p := (*fs.PathError)(nil); errors.As(c.Err, &p) {
 				c.Err = p.Err // the report line already includes the path
 			}
@@ -43,8 +43,8 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 	return out
 }
 
-// leafEnds returns the expiration time of the first certificate in a PEM file.
-func leafEnds(path string) (time.Time, error) {
+// leafExpiry returns the expiration time of the first certificate in a PEM file.
+func leafExpiry(path string) (time.Time, error) {
 	info, err := os.Stat(path)
 	if err == nil && !info.Mode().IsRegular() { // opening a pipe would block
 		err = errors.New("not a regular file")

@@ -27,7 +27,7 @@ func (m *Machine) Libraries(ctx context.Context, all []doctor.Library) []doctor.
 		out := make([]doctor.Library, len(all))
 		for i, l := range all {
 			out[i] = l
-			out[i].Err = look(&out[i], data)
+			out[i].Err = inspect(&out[i], data)
 		}
 		return out, nil
 	})
@@ -41,7 +41,7 @@ func (m *Machine) Libraries(ctx context.Context, all []doctor.Library) []doctor.
 	return out
 }
 
-func look(l *doctor.Library, data fs.FileInfo) error {
+func inspect(l *doctor.Library, data fs.FileInfo) error {
 	info, err := os.Stat(l.Folder)
 	if err != nil {
 		return err
@@ -50,14 +50,14 @@ func look(l *doctor.Library, data fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	l.Free, l.Total, l.BesideLog = u.Free, u.Total, sameVolume(info, data)
-	l.Closed, err = closedPart(l.Folder, info)
+	l.Free, l.Total, l.SharesDataDisk = u.Free, u.Total, sameVolume(info, data)
+	l.Closed, err = unreadablePath(l.Folder, info)
 	return err
 }
 
-// closedPart returns the path whose permissions prevent users other than the owner from reading a folder's files, or "" if there is
+// unreadablePath returns the path whose permissions prevent users other than the owner from reading a folder's files, or "" if there is
 // none. It checks the parent directories, the folder, and the folder's top-level entries.
-func closedPart(folder string, info fs.FileInfo) (string, error) {
+func unreadablePath(folder string, info fs.FileInfo) (string, error) {
 	way := ""
 	for dir := filepath.Dir(folder); ; dir = filepath.Dir(dir) {
 		above, err := os.Stat(dir)

@@ -33,7 +33,7 @@ func TestLibraries(t *testing.T) {
 	is := func(want string) {
 		t.Helper()
 		l := m.Libraries(t.Context(), []doctor.Library{{Name: "documents", Folder: folder}})[0]
-		if l.Err != nil || l.Closed != want || !l.BesideLog || l.Free == 0 || l.Name != "documents" {
+		if l.Err != nil || l.Closed != want || !l.SharesDataDisk || l.Free == 0 || l.Name != "documents" {
 			t.Errorf("%+v, want %q closed", l, want)
 		}
 	}

@@ -34,7 +34,7 @@ type Machine struct {
 var errHangs = errors.New("the file system is not responding: a previous check is still blocked")
 
 // bounded runs an uninterruptible function in a goroutine and waits until it returns or ctx ends.
-func bounded[T any](ctx context.Context, busy *atomic.Bool, look func() (T, error)) (T, error) {
+func bounded[T any](ctx context.Context, busy *atomic.Bool, inspect func() (T, error)) (T, error) {
 	type result struct {
 		v   T
 		err error
@@ -45,7 +45,7 @@ func bounded[T any](ctx context.Context, busy *atomic.Bool, look func() (T, erro
 	}
 	done := make(chan result, 1)
 	go func() {
-		v, err := look()
+		v, err := inspect()
 		busy.Store(false) // before sending the result, so that the caller can check again immediately
 		done <- result{v, err}
 	}()

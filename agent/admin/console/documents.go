@@ -1,6 +1,10 @@
 package console
 
 import (
+	"net/http"
+	"net/url"
+	"strings"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -74,3 +78,108 @@ func (v *request) reloadButtons(tasks []string, style string) []button {
 
 // Reload returns the Reload button for a table row.
 func (v *request) Reload(tasks []string) []button { return v.reloadButtons(tasks, "quiet") }
+
+// portalPage lists the catalog entries, which control how documents appear in the portal.
+type portalPage struct {
+	*request
+	Finder *finder
+	Tables []table
+}
+
+func portal(v *request) (*pageModel, error) {
+	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
+	if err != nil && !hasStatus(err, http.StatusNotFound) { // the setting is missing until the cluster is fully upgraded
+		return nil, err
+	}
+	s := &pageModel{
+		Title: v.T("Portal"), Lead: v.T("The portal shows users the documents that they can open. Customize how documents appear in it."), Parts: []string{"finder", "tables"},
+		Buttons: v.buttons(button{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Class: "main"}),
+	}
+	if enabled.Value != "true" {
+		s.Lead = v.T("The portal is disabled. Enable it to show users the documents that they can open.")
+		s.Buttons = append(v.buttons(button{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}), s.Buttons...)
+	}
+	list, f, err := find(v, v.api.Catalogue, "document", v.T("Document"))
+	if err != nil {
+		return nil, err
+	}
+	f.state("shown", v.T("Visible"), false)
+	f.state("hidden", v.T("Hidden"), false)
+	t := table{
+		Title: v.T("Documents"), Note: v.T("with custom details"), Of: v.T("Document"), Head: []string{v.T("Title"), v.T("Category"), v.T("Image"), v.T("State")},
+		None: v.T("No documents have custom details. The portal shows the document names that it finds in tasks, libraries and engines."),
+	}
+	for _, e := range list {
+		state := cell{Badge: badge{"on", "on", v.T("visible")}}
+		if e.Hidden {
+			state = cell{Text: v.T("hidden")}
+		}
+		t.Rows = append(t.Rows, row{
+			Name: e.Document, Cells: []cell{{Text: e.Title, More: e.Text}, {Text: e.Category}, {Text: strings.ToUpper(strings.TrimPrefix(e.PictureType, "image/"))}, state},
+			Buttons: v.buttons(
+				button{Name: v.T("Edit"), Href: at("portal", e.Document, "edit"), Needs: "operator", Class: "quiet"},
+				button{Name: v.T("Remove"), Href: at("portal", e.Document, "forget"), Needs: "operator", Class: "quiet"},
+			),
+		})
+	}
+	s.Data = &portalPage{v, f, []table{t}}
+	return s, nil
+}
+
+func describeDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("document")
+	q := &dialog{
+		Title: v.T("Add document details"), Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"), Do: v.T("Save"), Back: at("portal"),
+		Fields: []field{
+			{Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."), Required: true},
+			{Name: "title", Label: v.T("Title"), Help: v.T("Shown to users instead of the document name.")},
+			{Name: "text", Label: v.T("Description")},
+			{Name: "category", Label: v.T("Category")},
+			{Name: "picture", Label: v.T("Image"), Kind: "file", Help: v.T("PNG, JPEG, GIF or WebP, up to 32 KiB. Leave empty to keep the current image.")},
+			{Name: "none", Label: v.T("Remove image"), Kind: "check"},
+			{Name: "hidden", Label: v.T("Hide from the portal (users can still open it)"), Kind: "check"},
+		},
+	}
+	if name == "" {
+		return q, nil
+	}
+	e, err := v.api.CatalogueEntry(v.ctx(), name)
+	if err != nil {
+		return nil, err
+	}
+	q.Title, q.Command, q.Fields[0] = v.T("Edit %s", name), command("usher", "catalogue", "set", name, "--title", "TITLE"), field{Name: "etag", Kind: "hidden", Value: e.Etag}
+	for i, value := range []string{e.Title, e.Text, e.Category} {
+		q.Fields[i+1].Value = value
+	}
+	if e.Hidden {
+		q.Fields[len(q.Fields)-1].Value = "yes"
+	}
+	return q, nil
+}
+
+func describe(v *request, form url.Values) (*pageModel, error) {
+	name, only := v.r.PathValue("document"), api.IfMatch(form.Get("etag"))
+	if name == "" {
+		name, only = strings.TrimSpace(form.Get("document")), api.IfAbsent()
+	}
+	change := api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{
+		Title: strings.TrimSpace(form.Get("title")), Text: strings.TrimSpace(form.Get("text")), Category: strings.TrimSpace(form.Get("category")), Hidden: form.Get("hidden") != "",
+	}}
+	if b := api.Picture(form.Get("picture")); len(b) > 0 || form.Get("none") != "" {
+		change.Picture = &b
+	}
+	_, err := v.api.PutCatalogueEntry(v.ctx(), name, change, only)
+	return redirectTo(at("portal")), err
+}
+
+func removeDetailsDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("document")
+	return &dialog{
+		Title: v.T("Remove the portal details of %s?", name), Text: []string{v.T("The portal will show the document's name without an image. The document itself is not deleted.")},
+		Command: command("usher", "catalogue", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("portal"),
+	}, nil
+}
+
+func removeDetails(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("portal")), v.api.RemoveCatalogueEntry(v.ctx(), v.r.PathValue("document"))
+}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -104,4 +106,253 @@ func (v *request) follow(ctx context.Context, p page, has []string) (*frame, err
 			return nil, &api.Problem{Status: http.StatusGone}
 		}
 	}
+}
+
+// Refresh intervals for pages that browsers are polling. The interval grows with the rendering time, so that a page uses less than
+// 1% of a core while the cluster state is unchanged. For example, a page that took 5 ms to render is not rendered again for at
+// least 500 ms.
+const (
+	minRefresh       = 200 * time.Millisecond // minimum interval, used while the state changes constantly
+	maxChangeDelay   = 800 * time.Millisecond // ensures that a state change appears within a second, even on a busy machine
+	idleRefresh      = time.Second            // interval for data outside the replicated state, such as load
+	maxIdleRefresh   = 5 * time.Second        // upper limit of that interval on a busy machine
+	maxFanOutRefresh = 10 * time.Second       // upper limit for pages that wait for slow responses from other nodes
+
+	// Refreshing a cached list uses part of the 1% budget for each node, so larger clusters render less often between refreshes.
+	delayPerNode = 10 * time.Millisecond
+
+	scopedRefresh = 5 * time.Second // interval for scoped tokens, which may not wait for state changes
+	keepUnwatched = 10 * time.Second
+)
+
+// openPages tracks the pages that browsers are polling.
+type openPages struct {
+	mu  sync.Mutex
+	all map[string]*openPage // keyed by audience
+}
+
+// openPage is a page shared by all browsers that see identical content. One of their requests renders it for all of them. If that
+// browser disconnects, another request takes over.
+type openPage struct {
+	turn     chan struct{} // semaphore held by the request that renders the page
+	browsers int           // guarded by openPages.mu
+	left     time.Time     // when a browser last left; guarded by openPages.mu
+
+	mu     sync.Mutex
+	last   *snapshot
+	loaded time.Time // time of the last full page load, which is not shared between browsers
+}
+
+// snapshot is a page as rendered at one point in time.
+type snapshot struct {
+	*frame
+	began, at time.Time // when rendering started and finished
+	gathered  bool      // whether rendering waited for other nodes
+	kept      cachedList
+	newer     chan struct{} // closed when a newer snapshot exists
+}
+
+func (a *openPages) join(audience string) *openPage {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for key, o := range a.all {
+		if o.browsers == 0 && time.Since(o.left) > keepUnwatched {
+			delete(a.all, key)
+		}
+	}
+	o := a.all[audience]
+	if o == nil {
+		o = &openPage{turn: make(chan struct{}, 1)}
+		if a.all == nil {
+			a.all = map[string]*openPage{}
+		}
+		a.all[audience] = o
+	}
+	o.browsers++
+	return o
+}
+
+func (a *openPages) leave(o *openPage) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	o.browsers--
+	o.left = time.Now()
+}
+
+// noteLoad records that a browser is loading the full page.
+func (a *openPages) noteLoad(audience string) {
+	a.mu.Lock()
+	o := a.all[audience]
+	a.mu.Unlock()
+	if o != nil {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.loaded = time.Now()
+	}
+}
+
+// lastLoad returns the time of the last full page load. A browser that starts polling must not receive an older snapshot. Comparing
+// revisions is not enough, because some data is outside the replicated state: a session that the user just ended could reappear.
+func (o *openPage) lastLoad() time.Time {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.loaded
+}
+
+// latest returns the most recent snapshot, or nil if it is too old to show.
+func (o *openPage) latest() *snapshot {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if l := o.last; l != nil {
+		if _, most := l.rest(); time.Since(l.at) < most+idleRefresh {
+			return l
+		}
+	}
+	return nil
+}
+
+// next returns a snapshot newer than seen, either by waiting for another request to render one or by rendering it. If seen is nil,
+// there is no delay before rendering. If the context ends first, next returns seen.
+func (o *openPage) next(ctx context.Context, v *request, p page, seen *snapshot) (*snapshot, error) {
+	var newer chan struct{}
+	if seen != nil {
+		newer = seen.newer
+	}
+	select {
+	case o.turn <- struct{}{}:
+		defer func() { <-o.turn }()
+	case <-newer:
+	case <-ctx.Done():
+		if seen == nil {
+			return nil, ctx.Err()
+		}
+		return seen, nil
+	}
+	if l := o.latest(); l != nil && l != seen {
+		return l, nil
+	}
+	if seen != nil {
+		if err := v.pause(ctx, seen); err != nil || ctx.Err() != nil {
+			return seen, err
+		}
+	}
+	l, err := v.renderSnapshot(p)
+	if err != nil {
+		return nil, err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.last != nil {
+		close(o.last.newer)
+	}
+	o.last = l
+	return l, nil
+}
+
+// rest returns the delay before the next rendering. least always applies; most applies if the cluster state does not change.
+func (l *snapshot) rest() (least, most time.Duration) {
+	if l.Scoped() {
+		return scopedRefresh, scopedRefresh
+	}
+	budget := 100 * l.at.Sub(l.began)
+	least, most = min(max(budget, minRefresh), maxChangeDelay), min(max(3*budget, idleRefresh), maxIdleRefresh)
+	if l.gathered {
+		least = min(max(budget, minRefresh), maxFanOutRefresh)
+		most = max(most, least)
+	}
+	if left := l.kept.left; left > 0 {
+		most = max(most, delayPerNode*time.Duration(l.Cluster.Counts.Nodes))
+		if left < most+idleRefresh {
+			most = max(left, least) + idleRefresh // allow the nodes a second to respond; see pause
+		}
+	}
+	return least, most
+}
+
+// pause waits until the page should be rendered again.
+func (v *request) pause(ctx context.Context, seen *snapshot) error {
+	least, most := seen.rest()
+	t := time.NewTimer(time.Until(seen.at.Add(least)))
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-ctx.Done():
+		return v.ctx().Err()
+	}
+	if left := seen.kept.left; left > 0 && left < most { // refresh the list first; rendering now would show nothing new
+		if stop, err := v.awaitChange(ctx, seen, left); stop || err != nil {
+			return err
+		}
+		v.calls.renew(v.ctx(), seen.kept)
+	}
+	_, err := v.awaitChange(ctx, seen, most)
+	return err
+}
+
+// awaitChange waits until the snapshot reaches the given age. It returns early, with stopped set, if the cluster state changes or
+// the context ends.
+func (v *request) awaitChange(ctx context.Context, seen *snapshot, age time.Duration) (stopped bool, err error) {
+	wait := age - time.Since(seen.at)
+	end, ends := ctx.Deadline()
+	if ends {
+		wait = min(wait, time.Until(end))
+	}
+	if wait > 0 {
+		if err := v.authenticate(api.WaitIndex(seen.Cluster.Revision, wait)); err != nil {
+			return true, err
+		}
+	}
+	if ends && time.Until(end) <= 0 {
+		<-ctx.Done() // the context's timer may fire slightly late
+		return true, nil
+	}
+	return v.Me.Revision > seen.Cluster.Revision, nil
+}
+
+// renderSnapshot renders a snapshot of the page for the caller's whole audience.
+func (v *request) renderSnapshot(p page) (*snapshot, error) {
+	began := time.Now()
+	all := v.shared()
+	v.calls.gathered, v.calls.kept = false, cachedList{}
+	if err := all.loadStatus(); err != nil {
+		return nil, err
+	}
+	s, err := p(all)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.Redirect != "":
+		return nil, &api.Problem{Status: 410}
+	}
+	f, err := all.render(s)
+	return &snapshot{frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
+}
+
+// audience returns a key that is equal for all browsers that see the same content as this one.
+func (v *request) audience() string { return v.audienceOf(v.r.URL.Query()) }
+
+// audienceOf is like audience, but uses the given query.
+func (v *request) audienceOf(query url.Values) string {
+	who := v.Me.Role
+	if v.hasPrivateView() {
+		who += " " + v.Me.Kind + " " + v.Me.ID
+	}
+	return strings.Join([]string{who, v.Language, v.Zone(), v.r.URL.EscapedPath(), query.Encode()}, "\n")
+}
+
+// hasPrivateView reports whether the API's responses to this caller differ from those to other callers with the same role.
+func (v *request) hasPrivateView() bool {
+	endsSoon := !v.Me.Expires.IsZero() && v.Me.Expires.Sub(v.console.cfg.Now()) < api.ExpirySoon // the API warns the token's holder
+	return v.Scoped() || v.Me.Kind == "token" && endsSoon
+}
+
+// shared returns a copy of v for rendering a shared page. It keeps the caller's permissions but drops the identity, unless the page
+// is specific to the caller.
+func (v *request) shared() *request {
+	all := &request{Locale: v.Locale, console: v.console, r: v.r, calls: v.calls, api: v.api, Me: v.Me}
+	if !v.hasPrivateView() {
+		all.Me = api.Whoami{Role: v.Me.Role, Node: v.Me.Node}
+	}
+	all.Now = v.console.cfg.Now()
+	return all
 }

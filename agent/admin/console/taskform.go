@@ -1,6 +1,9 @@
 package console
 
 import (
+	"cmp"
+	"maps"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -8,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
 // Values of the Action field in the task form.
@@ -140,4 +144,248 @@ func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 		}
 	}
 	return t, nil
+}
+
+func putTask(v *request, form url.Values) (*pageModel, error) {
+	t, err := v.taskSpec(form)
+	if err != nil {
+		return nil, err
+	}
+	name, only := v.r.PathValue("task"), api.IfMatch(form.Get("etag"))
+	unseen := false
+	if name == "" {
+		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()
+	} else {
+		was, err := v.api.Task(v.ctx(), name)
+		if err != nil {
+			return nil, err
+		}
+		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // merge the form first, or the preview would use stale values
+			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Another user has changed this task in the meantime. Review the form and save again.")}
+		}
+		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
+	}
+	if try := form.Get("try") != ""; try || unseen {
+		return v.previewTask(t, form, !try)
+	}
+	_, err = v.api.PutTask(v.ctx(), name, t, only)
+	return redirectTo(at("tasks", name)), err
+}
+
+// timing returns a digest of the fields that determine when a task runs.
+func timing(t api.TaskSpec) string {
+	t = taskspec.WithDefaults(t)
+	// Copying makes nil and empty slices hash the same.
+	return digest([]any{t.Cron, t.Zone, t.Every, append([]string{}, t.Triggers...), append([]string{}, t.NotWhile...)})
+}
+
+// previewTask shows when and where a task would run, without saving it. saving is true if the user tried to save a changed schedule
+// without previewing it.
+func (v *request) previewTask(t api.TaskSpec, form url.Values, saving bool) (*pageModel, error) {
+	would, err := v.api.PreviewTask(v.ctx(), t, api.NextTimes(taskTimes))
+	if err != nil {
+		return nil, err
+	}
+	q, err := taskDialog(v)
+	if err != nil {
+		return nil, err
+	}
+	q.refill(form)
+	if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == "seen" }); i >= 0 {
+		q.Fields[i].Value = timing(t)
+	}
+	saved := v.r.PathValue("task") // empty for a new task
+	q.Command = taskCommand(cmp.Or(saved, strings.TrimSpace(form.Get("name")), "NAME"), t, saved != "")
+	if saving {
+		q.Text = append(q.Text, v.T("Not saved yet, because this changes the schedule. Review the run times below and save again."))
+	}
+	if saved != "" {
+		if was, err := v.api.Task(v.ctx(), saved, api.NextTimes(taskTimes)); err == nil && !slices.EqualFunc(was.Next, would.Next, time.Time.Equal) {
+			q.Preview = append(q.Preview, v.T("Current schedule: %s.", v.times(was.Next)))
+		}
+	}
+	q.Preview = append(q.Preview, v.T("New schedule: %s.", v.times(would.Next)))
+	var nodes []string
+	for _, n := range would.Nodes {
+		nodes = append(nodes, n.Name)
+	}
+	if len(nodes) == 0 {
+		q.Preview = append(q.Preview, v.T("No node is currently eligible to run this task."))
+	} else {
+		q.Preview = append(q.Preview, v.T("Eligible nodes: %s.", v.Some(nodes)))
+	}
+	return v.dialogModel(q), nil
+}
+
+// times formats a list of run times.
+func (v *request) times(all []time.Time) string {
+	if len(all) == 0 {
+		return v.T("no scheduled runs")
+	}
+	out := make([]string, len(all))
+	for i, t := range all {
+		out[i] = v.When(t)
+	}
+	return strings.Join(out, ", ")
+}
+
+// fact is one name and value in the Configuration section of a task's page.
+type fact struct{ Name, Value string }
+
+// Facts returns the task's configuration, omitting options that are not set.
+func (p *taskPage) Facts() []fact {
+	t := p.Task
+	var out []fact
+	add := func(name, value string) {
+		if value != "" {
+			out = append(out, fact{name, value})
+		}
+	}
+	add(p.T("Action"), p.Does(t.TaskSpec))
+	add(p.T("Trigger"), cmp.Or(p.Starts(t.TaskSpec), p.T("manual")))
+	add(p.T("Time zone"), t.Zone)
+	add(p.T("Blackout windows"), strings.Join(t.NotWhile, "; "))
+	add(p.T("Engine"), t.Engine)
+	add(p.T("Required node tag"), t.Tag)
+	if t.Spread != "" {
+		add(p.T("Runs on"), p.named(p.spreads(), t.Spread))
+	}
+	if t.Overlap != "" {
+		add(p.T("If already running"), p.named(p.overlaps(), t.Overlap))
+	}
+	if t.Missed != "" {
+		add(p.T("Missed runs"), p.named(p.missed(), t.Missed))
+	}
+	if t.Priority != 0 {
+		add(p.T("Priority"), strconv.Itoa(t.Priority))
+	}
+	add(p.T("Output files"), strings.Join(t.Writes, ", "))
+	add(p.T("Labels"), strings.Join(t.Labels, ", "))
+	add(p.T("Attempts"), strconv.Itoa(t.Attempts))
+	add(p.T("Changed by"), p.Who(t.By))
+	return out
+}
+
+// named returns the label of the option with the given value, or the value itself if there is no such option.
+func (v *request) named(all []option, value string) string {
+	for _, o := range all {
+		if o.Value == value {
+			return o.Name
+		}
+	}
+	return value
+}
+
+// overlaps returns the policies for a run that becomes due while the previous one is unfinished.
+func (v *request) overlaps() []option {
+	return []option{{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")}, {"cancel-previous", v.T("cancel the previous run")}}
+}
+
+// missed returns the policies for runs that were due while no node could run the task.
+func (v *request) missed() []option {
+	return []option{{"", v.T("run the latest")}, {"run-all", v.T("run the latest ten")}, {"skip", v.T("skip them")}}
+}
+
+func (v *request) spreads() []option {
+	return []option{{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")}, {"at-once", v.T("all eligible nodes or engines, in parallel")}}
+}
+
+// advancedFields returns the collapsible "Advanced options" fields of the task form.
+func (v *request) advancedFields(t api.TaskSpec) []field {
+	catchUp, priority := "", ""
+	if t.CatchUp > 0 && t.CatchUp != taskspec.WithDefaults(api.TaskSpec{}).CatchUp {
+		catchUp = t.CatchUp.String()
+	}
+	if t.Priority != 0 {
+		priority = strconv.Itoa(t.Priority)
+	}
+	return []field{
+		{Kind: "fold", Label: v.T("Advanced options")},
+		{Name: "priority", Label: v.T("Priority"), Value: priority, Hint: "100", Help: v.T("From 1 to 1000. When tasks are queued, the lowest number runs first.")},
+		{Name: "overlap", Label: v.T("If already running"), Kind: "select", Value: t.Overlap, Options: v.overlaps()},
+		{Name: "missed", Label: v.T("Missed runs"), Kind: "select", Value: t.Missed, Options: v.missed()},
+		{Name: "catch_up", Label: v.T("Catch-up window"), Value: catchUp, Hint: "1h"},
+		{Name: "not_while", Label: v.T("Blackout windows"), Kind: "area", Value: strings.Join(t.NotWhile, "\n"), Help: v.T("One per line, with a cron start time and a duration, e.g. 0 22 * * sat for 6h.")},
+		{Name: "spread", Label: v.T("Runs on"), Kind: "select", Value: t.Spread, Options: v.spreads()},
+		{Name: "labels", Label: v.T("Labels"), Value: strings.Join(t.Labels, ", "), Help: v.T("Used in searches and rules. Separate labels with commas.")},
+		{Kind: "end"},
+	}
+}
+
+// httpFields returns the collapsible "HTTP request" fields of the task form.
+func (v *request) httpFields(call *api.HTTPCall) []field {
+	if call == nil {
+		call = &api.HTTPCall{}
+	}
+	method := call.Method
+	if method == "GET" && call.Body == "" { // with a body, an empty field means POST
+		method = ""
+	}
+	return []field{
+		{Kind: "fold", Label: v.T("HTTP request")},
+		{Name: "method", Label: v.T("Method"), Value: method, Hint: "GET"},
+		{Name: "header", Label: v.T("Headers"), Kind: "area", Value: headerLines(call.Header), Help: v.T("One per line, e.g. Authorization: Bearer ${secret:hook}.")},
+		{Name: "body", Label: v.T("Body"), Kind: "area", Value: call.Body},
+		{Kind: "end"},
+	}
+}
+
+// taskCommand returns the command line that creates the task, or replaces it if exists is true. It omits default values.
+func taskCommand(name string, t api.TaskSpec, exists bool) string {
+	words := []string{"usher", "task", "add", name}
+	if exists {
+		words = append(words, "--replace")
+	}
+	text := func(flag string, values ...string) {
+		for _, value := range values {
+			if value != "" {
+				words = append(words, "--"+flag, value)
+			}
+		}
+	}
+	number := func(flag string, n, usual int) {
+		if n != 0 && n != usual {
+			text(flag, strconv.Itoa(n))
+		}
+	}
+	duration := func(flag string, d, usual api.Duration) {
+		if d != 0 && d != usual {
+			text(flag, d.String())
+		}
+	}
+	usual := taskspec.WithDefaults(api.TaskSpec{})
+	text("document", t.Document)
+	text("program", t.Program)
+	if t.HTTP != nil {
+		text("url", t.HTTP.URL)
+		if t.HTTP.Method != "GET" {
+			text("method", t.HTTP.Method)
+		}
+		for _, header := range slices.Sorted(maps.Keys(t.HTTP.Header)) {
+			text("header", header+": "+t.HTTP.Header[header])
+		}
+		text("body", t.HTTP.Body)
+		for _, status := range t.HTTP.Status {
+			number("status", status, 0)
+		}
+	}
+	text("cron", t.Cron)
+	duration("every", t.Every, 0)
+	text("trigger", t.Triggers...)
+	if t.Zone != "UTC" {
+		text("zone", t.Zone)
+	}
+	text("not-while", t.NotWhile...)
+	text("engine", t.Engine)
+	text("tag", t.Tag)
+	text("spread", t.Spread)
+	number("priority", t.Priority, usual.Priority)
+	number("attempts", t.Attempts, usual.Attempts)
+	duration("attempt-timeout", t.Timeout, usual.Timeout)
+	duration("catch-up", t.CatchUp, usual.CatchUp)
+	text("overlap", t.Overlap)
+	text("missed", t.Missed)
+	text("label", t.Labels...)
+	text("writes", t.Writes...)
+	return command(words...)
 }

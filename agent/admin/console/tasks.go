@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -241,4 +243,115 @@ func (v *request) RunsAltText(all []api.PastRun) string {
 		failed += b2i(isFailure(r.State))
 	}
 	return v.T("%s, %s failed", v.Count(len(all), "Last run", "Last %s runs"), v.Number(failed))
+}
+
+// cron describes a common cron expression in words. It returns other expressions unchanged.
+func (v *request) cron(expression string) string {
+	f := strings.Fields(expression)
+	if len(f) != 5 || f[3] != "*" {
+		return expression
+	}
+	minute, err := strconv.Atoi(f[0])
+	if err != nil || minute < 0 || minute > 59 {
+		return expression
+	}
+	if f[1] == "*" && f[2] == "*" && f[4] == "*" {
+		return v.T("every hour at :%02d", minute)
+	}
+	hour, err := strconv.Atoi(f[1])
+	if err != nil || hour < 0 || hour > 23 {
+		return expression
+	}
+	at := v.T("at %02d:%02d", hour, minute)
+	switch {
+	case f[2] == "*" && f[4] == "*":
+		return v.T("daily %s", at)
+	case f[2] == "*" && (f[4] == "1-5" || strings.EqualFold(f[4], "mon-fri")):
+		return v.T("weekdays %s", at)
+	case f[2] == "*" && len(f[4]) == 1 && f[4] >= "0" && f[4] <= "7":
+		return v.T("%ss %s", v.Weekday(time.Weekday((f[4][0]-'0')%7)), at)
+	case f[2] == "L" && f[4] == "*":
+		return v.T("last day of the month %s", at)
+	}
+	return expression
+}
+
+// zoneOf returns a suffix that names the time zone of a task's schedule, or "" if the page shows its times in the same zone.
+func (v *request) zoneOf(t api.TaskSpec) string {
+	if zone := cmp.Or(t.Zone, "UTC"); zone != v.Zone() {
+		return " (" + zone + ")"
+	}
+	return ""
+}
+
+func pauseDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("task")
+	return &dialog{
+		Title: v.T("Pause %s?", name), Text: []string{v.T("Scheduled runs are skipped and are not caught up later. A run in progress continues, and you can still start the task manually.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close")}},
+		Command: command("usher", "task", "pause", name), Do: v.T("Pause"), Back: at("tasks", name),
+	}, nil
+}
+
+func pause(v *request, form url.Values) (*pageModel, error) {
+	name := v.r.PathValue("task")
+	_, err := v.api.PauseTask(v.ctx(), name, form.Get("reason"))
+	return redirectTo(at("tasks", name)), err
+}
+
+func resumeDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("task")
+	return &dialog{
+		Title: v.T("Resume %s?", name), Text: []string{v.T("The task will run at its next scheduled time.")},
+		Command: command("usher", "task", "resume", name), Do: v.T("Resume"), Back: at("tasks", name),
+	}, nil
+}
+
+func resume(v *request, _ url.Values) (*pageModel, error) {
+	name := v.r.PathValue("task")
+	_, err := v.api.ResumeTask(v.ctx(), name)
+	return redirectTo(at("tasks", name)), err
+}
+
+func deleteTaskDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("task")
+	return &dialog{
+		Title: v.T("Delete %s?", name), Text: []string{v.T("Runs in progress will finish, and the run history is kept.")},
+		Command: command("usher", "task", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("tasks", name),
+	}, nil
+}
+
+func deleteTask(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("tasks")), v.api.RemoveTask(v.ctx(), v.r.PathValue("task"))
+}
+
+// pauseSetting holds the reason why all schedules are paused. If it is empty, tasks run normally.
+const pauseSetting = "scheduler.pause"
+
+func pauseAllDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Pause all tasks?"), Text: []string{v.T("All scheduled runs are skipped until you resume, and are not caught up later. Runs in progress continue, and you can still start tasks manually.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close"), Required: true}},
+		Command: command("usher", "task", "pause", "--all", "--reason", "REASON"), Do: v.T("Pause all"), Back: at("tasks"),
+	}, nil
+}
+
+func pauseAll(v *request, form url.Values) (*pageModel, error) {
+	if strings.TrimSpace(form.Get("reason")) == "" { // an empty reason would not pause anything
+		return nil, &fieldError{"reason", v.T("This field is required.")}
+	}
+	_, err := v.api.SetSetting(v.ctx(), pauseSetting, form.Get("reason"))
+	return redirectTo(at("tasks")), err
+}
+
+func resumeAllDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Resume all tasks?"), Text: []string{v.T("Tasks will run at their next scheduled times. Individually paused tasks stay paused.")},
+		Command: command("usher", "task", "resume", "--all"), Do: v.T("Resume all"), Back: at("tasks"),
+	}, nil
+}
+
+func resumeAll(v *request, _ url.Values) (*pageModel, error) {
+	_, err := v.api.UnsetSetting(v.ctx(), pauseSetting)
+	return redirectTo(at("tasks")), err
 }

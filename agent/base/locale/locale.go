@@ -6,6 +6,7 @@ package locale
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"strconv"
@@ -203,4 +204,66 @@ func (l Locale) Took(d time.Duration) string {
 		return l.T("%d s", int(d.Round(time.Second)/time.Second))
 	}
 	return l.T("%d ms", int(d/time.Millisecond))
+}
+
+// catalogues maps each language other than English to its translations, which are keyed by the English text. Each part of the
+// product has its own section, such as germanPortal.
+var catalogues = map[string]map[string]string{
+	"de": joined(germanParts()),
+}
+
+func germanParts() []map[string]string {
+	return []map[string]string{german(), germanPortal(), germanDoor(), germanConsole(), germanConsoleNodes(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
+}
+
+func joined(parts []map[string]string) map[string]string {
+	all := map[string]string{}
+	for _, part := range parts {
+		maps.Copy(all, part)
+	}
+	return all
+}
+
+// InLanguageOf is like Of, but uses the browser's preferred language if it has a catalog. Use it only for pages that are fully
+// translated.
+func InLanguageOf(r *http.Request, now time.Time) Locale {
+	out := Of(r, now)
+	out.Language = preferred(strings.Join(r.Header["Accept-Language"], ","))
+	out.texts = catalogues[out.Language]
+	return out
+}
+
+// preferred returns the supported language that best matches an Accept-Language header (RFC 9110 12.5.4). The default is English.
+func preferred(accept string) string {
+	best, weight := "en", 0.0
+	for entry := range strings.SplitSeq(accept, ",") {
+		tag, parameters, _ := strings.Cut(entry, ";")
+		language, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(tag)), "-")
+		if language != "en" && catalogues[language] == nil {
+			continue
+		}
+		q := 1.0
+		if value, ok := strings.CutPrefix(strings.TrimSpace(parameters), "q="); ok {
+			q, _ = strconv.ParseFloat(value, 64) // 0 if malformed
+		}
+		if q > weight { // on a tie, the first language wins
+			best, weight = language, q
+		}
+	}
+	return best
+}
+
+// german returns the translations that this package uses to format numbers, dates and times.
+func german() map[string]string {
+	return map[string]string{
+		",": ".", ".": ",",
+		"yesterday": "gestern", "today": "heute", "tomorrow": "morgen", "now": "jetzt",
+		"%s ago": "vor %s", "in %s": "in %s", "%s days ago": "vor %s Tagen", "in %s days": "in %s Tagen",
+		"1 day": "1 Tag", "%s days": "%s Tage", "%d h %d min": "%d Std. %d Min.", "%d h": "%d Std.", "%d min": "%d Min.", "%d s": "%d s", "%d ms": "%d ms",
+		"%d %s":  "%d. %s",
+		"Monday": "Montag", "Tuesday": "Dienstag", "Wednesday": "Mittwoch", "Thursday": "Donnerstag", "Friday": "Freitag", "Saturday": "Samstag", "Sunday": "Sonntag",
+		"Mon": "Mo", "Tue": "Di", "Wed": "Mi", "Thu": "Do", "Fri": "Fr", "Sat": "Sa", "Sun": "So",
+		"January": "Januar", "February": "Februar", "March": "März", "April": "April", "May": "Mai", "June": "Juni",
+		"July": "Juli", "August": "August", "September": "September", "October": "Oktober", "November": "November", "December": "Dezember",
+	}
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"iter"
+	"net/url"
 	"slices"
 	"strings"
 	"unicode"
@@ -81,3 +83,133 @@ func (d *Document) matches(words []string) bool {
 
 // All returns the documents in title order.
 func (l *List) All() iter.Seq[*Document] { return slices.Values(l.all) }
+
+// Limits on the number of items on a page.
+const (
+	pageSize        = 60 // documents
+	shownFavorites  = 12 // shown above the other documents
+	shownCategories = 12 // a longer list is collapsed
+)
+
+// choice holds the documents that one user sees.
+type choice struct {
+	All        int // number of documents that the user may open
+	Found      []*Document
+	Categories []category
+	Favorites  []*Document
+	Recents    []*Document
+}
+
+type category struct {
+	Name  string
+	Count int
+}
+
+// choose applies the page's search and filters. It considers only documents that the user may open.
+func choose(l *List, v *Visit, m marks) choice {
+	may := make([]*Document, 0, len(l.all))
+	for _, d := range l.all {
+		if v.May(d) {
+			may = append(may, d)
+		}
+	}
+	c := choice{All: len(may)}
+	c.Favorites, c.Recents = marked(may, v.User, m)
+	words, in, counts := strings.Fields(fold(v.Query.Get("search"))), v.Query.Get("category"), map[string]int{}
+	if v.Query.Has("favourites") {
+		may = c.Favorites
+	}
+	for _, d := range may {
+		if !d.matches(words) {
+			continue
+		}
+		if counts[d.Category]++; in == "" || d.Category == in {
+			c.Found = append(c.Found, d)
+		}
+	}
+	for name, n := range counts {
+		if name != "" {
+			c.Categories = append(c.Categories, category{name, n})
+		}
+	}
+	slices.SortFunc(c.Categories, func(a, b category) int {
+		return cmp.Or(strings.Compare(fold(a.Name), fold(b.Name)), strings.Compare(a.Name, b.Name))
+	})
+	return c
+}
+
+// marked returns the user's favorites, sorted by title, and recently opened documents, newest first.
+func marked(may []*Document, user string, m marks) (favorites, recents []*Document) {
+	if len(m.favorites)+len(m.recents) == 0 {
+		return nil, nil
+	}
+	isFavorite, opened := map[mark]bool{}, map[mark]int{}
+	for _, f := range m.favorites {
+		isFavorite[f] = true
+	}
+	for i, r := range m.recents {
+		opened[r] = i + 1
+	}
+	order := map[*Document]int{}
+	for _, d := range may {
+		m := markOf(user, d.Key)
+		if isFavorite[m] {
+			favorites = append(favorites, d)
+		}
+		if i := opened[m]; i > 0 {
+			order[d] = i
+			recents = append(recents, d)
+		}
+	}
+	slices.SortFunc(recents, func(a, b *Document) int { return order[a] - order[b] })
+	return favorites, recents
+}
+
+// Address is the URL template for opening documents. It is a path with an optional query, and contains {document} exactly once.
+//
+//	/doc/{document}
+//	/tree/{document}...        slashes in the name are not escaped
+//	/QvAJAXZfc/opendoc.htm?document={document}
+type Address struct {
+	before, after string
+	inQuery       bool
+	folders       bool
+}
+
+const documentMark = "{document}"
+
+// ParseAddress parses a URL template. The resulting URLs stay on the same host regardless of the document's name.
+func ParseAddress(s string) (Address, error) {
+	before, after, ok := strings.Cut(s, documentMark)
+	plain := before + after
+	switch {
+	case !ok || strings.Contains(after, documentMark):
+		return Address{}, fmt.Errorf("%.128q must contain {document} exactly once, in place of the document's name", s)
+	case !strings.HasPrefix(before, "/") || strings.HasPrefix(before, "//"):
+		return Address{}, fmt.Errorf("%.128q must start with a path, such as /doc/{document}", s)
+	case strings.ContainsAny(plain, "{}#\\\"<> ") || strings.ContainsFunc(plain, func(r rune) bool { return r <= ' ' || r >= 0x7f }):
+		return Address{}, fmt.Errorf("%.128q must be URL-encoded: spaces, #, extra braces and non-ASCII characters are not allowed", s)
+	}
+	if after == "..." && !strings.Contains(before, "?") {
+		return Address{before: before, folders: true}, nil
+	}
+	return Address{before: before, after: after, inQuery: strings.Contains(before, "?")}, nil
+}
+
+// Of returns the URL of a document and the decoded path of that URL.
+func (a Address) Of(name string) (address, path string) {
+	escaped := url.PathEscape(name)
+	if a.folders { // trim leading slashes, which could make the URL point to another host
+		escaped = strings.ReplaceAll(url.PathEscape(strings.TrimLeft(name, "/")), "%2F", "/")
+	}
+	if a.inQuery {
+		escaped = strings.ReplaceAll(url.QueryEscape(name), "+", "%20")
+	}
+	address = a.before + escaped + a.after
+	raw, _, _ := strings.Cut(address, "?")
+	path, err := url.PathUnescape(raw)
+	if err != nil { // the configured template contains a stray %
+		path = raw
+	}
+	return address, path
+}

@@ -6,13 +6,20 @@ package process
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math/bits"
 	"net/netip"
+	"os"
 	"path"
 	"runtime"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/shirou/gopsutil/v4/cpu"
+	"github.com/shirou/gopsutil/v4/process"
 )
 
 // Meter measures one engine. It is not safe for concurrent use.
@@ -108,4 +115,151 @@ func (m *meter) search(ctx context.Context, addr netip.AddrPort) (source, error)
 		return nil, err
 	}
 	return m.openTree(ctx, roots)
+}
+
+// openTree returns a source that reads the CPU usage of the given processes and their descendants.
+func (m *meter) openTree(ctx context.Context, roots []int32) (source, error) {
+	before := m.family.times(ctx, roots)
+	if len(before) == 0 {
+		return nil, errors.New("the agent cannot read the CPU time of the engine's process")
+	}
+	cores, interpreter := m.machine.cores(roots[0]), isInterpreter(ctx, roots[0])
+	return func(ctx context.Context) (usage, bool) {
+		u, now := usage{cores: cores}, m.family.times(ctx, roots)
+		for pid, seconds := range now {
+			u.total += max(seconds-before[pid], 0) // a new process counts in full
+		}
+		roots = slices.DeleteFunc(roots, func(pid int32) bool {
+			seconds, alive := now[pid]
+			return !alive || seconds < before[pid] // if its time has decreased, another process has its ID
+		})
+		for _, pid := range roots {
+			if interpreter {
+				u.serial += (now[pid] - before[pid]) / float64(len(roots))
+			}
+		}
+		before = now
+		return u, len(roots) > 0
+	}, nil
+}
+
+// family remembers the parent of each process of the machine, so that only new processes have to be read.
+type family struct{ parents map[int32]int32 }
+
+// children returns the IDs of the machine's processes by the IDs of their parents.
+func (f *family) children(ctx context.Context) map[int32][]int32 {
+	pids, _ := process.PidsWithContext(ctx) // after a failure, this sample includes no children
+	parents, children := make(map[int32]int32, len(pids)), map[int32][]int32{}
+	for _, pid := range pids {
+		parent, known := f.parents[pid]
+		if !known && isOther(pid) {
+			parent, _ = handle(pid).PpidWithContext(ctx) // a process that cannot be read has no valid parent
+		}
+		parents[pid], children[parent] = parent, append(children[parent], pid)
+	}
+	f.parents = parents
+	return children
+}
+
+// times returns the CPU seconds of those of the roots and their descendants that can be read.
+func (f *family) times(ctx context.Context, roots []int32) map[int32]float64 {
+	seconds, children := map[int32]float64{}, f.children(ctx)
+	var add func(pid int32, notBefore int64)
+	add = func(pid int32, notBefore int64) {
+		if _, added := seconds[pid]; added {
+			return
+		}
+		// An orphan keeps the ID of its parent, which a younger process may have now.
+		started, _ := handle(pid).CreateTimeWithContext(ctx)
+		t, err := handle(pid).TimesWithContext(ctx)
+		if err != nil || started < notBefore || t.User+t.System == 0 && runtime.GOOS == "darwin" { // macOS has zeros for other users
+			return
+		}
+		seconds[pid] = t.User + t.System
+		for _, child := range children[pid] {
+			add(child, started-1000) // in milliseconds; the boot time that Linux's start times depend on varies by a second
+		}
+	}
+	for _, pid := range roots {
+		add(pid, 0)
+	}
+	return seconds
+}
+
+const cgroupRoot = "sys/fs/cgroup"
+
+// machine reads the parts of Linux's /proc and cgroup v2 hierarchy that gopsutil does not cover. On other systems
+// the files are missing, so no limits apply and no unit is found.
+type machine struct {
+	root string // contains proc and sys
+	cpus int
+}
+
+// value returns the rest of the line that begins with key in one of the kernel's small files, or "" if there is none.
+func (m machine) value(file, key string) string {
+	text, _ := os.ReadFile(path.Join(m.root, file))
+	_, rest, _ := strings.Cut("\n"+string(text), "\n"+key)
+	line, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(line)
+}
+
+// cores returns how many cores a process may use, given its CPU affinity and the quota of its cgroup.
+func (m machine) cores(pid int32) float64 {
+	dir, allowed := fmt.Sprint("proc/", pid), 0
+	for word := range strings.SplitSeq(m.value(dir+"/status", "Cpus_allowed:"), ",") {
+		mask, _ := strconv.ParseUint(word, 16, 64)
+		allowed += bits.OnesCount64(mask)
+	}
+	if allowed == 0 {
+		allowed = m.cpus
+	}
+	return min(float64(allowed), m.quota(path.Join(cgroupRoot, m.value(dir+"/cgroup", "0::"))))
+}
+
+// quota returns how many cores a cgroup may use. The limits of its ancestors apply too.
+func (m machine) quota(dir string) float64 {
+	cores := float64(m.cpus)
+	for ; strings.HasPrefix(dir, cgroupRoot); dir = path.Dir(dir) {
+		var quota, period float64
+		if _, err := fmt.Sscan(m.value(dir+"/cpu.max", ""), &quota, &period); err == nil && quota > 0 && period > 0 {
+			cores = min(cores, quota/period)
+		}
+	}
+	return cores
+}
+
+// findUnit returns the cgroup of a running systemd unit. It searches slices and users' service managers. If the
+// machine also has cgroup v1, the v2 hierarchy is in the directory "unified".
+func (m machine) findUnit(name string) (string, error) {
+	for dirs := []string{cgroupRoot}; len(dirs) > 0; dirs = dirs[1:] {
+		entries, _ := os.ReadDir(path.Join(m.root, dirs[0])) // a slice may have been removed meanwhile
+		for _, e := range entries {
+			switch n := e.Name(); {
+			case n == name:
+				return dirs[0] + "/" + n, nil
+			case n == "unified" || strings.HasSuffix(n, ".slice") || strings.HasPrefix(n, "user@"):
+				dirs = append(dirs, dirs[0]+"/"+n)
+			}
+		}
+	}
+	return "", fmt.Errorf("the unit %s is not running, or the machine does not use cgroup v2", name)
+}
+
+// openUnit returns a source that reads a systemd unit's CPU usage.
+func (m machine) openUnit(name string) (source, error) {
+	dir, err := m.findUnit(name)
+	if err != nil {
+		return nil, err
+	}
+	read := func() (int64, error) { return strconv.ParseInt(m.value(dir+"/cpu.stat", "usage_usec "), 10, 64) }
+	before, err := read()
+	if err != nil {
+		return nil, fmt.Errorf("/%s/cpu.stat is unreadable or has no usage_usec", dir)
+	}
+	return func(context.Context) (usage, bool) {
+		now, err := read()
+		used := now - before
+		before = now
+		return usage{total: float64(used) / 1e6, cores: m.quota(dir)}, err == nil && used >= 0 // a restart resets the counter
+	}, nil
 }

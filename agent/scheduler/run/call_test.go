@@ -1,8 +1,23 @@
 package run
 
 import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/transport/memnet"
 )
 
 func TestValidateCall(t *testing.T) {
@@ -63,6 +78,272 @@ func TestErrorsOfCallsHoldNoSecrets(t *testing.T) {
 	} {
 		if err := c.Validate(); err != nil && strings.Contains(err.Error(), "geheim") {
 			t.Error(err)
+		}
+	}
+}
+
+// site serves h in memory, and returns a client that reaches it at http://site.
+func site(t *testing.T, h http.HandlerFunc) *Caller {
+	t.Helper()
+	host := memnet.New().Host("site", "10.0.0.1")
+	ln, err := host.Listen(t.Context(), "tcp", ":80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	srv := &http.Server{Handler: h}
+	go srv.Serve(ln)
+	t.Cleanup(func() { srv.Close() })
+	return NewCaller(&http.Transport{DialContext: host.DialContext})
+}
+
+func TestDo(t *testing.T) {
+	tests := []struct {
+		name      string
+		answer    int
+		accept    []int
+		want      string // the error; "" for none
+		permanent bool
+	}{
+		{"success", 200, nil, "", false},
+		{"any success", 204, nil, "", false},
+		{"other than asked for", 200, []int{202}, "the answer was 200 OK", false},
+		{"as asked for", 404, []int{202, 404}, "", false},
+		{"not found", 404, nil, "the answer was 404 Not Found", true},
+		{"slow request", 408, nil, "the answer was 408 Request Timeout", false},
+		{"too early", 425, nil, "the answer was 425 Too Early", false},
+		{"too many", 429, nil, "the answer was 429 Too Many Requests", false},
+		{"server's fault", 503, nil, "the answer was 503 Service Unavailable", false},
+		{"no known status", 599, nil, "the answer was 599", false},
+		{"redirect", 302, nil, "the answer was 302 Found, and redirects are not followed", false},
+		{"redirect for good", 308, nil, "the answer was 308 Permanent Redirect, and redirects are not followed", true},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			asked := 0
+			c := site(t, func(w http.ResponseWriter, _ *http.Request) {
+				asked++
+				w.Header().Set("Location", "http://site/elsewhere")
+				w.WriteHeader(tt.answer)
+			})
+			var out bytes.Buffer
+			err := c.Do(t.Context(), Call{URL: "http://site/", Status: tt.accept}, &out)
+			judge(t, err, tt.want, tt.permanent)
+			if asked != 1 {
+				t.Errorf("asked %d times", asked)
+			}
+			if want := strings.TrimSpace(fmt.Sprint(tt.answer, " ", http.StatusText(tt.answer))) + "\n"; out.String() != want {
+				t.Errorf("printed %q, want %q", &out, want)
+			}
+		})
+	}
+}
+
+// judge checks that err is the expected *Error, or nil if want is empty.
+func judge(t *testing.T, err error, want string, permanent bool) {
+	t.Helper()
+	if err == nil {
+		if want != "" {
+			t.Errorf("no error, want %q", want)
+		}
+		return
+	}
+	var e *Error
+	if !errors.As(err, &e) || e.Message != want || e.Permanent != permanent {
+		t.Errorf("got %#v, want %q, permanent: %t", err, want, permanent)
+	}
+}
+
+func TestRequestIsAsGiven(t *testing.T) {
+	t.Setenv("HTTP_PROXY", "http://10.0.0.2:3128")
+	var got []string
+	c := site(t, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		got = []string{r.Method, r.RequestURI, r.Host, r.UserAgent(), strings.Join(r.Header["X-A"], ","), r.Header.Get("Accept-Encoding"), string(body)}
+		io.WriteString(w, "thanks")
+	})
+	var out bytes.Buffer
+	call := Call{Method: "PUT", URL: "http://site/a%2Fb?c=d", Header: []Header{{"x-a", "1"}, {"X-A", "2"}}, Body: "hello"}
+	if err := c.Do(t.Context(), call, &out); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff([]string{"PUT", "/a%2Fb?c=d", "site", "usher", "1,2", "", "hello"}, got); diff != "" {
+		t.Errorf("the request (-want +got):\n%s", diff)
+	}
+	if out.String() != "200 OK\nthanks" {
+		t.Errorf("printed %q", &out)
+	}
+}
+
+func TestInvalidCallIsNotMade(t *testing.T) {
+	c := NewCaller(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { panic("dialled") }})
+	judge(t, c.Do(t.Context(), Call{URL: "ftp://x"}, io.Discard), `URL scheme "ftp": use http or https`, true)
+}
+
+func TestRefusedDial(t *testing.T) {
+	no := errors.New("169.254.169.254 is forbidden")
+	c := NewCaller(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, no }})
+	err := c.Do(t.Context(), Call{URL: "http://169.254.169.254/latest"}, io.Discard)
+	judge(t, err, "no answer: "+no.Error(), false)
+	if !errors.Is(err, no) {
+		t.Error("the cause is lost")
+	}
+}
+
+// The caller stops reading an endless response after MaxResponseBytes.
+func TestEndlessBody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		left := make(chan struct{})
+		c := site(t, func(w http.ResponseWriter, _ *http.Request) {
+			defer close(left)
+			for line := []byte(strings.Repeat("x", 1000)); ; {
+				if _, err := w.Write(line); err != nil {
+					return
+				}
+			}
+		})
+		var out bytes.Buffer
+		if err := c.Do(t.Context(), Call{URL: "http://site/"}, &out); err != nil {
+			t.Error(err)
+		}
+		<-left
+		if n := out.Len(); n < MaxResponseBytes || n > MaxResponseBytes+100 || !strings.HasSuffix(out.String(), "x\n(not read further than 65536 bytes)\n") {
+			t.Errorf("printed %d bytes", n)
+		}
+	})
+}
+
+var errLate = errors.New("it took longer than the task's timeout")
+
+// A slow response is streamed as it arrives, and is aborted when the context ends.
+func TestSlowServers(t *testing.T) {
+	tests := []struct {
+		name  string
+		serve http.HandlerFunc
+		err   string
+		out   string
+	}{
+		{"no head", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no answer: " + errLate.Error(), ""},
+		{"a body that drips", func(w http.ResponseWriter, r *http.Request) {
+			for r.Context().Err() == nil {
+				io.WriteString(w, "drip ")
+				w.(http.Flusher).Flush()
+				select {
+				case <-time.After(400 * time.Millisecond):
+				case <-r.Context().Done():
+				}
+			}
+		}, "the answer broke off: " + errLate.Error(), "200 OK\ndrip drip drip "},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := site(t, tt.serve)
+				ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, errLate)
+				defer cancel()
+				began := time.Now()
+				var out bytes.Buffer
+				err := c.Do(ctx, Call{URL: "http://site/"}, &out)
+				judge(t, err, tt.err, false)
+				if !errors.Is(err, errLate) || time.Since(began) != time.Second {
+					t.Errorf("after %s: %v", time.Since(began), err)
+				}
+				if out.String() != tt.out {
+					t.Errorf("printed %q", &out)
+				}
+			})
+		})
+	}
+}
+
+func TestTLS(t *testing.T) {
+	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	srv.Config.ErrorLog = nil
+	srv.StartTLS()
+	defer srv.Close()
+	c := NewCaller(&http.Transport{DialContext: new(net.Dialer).DialContext})
+	if err := c.Do(t.Context(), Call{URL: srv.URL}, io.Discard); err == nil {
+		t.Error("a certificate of a stranger was taken")
+	}
+	c.transport.TLSClientConfig.RootCAs = srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
+	if err := c.Do(t.Context(), Call{URL: srv.URL}, io.Discard); err != nil {
+		t.Error(err)
+	}
+}
+
+// A proxy's error page may quote the request that it got, including the proxy's password.
+func TestErrorPagesOfProxiesAreNotKept(t *testing.T) {
+	for status, header := range map[int]string{407: "Proxy-Authenticate", 503: "X-Squid-Error"} {
+		c := site(t, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set(header, "x")
+			w.WriteHeader(status)
+			r.Header.Write(w)
+		})
+		c.transport.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: "site", User: url.UserPassword("usher", "secret")})
+		var out bytes.Buffer
+		if err := c.Do(t.Context(), Call{URL: "http://site/"}, &out); err == nil || out.String() != statusText(status)+"\n" {
+			t.Errorf("printed %q (%v), want only the status", &out, err)
+		}
+	}
+}
+
+func TestMask(t *testing.T) {
+	secrets := []string{"abc", "abcabd", "x=1", "", "long-secret"}
+	for in, want := range map[string]string{
+		"":                     "",
+		"nothing":              "nothing",
+		"abc":                  "***",
+		"ababcab":              "ab***",
+		"abcabc":               "******",
+		"abcabd abca":          "*** ***",
+		"Bearer long-secret\n": "Bearer ***\n",
+		"cut: long-se":         "cut: ***",
+		"x=x=1x":               "x=***x",
+	} {
+		for size := 1; size <= len(in)+1; size++ { // for every write size
+			var out bytes.Buffer
+			m := newMask(&out, secrets)
+			for rest := in; rest != ""; {
+				n := min(size, len(rest))
+				if wrote, err := m.Write([]byte(rest[:n])); wrote != n || err != nil {
+					t.Fatalf("%d, %v", wrote, err)
+				}
+				rest = rest[n:]
+			}
+			m.end()
+			if out.String() != want {
+				t.Errorf("%q in pieces of %d: %q, want %q", in, size, &out, want)
+			}
+		}
+	}
+}
+
+// Secrets that a server echoes are redacted, both in the body and in error messages.
+func TestServerThatRepeats(t *testing.T) {
+	const secret = "hunter2-hunter2"
+	call := Call{URL: "http://site/", Header: []Header{{"Authorization", "Bearer " + secret}}, Secrets: []string{secret}}
+	for _, broken := range []bool{false, true} {
+		c := site(t, func(w http.ResponseWriter, r *http.Request) {
+			said := r.Header.Get("Authorization")
+			if !broken {
+				io.WriteString(w, said)
+				return
+			}
+			conn, _, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer conn.Close()
+			io.WriteString(conn, "HTTP/1.1 200 OK\r\n"+said+"\r\n\r\n")
+		})
+		var out bytes.Buffer
+		err := c.Do(t.Context(), call, &out)
+		told := out.String()
+		if err != nil {
+			told += err.Error()
+		}
+		if strings.Contains(told, "hunter2") || !strings.Contains(told, "Bearer ***") || (err != nil) != broken {
+			t.Errorf("broken %t: %q, %v", broken, &out, err)
 		}
 	}
 }

@@ -3,13 +3,280 @@
 package run
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/scheduler"
 )
+
+func sh(script string, args ...string) Program {
+	return Program{Name: "p", Argv: append([]string{"/bin/sh", "-c", script, "sh"}, args...)}
+}
+
+func TestRunEnds(t *testing.T) {
+	tests := []struct {
+		name      string
+		program   Program
+		want, out string
+		permanent bool
+	}{
+		{"well", sh("echo a; echo b >&2"), "", "a\nb\n", false},
+		{"with a code", sh("echo a; exit 3"), "program p: exit status 3", "a\n", false},
+		{"by a signal", sh("kill -9 $$"), "program p: signal: killed", "", false},
+		{"before it begins", Program{"p", []string{"/absent/x"}}, "program p: fork/exec /absent/x: no such file or directory", "", false},
+		{"without a command", Program{Name: "p"}, "program p: it has no command", "", true},
+		{"with nothing to read", sh("cat; pwd"), "", "/\n", false},
+		{"with arguments as they are", sh(`echo "$@"`, "$HOME", "a;b"), "", "$HOME a;b\n", false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			var out bytes.Buffer
+			judge(t, Exec(t.Context(), tt.program, nil, &out), tt.want, tt.permanent)
+			if out.String() != tt.out {
+				t.Errorf("printed %q, want %q", &out, tt.out)
+			}
+		})
+	}
+}
+
+func TestEnvironmentIsClean(t *testing.T) {
+	t.Setenv("HOME", "/home/ada")
+	t.Setenv("USHER_JOIN_TOKEN", "geheim")
+	env, err := exec.LookPath("env")
+	if err != nil {
+		t.Skip(err)
+	}
+	var out bytes.Buffer
+	if err := Exec(t.Context(), Program{"p", []string{env}}, map[string]string{"USHER_TASK": "a b", "TZ": "Asia/Tokyo"}, &out); err != nil {
+		t.Fatal(err)
+	}
+	got := strings.Split(strings.TrimSpace(out.String()), "\n")
+	slices.Sort(got)
+	want := []string{"HOME=/home/ada", "LANG=C.UTF-8", systemEnv()[0], "TZ=Asia/Tokyo", "USHER_TASK=a b"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q\nwant %q", got, want)
+	}
+	judge(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard), `program p: "A=B" cannot be in an environment`, true)
+}
+
+// hangLimit is how long a test waits for something that must happen. The programs of these tests sleep much longer.
+const hangLimit = 2 * time.Minute
+
+// failIfHung fails the test unless the returned function is called within hangLimit.
+func failIfHung(t *testing.T) (stop func() bool) {
+	return time.AfterFunc(hangLimit, func() { t.Error("the run waits for a process that it should have left behind or killed") }).Stop
+}
+
+// heldPipe is a named pipe that reveals whether any process still has it open for writing. Unlike a process ID, the pipe is
+// released as soon as the process is killed, even before it is reaped.
+type heldPipe struct {
+	path string
+	f    *os.File
+}
+
+func newHeldPipe(t *testing.T) heldPipe {
+	path := filepath.Join(t.TempDir(), "held")
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return heldPipe{path, f}
+}
+
+// check fails the test unless a process opened the pipe, wrote a line and has exited.
+func (p heldPipe) check(t *testing.T) {
+	t.Helper()
+	p.f.SetReadDeadline(time.Now().Add(hangLimit))
+	if b, err := io.ReadAll(p.f); err != nil || string(b) != "held\n" {
+		t.Errorf("a child is left, or never was: %q, %v", b, err)
+	}
+}
+
+// A grandchild that holds the output pipe neither blocks the run nor outlives it.
+func TestChildrenAreKilled(t *testing.T) {
+	held := newHeldPipe(t)
+	var out bytes.Buffer
+	defer failIfHung(t)()
+	err := execute(t.Context(), sh(`exec 3>"$1"; echo held >&3; (sh -c 'trap "" TERM HUP; sleep 1000; :' & ) ; echo done`, held.path), nil, &out, time.Millisecond)
+	if err != nil || out.String() != "done\n" {
+		t.Errorf("%v, printed %q", err, &out)
+	}
+	held.check(t)
+}
+
+// watched is a buffer that signals when a line has arrived.
+type watched struct {
+	mu   sync.Mutex
+	text []byte
+	line string
+	seen func()
+}
+
+func (w *watched) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.text = append(w.text, p...)
+	if w.seen != nil && bytes.Contains(w.text, []byte(w.line)) {
+		w.seen()
+		w.seen = nil
+	}
+	return 0, errors.New("a writer that fails does not matter")
+}
+
+var errCancelled = errors.New("it was cancelled")
+
+// A process group receives SIGTERM, and is killed if it has not exited by the end of the grace period.
+func TestStop(t *testing.T) {
+	tests := []struct { // scripts print "ready" once they will start no more processes that could miss the signal
+		name   string
+		grace  time.Duration
+		script string
+		out    string
+	}{
+		{"at once", time.Hour, `echo ready; sleep 1000`, "ready\n"},
+		{"with a last word", time.Hour, `trap 'echo bye; exit 0' TERM; sh -c 'echo ready; exec sleep 1000' & wait`, "ready\nbye\n"},
+		{"the child last", time.Hour, `sh -c 'exec 2>/dev/null; trap "sleep 0.2; echo bye; exit" TERM; echo ready; while :; do sleep 0.1; done' & wait`, "ready\nbye\n"},
+		{"by force", 100 * time.Millisecond, `trap '' TERM; echo ready; sleep 1000; sleep 1000`, "ready\n"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			held := newHeldPipe(t)
+			ctx, cancel := context.WithCancelCause(t.Context())
+			out := &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}
+			defer failIfHung(t)()
+			err := execute(ctx, sh(`exec 3>"$1"; echo held >&3; `+tt.script, held.path), nil, out, tt.grace)
+			judge(t, err, "program p: it was cancelled", false)
+			if !errors.Is(err, errCancelled) || string(out.text) != tt.out {
+				t.Errorf("%v, printed %q, want %q", err, out.text, tt.out)
+			}
+			held.check(t)
+		})
+	}
+}
+
+func TestEndedContextStartsNothing(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := Exec(ctx, Program{"p", []string{"/absent/x"}}, nil, io.Discard); !errors.Is(err, context.Canceled) {
+		t.Error("it was tried:", err)
+	}
+}
+
+// What was printed before the end is not lost, however late it is read.
+func TestAllIsPrinted(t *testing.T) {
+	for range 200 {
+		var out bytes.Buffer
+		p, err := pipeOutput(new(exec.Cmd), &out)
+		if err != nil {
+			t.Fatal(err)
+		}
+		io.WriteString(p.to, "a last word")
+		p.closeWriter()
+		p.drain()
+		if out.String() != "a last word" {
+			t.Fatalf("printed %q", &out)
+		}
+	}
+}
+
+type counter struct{ bytes, largest int }
+
+func (c *counter) Write(p []byte) (int, error) {
+	c.bytes += len(p)
+	c.largest = max(c.largest, len(p))
+	return len(p), nil
+}
+
+// However much is printed, it passes through in small pieces.
+func TestFlood(t *testing.T) {
+	size := testtier.Size(10<<20, 100<<20)
+	var c counter
+	if err := Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c); err != nil {
+		t.Fatal(err)
+	}
+	if c.bytes != size || c.largest > 1<<20 {
+		t.Errorf("%d bytes, %d at a time", c.bytes, c.largest)
+	}
+}
+
+// The filter begins to print only after the script has ended, like one that timestamps each line on a busy machine.
+func TestOutputThroughAFilterIsKept(t *testing.T) {
+	const script = `mkfifo "$1/f"; (text=$(cat <"$1/f"); sleep 0.05; echo "stamp $text") &
+		exec >"$1/f" 2>&1; echo "ERROR: login refused"; exit 1`
+	var out bytes.Buffer
+	defer failIfHung(t)()
+	judge(t, execute(t.Context(), sh(script, t.TempDir()), nil, &out, time.Hour), "program p: exit status 1", false)
+	if want := "stamp ERROR: login refused\n"; out.String() != want {
+		t.Errorf("printed %q, want %q", &out, want)
+	}
+}
+
+// A child that never stops printing does not keep the run from ending.
+func TestTalkativeChildDoesNotKeepRun(t *testing.T) {
+	defer failIfHung(t)()
+	judge(t, execute(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, 50*time.Millisecond), "", false)
+}
+
+// stalledWriter blocks its first write until it is released.
+type stalledWriter struct {
+	text             bytes.Buffer
+	entered, release chan struct{}
+}
+
+func (w *stalledWriter) Write(p []byte) (int, error) {
+	if w.text.Len() == 0 {
+		close(w.entered)
+		<-w.release
+	}
+	return w.text.Write(p)
+}
+
+// What is in the pipe when the agent stops reading is kept, although a process still holds the pipe.
+func TestUnreadOutputIsKept(t *testing.T) {
+	out := &stalledWriter{entered: make(chan struct{}), release: make(chan struct{})}
+	p, err := pipeOutput(new(exec.Cmd), out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.closeWriter()
+	io.WriteString(p.to, "first, ")
+	<-out.entered
+	io.WriteString(p.to, "last")
+	p.from.SetReadDeadline(time.Unix(1, 0)) // the time for reading passes while the agent is stalled
+	close(out.release)
+	p.drain()
+	if got := out.text.String(); got != "first, last" {
+		t.Errorf("printed %q", got)
+	}
+}
+
+func TestProgramGetsTheZoneOfItsTask(t *testing.T) {
+	r := &Runner{programs: []Program{sh(`echo $TZ`)}}
+	for zone, want := range map[string]string{"": "UTC", "America/Los_Angeles": "America/Los_Angeles"} {
+		var out bytes.Buffer
+		o := r.program(t.Context(), scheduler.Job{Program: "p", Zone: zone, Timeout: time.Hour}, &out)
+		if got := strings.TrimSpace(out.String()); o.Err != nil || got != want {
+			t.Errorf("TZ is %q, want %q (%v)", got, want, o.Err)
+		}
+	}
+}
 
 // The error of a program that timed out must say so, because users read it in the task's history.
 func TestLateProgramSaysSo(t *testing.T) {

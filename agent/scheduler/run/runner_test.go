@@ -2,10 +2,21 @@ package run
 
 import (
 	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -50,4 +61,124 @@ func TestSecretsOfCalls(t *testing.T) {
 			t.Errorf("%+v: %v, want %q", c.call, err, c.want)
 		}
 	}
+}
+
+// runnerWith returns a Runner whose engine "e" answers reloads with h.
+func runnerWith(t *testing.T, h func(http.ResponseWriter, engine.ReloadRequest)) *Runner {
+	c := site(t, func(w http.ResponseWriter, r *http.Request) {
+		var req engine.ReloadRequest
+		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+			t.Error(err)
+		}
+		h(w, req)
+	})
+	e, err := engine.New(engine.Config{Name: "e", URL: &url.URL{Scheme: "http", Host: "site"}}, engine.Options{Dial: c.transport.DialContext})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Runner{engines: []*engine.Engine{e}}
+}
+
+// An engine aborts a reload when it gets another one for the same document, so they must take turns.
+func TestReloadsOfOneDocumentTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := runnerWith(t, func(w http.ResponseWriter, _ engine.ReloadRequest) {
+			time.Sleep(time.Minute)
+			w.WriteHeader(http.StatusNoContent)
+		})
+		var all sync.WaitGroup
+		began := time.Now()
+		for i, document := range []string{"sales", "sales", "sales", "stock"} {
+			all.Go(func() {
+				o := r.reload(t.Context(), scheduler.Job{Engine: "e", Document: document, Fence: uint64(i + 1), Timeout: time.Hour}, io.Discard)
+				if took, want := time.Since(began), time.Duration(i%3+1)*time.Minute; o.Err != nil || took != want {
+					t.Errorf("reload %d ended after %s with %v, want %s", i, took, o.Err, want)
+				}
+			})
+			synctest.Wait()
+		}
+		all.Wait()
+	})
+}
+
+// A stale fencing token is not a permanent error, because the next attempt has a higher token than the competing reload.
+func TestStaleFenceIsTriedAgain(t *testing.T) {
+	r := runnerWith(t, func(w http.ResponseWriter, _ engine.ReloadRequest) {
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(http.StatusConflict)
+		io.WriteString(w, `{"code":"stale_fence"}`)
+	})
+	if o := r.reload(t.Context(), scheduler.Job{Engine: "e", Document: "sales"}, io.Discard); o.Err == nil || o.Permanent {
+		t.Errorf("got %+v, want a failure that is not permanent", o)
+	}
+}
+
+func TestReloadGetsADayAtMost(t *testing.T) {
+	var seconds atomic.Int64
+	r := runnerWith(t, func(w http.ResponseWriter, req engine.ReloadRequest) {
+		seconds.Store(int64(req.TimeoutSeconds))
+		w.WriteHeader(http.StatusNoContent)
+	})
+	if o := r.reload(t.Context(), scheduler.Job{Engine: "e", Document: "sales", Timeout: 25 * time.Hour}, io.Discard); o.Err != nil || seconds.Load() != 86400 {
+		t.Errorf("the engine got %d seconds, want 86400 (%v)", seconds.Load(), o.Err)
+	}
+}
+
+func TestParsePrograms(t *testing.T) {
+	root := filepath.VolumeName(t.TempDir()) + "/" // makes paths absolute on every system
+	tests := []struct {
+		name string
+		list []string
+		want []Program
+		err  string // substring of the expected error; empty for success
+	}{
+		{"none", nil, []Program{}, ""},
+		{"two", []string{"nightly=" + root + "n  --full a=b ", "b.2=" + root + "b"},
+			[]Program{{"nightly", []string{root + "n", "--full", "a=b"}}, {"b.2", []string{root + "b"}}}, ""},
+		{"no name", []string{root + "n"}, nil, "write NAME=/PATH"},
+		{"bad name", []string{"Nightly=" + root + "n"}, nil, "write NAME=/PATH"},
+		{"relative", []string{"n=sh -c x"}, nil, "program n: the command must begin with an absolute path"},
+		{"no command", []string{"n="}, nil, "absolute path"},
+		{"blanks", []string{"n=  "}, nil, "absolute path"},
+		{"twice", []string{"n=" + root + "a", "n=" + root + "b"}, nil, "listed twice"},
+		{"quotes", []string{"n=" + root + `sh -c "a b"`}, nil, "quotes"},
+		{"tab", []string{"n=" + root + "a\tb"}, nil, "control character"},
+		{"long", []string{"n=" + root + strings.Repeat("a", MaxProgramBytes)}, nil, "write a script"},
+		{"many", make([]string, MaxPrograms+1), nil, "at most 256"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			got, err := ParsePrograms(tt.list)
+			if (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) {
+				t.Fatalf("got error %v, want %q", err, tt.err)
+			}
+			if diff := cmp.Diff(tt.want, got); diff != "" {
+				t.Errorf("-want +got:\n%s", diff)
+			}
+		})
+	}
+}
+
+// Formatting parsed programs and parsing them again gives the same result.
+func FuzzParsePrograms(f *testing.F) {
+	for _, s := range []string{"n=/bin/a b  c", "n=/a\nm=/b x", "n=sh", "n=/a 'b c'", "=/a", "n=/\x00"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		all, err := ParsePrograms(strings.Split(text, "\n"))
+		if err != nil {
+			return
+		}
+		var again []string
+		for _, p := range all {
+			if len(p.Argv) == 0 || !filepath.IsAbs(p.Argv[0]) {
+				t.Fatalf("%q was taken: %q", text, p)
+			}
+			again = append(again, p.Name+"="+strings.Join(p.Argv, " "))
+		}
+		back, err := ParsePrograms(again)
+		if diff := cmp.Diff(all, back); err != nil || diff != "" {
+			t.Errorf("%q: %v\n%s", again, err, diff)
+		}
+	})
 }

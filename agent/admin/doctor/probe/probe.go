@@ -7,11 +7,16 @@ package probe
 
 import (
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -200,4 +205,150 @@ func directory(path string) *doctor.Dir {
 func secret(name string) bool {
 	e, ours := datadir.Of(name)
 	return ours && e.Secret
+}
+
+// maxCertificate is the maximum number of bytes read from a certificate file. The leaf certificate comes first.
+const maxCertificate = 1 << 20
+
+// Certificates returns a copy of files in which each entry has either its expiration time or an error.
+func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) []doctor.Certificate {
+	if len(files) == 0 {
+		return nil
+	}
+	out, err := bounded(ctx, &m.certificates, func() ([]doctor.Certificate, error) {
+		read := make([]doctor.Certificate, len(files))
+		for i, c := range files {
+			c.Ends, c.Err = leafExpiry(c.Path)
+			if p := (*fs.PathError)(nil); errors.As(c.Err, &p) {
+				c.Err = p.Err // the report line already includes the path
+			}
+			read[i] = c
+		}
+		return read, nil
+	})
+	if err == nil {
+		return out
+	}
+	for _, c := range files {
+		c.Err = err
+		out = append(out, c)
+	}
+	return out
+}
+
+// leafExpiry returns the expiration time of the first certificate in a PEM file.
+func leafExpiry(path string) (time.Time, error) {
+	info, err := os.Stat(path)
+	if err == nil && !info.Mode().IsRegular() { // opening a pipe would block
+		err = errors.New("not a regular file")
+	}
+	if err != nil {
+		return time.Time{}, err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return time.Time{}, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxCertificate))
+	if err != nil {
+		return time.Time{}, err
+	}
+	for {
+		var block *pem.Block
+		if block, text = pem.Decode(text); block == nil {
+			return time.Time{}, errors.New("the file contains no PEM certificate")
+		}
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		leaf, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return time.Time{}, fmt.Errorf("parse the first certificate: %w", err)
+		}
+		return leaf.NotAfter, nil
+	}
+}
+
+// Libraries inspects the folder of each library and returns a copy of all with the results added.
+func (m *Machine) Libraries(ctx context.Context, all []doctor.Library) []doctor.Library {
+	if len(all) == 0 {
+		return nil
+	}
+	out, err := bounded(ctx, &m.libraries, func() ([]doctor.Library, error) {
+		data, err := os.Stat(m.Dir)
+		if err != nil {
+			return nil, err
+		}
+		out := make([]doctor.Library, len(all))
+		for i, l := range all {
+			out[i] = l
+			out[i].Err = inspect(&out[i], data)
+		}
+		return out, nil
+	})
+	if err == nil {
+		return out
+	}
+	out = make([]doctor.Library, len(all)) // a copy, because the hung goroutine may still read all
+	for i, l := range all {
+		out[i], out[i].Err = l, err
+	}
+	return out
+}
+
+func inspect(l *doctor.Library, data fs.FileInfo) error {
+	info, err := os.Stat(l.Folder)
+	if err != nil {
+		return err
+	}
+	u, err := disk.Usage(l.Folder)
+	if err != nil {
+		return err
+	}
+	l.Free, l.Total, l.SharesDataDisk = u.Free, u.Total, sameVolume(info, data)
+	l.Closed, err = unreadablePath(l.Folder, info)
+	return err
+}
+
+// unreadablePath returns the path whose permissions prevent users other than the owner from reading a folder's files, or "" if there is
+// none. It checks the parent directories, the folder, and the folder's top-level entries.
+func unreadablePath(folder string, info fs.FileInfo) (string, error) {
+	way := ""
+	for dir := filepath.Dir(folder); ; dir = filepath.Dir(dir) {
+		above, err := os.Stat(dir)
+		if err != nil {
+			return "", err
+		}
+		if impassable(above.Mode()) {
+			way = dir // report the topmost directory, which must be fixed first
+		}
+		if dir == filepath.Dir(dir) {
+			break
+		}
+	}
+	if way != "" {
+		return way, nil
+	}
+	if closed(info.Mode()) {
+		return folder, nil
+	}
+	d, err := os.Open(folder)
+	if err != nil {
+		return "", err
+	}
+	defer d.Close()
+	entries, err := d.ReadDir(maxEntries)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), ".") || e.Name() == "lost+found" {
+			continue
+		}
+		if info, err := e.Info(); err == nil && closed(info.Mode()) {
+			return filepath.Join(folder, e.Name()), nil
+		}
+	}
+	return "", nil
 }

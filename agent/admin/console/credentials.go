@@ -1,0 +1,298 @@
+package console
+
+import (
+	"cmp"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// access builds the Credentials page, which lists API tokens, join tokens, user tokens and the secrets that tasks use.
+func access(v *request) (*pageModel, error) {
+	tokens, err := api.All(v.ctx(), v.api.Tokens)
+	if err != nil {
+		return nil, err
+	}
+	joins, err := v.api.JoinTokens(v.ctx(), api.Page(api.MaxPage, ""))
+	if err != nil {
+		return nil, err
+	}
+	secrets, err := v.api.Secrets(v.ctx(), api.Page(api.MaxPage, ""))
+	if err != nil {
+		return nil, err
+	}
+	programs, err := userTokens(v)
+	if err != nil {
+		return nil, err
+	}
+	people := table{
+		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"), Head: []string{v.T("Role"), v.T("Expires"), v.T("Last used")},
+		None: v.T("No API tokens. Clients such as Prometheus need one."), Buttons: v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
+	}
+	valid := 0
+	for _, t := range tokens.Items {
+		if t.State != api.TokenValid {
+			continue
+		}
+		valid++
+		used := cell{Text: v.T("unknown")}
+		if t.LastUse != nil {
+			used = cell{Text: v.Ago(t.LastUse.At), More: t.LastUse.From}
+		}
+		ends := cell{Text: cmp.Or(v.Day(t.Expires), v.T("no expiration"))}
+		if t.EndsSoon(v.Now) {
+			ends.Badge, ends.Text = badge{"warn", "warn", ends.Text}, ""
+		}
+		people.Rows = append(people.Rows, row{
+			Name: t.Name, More: t.ID, Cells: []cell{{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used},
+			Buttons: v.buttons(button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"}, button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
+		})
+	}
+	machines := table{
+		Title: v.T("Join tokens"), Note: v.T("for new nodes"), Of: v.T("Token"), Head: []string{v.T("Uses"), v.T("Expires")},
+		None: v.T("No join tokens. Create one to add a node."), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
+	}
+	for _, t := range joins.Items {
+		if t.State == api.TokenValid {
+			machines.Rows = append(machines.Rows, row{
+				Name: t.ID, Cells: text(v.T("%d of %d", t.Used, t.Uses), v.When(t.Expires)),
+				Buttons: v.buttons(button{Name: v.T("Revoke"), Href: at("join-tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
+			})
+		}
+	}
+	sent := table{
+		Title: v.T("Secrets"), Note: v.T("for tasks"), Of: v.T("Secret"), Head: []string{v.T("Updated"), v.T("Used by")},
+		None: v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."), Buttons: v.buttons(button{Name: v.T("Set secret"), Href: at("set-secret"), Needs: "scheduler"}),
+	}
+	for _, s := range secrets.Items {
+		sent.Rows = append(sent.Rows, row{
+			Name: s.Name, Cells: text(v.Day(s.At), strings.Join(s.Tasks, ", ")),
+			Buttons: v.buttons(button{Name: v.T("Delete"), Href: at("secrets", s.Name, "delete"), Needs: "scheduler", Class: "quiet", Off: len(s.Tasks) > 0}),
+		})
+	}
+	return v.tables(&pageModel{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
+}
+
+// lifetimes returns the choices for a token's lifetime.
+func (v *request) lifetimes() []option {
+	return []option{{"24h", v.T("1 day")}, {"720h", v.T("30 days")}, {"2160h", v.T("90 days")}, {"8760h", v.T("1 year")}}
+}
+
+// parseLifetime parses the token lifetime selected in the form.
+func (v *request) parseLifetime(form url.Values) (api.Duration, error) {
+	d, err := time.ParseDuration(form.Get("ttl"))
+	if err != nil {
+		return 0, &fieldError{"ttl", v.T("Select one of the options.")}
+	}
+	return api.Duration(d), nil
+}
+
+// roles returns the choices for a token's role, least privileged first.
+func (v *request) roles() []option {
+	return []option{
+		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")}, {"author", v.T("author: manages library files")},
+		{"scheduler", v.T("scheduler: manages tasks")}, {"license", v.T("license: manages licenses and seats")}, {"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: full access")},
+	}
+}
+
+func tokenDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("New API token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it has the permissions of its role.")}, Back: at("access"), Do: v.T("Create token"),
+		Fields: []field{
+			{Name: "name", Label: v.T("Name"), Hint: "prometheus", Required: true},
+			{Name: "role", Label: v.T("Role"), Kind: "select", Options: v.roles()},
+			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
+			{Name: "documents", Label: v.T("Limit to documents"), Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all.")},
+			{Name: "tags", Label: v.T("Limit to node tags")},
+			{Name: "tasks", Label: v.T("Limit to tasks")},
+		},
+		Command: command("usher", "token", "create", "NAME", "--role", "viewer"),
+	}, nil
+}
+
+func newToken(v *request, form url.Values) (*pageModel, error) {
+	ttl, err := v.parseLifetime(form)
+	if err != nil {
+		return nil, err
+	}
+	t, err := v.api.CreateToken(v.ctx(), api.TokenSpec{
+		Name: strings.TrimSpace(form.Get("name")), Role: form.Get("role"), TTL: ttl, Documents: words(form.Get("documents")), Tags: words(form.Get("tags")), Tasks: words(form.Get("tasks")),
+	})
+	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
+}
+
+// secretPage displays a secret, such as a new token, that is shown only once.
+type secretPage struct {
+	*request
+	Text, Back string
+	Codes      []string
+}
+
+func (v *request) secret(title, text, back string, codes ...string) *pageModel {
+	v.r.Header.Del("Accept-Encoding") // the size of a compressed page can leak the secrets in it (BREACH)
+	return &pageModel{Title: title, Parts: []string{"secret"}, Data: &secretPage{v, text, back, codes}}
+}
+
+func rotateDialog(v *request) (*dialog, error) {
+	t, err := v.api.Token(v.ctx(), v.r.PathValue("token"))
+	if err != nil {
+		return nil, err
+	}
+	return &dialog{
+		Title: v.T("Rotate the token %s?", t.Name), Text: []string{v.T("The new token has the same role and scope. The old token stays valid for a while so that you can update its clients.")},
+		Fields: []field{
+			{Name: "overlap", Label: v.T("Old token expires"), Kind: "select", Value: "1h", Options: []option{{"0s", v.T("now")}, {"1h", v.T("in an hour")}, {"24h", v.T("in a day")}, {"168h", v.T("in a week")}}},
+			{Name: "ttl", Label: v.T("New token is valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
+		},
+		Command: command("usher", "token", "rotate", t.ID, "--overlap", "1h"), Do: v.T("Rotate"), Back: at("access"),
+	}, nil
+}
+
+func rotate(v *request, form url.Values) (*pageModel, error) {
+	ttl, err := v.parseLifetime(form)
+	if err != nil {
+		return nil, err
+	}
+	overlap, err := time.ParseDuration(form.Get("overlap"))
+	if err != nil {
+		return nil, &fieldError{"overlap", v.T("Select one of the options.")}
+	}
+	t, err := v.api.RotateToken(v.ctx(), v.r.PathValue("token"), api.TokenRotation{Overlap: api.Duration(overlap), TTL: ttl})
+	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
+}
+
+func revokeDialog(v *request) (*dialog, error) {
+	t, err := v.api.Token(v.ctx(), v.r.PathValue("token"))
+	if err != nil {
+		return nil, err
+	}
+	q := &dialog{
+		Title: v.T("Revoke the token %s?", t.Name), Text: []string{v.T("All clients that use this token lose access immediately, including browsers that signed in with it.")},
+		Command: command("usher", "token", "revoke", t.ID), Do: v.T("Revoke"), Danger: true, Back: at("access"),
+	}
+	if t.LastUse != nil {
+		q.Text = append(q.Text, v.T("It was last used %s, from %s.", v.Ago(t.LastUse.At), t.LastUse.From))
+	}
+	return q, nil
+}
+
+func revoke(v *request, _ url.Values) (*pageModel, error) {
+	_, err := v.api.RevokeToken(v.ctx(), v.r.PathValue("token"))
+	return redirectTo(at("access")), err
+}
+
+func joinTokenDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Add node"), Text: []string{v.T("Install usher on the new machine, then run the join command that you create here.")},
+		Fields: []field{
+			{Name: "uses", Label: v.T("Number of nodes"), Kind: "number", Value: "1"},
+			{Name: "replace", Label: v.T("Node to replace"), Help: v.T("The new machine takes over this node's name and place. Leave empty to add a node.")},
+		},
+		Command: command("usher", "join-token", "create", "--uses", "1"), Do: v.T("Create join command"), Back: at("access"),
+	}, nil
+}
+
+func newJoinToken(v *request, form url.Values) (*pageModel, error) {
+	uses, err := number(v, form, "uses")
+	if err != nil {
+		return nil, err
+	}
+	t, err := v.api.CreateJoinToken(v.ctx(), api.JoinTokenSpec{Uses: uses, Replace: strings.TrimSpace(form.Get("replace"))})
+	join := "USHER_JOIN_TOKEN=" + t.Token + " " + command(append([]string{"usher", "join"}, t.Contacts...)...) + " && systemctl enable --now usher"
+	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root. It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
+}
+
+func revokeJoinDialog(v *request) (*dialog, error) {
+	id := v.r.PathValue("token")
+	return &dialog{
+		Title: v.T("Revoke this join token?"), Text: []string{v.T("No more nodes can join with this token. Nodes that have already joined are not affected.")},
+		Command: command("usher", "join-token", "revoke", id), Do: v.T("Revoke"), Danger: true, Back: at("access"),
+	}, nil
+}
+
+func revokeJoin(v *request, _ url.Values) (*pageModel, error) {
+	_, err := v.api.RevokeJoinToken(v.ctx(), v.r.PathValue("token"))
+	return redirectTo(at("access")), err
+}
+
+func secretDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Set secret"), Text: []string{v.T("The secret is stored encrypted and is never shown. It replaces any secret with the same name.")},
+		Fields:  []field{{Name: "name", Label: v.T("Name"), Hint: "hook", Required: true}, {Name: "value", Label: v.T("Value"), Kind: "password", Required: true}},
+		Command: command("usher", "secret", "set", "NAME", "--file", "FILE"), Do: v.T("Save"), Back: at("access"),
+	}, nil
+}
+
+func setSecret(v *request, form url.Values) (*pageModel, error) {
+	_, err := v.api.PutSecret(v.ctx(), strings.TrimSpace(form.Get("name")), form.Get("value"))
+	return redirectTo(at("access")), err
+}
+
+func deleteSecretDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("secret")
+	return &dialog{
+		Title: v.T("Delete the secret %s?", name), Text: []string{v.T("No task uses this secret.")}, Command: command("usher", "secret", "remove", name),
+		Do: v.T("Delete"), Danger: true, Back: at("access"),
+	}, nil
+}
+
+func deleteSecret(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("access")), v.api.RemoveSecret(v.ctx(), v.r.PathValue("secret"))
+}
+
+// userTokens returns the table of tokens with which programs authenticate at the door.
+func userTokens(v *request) (table, error) {
+	tokens, err := v.api.UserTokens(v.ctx(), api.Page(api.MaxPage, ""))
+	list := table{
+		Title: v.T("User tokens"), Note: v.T("for programs that access applications"), Of: v.T("User"), Head: []string{v.T("Application"), v.T("Groups"), v.T("Expires")},
+		None: v.T("No user tokens. A program needs one to access an application that requires sign-in."), Buttons: v.buttons(button{Name: v.T("New user token"), Href: at("new-user-token"), Needs: "admin"}),
+	}
+	for _, t := range tokens.Items {
+		if t.State == api.TokenValid {
+			list.Rows = append(list.Rows, row{
+				Name: t.User, More: strings.TrimSpace(t.ID + " " + t.Note), Cells: text(t.Application, strings.Join(t.Groups, ", "), v.Day(t.Expires)),
+				Buttons: v.buttons(button{Name: v.T("Revoke"), Href: at("user-tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
+			})
+		}
+	}
+	return list, err
+}
+
+func userTokenDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("New user token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it can access one application as this user.")}, Back: at("access"), Do: v.T("Create token"),
+		Fields: []field{
+			{Name: "user", Label: v.T("User"), Hint: "ada@corp.example", Required: true},
+			{Name: "groups", Label: v.T("Groups"), Help: v.T("One per line. Grants are checked against these groups."), Kind: "area"},
+			{Name: "application", Label: v.T("Application"), Value: "default", Required: true},
+			{Name: "note", Label: v.T("Note")},
+			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
+		},
+		Command: command("usher", "user-token", "create", "USER"),
+	}, nil
+}
+
+func newUserToken(v *request, form url.Values) (*pageModel, error) {
+	ttl, err := v.parseLifetime(form)
+	if err != nil {
+		return nil, err
+	}
+	t, err := v.api.CreateUserToken(v.ctx(), api.UserTokenSpec{
+		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")), Note: strings.TrimSpace(form.Get("note")), TTL: ttl,
+	})
+	return v.secret(v.T("Token for %s", t.User), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
+}
+
+func revokeUserTokenDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Revoke this token?"), Text: []string{v.T("The program that uses this token loses access immediately, and its session ends.")},
+		Command: command("usher", "user-token", "revoke", v.r.PathValue("token")), Do: v.T("Revoke"), Danger: true, Back: at("access"),
+	}, nil
+}
+
+func revokeUserToken(v *request, _ url.Values) (*pageModel, error) {
+	_, err := v.api.RevokeUserToken(v.ctx(), v.r.PathValue("token"))
+	return redirectTo(at("access")), err
+}

@@ -1,0 +1,324 @@
+package console
+
+import (
+	"encoding/hex"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// A change is a form with its own URL. Its first function builds the dialog for a GET. The second applies a POST and returns the
+// page to show next.
+type change struct {
+	dialog func(*request) (*dialog, error)
+	apply  func(*request, url.Values) (*pageModel, error)
+}
+
+// dialog is the form or confirmation that the user sees before making a change.
+type dialog struct {
+	Title       string
+	Text        []string // paragraphs that explain the consequences
+	Fields      []field
+	Command     string // the equivalent command line
+	Do          string // label of the submit button
+	CancelLabel string // label of the cancel button; empty means "Cancel"
+	Danger      bool
+	Back        string   // URL that the cancel button returns to
+	Try         string   // label of the optional preview button, which submits the form with "try" set
+	Preview     []string // results of the preview
+
+	Key     string // idempotency key, so that a resubmitted form is applied only once
+	Problem *api.Problem
+}
+
+// field is an input control in a form.
+type field struct {
+	Name, Label, Value string
+	Kind               string // text, area, password, file, check, select or hidden
+	Hint, Help         string // the placeholder, and the help text below the field
+	Options            []option
+	Code, Required     bool
+	Rows               int    // height of a text area; 0 means 6
+	Invalid            string // validation error
+	Contested          bool   // the user edited Value while another user saved a different one
+
+	stored *string // the saved value, if Value has been replaced; see propose
+}
+
+type option struct{ Value, Name string }
+
+// fieldError is a validation error for one form field.
+type fieldError struct{ Field, Text string }
+
+// Error implements error.
+func (e *fieldError) Error() string { return e.Field + ": " + e.Text }
+
+// maxForm is the size limit of a form in bytes. The largest field is an uploaded task file.
+const maxForm = 8 << 20
+
+func (c *console) serveDialog(ch change) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, err := c.enter(w, r)
+		if err != nil {
+			v.fail(w, err)
+			return
+		}
+		q, err := ch.dialog(v)
+		if err != nil {
+			v.fail(w, err)
+			return
+		}
+		v.show(w, v.dialogModel(q))
+	}
+}
+
+func (c *console) serveChange(ch change) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, err := c.enter(w, r)
+		if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeUnauthenticated {
+			v.keepForm(w)
+			return
+		}
+		if err != nil {
+			v.fail(w, err)
+			return
+		}
+		form, err := readForm(w, r)
+		if _, long := errors.AsType[*http.MaxBytesError](err); long {
+			v.fail(w, &api.Problem{
+				Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge,
+				Detail: v.T("The form is larger than %s, so nothing was changed. Go back and submit less data.", v.Size(maxForm)),
+			})
+			return
+		}
+		if err != nil {
+			v.fail(w, &api.Problem{Status: http.StatusBadRequest, Detail: v.T("The form was not received completely, so nothing was changed. Go back and submit it again.")})
+			return
+		}
+		v.calls.key, v.calls.widen = form.Get("key"), form.Get(widenField) != ""
+		next, err := ch.apply(v, form)
+		v.calls.key = ""
+		if err == nil {
+			if to, err := url.Parse(next.Redirect); err == nil && next.Redirect != "" {
+				q := to.Query()
+				if !q.Has("done") {
+					q.Set("done", "1")
+				}
+				to.RawQuery = q.Encode()
+				next.Redirect = to.String()
+			}
+			v.show(w, next)
+			return
+		}
+		v.showDialogError(w, ch, form, err)
+	}
+}
+
+// readForm parses a form. It returns the contents of uploaded files as ordinary values.
+func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
+	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	if !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/form-data") {
+		err := r.ParseForm()
+		return r.PostForm, err
+	}
+	if err := r.ParseMultipartForm(maxForm); err != nil {
+		return nil, err
+	}
+	for name, all := range r.MultipartForm.File {
+		f, err := all[0].Open()
+		if err != nil {
+			return nil, err
+		}
+		b, err := io.ReadAll(f)
+		_ = f.Close()
+		if err != nil {
+			return nil, err
+		}
+		r.PostForm.Set(name, string(b))
+	}
+	return r.PostForm, nil
+}
+
+// showDialogError shows the form again with the user's input and the error.
+func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Values, err error) {
+	q, dialogErr := ch.dialog(v)
+	if dialogErr != nil {
+		v.fail(w, err)
+		return
+	}
+	q.refill(form)
+	s := v.dialogModel(q)
+	s.Code = http.StatusUnprocessableEntity
+	var p *api.Problem
+	wrong, ofField := errors.AsType[*fieldError](err)
+	if ofField {
+		if i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == wrong.Field }); i >= 0 {
+			q.Fields[i].Invalid = wrong.Text
+		}
+	}
+	switch blank := q.blankField(form); {
+	case blank != nil: // browsers accept spaces in required fields, and the API's error is unhelpful
+		blank.Invalid = v.T("This field is required.")
+	case ofField:
+	case !errors.As(err, &p) || p.Code == api.CodeUnauthenticated:
+		v.fail(w, err)
+		return
+	default:
+		s.Code, q.Problem = p.Status, p
+		v.confirmWidening(q, form)
+		if p.MaybeDone {
+			q.Key = form.Get("key")
+		}
+	}
+	v.show(w, s)
+}
+
+// blankField returns the first required field that was submitted blank, or nil.
+func (q *dialog) blankField(form url.Values) *field {
+	for i, f := range q.Fields {
+		if f.Required && f.Kind != "file" && form.Has(f.Name) && strings.TrimSpace(form.Get(f.Name)) == "" {
+			return &q.Fields[i]
+		}
+	}
+	return nil
+}
+
+// Opened reports whether the collapsible section at index fold starts expanded, because a field in it has a value or an error.
+func (q *dialog) Opened(fold int) bool {
+	for _, f := range q.Fields[fold+1:] {
+		if f.Kind == "end" {
+			break
+		}
+		if f.Value != "" || f.Invalid != "" {
+			return true
+		}
+	}
+	return false
+}
+
+func (v *request) dialogModel(q *dialog) *pageModel {
+	if q.Key == "" {
+		b := make([]byte, 16)
+		if _, err := io.ReadFull(v.console.cfg.Rand, b); err != nil {
+			panic(err) // crypto/rand never fails
+		}
+		q.Key = hex.EncodeToString(b)
+	}
+	return &pageModel{Title: q.Title, Bare: true, Parts: []string{"question"}, Data: &dialogPage{v, q}}
+}
+
+type dialogPage struct {
+	*request
+	*dialog
+}
+
+// Action returns the URL to which the form is submitted.
+func (p *dialogPage) Action() string { return p.r.URL.EscapedPath() }
+
+// Encoding returns the form's enctype attribute.
+func (p *dialogPage) Encoding() string {
+	if slices.ContainsFunc(p.Fields, func(f field) bool { return f.Kind == "file" }) {
+		return "multipart/form-data"
+	}
+	return "application/x-www-form-urlencoded"
+}
+
+// command joins words into a shell command line, quoting them where necessary.
+func command(words ...string) string {
+	out := make([]string, len(words))
+	for i, w := range words {
+		if out[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool {
+			return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:=@%+,", r))
+		}) {
+			out[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+// When a form is shown again after an error, a preview or a conflict, it carries the current etag. Saving it must not silently
+// overwrite another user's change, so the form records its initial values in sawField, and each field is merged:
+//
+//	not edited                      gets the current value
+//	edited                          keeps the user's input
+//	edited, and changed elsewhere   keeps the user's input and shows the other value next to it
+
+// sawField is the hidden field that holds a digest of each initial value, encoded as a query string.
+const sawField = "saw"
+
+// propose displays value in the field and remembers the saved value.
+func (f *field) propose(value string) {
+	stored := f.Stored()
+	f.Value, f.stored = value, &stored
+}
+
+// Stored returns the value that is currently saved in the cluster.
+func (f field) Stored() string {
+	if f.stored != nil {
+		return *f.stored
+	}
+	return f.Value
+}
+
+// typed reports whether the field displays a value that the user can edit.
+func (f field) typed() bool {
+	return !slices.Contains([]string{"hidden", "password", "file", "fold", "end"}, f.Kind)
+}
+
+// fingerprint returns a digest of value that ignores the ways in which browsers alter an unedited field when they submit it.
+func (f field) fingerprint(value string) string {
+	if f.Kind == "check" && value != "" {
+		value = "yes"
+	}
+	return digest(withLF(value))
+}
+
+// withLF converts the CRLF line endings that browsers submit to LF.
+func withLF(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
+
+// etag returns the etag of the object that the form edits, and whether the form has one.
+func (q *dialog) etag() (string, bool) {
+	i := slices.IndexFunc(q.Fields, func(f field) bool { return f.Name == "etag" })
+	if i < 0 {
+		return "", false
+	}
+	return q.Fields[i].Value, true
+}
+
+// Saw returns the value of sawField, or "" for a form without an etag, which cannot have edit conflicts.
+func (q *dialog) Saw() string {
+	if _, ok := q.etag(); !ok {
+		return ""
+	}
+	saw := url.Values{}
+	for _, f := range q.Fields {
+		if f.typed() {
+			saw.Set(f.Name, f.fingerprint(f.Stored()))
+		}
+	}
+	return saw.Encode()
+}
+
+// refill merges the submitted values into the form.
+func (q *dialog) refill(form url.Values) {
+	etag, ok := q.etag()
+	changed := ok && form.Get("etag") != etag
+	saw, _ := url.ParseQuery(form.Get(sawField)) // if it is missing, every field is treated as edited
+	for i := range q.Fields {
+		f := &q.Fields[i]
+		sent, before := form.Get(f.Name), saw.Get(f.Name)
+		switch {
+		case f.Kind == "hidden" && f.Name != "etag":
+			f.Value = sent
+		case f.typed() && (!changed || f.fingerprint(sent) != before):
+			now := f.fingerprint(f.Stored())
+			f.Contested = changed && now != before && now != f.fingerprint(sent)
+			f.propose(sent)
+		}
+	}
+}

@@ -1,0 +1,250 @@
+package builtin
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+func TestDocumentKey(t *testing.T) {
+	for file, want := range map[string]string{
+		"sales.csv": "sales", "Sales 2026.CSV": "Sales 2026", "Umsätze.csv": "Umsätze", "Umsa\u0308tze.Csv": "Umsätze",
+		"日本.csv": "日本", "a.b.csv": "a.b", "100 % (1).csv": "100 % (1)", "a&b#c?.csv": "a&b#c?",
+	} {
+		if got, err := DocumentKey(file); got != want || err != nil {
+			t.Errorf("%q: %q, %v", file, got, err)
+		}
+	}
+	for file, want := range map[string]string{
+		"sales.txt": "does not end in .csv", "sales": "does not end", ".csv": "begins with a dot", ".a.csv": "begins with a dot",
+		"a\nb.csv": "not printable", "a\xff.csv": "not printable", strings.Repeat("ä", 65) + ".csv": "longer than 128 bytes",
+		"a;b.csv": "cannot be part of an address", `a\b.csv`: "cannot be part", "a .csv": "cannot be part",
+	} {
+		if got, err := DocumentKey(file); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %q, %v", file, got, err)
+		}
+	}
+}
+
+// TestEveryListedDocumentOpens follows each link in the list, and requests the URLs that the page's script uses.
+func TestEveryListedDocumentOpens(t *testing.T) {
+	s, dir := newServer(t, map[string]string{"sales": "a\n1\n"}, nil)
+	files := []string{"Sales 2026.CSV", "Umsa\u0308tze.csv", "100 % (1).csv", "a&b#c?.csv", "sales.CSV", "a+b.csv", "it's \"x\".csv"}
+	for _, f := range files {
+		putFile(t, dir, f, "a\n2\n3\n")
+	}
+	list := get(s, "/").Body.String()
+	links := regexp.MustCompile(`href="(/doc/[^"]*)"`).FindAllStringSubmatch(list, -1)
+	if len(links) != len(files) { // sales.csv and sales.CSV share one key
+		t.Fatalf("%d links in\n%s", len(links), list)
+	}
+	for _, link := range links {
+		path := html.UnescapeString(link[1])
+		page := get(s, path)
+		if !strings.Contains(page.Body.String(), `data-path="`+link[1]+`"`) || page.Code != 200 {
+			t.Errorf("%s: %d %s", path, page.Code, page.Body)
+		}
+		rows := decode[queryResponse](t, get(s, path+"/api/query").Body).Rows
+		if key, _ := url.PathUnescape(strings.TrimPrefix(path, "/doc/")); rows != 2 && key != "sales" {
+			t.Errorf("%s: %d rows", path, rows)
+		}
+	}
+	for _, key := range []string{"Umsa\u0308tze", "Umsätze", "Sales 2026"} {
+		if w := post(s, t.Context(), engine.ReloadRequest{Document: key}); w.Code != 200 {
+			t.Errorf("reload of %q: %d %s", key, w.Code, w.Body)
+		}
+	}
+	if loads := s.Counters().Loads; len(loads) != len(files) {
+		t.Errorf("documents have several keys: %v", loads)
+	}
+}
+
+func TestALongListSaysSo(t *testing.T) {
+	s, dir := newServer(t, nil, nil)
+	for i := range maxDocuments + 2 {
+		putFile(t, dir, strings.Repeat("x", i%100+1)+string(rune('a'+i/100))+".csv", "")
+	}
+	keys, total, err := s.loader.list()
+	if err != nil || len(keys) != maxDocuments || total != maxDocuments+2 || !slices.IsSorted(keys) {
+		t.Errorf("%d of %d, %v", len(keys), total, err)
+	}
+	if list := get(s, "/").Body.String(); !strings.Contains(list, "and 2 more") {
+		t.Error("the page does not say that there are more")
+	}
+}
+
+// A library's documents always reflect the current contents of its folder.
+func TestLibraryDocuments(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "documents")
+	s, _ := newServer(t, nil, func(o *Options) { o.Dir, o.Library = dir, true })
+	rows := func() string {
+		t.Helper()
+		w := get(s, "/doc/a/api/query")
+		var is struct {
+			Rows int
+			Code string
+		}
+		if err := json.Unmarshal(w.Body.Bytes(), &is); err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprint(w.Code, " ", is.Rows, " ", is.Code)
+	}
+	page := func(path, text string) {
+		t.Helper()
+		if w := get(s, path); !strings.Contains(w.Body.String(), text) {
+			t.Errorf("%s does not say %q:\n%s", path, text, w.Body)
+		}
+	}
+	is := func(when, want string) {
+		t.Helper()
+		if got := rows(); got != want {
+			t.Errorf("%s: got %s, want %s", when, got, want)
+		}
+	}
+	is("before there is a folder", "404 0 unknown_document")
+	page("/", "There is no *.csv file")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	is("in an empty folder", "404 0 unknown_document")
+	put(t, dir, "a", "x\n1\n2") // in a library, a missing final line break causes no wait
+	is("after it was put", "200 2 ")
+	page("/", "/doc/a")
+	put(t, dir, "a", "x\n1\n3")
+	page("/doc/a", ">4<")
+	put(t, dir, "a", "x\na,b\n")
+	is("after it was replaced by what is no document", "200 2 ")
+	page("/doc/a", "the new file cannot be read: line 2")
+	if err := os.Remove(filepath.Join(dir, "a.csv")); err != nil {
+		t.Fatal(err)
+	}
+	is("after it was deleted", "404 0 unknown_document")
+	put(t, dir, "a", "x\n1\n2\n3\n")
+	is("after it was restored", "200 3 ")
+	if err := os.Rename(dir, dir+".unmounted"); err != nil {
+		t.Fatal(err)
+	}
+	is("without its disk", "404 0 unknown_document")
+	if err := os.Rename(dir+".unmounted", dir); err != nil {
+		t.Fatal(err)
+	}
+	is("with its disk again", "200 3 ")
+}
+
+// A selected value stays selected if the new data still contains it.
+func TestSelectionsInNewData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, dir := newServer(t, map[string]string{"people": people}, func(o *Options) { o.Library = true })
+		client, _, stop := listen(t, s)
+		defer stop()
+		b := &browser{t: t, client: client}
+		b.connect("people")
+		defer func() { _ = b.ws.CloseNow() }()
+		b.send(`{"select":{"team":["red"],"name":["Ada","Bob"],"age":["36"]}}`)
+		put(t, dir, "people", "name,team\nAda,red\nEve,red\n")
+		want := Selections{"team": {"red"}, "name": {"Ada"}}
+		if got := b.send(`{}`); got.Rows != 1 || !cmp.Equal(got.Selections, want) {
+			t.Errorf("got %+v", got)
+		}
+		put(t, dir, "people", "name,team\nEve,red\n")
+		if got := b.send(`{}`); got.Rows != 1 || !cmp.Equal(got.Selections, Selections{"team": {"red"}}) {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+// After a notification of changed files, the engine rereads the documents that it has loaded.
+func TestChangedCall(t *testing.T) {
+	for name, library := range map[string]bool{"library": true, "directory": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, dir := newServer(t, map[string]string{"a": "x\n1\n", "b": "x\n1\n"}, func(o *Options) { o.Library = library })
+				get(s, "/doc/a")
+				put(t, dir, "a", "x\n1\n2\n")
+				tell := func(folder string, rows int) {
+					t.Helper()
+					body, _ := json.Marshal(engine.FilesChanged{Library: "documents", Folder: folder, Paths: []string{"a.csv", "b.csv"}})
+					w := do(s, httptest.NewRequest(http.MethodPost, engine.DefaultPrefix+"changed", bytes.NewReader(body)))
+					synctest.Wait()
+					if is := s.Counters().Loads; w.Code != http.StatusNoContent || len(is) != 1 || is["a"].Rows != rows {
+						t.Errorf("status %d, in memory are %v, want a with %d rows", w.Code, is, rows)
+					}
+				}
+				tell(dir+"/other", 1)
+				tell(dir, 2)
+				if w := do(s, httptest.NewRequest(http.MethodPost, engine.DefaultPrefix+"changed", strings.NewReader("["))); w.Code != http.StatusBadRequest {
+					t.Errorf("nonsense got %d", w.Code)
+				}
+			})
+		})
+	}
+}
+
+func TestWriteDemoDocuments(t *testing.T) {
+	dirs := []string{filepath.Join(t.TempDir(), "new"), t.TempDir(), t.TempDir()}
+	for i, seed := range []uint64{1, 1, 2} {
+		if err := WriteDemoDocuments(dirs[i], seed); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, err := New(Options{Dir: dirs[0], Name: "demo"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Close() }()
+	total := 0
+	for key, numeric := range map[string]int{"sales": 3, "inventory": 3, "flights": 2, "people": 2} {
+		var b [3][]byte
+		for i, dir := range dirs {
+			if b[i], err = os.ReadFile(filepath.Join(dir, key+suffix)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		total += len(b[0])
+		if !bytes.Equal(b[0], b[1]) || bytes.Equal(b[0], b[2]) {
+			t.Errorf("%s does not follow its seed", key)
+		}
+		tab, err := s.loader.open(t.Context(), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := len(tab.numeric()); n != numeric || tab.Rows < 2000 || tab.Rows > 20_000 {
+			t.Errorf("%s: %d columns of numbers, want %d; %d rows", key, n, numeric, tab.Rows)
+		}
+		if tab.Bytes > int64(3*len(b[0])) {
+			t.Errorf("%s: %d bytes of memory for %d of text", key, tab.Bytes, len(b[0]))
+		}
+	}
+	if total > 3_000_000 {
+		t.Errorf("%d bytes together", total)
+	}
+	left, err := filepath.Glob(filepath.Join(dirs[0], ".demo-*"))
+	if err != nil || len(left) != 0 {
+		t.Errorf("left behind: %v, %v", left, err)
+	}
+	mine := filepath.Join(dirs[0], "sales.csv")
+	if err := os.WriteFile(mine, []byte("mine\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := WriteDemoDocuments(dirs[0], 1); err != nil {
+		t.Fatal(err)
+	}
+	if b, _ := os.ReadFile(mine); string(b) != "mine\n" {
+		t.Error("a user's file was overwritten")
+	}
+}

@@ -36,7 +36,8 @@ func newMetricsDriver(e *Engine, s DriverSettings) *metricsDriver {
 	d := &metricsDriver{usherDriver: usherDriver{e}, path: cmp.Or(s.MetricsPath, "/metrics")}
 	var badLoad, badDocuments error
 	if d.metric, badLoad = ParseLoadMetric(s.LoadMetric); s.LoadMetric == "" {
-		badLoad = errors.New("engine.driver is metrics, but engine.load_metric is empty; set it to a value such as requests_in_flight / 200")
+		badLoad = errors.New("engine.driver is metrics, but engine.load_metric is empty; set it to a value such as " +
+			"requests_in_flight / 200")
 	}
 	if s.DocumentsMetric != "" {
 		d.documents, badDocuments = ParseDocumentsMetric(s.DocumentsMetric)

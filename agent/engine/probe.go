@@ -141,7 +141,8 @@ func (e *Engine) probeGRPC(ctx context.Context, p Probe) error {
 	case len(resp.body) > 0:
 		return fmt.Errorf("grpc.health.v1 reports that %q is not serving", p.Service)
 	}
-	return fmt.Errorf("grpc.health.v1 failed for %q with code %s: %.200s", p.Service, resp.header.Get("Grpc-Status"), resp.header.Get("Grpc-Message"))
+	return fmt.Errorf("grpc.health.v1 failed for %q with code %s: %.200s", p.Service, resp.header.Get("Grpc-Status"),
+		resp.header.Get("Grpc-Message"))
 }
 
 // healthRequest encodes a health check request as a length-prefixed gRPC message.

@@ -78,14 +78,19 @@ func alarms(v *request) (*pageModel, error) {
 	for _, w := range v.Alarms {
 		a := v.alarm(w)
 		if w.Code != api.WarnTest {
-			a.Buttons = append(a.Buttons, v.buttons(button{Name: v.T("Silence"), Href: at("alarms", w.ID, "silence"), Needs: "operator"})...)
+			a.Buttons = append(a.Buttons,
+				v.buttons(button{Name: v.T("Silence"), Href: at("alarms", w.ID, "silence"), Needs: "operator"})...)
 		}
 		p.Open = append(p.Open, a)
 	}
 	for _, w := range all.Items {
 		switch {
 		case w.Silenced != nil:
-			p.Silent = append(p.Silent, alarm{Warning: w, Line: v.alarm(w).Line, Buttons: v.buttons(button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"})})
+			p.Silent = append(p.Silent,
+				alarm{
+					Warning: w, Line: v.alarm(w).Line,
+					Buttons: v.buttons(button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"}),
+				})
 		case w.Acknowledged != nil:
 			p.Seen = append(p.Seen, v.alarm(w))
 		}
@@ -135,10 +140,13 @@ func (v *request) SilentFor(s *api.Silence) string {
 func silenceDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("alarm")
 	q := &dialog{
-		Title: v.T("Silence this alarm?"), Text: []string{v.T("The alarm is hidden on all nodes and listed under Silenced. Prometheus keeps alerting, so silence it in Alertmanager too.")},
+		Title: v.T("Silence this alarm?"),
+		Text: []string{v.T("The alarm is hidden on all nodes and listed under Silenced. " +
+			"Prometheus keeps alerting, so silence it in Alertmanager too.")},
 		Fields: []field{
 			{Name: "for", Label: v.T("Duration"), Kind: "select", Value: "8h", Options: []option{
-				{"1h", v.T("1 hour")}, {"8h", v.T("8 hours")}, {"24h", v.T("1 day")}, {"168h", v.T("1 week")}, {"720h", v.T("30 days")}, {"0s", v.T("until resolved")},
+				{"1h", v.T("1 hour")}, {"8h", v.T("8 hours")}, {"24h", v.T("1 day")}, {"168h", v.T("1 week")}, {"720h", v.T("30 days")},
+				{"0s", v.T("until resolved")},
 			}},
 			{Name: "reason", Label: v.T("Reason"), Hint: v.T("Moving to another rack")},
 		},
@@ -199,14 +207,16 @@ func testAlarms(v *request, _ url.Values) (*pageModel, error) {
 	if r := got.MetricsRead; r != nil {
 		q.Preview = []string{v.T("The metrics of %s were last scraped at %s by %s.", got.Node.Name, v.Second(r.At), r.From)}
 	} else {
-		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.", got.Node.Name)}
+		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.",
+			got.Node.Name)}
 	}
 	return v.dialogModel(q), nil
 }
 
 func endTestDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("End the alarm test?"), Text: []string{v.T("If the recipients were not notified, check that Prometheus scrapes this cluster's metrics.")},
+		Title:   v.T("End the alarm test?"),
+		Text:    []string{v.T("If the recipients were not notified, check that Prometheus scrapes this cluster's metrics.")},
 		Command: command("usher", "warning", "test", "--end"), Do: v.T("End test"), Back: at("alarms"),
 	}, nil
 }

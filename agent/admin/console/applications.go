@@ -25,7 +25,10 @@ func applications(v *request) (*pageModel, error) {
 			state = cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
 		}
 		t.Rows = append(t.Rows, row{
-			Name: a.Name, Cells: []cell{{Text: strings.Join(a.Hosts, ", ")}, {Text: strings.Join(a.Engines, ", "), More: v.Count(len(a.EngineIDs), "1 matching engine", "%s matching engines")}, state},
+			Name: a.Name, Cells: []cell{
+				{Text: strings.Join(a.Hosts, ", ")},
+				{Text: strings.Join(a.Engines, ", "), More: v.Count(len(a.EngineIDs), "1 matching engine", "%s matching engines")}, state,
+			},
 			Buttons: v.buttons(
 				button{Name: v.T("Maintenance"), Href: at("applications", a.Name, "maintenance"), Needs: "admin", Class: "quiet"},
 				button{Name: v.T("Edit"), Href: at("applications", a.Name, "edit"), Needs: "admin", Class: "quiet"},
@@ -34,8 +37,13 @@ func applications(v *request) (*pageModel, error) {
 		})
 	}
 	return v.tables(&pageModel{
-		Title: v.T("Applications"), Lead: v.T("Each application has its own hosts, engines and settings. All other hosts and engines belong to the default application."),
-		Buttons: v.buttons(button{Name: v.T("Test routing"), Href: at("route"), Page: true}, button{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Class: "main"}),
+		Title: v.T("Applications"),
+		Lead: v.T("Each application has its own hosts, engines and settings. " +
+			"All other hosts and engines belong to the default application."),
+		Buttons: v.buttons(
+			button{Name: v.T("Test routing"), Href: at("route"), Page: true},
+			button{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Class: "main"},
+		),
 	}, t), nil
 }
 
@@ -52,11 +60,26 @@ func applicationDialog(v *request) (*dialog, error) {
 		Title: v.T("New application"), Command: command("usher", "application", "add", "NAME", "--host", "HOST", "--engines", "PATTERN"), Do: v.T("Save"), Back: at("applications"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Required: true},
-			{Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com", Help: v.T("Host names, separated by commas. *.example.com matches all subdomains."), Required: true},
-			{Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."), Required: true},
-			{Name: "settings", Label: v.T("Setting overrides"), Kind: "area", Rows: 4, Help: v.T("One per line, e.g. session.idle_timeout=1h.")},
-			{Name: "request", Label: v.T("Request header overrides"), Kind: "area", Rows: 2, Help: v.T("One per line, e.g. X-Tenant: sales. An empty value removes the header.")},
-			{Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2, Help: v.T("Same format as above. Anyone with the viewer role can read these values.")},
+			{
+				Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com",
+				Help: v.T("Host names, separated by commas. *.example.com matches all subdomains."), Required: true,
+			},
+			{
+				Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."),
+				Required: true,
+			},
+			{
+				Name: "settings", Label: v.T("Setting overrides"), Kind: "area", Rows: 4,
+				Help: v.T("One per line, e.g. session.idle_timeout=1h."),
+			},
+			{
+				Name: "request", Label: v.T("Request header overrides"), Kind: "area", Rows: 2,
+				Help: v.T("One per line, e.g. X-Tenant: sales. An empty value removes the header."),
+			},
+			{
+				Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2,
+				Help: v.T("Same format as above. Anyone with the viewer role can read these values."),
+			},
 			{Name: "seats", Label: v.T("Sessions use license seats"), Kind: "check"},
 		},
 	}
@@ -146,8 +169,12 @@ func maintenanceDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title: v.T("Maintenance mode for %s", a.Name), Text: []string{v.T("Users see this message instead of the application. Clear it to end maintenance mode.")},
-		Fields:  []field{{Name: "text", Label: v.T("Message (the first line is the heading)"), Kind: "area", Value: a.Maintenance}, {Name: "etag", Kind: "hidden", Value: a.Etag}},
+		Title: v.T("Maintenance mode for %s", a.Name),
+		Text:  []string{v.T("Users see this message instead of the application. Clear it to end maintenance mode.")},
+		Fields: []field{
+			{Name: "text", Label: v.T("Message (the first line is the heading)"), Kind: "area", Value: a.Maintenance},
+			{Name: "etag", Kind: "hidden", Value: a.Etag},
+		},
 		Command: command("usher", "application", "set", a.Name, "--maintenance", "TEXT"), Do: v.T("Save"), Back: at("applications"),
 	}, nil
 }
@@ -165,7 +192,11 @@ func maintain(v *request, form url.Values) (*pageModel, error) {
 func deleteApplicationDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("application")
 	return &dialog{
-		Title: v.T("Delete the application %s?", name), Text: []string{v.T("Its hosts and engines move to the default application. Its users get new sessions."), v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them.")},
+		Title: v.T("Delete the application %s?", name),
+		Text: []string{
+			v.T("Its hosts and engines move to the default application. Its users get new sessions."),
+			v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them."),
+		},
 		Command: command("usher", "application", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("applications"),
 	}, nil
 }

@@ -17,7 +17,11 @@ type auditPage struct {
 }
 
 func audit(v *request) (*pageModel, error) {
-	p := &auditPage{request: v, Filter: api.AuditFilter{Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since")}}
+	p := &auditPage{
+		request: v, Filter: api.AuditFilter{
+			Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since"),
+		},
+	}
 	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")))
 	if err != nil {
 		return nil, err
@@ -27,8 +31,12 @@ func audit(v *request) (*pageModel, error) {
 		p.More = v.With("before", l.Next)
 	}
 	return &pageModel{
-		Title: v.T("Audit log"), Lead: v.T("Changes requested by users and API clients, including those that were denied."), Parts: []string{"audit-filter", "audit"}, Data: p,
-		Buttons: v.buttons(v.signInLogButton(), button{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"}, button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true}),
+		Title: v.T("Audit log"), Lead: v.T("Changes requested by users and API clients, including those that were denied."),
+		Parts: []string{"audit-filter", "audit"}, Data: p,
+		Buttons: v.buttons(
+			v.signInLogButton(), button{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"},
+			button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true},
+		),
 	}, nil
 }
 
@@ -75,7 +83,8 @@ func (v *request) Change(a api.Audit, most int) auditText {
 
 func compareAuditsDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Verify the audit log?"), Text: []string{v.T("Each voter keeps a copy of the audit log. Comparing the copies shows whether one was tampered with.")},
+		Title:   v.T("Verify the audit log?"),
+		Text:    []string{v.T("Each voter keeps a copy of the audit log. Comparing the copies shows whether one was tampered with.")},
 		Command: command("usher", "audit", "verify"), Do: v.T("Verify"), Back: at("audit"),
 	}, nil
 }
@@ -85,10 +94,17 @@ func compareAudits(v *request, _ url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	title := map[string]string{api.AuditSame: v.T("All copies match"), api.AuditDifferent: v.T("Copies differ"), api.AuditIncomplete: v.T("Some nodes did not respond; all other copies match")}[got.Result]
+	title := map[string]string{
+		api.AuditSame: v.T("All copies match"), api.AuditDifferent: v.T("Copies differ"),
+		api.AuditIncomplete: v.T("Some nodes did not respond; all other copies match"),
+	}[got.Result]
 	t := table{Title: v.T("Copies"), Of: v.T("Node"), Head: []string{v.T("Result"), v.T("Entries"), v.T("Checksum")}}
 	for _, c := range got.Copies {
-		t.Rows = append(t.Rows, row{Name: c.Node.Name, NeedsAttention: c.Result == api.AuditDifferent, Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}}})
+		t.Rows = append(t.Rows,
+			row{
+				Name: c.Node.Name, NeedsAttention: c.Result == api.AuditDifferent,
+				Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}},
+			})
 	}
 	return v.tables(&pageModel{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
 }
@@ -135,7 +151,11 @@ type accessesPage struct {
 }
 
 func accesses(v *request) (*pageModel, error) {
-	p := &accessesPage{request: v, Filter: api.AccessFilter{Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: v.Query("since")}}
+	p := &accessesPage{
+		request: v, Filter: api.AccessFilter{
+			Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: v.Query("since"),
+		},
+	}
 	l, err := v.api.Accesses(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")), api.Soon())
 	if err != nil {
 		return nil, err
@@ -148,7 +168,8 @@ func accesses(v *request) (*pageModel, error) {
 		p.More = v.With("before", l.Next)
 	}
 	return &pageModel{
-		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents and denied requests at all doors, newest first."), Up: &link{v.T("Audit log"), at("audit")},
+		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents and denied requests at all doors, newest first."),
+		Up:     &link{v.T("Audit log"), at("audit")},
 		Static: !l.Gathering && !l.Renewing, Parts: []string{"accesses"}, Data: p,
 	}, nil
 }

@@ -28,8 +28,10 @@ func access(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	people := table{
-		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"), Head: []string{v.T("Role"), v.T("Expires"), v.T("Last used")},
-		None: v.T("No API tokens. Clients such as Prometheus need one."), Buttons: v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
+		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"),
+		Head:    []string{v.T("Role"), v.T("Expires"), v.T("Last used")},
+		None:    v.T("No API tokens. Clients such as Prometheus need one."),
+		Buttons: v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
 	}
 	valid := 0
 	for _, t := range tokens.Items {
@@ -47,12 +49,16 @@ func access(v *request) (*pageModel, error) {
 		}
 		people.Rows = append(people.Rows, row{
 			Name: t.Name, More: t.ID, Cells: []cell{{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used},
-			Buttons: v.buttons(button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"}, button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
+			Buttons: v.buttons(
+				button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"},
+				button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"},
+			),
 		})
 	}
 	machines := table{
 		Title: v.T("Join tokens"), Note: v.T("for new nodes"), Of: v.T("Token"), Head: []string{v.T("Uses"), v.T("Expires")},
-		None: v.T("No join tokens. Create one to add a node."), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
+		None:    v.T("No join tokens. Create one to add a node."),
+		Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
 	}
 	for _, t := range joins.Items {
 		if t.State == api.TokenValid {
@@ -64,15 +70,19 @@ func access(v *request) (*pageModel, error) {
 	}
 	sent := table{
 		Title: v.T("Secrets"), Note: v.T("for tasks"), Of: v.T("Secret"), Head: []string{v.T("Updated"), v.T("Used by")},
-		None: v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."), Buttons: v.buttons(button{Name: v.T("Set secret"), Href: at("set-secret"), Needs: "scheduler"}),
+		None:    v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."),
+		Buttons: v.buttons(button{Name: v.T("Set secret"), Href: at("set-secret"), Needs: "scheduler"}),
 	}
 	for _, s := range secrets.Items {
 		sent.Rows = append(sent.Rows, row{
 			Name: s.Name, Cells: text(v.Day(s.At), strings.Join(s.Tasks, ", ")),
-			Buttons: v.buttons(button{Name: v.T("Delete"), Href: at("secrets", s.Name, "delete"), Needs: "scheduler", Class: "quiet", Off: len(s.Tasks) > 0}),
+			Buttons: v.buttons(button{
+				Name: v.T("Delete"), Href: at("secrets", s.Name, "delete"), Needs: "scheduler", Class: "quiet", Off: len(s.Tasks) > 0,
+			}),
 		})
 	}
-	return v.tables(&pageModel{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")}, v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
+	return v.tables(&pageModel{Title: v.T("Credentials"), Lead: v.Count(valid, "One API token is valid.", "%s API tokens are valid.")},
+		v.narrow(people), v.narrow(machines), v.narrow(programs), v.narrow(sent)), nil
 }
 
 // lifetimes returns the choices for a token's lifetime.
@@ -92,19 +102,26 @@ func (v *request) parseLifetime(form url.Values) (api.Duration, error) {
 // roles returns the choices for a token's role, least privileged first.
 func (v *request) roles() []option {
 	return []option{
-		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")}, {"author", v.T("author: manages library files")},
-		{"scheduler", v.T("scheduler: manages tasks")}, {"license", v.T("license: manages licenses and seats")}, {"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: full access")},
+		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")},
+		{"author", v.T("author: manages library files")},
+		{"scheduler", v.T("scheduler: manages tasks")}, {"license", v.T("license: manages licenses and seats")},
+		{"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: full access")},
 	}
 }
 
 func tokenDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("New API token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it has the permissions of its role.")}, Back: at("access"), Do: v.T("Create token"),
+		Title: v.T("New API token"),
+		Text:  []string{v.T("The token is shown only once. Until it expires, anyone who has it has the permissions of its role.")},
+		Back:  at("access"), Do: v.T("Create token"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Hint: "prometheus", Required: true},
 			{Name: "role", Label: v.T("Role"), Kind: "select", Options: v.roles()},
 			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
-			{Name: "documents", Label: v.T("Limit to documents"), Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all.")},
+			{
+				Name: "documents", Label: v.T("Limit to documents"),
+				Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all."),
+			},
 			{Name: "tags", Label: v.T("Limit to node tags")},
 			{Name: "tasks", Label: v.T("Limit to tasks")},
 		},
@@ -141,9 +158,14 @@ func rotateDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title: v.T("Rotate the token %s?", t.Name), Text: []string{v.T("The new token has the same role and scope. The old token stays valid for a while so that you can update its clients.")},
+		Title: v.T("Rotate the token %s?", t.Name),
+		Text: []string{v.T("The new token has the same role and scope. " +
+			"The old token stays valid for a while so that you can update its clients.")},
 		Fields: []field{
-			{Name: "overlap", Label: v.T("Old token expires"), Kind: "select", Value: "1h", Options: []option{{"0s", v.T("now")}, {"1h", v.T("in an hour")}, {"24h", v.T("in a day")}, {"168h", v.T("in a week")}}},
+			{
+				Name: "overlap", Label: v.T("Old token expires"), Kind: "select", Value: "1h",
+				Options: []option{{"0s", v.T("now")}, {"1h", v.T("in an hour")}, {"24h", v.T("in a day")}, {"168h", v.T("in a week")}},
+			},
 			{Name: "ttl", Label: v.T("New token is valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
 		},
 		Command: command("usher", "token", "rotate", t.ID, "--overlap", "1h"), Do: v.T("Rotate"), Back: at("access"),
@@ -169,7 +191,8 @@ func revokeDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	q := &dialog{
-		Title: v.T("Revoke the token %s?", t.Name), Text: []string{v.T("All clients that use this token lose access immediately, including browsers that signed in with it.")},
+		Title:   v.T("Revoke the token %s?", t.Name),
+		Text:    []string{v.T("All clients that use this token lose access immediately, including browsers that signed in with it.")},
 		Command: command("usher", "token", "revoke", t.ID), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}
 	if t.LastUse != nil {
@@ -188,7 +211,10 @@ func joinTokenDialog(v *request) (*dialog, error) {
 		Title: v.T("Add node"), Text: []string{v.T("Install usher on the new machine, then run the join command that you create here.")},
 		Fields: []field{
 			{Name: "uses", Label: v.T("Number of nodes"), Kind: "number", Value: "1"},
-			{Name: "replace", Label: v.T("Node to replace"), Help: v.T("The new machine takes over this node's name and place. Leave empty to add a node.")},
+			{
+				Name: "replace", Label: v.T("Node to replace"),
+				Help: v.T("The new machine takes over this node's name and place. Leave empty to add a node."),
+			},
 		},
 		Command: command("usher", "join-token", "create", "--uses", "1"), Do: v.T("Create join command"), Back: at("access"),
 	}, nil
@@ -201,13 +227,15 @@ func newJoinToken(v *request, form url.Values) (*pageModel, error) {
 	}
 	t, err := v.api.CreateJoinToken(v.ctx(), api.JoinTokenSpec{Uses: uses, Replace: strings.TrimSpace(form.Get("replace"))})
 	join := "USHER_JOIN_TOKEN=" + t.Token + " " + command(append([]string{"usher", "join"}, t.Contacts...)...) + " && systemctl enable --now usher"
-	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root. It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
+	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root. "+
+		"It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
 }
 
 func revokeJoinDialog(v *request) (*dialog, error) {
 	id := v.r.PathValue("token")
 	return &dialog{
-		Title: v.T("Revoke this join token?"), Text: []string{v.T("No more nodes can join with this token. Nodes that have already joined are not affected.")},
+		Title:   v.T("Revoke this join token?"),
+		Text:    []string{v.T("No more nodes can join with this token. Nodes that have already joined are not affected.")},
 		Command: command("usher", "join-token", "revoke", id), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}, nil
 }
@@ -219,8 +247,12 @@ func revokeJoin(v *request, _ url.Values) (*pageModel, error) {
 
 func secretDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Set secret"), Text: []string{v.T("The secret is stored encrypted and is never shown. It replaces any secret with the same name.")},
-		Fields:  []field{{Name: "name", Label: v.T("Name"), Hint: "hook", Required: true}, {Name: "value", Label: v.T("Value"), Kind: "password", Required: true}},
+		Title: v.T("Set secret"),
+		Text:  []string{v.T("The secret is stored encrypted and is never shown. It replaces any secret with the same name.")},
+		Fields: []field{
+			{Name: "name", Label: v.T("Name"), Hint: "hook", Required: true},
+			{Name: "value", Label: v.T("Value"), Kind: "password", Required: true},
+		},
 		Command: command("usher", "secret", "set", "NAME", "--file", "FILE"), Do: v.T("Save"), Back: at("access"),
 	}, nil
 }
@@ -233,8 +265,9 @@ func setSecret(v *request, form url.Values) (*pageModel, error) {
 func deleteSecretDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("secret")
 	return &dialog{
-		Title: v.T("Delete the secret %s?", name), Text: []string{v.T("No task uses this secret.")}, Command: command("usher", "secret", "remove", name),
-		Do: v.T("Delete"), Danger: true, Back: at("access"),
+		Title: v.T("Delete the secret %s?", name), Text: []string{v.T("No task uses this secret.")},
+		Command: command("usher", "secret", "remove", name),
+		Do:      v.T("Delete"), Danger: true, Back: at("access"),
 	}, nil
 }
 
@@ -246,8 +279,10 @@ func deleteSecret(v *request, _ url.Values) (*pageModel, error) {
 func userTokens(v *request) (table, error) {
 	tokens, err := v.api.UserTokens(v.ctx(), api.Page(api.MaxPage, ""))
 	list := table{
-		Title: v.T("User tokens"), Note: v.T("for programs that access applications"), Of: v.T("User"), Head: []string{v.T("Application"), v.T("Groups"), v.T("Expires")},
-		None: v.T("No user tokens. A program needs one to access an application that requires sign-in."), Buttons: v.buttons(button{Name: v.T("New user token"), Href: at("new-user-token"), Needs: "admin"}),
+		Title: v.T("User tokens"), Note: v.T("for programs that access applications"), Of: v.T("User"),
+		Head:    []string{v.T("Application"), v.T("Groups"), v.T("Expires")},
+		None:    v.T("No user tokens. A program needs one to access an application that requires sign-in."),
+		Buttons: v.buttons(button{Name: v.T("New user token"), Href: at("new-user-token"), Needs: "admin"}),
 	}
 	for _, t := range tokens.Items {
 		if t.State == api.TokenValid {
@@ -262,7 +297,9 @@ func userTokens(v *request) (table, error) {
 
 func userTokenDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("New user token"), Text: []string{v.T("The token is shown only once. Until it expires, anyone who has it can access one application as this user.")}, Back: at("access"), Do: v.T("Create token"),
+		Title: v.T("New user token"),
+		Text:  []string{v.T("The token is shown only once. Until it expires, anyone who has it can access one application as this user.")},
+		Back:  at("access"), Do: v.T("Create token"),
 		Fields: []field{
 			{Name: "user", Label: v.T("User"), Hint: "ada@corp.example", Required: true},
 			{Name: "groups", Label: v.T("Groups"), Help: v.T("One per line. Grants are checked against these groups."), Kind: "area"},
@@ -287,7 +324,8 @@ func newUserToken(v *request, form url.Values) (*pageModel, error) {
 
 func revokeUserTokenDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Revoke this token?"), Text: []string{v.T("The program that uses this token loses access immediately, and its session ends.")},
+		Title:   v.T("Revoke this token?"),
+		Text:    []string{v.T("The program that uses this token loses access immediately, and its session ends.")},
 		Command: command("usher", "user-token", "revoke", v.r.PathValue("token")), Do: v.T("Revoke"), Danger: true, Back: at("access"),
 	}, nil
 }

@@ -97,7 +97,10 @@ func (c *console) serveChange(ch change) http.HandlerFunc {
 			return
 		}
 		if err != nil {
-			v.fail(w, &api.Problem{Status: http.StatusBadRequest, Detail: v.T("The form was not received completely, so nothing was changed. Go back and submit it again.")})
+			v.fail(w, &api.Problem{
+				Status: http.StatusBadRequest,
+				Detail: v.T("The form was not received completely, so nothing was changed. Go back and submit it again."),
+			})
 			return
 		}
 		v.calls.key, v.calls.widen = form.Get("key"), form.Get(widenField) != ""

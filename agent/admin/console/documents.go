@@ -27,7 +27,8 @@ func documents(v *request) (*pageModel, error) {
 	f.state("loaded", v.T("Loaded"), false)
 	f.state("idle", v.T("Not loaded"), false)
 	return &pageModel{
-		Title: v.T("Documents"), Lead: v.T("Documents that are loaded on engines or reloaded by tasks."), Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
+		Title: v.T("Documents"), Lead: v.T("Documents that are loaded on engines or reloaded by tasks."),
+		Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
 	}, nil
 }
 
@@ -64,7 +65,10 @@ func document(v *request) (*pageModel, error) {
 	if !d.Reloaded.IsZero() {
 		lead += " " + v.T("Last reload: %s.", v.When(d.Reloaded))
 	}
-	return &pageModel{Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Buttons: v.reloadButtons(d.Tasks, "main"), Parts: []string{"document-page"}, Data: p}, nil
+	return &pageModel{
+		Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Buttons: v.reloadButtons(d.Tasks, "main"),
+		Parts: []string{"document-page"}, Data: p,
+	}, nil
 }
 
 // reloadButtons returns a Reload button if exactly one task reloads the document. If several do, the user picks one on the document's
@@ -92,12 +96,14 @@ func portal(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	s := &pageModel{
-		Title: v.T("Portal"), Lead: v.T("The portal shows users the documents that they can open. Customize how documents appear in it."), Parts: []string{"finder", "tables"},
+		Title: v.T("Portal"), Lead: v.T("The portal shows users the documents that they can open. Customize how documents appear in it."),
+		Parts:   []string{"finder", "tables"},
 		Buttons: v.buttons(button{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Class: "main"}),
 	}
 	if enabled.Value != "true" {
 		s.Lead = v.T("The portal is disabled. Enable it to show users the documents that they can open.")
-		s.Buttons = append(v.buttons(button{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}), s.Buttons...)
+		s.Buttons = append(v.buttons(button{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}),
+			s.Buttons...)
 	}
 	list, f, err := find(v, v.api.Catalogue, "document", v.T("Document"))
 	if err != nil {
@@ -106,7 +112,8 @@ func portal(v *request) (*pageModel, error) {
 	f.state("shown", v.T("Visible"), false)
 	f.state("hidden", v.T("Hidden"), false)
 	t := table{
-		Title: v.T("Documents"), Note: v.T("with custom details"), Of: v.T("Document"), Head: []string{v.T("Title"), v.T("Category"), v.T("Image"), v.T("State")},
+		Title: v.T("Documents"), Note: v.T("with custom details"), Of: v.T("Document"),
+		Head: []string{v.T("Title"), v.T("Category"), v.T("Image"), v.T("State")},
 		None: v.T("No documents have custom details. The portal shows the document names that it finds in tasks, libraries and engines."),
 	}
 	for _, e := range list {
@@ -129,13 +136,21 @@ func portal(v *request) (*pageModel, error) {
 func describeDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("document")
 	q := &dialog{
-		Title: v.T("Add document details"), Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"), Do: v.T("Save"), Back: at("portal"),
+		Title:   v.T("Add document details"),
+		Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"),
+		Do:      v.T("Save"), Back: at("portal"),
 		Fields: []field{
-			{Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."), Required: true},
+			{
+				Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."),
+				Required: true,
+			},
 			{Name: "title", Label: v.T("Title"), Help: v.T("Shown to users instead of the document name.")},
 			{Name: "text", Label: v.T("Description")},
 			{Name: "category", Label: v.T("Category")},
-			{Name: "picture", Label: v.T("Image"), Kind: "file", Help: v.T("PNG, JPEG, GIF or WebP, up to 32 KiB. Leave empty to keep the current image.")},
+			{
+				Name: "picture", Label: v.T("Image"), Kind: "file",
+				Help: v.T("PNG, JPEG, GIF or WebP, up to 32 KiB. Leave empty to keep the current image."),
+			},
 			{Name: "none", Label: v.T("Remove image"), Kind: "check"},
 			{Name: "hidden", Label: v.T("Hide from the portal (users can still open it)"), Kind: "check"},
 		},
@@ -175,7 +190,8 @@ func describe(v *request, form url.Values) (*pageModel, error) {
 func removeDetailsDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("document")
 	return &dialog{
-		Title: v.T("Remove the portal details of %s?", name), Text: []string{v.T("The portal will show the document's name without an image. The document itself is not deleted.")},
+		Title:   v.T("Remove the portal details of %s?", name),
+		Text:    []string{v.T("The portal will show the document's name without an image. The document itself is not deleted.")},
 		Command: command("usher", "catalogue", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("portal"),
 	}, nil
 }

@@ -25,16 +25,23 @@ func (v *request) grants() ([]table, error) {
 		f.States = nil // a single application needs no filter
 	}
 	t := table{
-		Title: v.T("Grants"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("Users and groups"), v.T("Application")}, Finder: f,
-		None:    v.T("No grants. Anyone with access to an application can open everything in it. The first grant restricts the application to users with a grant."),
-		Buttons: v.buttons(button{Name: v.T("Check access"), Href: at("people", "may"), Page: true}, button{Name: v.T("New grant"), Href: at("new-grant"), Needs: "admin", Class: "main"}),
+		Title: v.T("Grants"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("Users and groups"), v.T("Application")},
+		Finder: f,
+		None: v.T("No grants. Anyone with access to an application can open everything in it. " +
+			"The first grant restricts the application to users with a grant."),
+		Buttons: v.buttons(
+			button{Name: v.T("Check access"), Href: at("people", "may"), Page: true},
+			button{Name: v.T("New grant"), Href: at("new-grant"), Needs: "admin", Class: "main"},
+		),
 	}
 	if v.Query("search")+v.Query("state") != "" {
 		t.None = v.T("No matching grants.")
 	}
 	for _, g := range all {
 		t.Rows = append(t.Rows, row{
-			Name: g.Name, Href: at("people", "grants", g.Name), Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}}, Buttons: v.grantButtons(g, "quiet"),
+			Name: g.Name, Href: at("people", "grants", g.Name),
+			Cells:   []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}},
+			Buttons: v.grantButtons(g, "quiet"),
 		})
 	}
 	return []table{t}, nil
@@ -59,20 +66,32 @@ func showGrant(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	return &pageModel{
-		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
-		Up: &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
+		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
+		Lead:  v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
+		Up:    &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
 		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
 	}, nil
 }
 
 func grantDialog(v *request) (*dialog, error) {
 	q := &dialog{
-		Title: v.T("New grant"), Text: []string{v.T("Any matching grant allows access. Grants cannot deny access.")}, Do: v.T("Grant access"), Back: at("people"),
+		Title: v.T("New grant"), Text: []string{v.T("Any matching grant allows access. Grants cannot deny access.")},
+		Do: v.T("Grant access"), Back: at("people"),
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
-			{Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Help: v.T("A document name. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application.")},
-			{Name: "path", Label: v.T("Paths (instead of documents)"), Value: v.Query("path"), Hint: "/reports/*", Code: true, Help: v.T("For URLs that do not identify a document, such as resources that pages load.")},
-			{Name: "to", Label: v.T("Users and groups"), Kind: "area", Rows: 3, Value: v.Query("to"), Help: v.T("One per line: group:NAME, user:NAME, signed-in (all authenticated users) or anyone (including anonymous users).")},
+			{
+				Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true,
+				Help: v.T("A document name. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application."),
+			},
+			{
+				Name: "path", Label: v.T("Paths (instead of documents)"), Value: v.Query("path"), Hint: "/reports/*", Code: true,
+				Help: v.T("For URLs that do not identify a document, such as resources that pages load."),
+			},
+			{
+				Name: "to", Label: v.T("Users and groups"), Kind: "area", Rows: 3, Value: v.Query("to"),
+				Help: v.T("One per line: group:NAME, user:NAME, signed-in (all authenticated users) or anyone (including " +
+					"anonymous users)."),
+			},
 			{Name: "name", Label: v.T("Name"), Help: v.T("Leave empty to name the grant after its documents.")},
 		},
 	}
@@ -163,8 +182,10 @@ func (v *request) firstGrant(spec api.GrantSpec, form url.Values) (*pageModel, e
 		names = append(names, a.Value)
 	}
 	q := &dialog{
-		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true, Back: at("people"),
-		Text:    []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.", strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
+		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true,
+		Back: at("people"),
+		Text: []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.",
+			strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
 		Command: command(grantCommand(spec)...),
 		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
 	}
@@ -181,9 +202,11 @@ func (v *request) closes(documents []string) string {
 	case len(documents) == 0:
 		return v.T("Until you add more grants, no one can open anything else in this application. Open connections are interrupted once.")
 	case more > 0:
-		return v.T("Until you add more grants, no one can open these documents: %s, and %s more. Open connections are interrupted once.", strings.Join(documents[:most], ", "), v.Number(more))
+		return v.T("Until you add more grants, no one can open these documents: %s, and %s more. "+
+			"Open connections are interrupted once.", strings.Join(documents[:most], ", "), v.Number(more))
 	}
-	return v.T("Until you add more grants, no one can open these documents: %s. Open connections are interrupted once.", strings.Join(documents, ", "))
+	return v.T("Until you add more grants, no one can open these documents: %s. Open connections are interrupted once.",
+		strings.Join(documents, ", "))
 }
 
 func grantCommand(spec api.GrantSpec) []string {
@@ -211,7 +234,8 @@ func removeGrantDialog(v *request) (*dialog, error) {
 		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
 		Text: []string{
 			v.T("These users lose access within two seconds, even to open documents, unless another grant applies."),
-			v.T("The application %s remains restricted to users with a grant. To lift the restriction, change sign_in.access.", g.Application),
+			v.T("The application %s remains restricted to users with a grant. "+
+				"To lift the restriction, change sign_in.access.", g.Application),
 		},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: g.Etag}},
 		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Remove"), Danger: true, Back: at("people"),
@@ -231,7 +255,8 @@ type checkAccessPage struct {
 func checkAccess(v *request) (*pageModel, error) {
 	p := &checkAccessPage{request: v}
 	s := &pageModel{
-		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."), Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
+		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."),
+		Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
 	}
 	var err error
 	if p.Applications, err = v.applicationOptions(); err != nil {
@@ -258,12 +283,18 @@ func checkAccess(v *request) (*pageModel, error) {
 		if user != "" {
 			to = fsm.ToUser + user
 		}
-		s.Buttons = v.buttons(button{Name: v.T("Grant access"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Class: "main"})
+		s.Buttons = v.buttons(button{
+			Name: v.T("Grant access"),
+			Href: at("new-grant") + "?" +
+				url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin",
+			Class: "main",
+		})
 	case r.Grant != "":
 		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("Allowed by the grant %s.", r.Grant)
 		s.Buttons = v.buttons(button{Name: v.T("View grant"), Href: at("people", "grants", r.Grant), Page: true})
 	default:
-		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
+		s.Title, s.Lead = v.T("%s may open %s", who, what),
+			v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
 	}
 	return s, nil
 }

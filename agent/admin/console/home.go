@@ -75,7 +75,10 @@ func (v *request) headline() string {
 
 // needs returns the text for n problems. Small numbers are spelled out.
 func (v *request) needs(n int) string {
-	words := []string{"", v.T("One problem needs attention"), v.T("Two problems need attention"), v.T("Three problems need attention"), v.T("Four problems need attention"), v.T("Five problems need attention")}
+	words := []string{
+		"", v.T("One problem needs attention"), v.T("Two problems need attention"), v.T("Three problems need attention"),
+		v.T("Four problems need attention"), v.T("Five problems need attention"),
+	}
 	if n < len(words) {
 		return words[n]
 	}
@@ -190,7 +193,8 @@ func noQuorumHome(v *request) (*pageModel, error) {
 		title = v.T("The cluster is read-only and is refusing new sessions.")
 	}
 	return &pageModel{
-		Title: title, Lead: v.T("This is the last state known to %s, as of %s. The page updates automatically when the quorum is restored.", v.Cluster.Node.Name, v.Second(v.AsOf())),
+		Title: title, Lead: v.T("This is the last state known to %s, as of %s. "+
+			"The page updates automatically when the quorum is restored.", v.Cluster.Node.Name, v.Second(v.AsOf())),
 		Parts: []string{"no-majority"}, Data: p,
 	}, nil
 }

@@ -26,7 +26,8 @@ func libraries(v *request) (*pageModel, error) {
 	behind, bare := 0, 0
 	for _, l := range all.Items {
 		t := table{
-			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Replica"), v.T("Folder")}, None: v.T("No node has a replica of this library."),
+			Title: l.Name, Of: v.T("Node"), Head: []string{v.T("Replica"), v.T("Folder")},
+			None: v.T("No node has a replica of this library."),
 			Note: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes),
 			Buttons: v.buttons(
 				button{Name: v.T("Files"), Href: at("libraries", l.Name), Page: true},
@@ -49,7 +50,11 @@ func libraries(v *request) (*pageModel, error) {
 			if c.Complete && c.Warning != "" {
 				copied = badge{"warn", "wait", v.T("needs attention")}
 			}
-			t.Rows = append(t.Rows, row{Name: c.Node.Name, Href: at("nodes", c.Node.Name), Cells: []cell{{Badge: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}}})
+			t.Rows = append(t.Rows,
+				row{
+					Name: c.Node.Name, Href: at("nodes", c.Node.Name),
+					Cells: []cell{{Badge: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}},
+				})
 		}
 		out = append(out, t)
 	}
@@ -75,11 +80,20 @@ func libraryDialog(v *request) (*dialog, error) {
 		Command: command("usher", "library", "add", "NAME"), Do: v.T("Save"), Back: at("libraries"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Hint: "documents", Required: true},
-			{Name: "mode", Label: v.T("Mode"), Kind: "select", Options: []option{{"publish", v.T("publish: files are changed only through usher")}, {"folder", v.T("folder: files can also be changed directly in a node's folder")}}},
+			{
+				Name: "mode", Label: v.T("Mode"), Kind: "select",
+				Options: []option{
+					{"publish", v.T("publish: files are changed only through usher")},
+					{"folder", v.T("folder: files can also be changed directly in a node's folder")},
+				},
+			},
 			{Name: "copies", Label: v.T("Replicas to wait for on each write"), Kind: "number", Value: "2"},
 			{Name: "least", Label: v.T("Minimum replicas required to write"), Kind: "number", Value: "1"},
 			{Name: "quota", Label: v.T("Quota (GiB)"), Kind: "number", Value: "0", Help: v.T("0 means unlimited.")},
-			{Name: "tags", Label: v.T("Limit to node tags"), Help: v.T("Separate tags with commas. Leave empty for all nodes with an engine.")},
+			{
+				Name: "tags", Label: v.T("Limit to node tags"),
+				Help: v.T("Separate tags with commas. Leave empty for all nodes with an engine."),
+			},
 			{Name: "ignore", Label: v.T("Ignored files"), Kind: "area", Rows: 3, Hint: "*.tmp", Help: v.T("One pattern per line.")},
 		},
 	}
@@ -129,11 +143,13 @@ func putLibrary(v *request, form url.Values) (*pageModel, error) {
 func cleanDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("library")
 	return &dialog{
-		Title: v.T("Delete old versions in %s?", name), Text: []string{v.T("Previous file versions are permanently deleted on all nodes. Current files are not affected.")},
+		Title: v.T("Delete old versions in %s?", name),
+		Text:  []string{v.T("Previous file versions are permanently deleted on all nodes. Current files are not affected.")},
 		Fields: []field{{Name: "older", Label: v.T("Delete versions replaced"), Kind: "select", Value: "720h", Options: []option{
 			{"24h", v.T("more than a day ago")}, {"168h", v.T("more than a week ago")}, {"720h", v.T("more than 30 days ago")}, {"2160h", v.T("more than 90 days ago")},
 		}}},
-		Command: command("usher", "library", "clean", name, "--older", "AGE"), Try: v.T("Preview"), Do: v.T("Delete versions"), Danger: true, Back: at("libraries"),
+		Command: command("usher", "library", "clean", name, "--older", "AGE"), Try: v.T("Preview"), Do: v.T("Delete versions"),
+		Danger: true, Back: at("libraries"),
 	}, nil
 }
 
@@ -153,14 +169,16 @@ func clean(v *request, form url.Values) (*pageModel, error) {
 	}
 	q.refill(form)
 	q.Command = command("usher", "library", "clean", v.r.PathValue("library"), "--older", strconv.Itoa(int(older.Hours()/24))+"d")
-	q.Preview = []string{v.T("This would delete %s and free up to %s on each node.", v.Count(got.Versions, "1 version", "%s versions"), v.Size(got.Bytes))}
+	q.Preview = []string{v.T("This would delete %s and free up to %s on each node.", v.Count(got.Versions, "1 version", "%s versions"),
+		v.Size(got.Bytes))}
 	return v.dialogModel(q), nil
 }
 
 func removeLibraryDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("library")
 	return &dialog{
-		Title: v.T("Remove the library %s?", name), Text: []string{v.T("The files remain on the nodes but are no longer replicated. Previous versions are lost.")},
+		Title:   v.T("Remove the library %s?", name),
+		Text:    []string{v.T("The files remain on the nodes but are no longer replicated. Previous versions are lost.")},
 		Command: command("usher", "library", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("libraries"),
 	}, nil
 }
@@ -187,14 +205,19 @@ func libraryPage(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	f.States = nil
-	t := table{Title: v.T("Files"), Of: v.T("Name"), Head: []string{v.T("Size"), v.T("Published"), v.T("By")}, Finder: f, None: v.T("This folder is empty. To upload files, run usher file put.")}
+	t := table{
+		Title: v.T("Files"), Of: v.T("Name"), Head: []string{v.T("Size"), v.T("Published"), v.T("By")}, Finder: f,
+		None: v.T("This folder is empty. To upload files, run usher file put."),
+	}
 	if v.Query("search") != "" {
 		t.None = v.T("No matching files.")
 	}
 	for _, e := range entries {
 		t.Rows = append(t.Rows, v.entry(l, folder, e))
 	}
-	s := &pageModel{Title: l.Name, Lead: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes), Up: &link{v.T("Libraries"), at("libraries")}}
+	s := &pageModel{
+		Title: l.Name, Lead: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes), Up: &link{v.T("Libraries"), at("libraries")},
+	}
 	if folder != "" {
 		above, name, nested := cutLast(folder)
 		s.Title, s.Lead, s.Up = name, v.T("In the library %s.", l.Name), &link{l.Name, at("libraries", l.Name)}
@@ -271,7 +294,10 @@ func filePage(v *request) (*pageModel, error) {
 	if folder != "" {
 		s.Up.Href = folderAddress(library, folder)
 	}
-	t := table{Title: v.T("Versions"), Of: v.T("Published"), Head: []string{v.T("Size"), v.T("By"), v.T("Nodes"), v.T("Revision")}, None: v.T("No versions are stored.")}
+	t := table{
+		Title: v.T("Versions"), Of: v.T("Published"), Head: []string{v.T("Size"), v.T("By"), v.T("Nodes"), v.T("Revision")},
+		None: v.T("No versions are stored."),
+	}
 	if !v.holds(l) {
 		t.Note = v.T("%s has no replica; to download, use the console of a node that has one", v.Me.Node.Name)
 	}
@@ -286,10 +312,16 @@ func filePage(v *request) (*pageModel, error) {
 			r.Cells[0] = cell{Badge: badge{"", "off", v.T("deleted")}}
 		} else {
 			if v.holds(l) {
-				r.Buttons = v.buttons(button{Name: v.T("Download"), Href: download(library, path, f.Revision), Needs: "author", Class: "quiet", Page: true})
+				r.Buttons = v.buttons(button{
+					Name: v.T("Download"), Href: download(library, path, f.Revision), Needs: "author", Class: "quiet", Page: true,
+				})
 			}
 			if i > 0 {
-				r.Buttons = append(r.Buttons, v.buttons(button{Name: v.T("Restore"), Href: at("libraries", library, "files", path, revision, "restore"), Needs: "author", Class: "quiet"})...)
+				r.Buttons = append(r.Buttons,
+					v.buttons(button{
+						Name: v.T("Restore"), Href: at("libraries", library, "files", path, revision, "restore"), Needs: "author",
+						Class: "quiet",
+					})...)
 			}
 		}
 		t.Rows = append(t.Rows, r)
@@ -297,7 +329,9 @@ func filePage(v *request) (*pageModel, error) {
 	switch present := len(all.Items) > 0 && !all.Items[0].Deleted; {
 	case present:
 		s.Lead = v.T("The current version is %s old.", v.Took(v.Now.Sub(all.Items[0].At)))
-		s.Buttons = v.buttons(button{Name: v.T("Delete"), Href: at("libraries", library, "files", path, "delete"), Needs: "author", Class: "danger"})
+		s.Buttons = v.buttons(button{
+			Name: v.T("Delete"), Href: at("libraries", library, "files", path, "delete"), Needs: "author", Class: "danger",
+		})
 	default:
 		s.Lead = v.T("This file was deleted. To recover it, restore a previous version.")
 	}
@@ -307,8 +341,10 @@ func filePage(v *request) (*pageModel, error) {
 func restoreFileDialog(v *request) (*dialog, error) {
 	library, path, revision := v.r.PathValue("library"), v.r.PathValue("file"), v.r.PathValue("revision")
 	return &dialog{
-		Title: v.T("Restore this version of %s?", path), Text: []string{v.T("It becomes the current version on all nodes. You can still restore the version that it replaces.")},
-		Command: command("usher", "file", "restore", library+"/"+path+"@"+revision), Do: v.T("Restore"), Back: at("libraries", library, "files", path),
+		Title:   v.T("Restore this version of %s?", path),
+		Text:    []string{v.T("It becomes the current version on all nodes. You can still restore the version that it replaces.")},
+		Command: command("usher", "file", "restore", library+"/"+path+"@"+revision), Do: v.T("Restore"),
+		Back: at("libraries", library, "files", path),
 	}, nil
 }
 
@@ -320,8 +356,10 @@ func restoreFile(v *request, _ url.Values) (*pageModel, error) {
 func deleteFileDialog(v *request) (*dialog, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
 	return &dialog{
-		Title: v.T("Delete %s?", path), Text: []string{v.T("The file is deleted on all nodes. Previous versions can be restored for a limited time.")},
-		Command: command("usher", "file", "remove", library+"/"+path), Do: v.T("Delete"), Danger: true, Back: at("libraries", library, "files", path),
+		Title:   v.T("Delete %s?", path),
+		Text:    []string{v.T("The file is deleted on all nodes. Previous versions can be restored for a limited time.")},
+		Command: command("usher", "file", "remove", library+"/"+path), Do: v.T("Delete"), Danger: true,
+		Back: at("libraries", library, "files", path),
 	}, nil
 }
 

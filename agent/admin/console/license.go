@@ -45,7 +45,8 @@ func license(v *request) (*pageModel, error) {
 	buttons := []button{{Name: v.T("Apply license"), Href: at("apply-license"), Needs: "license", Class: "main"}}
 	if l.Standing != "none" {
 		buttons = []button{
-			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Class: "main"}, {Name: v.T("Download"), Href: "/v1/license/file", Page: true},
+			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Class: "main"},
+			{Name: v.T("Download"), Href: "/v1/license/file", Page: true},
 			{Name: v.T("Remove"), Href: at("remove-license"), Needs: "license"},
 		}
 	}
@@ -88,7 +89,8 @@ func (v *request) standing(l api.License) string {
 		return v.T("The license becomes valid on %s. Until then, new sessions are refused.", v.Day(l.Begins))
 	case "ending":
 		if l.Ends.Equal(l.Until) {
-			return v.T("The license expires on %s, %s. After that, new sessions are refused; open sessions continue.", v.Day(l.Until), v.In(l.Until))
+			return v.T("The license expires on %s, %s. After that, new sessions are refused; open sessions continue.", v.Day(l.Until),
+				v.In(l.Until))
 		}
 		return v.T("Part of the license expires on %s, %s. Open sessions will continue.", v.Day(l.Ends), v.In(l.Ends))
 	}
@@ -158,7 +160,8 @@ func seatMap(altText string, s api.SeatUse) template.HTML {
 	all := (s.Owned + each - 1) / each
 	taken, back := (s.Taken-s.Returning+each-1)/each, s.Returning/each
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="house" viewBox="0 0 706 %d" role="img" aria-label="%s">`, (all+inRow-1)/inRow*21+26, template.HTMLEscapeString(altText))
+	fmt.Fprintf(&b, `<svg class="house" viewBox="0 0 706 %d" role="img" aria-label="%s">`, (all+inRow-1)/inRow*21+26,
+		template.HTMLEscapeString(altText))
 	for i := range all {
 		x := 12 + i%inRow*26
 		switch column := i % inRow; { // two aisles
@@ -186,14 +189,20 @@ func (p *licensePage) ReleaseButtons(s api.Seat) []button {
 	if s.User == "" || s.State == api.SeatReleased || s.State == api.SeatReturning || s.Kind != "named" && s.Kind != "document" {
 		return nil
 	}
-	return p.buttons(button{Name: p.T("Release"), Href: at("seats", s.User, "release") + "?" + url.Values{"document": {s.Document}}.Encode(), Needs: "license", Class: "quiet"})
+	return p.buttons(button{
+		Name: p.T("Release"), Href: at("seats", s.User, "release") + "?" + url.Values{"document": {s.Document}}.Encode(), Needs: "license",
+		Class: "quiet",
+	})
 }
 
 func applyLicenseDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Apply license"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Preview changes"), Back: at("license"),
 		Fields: []field{
-			{Name: "text", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("You can review the changes before they are applied.")},
+			{
+				Name: "text", Label: v.T("File"), Kind: "file", Required: true,
+				Help: v.T("You can review the changes before they are applied."),
+			},
 			{Name: "serial", Label: v.T("Serial number (supplied with the file)")},
 			{Name: "control", Label: v.T("Control number (supplied with the file)")},
 		},
@@ -215,7 +224,10 @@ func applyLicense(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &dialog{Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"), Danger: len(would.Losses) > 0, Back: at("license")}
+	q := &dialog{
+		Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"),
+		Danger: len(would.Losses) > 0, Back: at("license"),
+	}
 	for _, o := range []option{{spec.Text, "text"}, {spec.Serial, "serial"}, {spec.Control, "control"}, {would.Etag, "etag"}, {"yes", "sure"}} {
 		q.Fields = append(q.Fields, field{Name: o.Name, Kind: "hidden", Value: o.Value})
 	}
@@ -245,7 +257,8 @@ func removeLicenseDialog(v *request) (*dialog, error) {
 		then = v.T("New sessions will be refused, because license.required is set.")
 	}
 	return &dialog{
-		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the license file first if you might need it again.")}, Fields: []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
+		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the license file first if you might need it again.")},
+		Fields:  []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
 		Command: command("usher", "license", "remove"), Do: v.T("Remove"), Danger: true, Back: at("license"),
 	}, nil
 }
@@ -277,7 +290,9 @@ func orDash(text string) string {
 func giveSeatDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Assign seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Assign seat"), Back: at("license"),
-		Fields: []field{{Name: "user", Label: v.T("User"), Required: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")}},
+		Fields: []field{
+			{Name: "user", Label: v.T("User"), Required: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")},
+		},
 	}, nil
 }
 
@@ -293,7 +308,9 @@ func releaseDialog(v *request) (*dialog, error) {
 		words = append(words, "--document", document)
 	}
 	return &dialog{
-		Title: v.T("Release the seat of %s?", user), Text: []string{v.T("Open sessions continue. The seat becomes available to other users after a waiting period set by the license.")},
+		Title: v.T("Release the seat of %s?", user),
+		Text: []string{v.T("Open sessions continue. The seat becomes available to other users after a waiting period set " +
+			"by the license.")},
 		Fields:  []field{{Name: "document", Kind: "hidden", Value: v.Query("document")}},
 		Command: command(words...), Do: v.T("Release"), Back: at("license"),
 	}, nil

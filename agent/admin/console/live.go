@@ -325,7 +325,9 @@ func (v *request) renderSnapshot(p page) (*snapshot, error) {
 		return nil, &api.Problem{Status: 410}
 	}
 	f, err := all.render(s)
-	return &snapshot{frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{})}, err
+	return &snapshot{
+		frame: f, began: began, at: time.Now(), gathered: v.calls.gathered, kept: v.calls.kept, newer: make(chan struct{}),
+	}, err
 }
 
 // audience returns a key that is equal for all browsers that see the same content as this one.

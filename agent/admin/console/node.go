@@ -46,7 +46,10 @@ func node(v *request) (*pageModel, error) {
 			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // match the summary; statistics lag by a minute or two
 		}
 	}
-	return &pageModel{Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Buttons: p.buttons(p.all()...), Parts: []string{"day", "node"}, Data: p}, nil
+	return &pageModel{
+		Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Buttons: p.buttons(p.all()...), Parts: []string{"day", "node"},
+		Data: p,
+	}, nil
 }
 
 func (p *nodePage) lead() string {
@@ -92,7 +95,8 @@ func (p *nodePage) all() []button {
 		return out
 	}
 	if p.Node.Voter && !p.Node.Central {
-		out = append(out, button{Name: p.T("Make central"), Href: at("move-central") + "?" + url.Values{"to": {name}}.Encode(), Needs: "operator"})
+		out = append(out,
+			button{Name: p.T("Make central"), Href: at("move-central") + "?" + url.Values{"to": {name}}.Encode(), Needs: "operator"})
 	}
 	return append(out,
 		button{Name: p.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
@@ -110,10 +114,22 @@ func editNodeDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Edit %s", n.Name), Command: command("usher", "node", "set", n.Name, "--weight", strconv.Itoa(n.Weight)), Do: v.T("Save"), Back: at("nodes", n.Name),
 		Fields: []field{
-			{Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number", Help: v.T("Relative share of new sessions, from 1 to 1000. The default is 100.")},
-			{Name: "priority", Label: v.T("Priority"), Value: strconv.Itoa(n.Priority), Kind: "number", Help: v.T("Order in which standby nodes take over, from 0 to 1000. The lowest number goes first.")},
-			{Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "), Help: v.T("Used by tasks and rules. Separate tags with commas.")},
-			{Name: "public", Label: v.T("Public name"), Value: n.PublicName, Help: v.T("The host name at which users reach this node's door.")},
+			{
+				Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number",
+				Help: v.T("Relative share of new sessions, from 1 to 1000. The default is 100."),
+			},
+			{
+				Name: "priority", Label: v.T("Priority"), Value: strconv.Itoa(n.Priority), Kind: "number",
+				Help: v.T("Order in which standby nodes take over, from 0 to 1000. The lowest number goes first."),
+			},
+			{
+				Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "),
+				Help: v.T("Used by tasks and rules. Separate tags with commas."),
+			},
+			{
+				Name: "public", Label: v.T("Public name"), Value: n.PublicName,
+				Help: v.T("The host name at which users reach this node's door."),
+			},
 			{Name: "etag", Kind: "hidden", Value: n.Etag},
 		},
 	}, nil
@@ -171,12 +187,15 @@ func removeNodeDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	q := &dialog{
-		Title: v.T("Permanently remove %s?", n.Name), Danger: true, Text: []string{v.T("This cannot be undone. To use the machine again, join it as a new node.")},
+		Title: v.T("Permanently remove %s?", n.Name), Danger: true,
+		Text:    []string{v.T("This cannot be undone. To use the machine again, join it as a new node.")},
 		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses its quorum and becomes read-only"), Kind: "check"}},
 		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Back: at("nodes", n.Name),
 	}
 	if s := n.Load.Sessions; s > 0 {
-		q.Text = append(q.Text, v.Count(s, "One open session will be lost. To avoid that, drain the node first.", "%s open sessions will be lost. To avoid that, drain the node first."))
+		q.Text = append(q.Text,
+			v.Count(s, "One open session will be lost. To avoid that, drain the node first.",
+				"%s open sessions will be lost. To avoid that, drain the node first."))
 	}
 	if s, err := v.api.Setting(v.ctx(), "sign_in.provider"); err == nil && s.Value != "" {
 		q.Text = append(q.Text, v.T("All users must sign in again, because this node knows the sign-in keys."))
@@ -259,7 +278,8 @@ func drainEngineDialog(v *request) (*dialog, error) {
 		Command: engineCommand("drain", e), Do: v.T("Drain"), Back: at("nodes", e.Node.Name),
 	}
 	if e.Sessions > 0 {
-		q.Text = append(q.Text, v.Count(e.Sessions, "The open session continues until it ends.", "The %s open sessions continue until they end."))
+		q.Text = append(q.Text,
+			v.Count(e.Sessions, "The open session continues until it ends.", "The %s open sessions continue until they end."))
 	}
 	if len(e.Runs) > 0 {
 		q.Text = append(q.Text, v.T("These task runs continue until they finish: %s.", v.Some(e.Runs)))
@@ -337,14 +357,17 @@ func nodeLog(v *request) (*pageModel, error) {
 		p.Log.Lines, p.Cut, p.More = l.Lines[:v.rowsWanted()], true, v.moreRows()
 	}
 	return &pageModel{
-		Title: v.T("Log of %s", name), Lead: v.T("Newest entries first, with secrets redacted. Each view is recorded in the audit log."), Up: &link{name, at("nodes", name)},
+		Title: v.T("Log of %s", name), Lead: v.T("Newest entries first, with secrets redacted. Each view is recorded in the audit log."),
+		Up:     &link{name, at("nodes", name)},
 		Static: true, Parts: []string{"log"}, Data: p,
 	}, nil
 }
 
 // Levels returns the choices for the log level filter.
 func (p *logPage) Levels() []option {
-	return []option{{"", p.T("all levels")}, {"info", p.T("info and above")}, {"warn", p.T("warnings and errors")}, {"error", p.T("errors")}}
+	return []option{
+		{"", p.T("all levels")}, {"info", p.T("info and above")}, {"warn", p.T("warnings and errors")}, {"error", p.T("errors")},
+	}
 }
 
 // LineBadge returns the badge for a log line's level. Warnings and errors are highlighted.

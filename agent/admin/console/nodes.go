@@ -27,7 +27,10 @@ func nodes(v *request) (*pageModel, error) {
 	f.state("draining", v.T("Draining"), false)
 	f.state("standby", v.T("Standby"), false)
 	f.state("away", v.T("Down"), true)
-	s := &pageModel{Title: v.T("Nodes"), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Class: "main"}), Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list}}
+	s := &pageModel{
+		Title: v.T("Nodes"), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Class: "main"}),
+		Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list},
+	}
 	if !v.Scoped() {
 		c := v.Cluster.Counts
 		s.Lead = v.T("%d of %d nodes are up, serving %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
@@ -149,9 +152,10 @@ func drainDialog(v *request) (*dialog, error) {
 		Do: v.T("Drain %s", n.Name),
 		Fields: []field{
 			{Name: "reason", Label: v.T("Reason"), Hint: v.T("Windows updates")},
-			{Name: "deadline", Label: v.T("Move remaining sessions to other nodes"), Kind: "select", Help: v.T("Users lose unsaved work when their session is moved."), Options: []option{
-				{"", v.T("never")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
-			}},
+			{Name: "deadline", Label: v.T("Move remaining sessions to other nodes"), Kind: "select",
+				Help: v.T("Users lose unsaved work when their session is moved."), Options: []option{
+					{"", v.T("never")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
+				}},
 			{Name: "standby", Label: v.T("Put the node on standby after draining"), Kind: "check"},
 		},
 	}
@@ -203,7 +207,8 @@ func activate(v *request, form url.Values) (*pageModel, error) {
 func standbyDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
 	return &dialog{
-		Title: v.T("Put %s on standby?", name), Text: []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
+		Title:   v.T("Put %s on standby?", name),
+		Text:    []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
 		Command: command("usher", "node", "standby", name), Do: v.T("Put on standby"), Back: at("nodes", name),
 	}, nil
@@ -225,8 +230,11 @@ func (p *nodesPage) VoterButtons() []button {
 
 func moveCentralDialog(v *request) (*dialog, error) {
 	q := &dialog{
-		Title: v.T("Change the central node?"), Text: []string{v.T("The central node schedules tasks and coordinates the cluster. Sessions are not affected.")},
-		Fields:  []field{{Name: "to", Label: v.T("Move to"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("choose automatically")}}}},
+		Title: v.T("Change the central node?"),
+		Text:  []string{v.T("The central node schedules tasks and coordinates the cluster. Sessions are not affected.")},
+		Fields: []field{{
+			Name: "to", Label: v.T("Move to"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("choose automatically")}},
+		}},
 		Command: command("usher", "central", "move"), Do: v.T("Move"), Back: at("nodes"),
 	}
 	if to := v.Query("to"); to != "" {

@@ -69,7 +69,9 @@ func at(names ...string) string {
 }
 
 func parseTemplates() *template.Template {
-	return template.Must(template.New("").Funcs(template.FuncMap{"icon": icon, "at": at, "join": strings.Join, "meter": meter, "sparkline": sparkline, "runs": runs, "took": took}).ParseFS(files, "pages/*.html"))
+	return template.Must(template.New("").Funcs(template.FuncMap{
+		"icon": icon, "at": at, "join": strings.Join, "meter": meter, "sparkline": sparkline, "runs": runs, "took": took,
+	}).ParseFS(files, "pages/*.html"))
 }
 
 // frame is the data for the layout templates.
@@ -218,8 +220,15 @@ func (v *request) Menu() [][]entry {
 	type place struct{ name, page, needs string }
 	groups := [][]place{
 		{{v.T("Home"), "", ""}, {v.T("Sessions"), "sessions", ""}, {v.T("Documents"), "documents", ""}, {v.T("Nodes"), "nodes", ""}, {v.T("Tasks"), "tasks", ""}},
-		{{v.T("License"), "license", ""}, {v.T("Users"), "people", ""}, {v.T("Applications"), "applications", ""}, {v.T("Portal"), "portal", ""}, {v.T("Libraries"), "libraries", ""}, {v.T("Rules"), "rules", ""}, {v.T("Settings"), "settings", ""}},
-		{{v.T("Alarms"), "alarms", ""}, {v.T("Audit log"), "audit", "operator"}, {v.T("Credentials"), "access", "admin"}, {v.T("Resilience"), "safety", ""}},
+		{
+			{v.T("License"), "license", ""}, {v.T("Users"), "people", ""}, {v.T("Applications"), "applications", ""},
+			{v.T("Portal"), "portal", ""}, {v.T("Libraries"), "libraries", ""}, {v.T("Rules"), "rules", ""},
+			{v.T("Settings"), "settings", ""},
+		},
+		{
+			{v.T("Alarms"), "alarms", ""}, {v.T("Audit log"), "audit", "operator"}, {v.T("Credentials"), "access", "admin"},
+			{v.T("Resilience"), "safety", ""},
+		},
 	}
 	if v.Scoped() { // the API denies all other pages to a scoped token
 		groups = [][]place{groups[0][1:]}

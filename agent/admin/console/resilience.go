@@ -39,11 +39,21 @@ func (v *request) survives(libraries []api.Library) *pageModel {
 	spare := s.Reachable - s.Voters/2 - 1
 	switch {
 	case s.Voters == 1:
-		return &pageModel{Title: v.T("The cluster would not survive a disk failure"), Lead: v.T("Settings, tasks, licenses and tokens are stored on a single voter. Keep a backup elsewhere, or add two voters.")}
+		return &pageModel{
+			Title: v.T("The cluster would not survive a disk failure"),
+			Lead:  v.T("Settings, tasks, licenses and tokens are stored on a single voter. Keep a backup elsewhere, or add two voters."),
+		}
 	case spare < 0:
-		return &pageModel{Title: v.T("The cluster is read-only"), Lead: v.T("Too few voters are reachable, and the latest changes may exist only on the unreachable ones. Bring them back online.")}
+		return &pageModel{
+			Title: v.T("The cluster is read-only"),
+			Lead: v.T("Too few voters are reachable, and the latest changes may exist only on the unreachable ones. " +
+				"Bring them back online."),
+		}
 	case spare == 0:
-		return &pageModel{Title: v.T("One disk failure would make the cluster read-only"), Lead: v.T("The remaining voters would not form a quorum. Bring unreachable voters back online, or add a voter.")}
+		return &pageModel{
+			Title: v.T("One disk failure would make the cluster read-only"),
+			Lead:  v.T("The remaining voters would not form a quorum. Bring unreachable voters back online, or add a voter."),
+		}
 	}
 	var alone []string
 	for _, l := range libraries {
@@ -57,13 +67,16 @@ func (v *request) survives(libraries []api.Library) *pageModel {
 	}
 	if len(alone) > 0 {
 		return &pageModel{
-			Title: v.T("One disk failure could lose files"), Lead: v.T("These libraries have fewer than two complete replicas: %s. Settings, tasks, licenses and tokens would survive.", v.Some(alone)),
+			Title: v.T("One disk failure could lose files"),
+			Lead: v.T("These libraries have fewer than two complete replicas: %s. "+
+				"Settings, tasks, licenses and tokens would survive.", v.Some(alone)),
 			Buttons: v.buttons(button{Name: v.T("Libraries"), Href: at("libraries"), Page: true, Class: "main"}),
 		}
 	}
 	out := &pageModel{
 		Title: v.Count(spare, "The cluster would survive one disk failure", "The cluster would survive %s disk failures"),
-		Lead:  v.T("Every voter stores the full cluster state: settings, tasks, licenses and tokens. Data in the engines' memory is not included."),
+		Lead: v.T("Every voter stores the full cluster state: settings, tasks, licenses and tokens. " +
+			"Data in the engines' memory is not included."),
 	}
 	if len(libraries) > 0 {
 		out.Lead += " " + v.T("All libraries have enough replicas.")
@@ -92,7 +105,9 @@ func (v *request) servers() (table, error) {
 		for _, s := range all {
 			t.Rows = append(t.Rows, row{
 				Name: s.Name, Href: at("nodes", s.Name), Cells: text(votes),
-				Buttons: v.buttons(button{Name: v.T("Run diagnostics"), Href: at("nodes", s.Name, "examine"), Needs: "operator", Class: "quiet"}),
+				Buttons: v.buttons(button{
+					Name: v.T("Run diagnostics"), Href: at("nodes", s.Name, "examine"), Needs: "operator", Class: "quiet",
+				}),
 			})
 		}
 	}
@@ -115,7 +130,8 @@ func (v *request) servers() (table, error) {
 
 func (v *request) authority(ca api.Authority) table {
 	t := table{
-		Title: v.T("Certificates"), Note: v.T("renewed automatically"), Of: v.T("Node"), Head: []string{v.T("Expires")}, None: v.T("No entries."),
+		Title: v.T("Certificates"), Note: v.T("renewed automatically"), Of: v.T("Node"), Head: []string{v.T("Expires")},
+		None:    v.T("No entries."),
 		Buttons: v.buttons(button{Name: v.T("Rotate CA"), Href: at("replace-authority"), Needs: "admin", Off: ca.Phase != "done"}),
 	}
 	if ca.Phase != "done" {
@@ -137,8 +153,9 @@ func (v *request) authority(ca api.Authority) table {
 
 func replaceAuthorityDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title:   v.T("Rotate the certificate authority?"),
-		Text:    []string{v.T("Rotate the CA if a node that holds its key may have been compromised. Remove that node first. Every node gets a new certificate, and sessions continue. The rotation waits for unreachable nodes.")},
+		Title: v.T("Rotate the certificate authority?"),
+		Text: []string{v.T("Rotate the CA if a node that holds its key may have been compromised. Remove that node first. " +
+			"Every node gets a new certificate, and sessions continue. The rotation waits for unreachable nodes.")},
 		Command: command("usher", "ca", "rotate"), Do: v.T("Rotate"), Danger: true, Back: at("safety"),
 	}, nil
 }
@@ -151,7 +168,9 @@ func replaceAuthority(v *request, _ url.Values) (*pageModel, error) {
 func examineDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
 	return &dialog{
-		Title: v.T("Run diagnostics on %s?", name), Text: []string{v.T("The node checks its disk, clock, certificates, ports and connections to other nodes. This takes about ten seconds and does not affect users.")},
+		Title: v.T("Run diagnostics on %s?", name),
+		Text: []string{v.T("The node checks its disk, clock, certificates, ports and connections to other nodes. " +
+			"This takes about ten seconds and does not affect users.")},
 		Command: command("usher", "node", "doctor", name), Do: v.T("Run diagnostics"), Back: at("nodes", name),
 	}, nil
 }
@@ -164,12 +183,17 @@ func examine(v *request, _ url.Values) (*pageModel, error) {
 	}
 	t := table{Title: v.T("Checks"), Of: v.T("Check"), Head: []string{v.T("Result"), v.T("Details")}}
 	badges := map[api.Verdict]badge{
-		api.VerdictOK: {"", "ok", v.T("passed")}, api.VerdictWarning: {"warn", "warn", v.T("warning")}, api.VerdictFailed: {"bad", "bad", v.T("failed")}, api.VerdictSkipped: {"", "off", v.T("skipped")},
+		api.VerdictOK: {"", "ok", v.T("passed")}, api.VerdictWarning: {"warn", "warn", v.T("warning")},
+		api.VerdictFailed: {"bad", "bad", v.T("failed")}, api.VerdictSkipped: {"", "off", v.T("skipped")},
 	}
 	order := []api.Verdict{api.VerdictFailed, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped}
 	slices.SortStableFunc(found.Checks, func(a, b api.Line) int { return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict) })
 	for _, c := range found.Checks {
-		t.Rows = append(t.Rows, row{Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed, Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}}})
+		t.Rows = append(t.Rows,
+			row{
+				Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed,
+				Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}},
+			})
 	}
 	s := &pageModel{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}
 	if n := api.Tally(found.Checks); n[api.VerdictFailed]+n[api.VerdictWarning] > 0 {

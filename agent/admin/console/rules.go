@@ -16,8 +16,14 @@ func ruleList(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	slices.SortStableFunc(all.Items, func(a, b api.Rule) int { return a.Priority - b.Priority })
-	opens := table{Title: v.T("New sessions"), Note: v.T("which engines may accept them"), Of: v.T("Rule"), Head: []string{v.T("Documents"), v.T("Condition"), v.T("Priority")}, None: v.T("No rules. Any engine may accept any session.")}
-	runs := table{Title: v.T("Tasks"), Note: v.T("which nodes may run them"), Of: v.T("Rule"), Head: []string{v.T("Tasks"), v.T("Condition"), v.T("Priority")}, None: v.T("No rules. Any node may run any task.")}
+	opens := table{
+		Title: v.T("New sessions"), Note: v.T("which engines may accept them"), Of: v.T("Rule"),
+		Head: []string{v.T("Documents"), v.T("Condition"), v.T("Priority")}, None: v.T("No rules. Any engine may accept any session."),
+	}
+	runs := table{
+		Title: v.T("Tasks"), Note: v.T("which nodes may run them"), Of: v.T("Rule"),
+		Head: []string{v.T("Tasks"), v.T("Condition"), v.T("Priority")}, None: v.T("No rules. Any node may run any task."),
+	}
 	for _, r := range all.Items {
 		t := &opens
 		if r.Action == api.RuleRuns {
@@ -25,23 +31,39 @@ func ruleList(v *request) (*pageModel, error) {
 		}
 		t.Rows = append(t.Rows, row{
 			Name: r.Name, More: r.Comment, Cells: []cell{{Text: r.Resource, Code: true}, {Text: r.Condition, Code: true}, {Text: strconv.Itoa(r.Priority)}},
-			Buttons: v.buttons(button{Name: v.T("Edit"), Href: at("rules", r.Name, "edit"), Needs: "admin", Class: "quiet"}, button{Name: v.T("Delete"), Href: at("rules", r.Name, "delete"), Needs: "admin", Class: "quiet"}),
+			Buttons: v.buttons(
+				button{Name: v.T("Edit"), Href: at("rules", r.Name, "edit"), Needs: "admin", Class: "quiet"},
+				button{Name: v.T("Delete"), Href: at("rules", r.Name, "delete"), Needs: "admin", Class: "quiet"},
+			),
 		})
 	}
 	return v.tables(&pageModel{
 		Title: v.T("Rules"), Lead: v.T("If several rules match, those with the lowest priority number apply. Open sessions are not moved."),
-		Buttons: v.buttons(button{Name: v.T("Test routing"), Href: at("route"), Page: true}, button{Name: v.T("New rule"), Href: at("new-rule"), Needs: "admin", Class: "main"}),
+		Buttons: v.buttons(
+			button{Name: v.T("Test routing"), Href: at("route"), Page: true},
+			button{Name: v.T("New rule"), Href: at("new-rule"), Needs: "admin", Class: "main"},
+		),
 	}, opens, runs), nil
 }
 
 func ruleDialog(v *request) (*dialog, error) {
 	q := &dialog{
-		Title: v.T("New rule"), Command: command("usher", "rule", "add", "--resource", "PATTERN", "--condition", "EXPRESSION"), Do: v.T("Save"), Try: v.T("Test"), Back: at("rules"),
+		Title: v.T("New rule"), Command: command("usher", "rule", "add", "--resource", "PATTERN", "--condition", "EXPRESSION"),
+		Do: v.T("Save"), Try: v.T("Test"), Back: at("rules"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Required: true},
-			{Name: "action", Label: v.T("Controls"), Kind: "select", Options: []option{{api.RuleOpens, v.T("which engines accept new sessions")}, {api.RuleRuns, v.T("which nodes run tasks")}}},
-			{Name: "resource", Label: v.T("Applies to documents or tasks"), Value: "*", Code: true, Help: v.T("You can use the wildcards * and ?.")},
-			{Name: "condition", Label: v.T("Condition"), Kind: "area", Hint: "'fast' in node.tags", Help: v.T("An expression that the engine or node must satisfy, e.g. 'fast' in node.tags.")},
+			{
+				Name: "action", Label: v.T("Controls"), Kind: "select",
+				Options: []option{{api.RuleOpens, v.T("which engines accept new sessions")}, {api.RuleRuns, v.T("which nodes run tasks")}},
+			},
+			{
+				Name: "resource", Label: v.T("Applies to documents or tasks"), Value: "*", Code: true,
+				Help: v.T("You can use the wildcards * and ?."),
+			},
+			{
+				Name: "condition", Label: v.T("Condition"), Kind: "area", Hint: "'fast' in node.tags",
+				Help: v.T("An expression that the engine or node must satisfy, e.g. 'fast' in node.tags."),
+			},
 			{Name: "priority", Label: v.T("Priority"), Kind: "number", Value: "100"},
 			{Name: "comment", Label: v.T("Comment")},
 			{Name: "document", Label: v.T("Document or task to test with"), Value: ""},
@@ -86,7 +108,10 @@ func putRule(v *request, form url.Values) (*pageModel, error) {
 
 // tryRule previews which engines or nodes a rule would allow, without saving it.
 func (v *request) tryRule(form url.Values) (*pageModel, error) {
-	test := api.RuleTest{Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")), RouteQuery: api.RouteQuery{User: form.Get("user")}}
+	test := api.RuleTest{
+		Action: form.Get("action"), Resource: form.Get("resource"), Condition: strings.TrimSpace(form.Get("condition")),
+		RouteQuery: api.RouteQuery{User: form.Get("user")},
+	}
 	if test.Document = form.Get("document"); test.Action == api.RuleRuns {
 		test.Task, test.Document = test.Document, ""
 	}
@@ -129,7 +154,8 @@ func (v *request) tryRule(form url.Values) (*pageModel, error) {
 func deleteRuleDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("rule")
 	return &dialog{
-		Title: v.T("Delete the rule %s?", name), Text: []string{v.T("Open sessions are not moved. The remaining rules apply to new sessions.")},
+		Title:   v.T("Delete the rule %s?", name),
+		Text:    []string{v.T("Open sessions are not moved. The remaining rules apply to new sessions.")},
 		Command: command("usher", "rule", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("rules"),
 	}, nil
 }
@@ -164,7 +190,10 @@ func route(v *request) (*pageModel, error) {
 		}
 	}
 	p.All = len(p.Route.Engines) + p.Route.MoreEngines
-	return &pageModel{Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name), Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p}, nil
+	return &pageModel{
+		Title: title, Lead: v.T("Simulated at the door of %s. No session is opened.", p.Route.Door.Name),
+		Up: &link{v.T("Rules"), at("rules")}, Parts: []string{"route"}, Data: p,
+	}, nil
 }
 
 // EngineVerdict returns the badge that shows whether placement selected, considered or excluded an engine.

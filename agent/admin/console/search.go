@@ -227,9 +227,15 @@ func findAll(v *request) (*pageModel, error) {
 		}
 		err = cmp.Or(err, more)
 	}
-	add(searchList(v, text, v.api.Nodes, table{Title: v.T("Nodes"), Of: v.T("Node")}, func(n api.Node) row { return row{Name: n.Name, Href: at("nodes", n.Name)} }))
-	add(searchList(v, text, v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row { return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t.TaskSpec)} }))
-	add(searchList(v, text, v.api.Documents, table{Title: v.T("Documents"), Of: v.T("Document")}, func(d api.Document) row { return row{Name: d.Key, Href: at("documents", d.Key)} }))
+	add(searchList(v, text, v.api.Nodes, table{Title: v.T("Nodes"), Of: v.T("Node")}, func(n api.Node) row {
+		return row{Name: n.Name, Href: at("nodes", n.Name)}
+	}))
+	add(searchList(v, text, v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row {
+		return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t.TaskSpec)}
+	}))
+	add(searchList(v, text, v.api.Documents, table{Title: v.T("Documents"), Of: v.T("Document")}, func(d api.Document) row {
+		return row{Name: d.Key, Href: at("documents", d.Key)}
+	}))
 	add(searchList(v, text, v.api.Settings, table{Title: v.T("Settings"), Of: v.T("Setting")}, func(s api.Setting) row {
 		return row{Name: s.Key, Href: settingAt(s.Key), More: s.Help}
 	}))

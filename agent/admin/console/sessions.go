@@ -89,7 +89,8 @@ func (p *sessionsPage) Rows() []api.Session {
 func (p *sessionsPage) Why() string {
 	switch s := p.Open; {
 	case s.Placed != nil && s.Placed.Code == api.PlacedBest:
-		return p.T("When the session started at %s, %d engines were available, and placement.strategy ranked this one first.", p.When(s.Created), s.Placed.Engines)
+		return p.T("When the session started at %s, %d engines were available, and placement.strategy ranked "+
+			"this one first.", p.When(s.Created), s.Placed.Engines)
 	case s.Placed != nil:
 		return sentence(s.Placed.Reason)
 	case s.Moved != nil:
@@ -126,8 +127,10 @@ func moveSessionDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Move the session of %s off %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
 		Text: []string{
-			v.T("The user's selections and unsaved work will be lost, because only the current engine has them. The next request goes to the new engine."),
-			v.T("Moving the session interrupts %s and %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"), v.Count(s.InFlight, "1 request", "%s requests")),
+			v.T("The user's selections and unsaved work will be lost, because only the current engine has them. " +
+				"The next request goes to the new engine."),
+			v.T("Moving the session interrupts %s and %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"),
+				v.Count(s.InFlight, "1 request", "%s requests")),
 		},
 		Fields: []field{
 			{Name: "to", Label: v.T("Move to"), Kind: "select", Options: to},
@@ -172,8 +175,9 @@ func endSessionDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title:   v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
-		Text:    []string{v.T("Last seen: %s. Unsaved work will be lost. The user's next request starts a new session.", v.Ago(s.LastSeen))},
+		Title: v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
+		Text: []string{v.T("Last seen: %s. Unsaved work will be lost. The user's next request starts a new session.",
+			v.Ago(s.LastSeen))},
 		Command: command("usher", "session", "close", s.ID), Do: v.T("End session"), Danger: true, Back: at("sessions"),
 	}, nil
 }

@@ -42,7 +42,11 @@ func settings(v *request) (*pageModel, error) {
 	}
 	return &pageModel{
 		Title: v.T("Settings"), Lead: differ + v.T("Changes take effect immediately on all nodes and can be undone."),
-		Buttons: v.buttons(button{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"}, button{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"}, button{Name: v.T("Download"), Href: "/v1/settings/export", Page: true}), Parts: []string{"finder", "settings"}, Data: p,
+		Buttons: v.buttons(
+			button{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"},
+			button{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"},
+			button{Name: v.T("Download"), Href: "/v1/settings/export", Page: true},
+		), Parts: []string{"finder", "settings"}, Data: p,
 	}, nil
 }
 
@@ -86,7 +90,11 @@ func (p *settingsPage) SettingButtons(s api.Setting) []button {
 	}
 	all := []button{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
 	if before := valueBefore(s, p.History); before != "" {
-		all = append(all, button{Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(), Needs: "admin"})
+		all = append(all,
+			button{
+				Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(),
+				Needs: "admin",
+			})
 	}
 	return p.buttons(all...)
 }
@@ -152,7 +160,10 @@ func (v *request) afterSetting(key string, warnings []string) *pageModel {
 	for i, w := range warnings {
 		warnings[i] = sentence(w)
 	}
-	return &pageModel{Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Static: true, Buttons: []button{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
+	return &pageModel{
+		Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Static: true,
+		Buttons: []button{{Name: v.T("Back"), Href: settingAt(key), Page: true}},
+	}
 }
 
 func unsetDialog(v *request) (*dialog, error) {
@@ -161,7 +172,8 @@ func unsetDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title: v.T("Reset %s to its default?", s.Key), Text: []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), s.Default)},
+		Title:   v.T("Reset %s to its default?", s.Key),
+		Text:    []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), s.Default)},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Reset"), Back: at("settings"),
 	}, nil
@@ -179,7 +191,8 @@ func unset(v *request, form url.Values) (*pageModel, error) {
 
 func importDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Import settings"), Text: []string{v.T("The file is applied completely or not at all. It takes effect immediately on all nodes.")},
+		Title: v.T("Import settings"),
+		Text:  []string{v.T("The file is applied completely or not at all. It takes effect immediately on all nodes.")},
 		Fields: []field{
 			{Name: "file", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("Use a file downloaded from the Settings page.")},
 			{Name: "reset", Label: v.T("Reset settings that are not in the file to their defaults"), Kind: "check"},
@@ -199,14 +212,18 @@ func importSettings(v *request, form url.Values) (*pageModel, error) {
 		for i, w := range out.Warnings {
 			out.Warnings[i] = sentence(w)
 		}
-		return &pageModel{Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Static: true, Buttons: []button{{Name: v.T("Back"), Href: at("settings"), Page: true}}}, nil
+		return &pageModel{
+			Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Static: true,
+			Buttons: []button{{Name: v.T("Back"), Href: at("settings"), Page: true}},
+		}, nil
 	}
 	return redirectTo(at("settings") + "?state=changed"), err
 }
 
 func renameDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Rename cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")}, Fields: []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Required: true}},
+		Title: v.T("Rename cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")},
+		Fields:  []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Required: true}},
 		Command: command("usher", "cluster", "rename", "NAME"), Do: v.T("Rename"), Back: at("settings"),
 	}, nil
 }

@@ -95,11 +95,15 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 
 func signOutEverywhereDialog(v *request) (*dialog, error) {
 	q := &dialog{
-		Title: v.T("Sign out all browsers?"), Text: []string{v.T("All browsers that signed in with the token %s will be signed out, including this one. The token remains valid.", v.Name())},
-		Command: command("usher", "token", "sign-out", v.Me.ID), Do: v.T("Sign out everywhere"), CancelLabel: v.T("Stay signed in"), Back: root,
+		Title: v.T("Sign out all browsers?"),
+		Text: []string{v.T("All browsers that signed in with the token %s will be signed out, including this one. "+
+			"The token remains valid.", v.Name())},
+		Command: command("usher", "token", "sign-out", v.Me.ID), Do: v.T("Sign out everywhere"), CancelLabel: v.T("Stay signed in"),
+		Back: root,
 	}
 	if v.Me.Kind == "user" {
-		q.Text = []string{v.T("%s will be signed out of the console and all applications in every browser. Unsaved work will be lost.", v.Name())}
+		q.Text = []string{v.T("%s will be signed out of the console and all applications in every browser. Unsaved work will be lost.",
+			v.Name())}
 		q.Command = command("usher", "user", "sign-out", v.Me.Name)
 	}
 	return q, nil
@@ -158,18 +162,23 @@ func (c *console) useLink(w http.ResponseWriter, r *http.Request) {
 func terminalDialog(v *request) (*dialog, error) {
 	if v.Me.Kind != "user" {
 		return nil, &api.Problem{
-			Status: http.StatusForbidden, Code: api.CodeDenied, Detail: v.T("You cannot authorize a terminal while signed in with a token"), Next: v.T("Sign out, then sign in with your company account."),
+			Status: http.StatusForbidden, Code: api.CodeDenied, Detail: v.T("You cannot authorize a terminal while signed in with a token"),
+			Next: v.T("Sign out, then sign in with your company account."),
 		}
 	}
 	login := v.r.FormValue("login")
 	about := strings.SplitN(login, ",", 3)
 	if len(about) != 3 {
-		return nil, &api.Problem{Status: http.StatusBadRequest, Code: api.CodeInvalid, Detail: v.T("This URL is incomplete"), Next: v.T("Copy the entire URL that usher login prints.")}
+		return nil, &api.Problem{
+			Status: http.StatusBadRequest, Code: api.CodeInvalid, Detail: v.T("This URL is incomplete"),
+			Next: v.T("Copy the entire URL that usher login prints."),
+		}
 	}
 	started, _ := time.Parse(time.RFC3339, about[2]) // an invalid time is left out of the text
 	return &dialog{
-		Title:  v.T("Authorize the terminal on %s to act as you for 8 hours?", about[1]),
-		Text:   []string{v.T("The request was made at %s. Authorize it only if you just ran usher login on that machine yourself.", v.When(started))},
+		Title: v.T("Authorize the terminal on %s to act as you for 8 hours?", about[1]),
+		Text: []string{v.T("The request was made at %s. Authorize it only if you just ran usher login on that machine yourself.",
+			v.When(started))},
 		Fields: []field{{Name: "login", Kind: "hidden", Value: login}}, Do: v.T("Authorize"), Danger: true, Back: root,
 	}, nil
 }

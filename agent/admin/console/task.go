@@ -41,7 +41,10 @@ func task(v *request) (*pageModel, error) {
 	if err := p.loadRun(); err != nil {
 		return nil, err
 	}
-	return &pageModel{Title: t.Name, Lead: p.lead(), Up: &link{v.T("Tasks"), at("tasks")}, Buttons: p.buttons(p.all()...), Parts: []string{"task-causes", "task-run", "task"}, Data: p}, nil
+	return &pageModel{
+		Title: t.Name, Lead: p.lead(), Up: &link{v.T("Tasks"), at("tasks")}, Buttons: p.buttons(p.all()...),
+		Parts: []string{"task-causes", "task-run", "task"}, Data: p,
+	}, nil
 }
 
 // latest returns the task's most relevant run: one in progress, or else the latest one that was not skipped.
@@ -173,7 +176,8 @@ func (p *taskPage) all() []button {
 	} else {
 		out = append(out, button{Name: p.T("Pause"), Href: at("tasks", name, "pause"), Needs: "scheduler"})
 	}
-	return append(out, button{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"}, button{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Class: "danger"})
+	return append(out, button{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"},
+		button{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Class: "danger"})
 }
 
 // DurationAltText describes the chart of run durations for screen readers.
@@ -228,7 +232,10 @@ func (p *taskPage) Causes() []api.Link {
 
 // CauseButtons returns the buttons that open and rerun a failed dependency.
 func (p *taskPage) CauseButtons(l api.Link) []button {
-	return p.buttons(button{Name: p.T("Details"), Href: at("tasks", l.Task), Page: true}, button{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Class: "main"})
+	return p.buttons(
+		button{Name: p.T("Details"), Href: at("tasks", l.Task), Page: true},
+		button{Name: p.T("Run again"), Href: at("tasks", l.Task, "run"), Needs: "runner", Class: "main"},
+	)
 }
 
 func isRunning(state string) bool { return state == "started" || state == "claimed" }
@@ -306,9 +313,11 @@ func cancelDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title: v.T("Cancel this run of %s?", o.Task), Text: []string{v.T("The run stops within a second and is not retried. Future runs are not affected.")},
+		Title:   v.T("Cancel this run of %s?", o.Task),
+		Text:    []string{v.T("The run stops within a second and is not retried. Future runs are not affected.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
-		Command: command("usher", "task", "cancel", o.ID), Do: v.T("Cancel run"), CancelLabel: v.T("Keep running"), Danger: true, Back: at("tasks", o.Task),
+		Command: command("usher", "task", "cancel", o.ID), Do: v.T("Cancel run"), CancelLabel: v.T("Keep running"), Danger: true,
+		Back: at("tasks", o.Task),
 	}, nil
 }
 

@@ -31,14 +31,18 @@ func exportTasks(v *request) (*pageModel, error) {
 
 func importTasksDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Import tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("Preview changes"), Back: at("tasks"),
+		Title: v.T("Import tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("Preview changes"),
+		Back:   at("tasks"),
 		Fields: importFields(v),
 	}, nil
 }
 
 func importFields(v *request) []field {
 	return []field{
-		{Name: "file", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("Use a file downloaded from the Tasks page. You can review the changes before they are applied.")},
+		{
+			Name: "file", Label: v.T("File"), Kind: "file", Required: true,
+			Help: v.T("Use a file downloaded from the Tasks page. You can review the changes before they are applied."),
+		},
 		{Name: "remove", Label: v.T("Delete tasks that are not in the file"), Kind: "check"},
 	}
 }
@@ -72,7 +76,10 @@ func importTasks(v *request, form url.Values) (*pageModel, error) {
 	case len(changes) == 0:
 		return nil, &fieldError{"file", v.T("Nothing to import: all tasks already match this file.")}
 	case len(changes) > maxImportChanges:
-		return nil, &fieldError{"file", v.T("This file changes %s tasks, but the console can import at most %s. Use the command below.", v.Number(len(changes)), v.Number(maxImportChanges))}
+		return nil, &fieldError{
+			"file", v.T("This file changes %s tasks, but the console can import at most %s. Use the command below.", v.Number(len(changes)),
+				v.Number(maxImportChanges)),
+		}
 	case refused > 0 || form.Get("seen") != seen:
 		return v.showChanges(changes, refused, form, seen), nil
 	}
@@ -90,7 +97,9 @@ func (v *request) changeTasks(changes []taskspec.Change, f taskspec.File) error 
 		var p *api.Problem
 		if errors.As(err, &p) && i > 0 {
 			part := *p
-			part.Detail = sentence(c.Task+": "+p.Error()) + " " + v.T("%s of %s tasks were changed before this error. Select the file again to continue.", v.Number(i), v.Number(len(changes)))
+			part.Detail = sentence(c.Task+": "+p.Error()) + " " +
+				v.T("%s of %s tasks were changed before this error. Select the file again to continue.", v.Number(i),
+					v.Number(len(changes)))
 			err = &part
 		}
 		if err != nil {

@@ -57,12 +57,24 @@ func taskDialog(v *request) (*dialog, error) {
 	}
 	q.Fields = []field{
 		first,
-		{Name: "does", Label: v.T("Action"), Kind: "select", Value: does, Options: []option{{doesReload, v.T("reload a document")}, {doesCall, v.T("call a URL")}, {doesProgram, v.T("run a program configured on the nodes")}}},
+		{
+			Name: "does", Label: v.T("Action"), Kind: "select", Value: does,
+			Options: []option{
+				{doesReload, v.T("reload a document")}, {doesCall, v.T("call a URL")},
+				{doesProgram, v.T("run a program configured on the nodes")},
+			},
+		},
 		{Name: "what", Label: v.T("Document, URL or program"), Value: what, Required: true},
-		{Name: "cron", Label: v.T("Cron schedule (minute, hour, day, month, weekday)"), Value: t.Cron, Code: true, Hint: "0 3 * * 1-5", Help: v.T("0 3 * * 1-5 is Monday to Friday at 03:00.")},
+		{
+			Name: "cron", Label: v.T("Cron schedule (minute, hour, day, month, weekday)"), Value: t.Cron, Code: true, Hint: "0 3 * * 1-5",
+			Help: v.T("0 3 * * 1-5 is Monday to Friday at 03:00."),
+		},
 		{Name: "zone", Label: v.T("Time zone"), Value: t.Zone, Hint: "Europe/Berlin"},
 		{Name: "every", Label: v.T("Interval (instead of cron)"), Value: every, Hint: "1h30m"},
-		{Name: "triggers", Label: v.T("Other triggers"), Kind: "area", Value: strings.Join(t.Triggers, "\n"), Hint: "after nightly", Help: v.T("One per line, e.g. after nightly; after nightly failed; external.")},
+		{
+			Name: "triggers", Label: v.T("Other triggers"), Kind: "area", Value: strings.Join(t.Triggers, "\n"), Hint: "after nightly",
+			Help: v.T("One per line, e.g. after nightly; after nightly failed; external."),
+		},
 		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node")},
 		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: "3"},
 		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
@@ -161,7 +173,10 @@ func putTask(v *request, form url.Values) (*pageModel, error) {
 			return nil, err
 		}
 		if etag := form.Get("etag"); etag != "" && etag != was.Etag { // merge the form first, or the preview would use stale values
-			return nil, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: v.T("Another user has changed this task in the meantime. Review the form and save again.")}
+			return nil, &api.Problem{
+				Status: http.StatusPreconditionFailed, Code: api.CodePrecondition,
+				Detail: v.T("Another user has changed this task in the meantime. Review the form and save again."),
+			}
 		}
 		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
 	}
@@ -278,7 +293,10 @@ func (v *request) named(all []option, value string) string {
 
 // overlaps returns the policies for a run that becomes due while the previous one is unfinished.
 func (v *request) overlaps() []option {
-	return []option{{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")}, {"cancel-previous", v.T("cancel the previous run")}}
+	return []option{
+		{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")},
+		{"cancel-previous", v.T("cancel the previous run")},
+	}
 }
 
 // missed returns the policies for runs that were due while no node could run the task.
@@ -287,7 +305,10 @@ func (v *request) missed() []option {
 }
 
 func (v *request) spreads() []option {
-	return []option{{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")}, {"at-once", v.T("all eligible nodes or engines, in parallel")}}
+	return []option{
+		{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")},
+		{"at-once", v.T("all eligible nodes or engines, in parallel")},
+	}
 }
 
 // advancedFields returns the collapsible "Advanced options" fields of the task form.
@@ -301,13 +322,22 @@ func (v *request) advancedFields(t api.TaskSpec) []field {
 	}
 	return []field{
 		{Kind: "fold", Label: v.T("Advanced options")},
-		{Name: "priority", Label: v.T("Priority"), Value: priority, Hint: "100", Help: v.T("From 1 to 1000. When tasks are queued, the lowest number runs first.")},
+		{
+			Name: "priority", Label: v.T("Priority"), Value: priority, Hint: "100",
+			Help: v.T("From 1 to 1000. When tasks are queued, the lowest number runs first."),
+		},
 		{Name: "overlap", Label: v.T("If already running"), Kind: "select", Value: t.Overlap, Options: v.overlaps()},
 		{Name: "missed", Label: v.T("Missed runs"), Kind: "select", Value: t.Missed, Options: v.missed()},
 		{Name: "catch_up", Label: v.T("Catch-up window"), Value: catchUp, Hint: "1h"},
-		{Name: "not_while", Label: v.T("Blackout windows"), Kind: "area", Value: strings.Join(t.NotWhile, "\n"), Help: v.T("One per line, with a cron start time and a duration, e.g. 0 22 * * sat for 6h.")},
+		{
+			Name: "not_while", Label: v.T("Blackout windows"), Kind: "area", Value: strings.Join(t.NotWhile, "\n"),
+			Help: v.T("One per line, with a cron start time and a duration, e.g. 0 22 * * sat for 6h."),
+		},
 		{Name: "spread", Label: v.T("Runs on"), Kind: "select", Value: t.Spread, Options: v.spreads()},
-		{Name: "labels", Label: v.T("Labels"), Value: strings.Join(t.Labels, ", "), Help: v.T("Used in searches and rules. Separate labels with commas.")},
+		{
+			Name: "labels", Label: v.T("Labels"), Value: strings.Join(t.Labels, ", "),
+			Help: v.T("Used in searches and rules. Separate labels with commas."),
+		},
 		{Kind: "end"},
 	}
 }
@@ -324,7 +354,10 @@ func (v *request) httpFields(call *api.HTTPCall) []field {
 	return []field{
 		{Kind: "fold", Label: v.T("HTTP request")},
 		{Name: "method", Label: v.T("Method"), Value: method, Hint: "GET"},
-		{Name: "header", Label: v.T("Headers"), Kind: "area", Value: headerLines(call.Header), Help: v.T("One per line, e.g. Authorization: Bearer ${secret:hook}.")},
+		{
+			Name: "header", Label: v.T("Headers"), Kind: "area", Value: headerLines(call.Header),
+			Help: v.T("One per line, e.g. Authorization: Bearer ${secret:hook}."),
+		},
 		{Name: "body", Label: v.T("Body"), Kind: "area", Value: call.Body},
 		{Kind: "end"},
 	}

@@ -50,8 +50,14 @@ func tasks(v *request) (*pageModel, error) {
 		all = button{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
 		lead = v.T("All tasks are paused.") + " " + lead
 	}
-	buttons := v.buttons(all, button{Name: v.T("Import"), Href: at("import-tasks"), Needs: "scheduler"}, button{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true}, button{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Class: "main"})
-	return &pageModel{Title: v.T("Tasks"), Lead: lead, Buttons: buttons, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs}}, nil
+	buttons := v.buttons(
+		all, button{Name: v.T("Import"), Href: at("import-tasks"), Needs: "scheduler"},
+		button{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true},
+		button{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Class: "main"},
+	)
+	return &pageModel{
+		Title: v.T("Tasks"), Lead: lead, Buttons: buttons, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs},
+	}, nil
 }
 
 // Does returns a short description of a task's action.
@@ -183,7 +189,8 @@ func runDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	q := &dialog{
-		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))}, Fields: v.nodesFor(t),
+		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))},
+		Fields:  v.nodesFor(t),
 		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}
 	if t.Usual > 0 {
@@ -193,7 +200,9 @@ func runDialog(v *request) (*dialog, error) {
 		q.Text = append(q.Text, v.T("If it succeeds, these tasks run next: %s.", v.Some(t.Starts)))
 	}
 	if t.Open > 0 {
-		q.Text = append(q.Text, v.T("A previous run has not finished. The overlap policy (%s) determines what happens to the new run.", cmp.Or(t.Overlap, "skip")))
+		q.Text = append(q.Text,
+			v.T("A previous run has not finished. The overlap policy (%s) determines what happens to the new run.",
+				cmp.Or(t.Overlap, "skip")))
 	}
 	return q, nil
 }
@@ -287,7 +296,9 @@ func (v *request) zoneOf(t api.TaskSpec) string {
 func pauseDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("task")
 	return &dialog{
-		Title: v.T("Pause %s?", name), Text: []string{v.T("Scheduled runs are skipped and are not caught up later. A run in progress continues, and you can still start the task manually.")},
+		Title: v.T("Pause %s?", name),
+		Text: []string{v.T("Scheduled runs are skipped and are not caught up later. " +
+			"A run in progress continues, and you can still start the task manually.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close")}},
 		Command: command("usher", "task", "pause", name), Do: v.T("Pause"), Back: at("tasks", name),
 	}, nil
@@ -330,7 +341,9 @@ const pauseSetting = "scheduler.pause"
 
 func pauseAllDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Pause all tasks?"), Text: []string{v.T("All scheduled runs are skipped until you resume, and are not caught up later. Runs in progress continue, and you can still start tasks manually.")},
+		Title: v.T("Pause all tasks?"),
+		Text: []string{v.T("All scheduled runs are skipped until you resume, and are not caught up later. " +
+			"Runs in progress continue, and you can still start tasks manually.")},
 		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close"), Required: true}},
 		Command: command("usher", "task", "pause", "--all", "--reason", "REASON"), Do: v.T("Pause all"), Back: at("tasks"),
 	}, nil
@@ -346,7 +359,8 @@ func pauseAll(v *request, form url.Values) (*pageModel, error) {
 
 func resumeAllDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Resume all tasks?"), Text: []string{v.T("Tasks will run at their next scheduled times. Individually paused tasks stay paused.")},
+		Title:   v.T("Resume all tasks?"),
+		Text:    []string{v.T("Tasks will run at their next scheduled times. Individually paused tasks stay paused.")},
 		Command: command("usher", "task", "resume", "--all"), Do: v.T("Resume all"), Back: at("tasks"),
 	}, nil
 }

@@ -75,7 +75,8 @@ func (v *request) loadChart(node string, due []api.Task) (*day, error) {
 func (v *request) newDay(f api.Figures, table string, due []api.Task) *day {
 	s := v.scaleOf(f, len(due) > 0)
 	d := &day{
-		Title: v.T("Last 24 hours"), Summary: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1, From: s.from.Hour()*60 + s.from.Minute(),
+		Title: v.T("Last 24 hours"), Summary: v.T("Statistics chart; use the arrow keys to move through time"), Steps: len(f.Sessions) - 1,
+		From: s.from.Hour()*60 + s.from.Minute(),
 		Step: int(f.Step.D() / time.Minute), Share: s.now / 10, Axis: s.axis(), Table: table, scale: s, due: due,
 	}
 	if f.Step.D() < dayStep {
@@ -91,7 +92,8 @@ func (v *request) addFigures(d *day, f api.Figures) {
 		}
 		text, now := steps(values)
 		altText := v.T("%s: peak %d%s, now %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
-		d.Lanes = append(d.Lanes, lane{Name: name, Now: now, Unit: unit, Values: text, Picture: d.scale.draw("img", altText, height, shapes(values, height))})
+		d.Lanes = append(d.Lanes,
+			lane{Name: name, Now: now, Unit: unit, Values: text, Picture: d.scale.draw("img", altText, height, shapes(values, height))})
 	}
 	curve := d.scale.curve
 	if f.Node == nil {
@@ -138,7 +140,13 @@ func figures(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := table{Title: v.T("Hourly statistics"), Of: v.T("From"), Head: []string{v.T("Users"), v.T("Sessions"), v.T("Requests"), v.T("Failed requests"), v.T("Latency (p95)"), v.T("CPU"), v.T("Memory"), v.T("Task runs"), v.T("Nodes")}, None: v.T("No data yet.")}
+	t := table{
+		Title: v.T("Hourly statistics"), Of: v.T("From"),
+		Head: []string{
+			v.T("Users"), v.T("Sessions"), v.T("Requests"), v.T("Failed requests"), v.T("Latency (p95)"), v.T("CPU"), v.T("Memory"),
+			v.T("Task runs"), v.T("Nodes"),
+		}, None: v.T("No data yet."),
+	}
 	known := func(values []int, i int, unit string) string {
 		if i >= len(values) || values[i] == api.Unknown {
 			return ""
@@ -163,7 +171,10 @@ func figures(v *request) (*pageModel, error) {
 
 // absences returns a table of node outages, newest first.
 func (v *request) absences(all []api.Absence) table {
-	t := table{Title: v.T("Outages"), Note: v.T("as seen from %s", v.Cluster.Node.Name), Of: v.T("Node"), Head: []string{v.T("From"), v.T("Until"), v.T("State")}}
+	t := table{
+		Title: v.T("Outages"), Note: v.T("as seen from %s", v.Cluster.Node.Name), Of: v.T("Node"),
+		Head: []string{v.T("From"), v.T("Until"), v.T("State")},
+	}
 	for _, a := range slices.Backward(all) {
 		until, how := v.T("now"), v.T("unreachable")
 		if !a.Until.IsZero() {

@@ -30,7 +30,9 @@ func people(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	return v.tables(&pageModel{
-		Title: v.T("Users"), Lead: v.T("Users are authenticated by an identity provider or an upstream proxy, or are anonymous. See the setting user.source."),
+		Title: v.T("Users"),
+		Lead: v.T("Users are authenticated by an identity provider or an upstream proxy, or are anonymous. " +
+			"See the setting user.source."),
 		Buttons: v.buttons(v.signInLogButton(), button{Name: v.T("Sign out user"), Href: at("sign-user-out"), Needs: "admin"}),
 	}, slices.Concat(granted, away, roles, []table{by})...), nil
 }
@@ -43,8 +45,10 @@ func (v *request) administrators() ([]table, error) {
 		return nil, nil
 	}
 	t := table{
-		Title: v.T("Roles"), Note: v.T("for console access with single sign-on"), Of: v.T("Setting"), Head: []string{v.T("Users and groups")},
-		None: v.T("No roles are assigned. Assign one to a group, e.g. group:bi-admins=admin."), Buttons: v.buttons(button{Name: v.T("Edit roles"), Href: at("settings", key, "set"), Needs: "admin"}),
+		Title: v.T("Roles"), Note: v.T("for console access with single sign-on"), Of: v.T("Setting"),
+		Head:    []string{v.T("Users and groups")},
+		None:    v.T("No roles are assigned. Assign one to a group, e.g. group:bi-admins=admin."),
+		Buttons: v.buttons(button{Name: v.T("Edit roles"), Href: at("settings", key, "set"), Needs: "admin"}),
 	}
 	if s.Value != "" {
 		t.Rows = []row{{Name: key, Cells: []cell{{Text: strings.ReplaceAll(s.Value, ",", ", "), Code: true}}}}
@@ -63,7 +67,10 @@ func where(v *request, p api.Provider) cell {
 // denials returns the table of users who were denied a document in the last 24 hours.
 func (v *request) denials() ([]table, error) {
 	all, err := v.api.TurnedAway(v.ctx(), api.Page(pageSize, ""), api.Soon())
-	t := table{Title: v.T("Denied"), Note: v.T("in the last 24 hours"), Of: v.T("User"), Head: []string{v.T("Document"), v.T("Reason"), v.T("Count"), v.T("Last attempt")}, None: v.T("No entries.")}
+	t := table{
+		Title: v.T("Denied"), Note: v.T("in the last 24 hours"), Of: v.T("User"),
+		Head: []string{v.T("Document"), v.T("Reason"), v.T("Count"), v.T("Last attempt")}, None: v.T("No entries."),
+	}
 	for _, a := range all.Items {
 		name := a.User
 		if name == "" {
@@ -77,7 +84,9 @@ func (v *request) denials() ([]table, error) {
 
 func signUserOutDialog(v *request) (*dialog, error) {
 	return &dialog{
-		Title: v.T("Sign out user"), Text: []string{v.T("All of the user's sessions end within two seconds, and unsaved work is lost. The identity provider may sign the user in again without a password, so disable the account there too.")},
+		Title: v.T("Sign out user"),
+		Text: []string{v.T("All of the user's sessions end within two seconds, and unsaved work is lost. " +
+			"The identity provider may sign the user in again without a password, so disable the account there too.")},
 		Fields:  []field{{Name: "user", Label: v.T("User"), Value: v.Query("user"), Required: true}},
 		Command: command("usher", "user", "sign-out", "USER"), Do: v.T("Sign out everywhere"), Danger: true, Back: at("people"),
 	}, nil
@@ -90,13 +99,18 @@ func signUserOut(v *request, form url.Values) (*pageModel, error) {
 // providers returns the table of identity providers and their allowed users.
 func (v *request) providers() (table, error) {
 	t := table{
-		Title: v.T("Identity providers"), Note: v.T("for user sign-in"), Of: v.T("Provider"), Head: []string{v.T("Address"), v.T("Allowed users"), v.T("State")},
+		Title: v.T("Identity providers"), Note: v.T("for user sign-in"), Of: v.T("Provider"),
+		Head:    []string{v.T("Address"), v.T("Allowed users"), v.T("State")},
 		None:    v.T("No identity providers. Add one so that users can sign in with their company account."),
 		Buttons: v.buttons(button{Name: v.T("Add provider"), Href: at("new-provider"), Needs: "admin"}),
 	}
 	all, err := v.api.Providers(v.ctx(), api.Page(api.MaxPage, ""))
 	for _, p := range all.Items {
-		state, use := cell{Text: v.T("not in use")}, []button{{Name: v.T("Activate"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(), Needs: "admin", Class: "quiet"}}
+		state, use := cell{Text: v.T("not in use")},
+			[]button{{
+				Name: v.T("Activate"), Href: at("settings", "sign_in.provider", "set") + "?" + url.Values{"value": {p.Name}}.Encode(),
+				Needs: "admin", Class: "quiet",
+			}}
 		remove := []button{{Name: v.T("Remove"), Href: at("providers", p.Name, "remove"), Needs: "admin", Class: "quiet"}}
 		if p.InUse {
 			state, use, remove = cell{Badge: badge{"on", "on", v.T("in use")}}, nil, nil
@@ -125,10 +139,23 @@ func providerDialog(v *request) (*dialog, error) {
 		Command: command("usher", "provider", "add", "NAME", "--issuer", "URL", "--client-id", "ID", "--secret-file", "FILE", "--allow", "WHO"),
 		Fields: []field{
 			{Name: "name", Label: v.T("Name"), Hint: "corp", Required: true},
-			{Name: "issuer", Label: v.T("Issuer URL"), Hint: "https://login.example.com", Code: true, Required: true, Help: v.T("Must match the issuer in the provider's tokens.")},
-			{Name: "client", Label: v.T("Client ID"), Required: true, Help: v.T("The ID under which this cluster is registered with the provider.")},
-			{Name: "secret", Label: v.T("Client secret"), Kind: "password", Help: v.T("The secret is stored encrypted and is never shown.")},
-			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Help: v.T("One per line: group:NAME (members of a group), domain:corp.example (verified email addresses in a domain) or everybody (all accounts at the provider).")},
+			{
+				Name: "issuer", Label: v.T("Issuer URL"), Hint: "https://login.example.com", Code: true, Required: true,
+				Help: v.T("Must match the issuer in the provider's tokens."),
+			},
+			{
+				Name: "client", Label: v.T("Client ID"), Required: true,
+				Help: v.T("The ID under which this cluster is registered with the provider."),
+			},
+			{
+				Name: "secret", Label: v.T("Client secret"), Kind: "password",
+				Help: v.T("The secret is stored encrypted and is never shown."),
+			},
+			{
+				Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3,
+				Help: v.T("One per line: group:NAME (members of a group), domain:corp.example (verified email addresses in a domain) or " +
+					"everybody (all accounts at the provider)."),
+			},
 			{Name: "scopes", Label: v.T("Scopes (in addition to openid)"), Hint: "email, profile"},
 			{Name: "name-claim", Label: v.T("User name claim"), Hint: "preferred_username"},
 			{Name: "groups-claim", Label: v.T("Groups claim"), Hint: "groups"},
@@ -151,7 +178,8 @@ func providerDialog(v *request) (*dialog, error) {
 		return v.ldapDialog(p), nil
 	}
 	q.Title, q.Command = v.T("Edit the provider %s", name), command("usher", "provider", "set", name, "--allow", "WHO")
-	q.Text = []string{v.T("If you change anything other than the secret or the scopes, all users must sign in again, usually without entering a password."), v.callback(p.Callback)}
+	q.Text = []string{v.T("If you change anything other than the secret or the scopes, all users must sign in again, usually without " +
+		"entering a password."), v.callback(p.Callback)}
 	for i, value := range []string{"", p.Issuer, p.ClientID, "", strings.Join(p.Allow, "\n"), strings.Join(p.Scopes, ", "), p.NameClaim, p.GroupsClaim} {
 		q.Fields[i].Value = value
 	}
@@ -168,12 +196,24 @@ func (v *request) ldapDialog(p api.Provider) *dialog {
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"),
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
-			{Name: "urls", Label: v.T("LDAP servers"), Kind: "area", Rows: 2, Value: strings.Join(p.URLs, "\n"), Help: v.T("One per line, e.g. ldaps://dc1.corp.example. Servers are tried in this order.")},
+			{
+				Name: "urls", Label: v.T("LDAP servers"), Kind: "area", Rows: 2, Value: strings.Join(p.URLs, "\n"),
+				Help: v.T("One per line, e.g. ldaps://dc1.corp.example. Servers are tried in this order."),
+			},
 			{Name: "bind", Label: v.T("Bind account"), Value: p.BindName},
-			{Name: "secret", Label: v.T("Bind password"), Kind: "password", Help: v.T("Leave empty to keep the current value, which is never shown.")},
-			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"), Help: v.T("One per line, e.g. group:NAME.")},
+			{
+				Name: "secret", Label: v.T("Bind password"), Kind: "password",
+				Help: v.T("Leave empty to keep the current value, which is never shown."),
+			},
+			{
+				Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"),
+				Help: v.T("One per line, e.g. group:NAME."),
+			},
 			{Name: "base", Label: v.T("Base DN"), Value: p.BaseDN, Code: true, Help: v.T("Leave empty to use the directory's default.")},
-			{Name: "filter", Label: v.T("User search filter"), Value: p.Filter, Hint: "(mail={name})", Code: true, Help: v.T("Leave empty to search by user name.")},
+			{
+				Name: "filter", Label: v.T("User search filter"), Value: p.Filter, Hint: "(mail={name})", Code: true,
+				Help: v.T("Leave empty to search by user name."),
+			},
 			{Name: "name-claim", Label: v.T("User name attribute"), Value: p.NameClaim},
 		},
 	}
@@ -185,7 +225,10 @@ func (v *request) samlDialog(p api.Provider) *dialog {
 		Title: v.T("Edit the provider %s", p.Name), Do: v.T("Save"), Back: at("people"), Command: command("usher", "provider", "set", p.Name, "--allow", "WHO"), Text: []string{v.callback(p.Callback)},
 		Fields: []field{
 			{Name: "etag", Kind: "hidden", Value: p.Etag},
-			{Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"), Help: v.T("One per line, e.g. group:NAME.")},
+			{
+				Name: "allow", Label: v.T("Allowed users"), Kind: "area", Rows: 3, Value: strings.Join(p.Allow, "\n"),
+				Help: v.T("One per line, e.g. group:NAME."),
+			},
 			{Name: "name-claim", Label: v.T("User name attribute"), Value: p.NameClaim, Hint: "NameID"},
 			{Name: "groups-claim", Label: v.T("Groups attribute"), Value: p.GroupsClaim, Hint: "groups"},
 		},
@@ -237,7 +280,8 @@ func putProvider(v *request, form url.Values) (*pageModel, error) {
 func removeProviderDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("provider")
 	return &dialog{
-		Title: v.T("Remove the provider %s?", name), Text: []string{v.T("Users will not be able to sign in with this provider. Its secret will be deleted.")},
+		Title:   v.T("Remove the provider %s?", name),
+		Text:    []string{v.T("Users will not be able to sign in with this provider. Its secret will be deleted.")},
 		Command: command("usher", "provider", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, nil
 }
@@ -249,7 +293,9 @@ func removeProvider(v *request, _ url.Values) (*pageModel, error) {
 func testProviderDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("provider")
 	return &dialog{
-		Title: v.T("Test the provider %s?", name), Text: []string{v.T("%s checks that the provider accepts this cluster's configuration. The test does not sign in any user.", v.Me.Node.Name)},
+		Title: v.T("Test the provider %s?", name),
+		Text: []string{v.T("%s checks that the provider accepts this cluster's configuration. The test does not sign in any user.",
+			v.Me.Node.Name)},
 		Command: command("usher", "provider", "test", name), Do: v.T("Test"), Back: at("people"),
 	}, nil
 }

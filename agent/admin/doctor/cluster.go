@@ -18,7 +18,8 @@ func connections(f Facts) []api.Line {
 		return f.unknown("other nodes")
 	}
 	if len(f.Peers) == 0 {
-		return one(ok("other nodes", "none: this is a single-node cluster").As(api.VerdictWarning, "add two voters so that the cluster survives a node failure; they can run with --engine none"))
+		return one(ok("other nodes", "none: this is a single-node cluster").As(api.VerdictWarning,
+			"add two voters so that the cluster survives a node failure; they can run with --engine none"))
 	}
 	var out []api.Line
 	for _, p := range f.Peers {
@@ -70,7 +71,8 @@ func clock(f Facts) []api.Line {
 		for _, c := range f.WrongClocks {
 			wrong = append(wrong, c.String())
 		}
-		return one(ok(check, "%s; the cluster ignores incorrect clocks", strings.Join(wrong, ", and ")).As(api.VerdictFailed, "correct the clock on that machine with chronyc makestep or timedatectl"))
+		return one(ok(check, "%s; the cluster ignores incorrect clocks", strings.Join(wrong, ", and ")).As(api.VerdictFailed,
+			"correct the clock on that machine with chronyc makestep or timedatectl"))
 	}
 	var seen []Peer
 	for _, p := range f.Peers {
@@ -91,7 +93,8 @@ func clock(f Facts) []api.Line {
 	if off <= ClockWarning {
 		return one(l)
 	}
-	l.Seen = fmt.Sprintf("the clock of %s is %s %s this machine's, give or take %s", worst.Name, durationText(worst.Offset.Abs()), direction(worst.Offset), durationText(worst.Within))
+	l.Seen = fmt.Sprintf("the clock of %s is %s %s this machine's, give or take %s", worst.Name, durationText(worst.Offset.Abs()),
+		direction(worst.Offset), durationText(worst.Within))
 	if len(seen) > 1 && slices.MinFunc(seen, func(a, b Peer) int { return cmp.Compare(a.minOffset(), b.minOffset()) }).minOffset() > ClockWarning {
 		l.Seen = "this machine's clock differs from every other node's: " + l.Seen
 	}
@@ -101,7 +104,8 @@ func clock(f Facts) []api.Line {
 	case off > ClockFailed:
 		l.Seen += "; the cluster no longer uses this clock"
 	}
-	return one(withVerdict(l, off > ClockFailed, true, "run chronyc tracking or timedatectl timesync-status on both machines, and correct the clock that is wrong"))
+	return one(withVerdict(l, off > ClockFailed, true, "run chronyc tracking or timedatectl timesync-status on both machines, and "+
+		"correct the clock that is wrong"))
 }
 
 // String describes the clock's node and its offset from the cluster's time.
@@ -136,18 +140,21 @@ func quorum(f Facts) []api.Line {
 		return one(ok(check, "no quorum: %s%s", servers, missing(r.Unreachable)).As(api.VerdictFailed,
 			"start the unreachable voters; if most voters and their disks are permanently lost, run usher recover on a remaining one"))
 	case !r.Quorum, r.Central == "":
-		return one(ok(check, "%s, but there is no central node", servers).As(api.VerdictFailed, "wait for an election; if no central node is elected, check the clocks, ports and disks of the voters"))
+		return one(ok(check, "%s, but there is no central node", servers).As(api.VerdictFailed,
+			"wait for an election; if no central node is elected, check the clocks, ports and disks of the voters"))
 	case r.LastContact < 0 || r.LastContact > contactWarning:
 		last := "has never contacted this node"
 		if r.LastContact >= 0 {
 			last = "last contacted this node " + durationText(r.LastContact) + " ago"
 		}
-		return one(ok(check, "%s; %s is central, but %s", servers, r.Central, last).As(api.VerdictWarning, "see the other checks that mention "+r.Central))
+		return one(ok(check, "%s; %s is central, but %s", servers, r.Central, last).As(api.VerdictWarning,
+			"see the other checks that mention "+r.Central))
 	case len(r.Unreachable) > 0:
 		return one(ok(check, "%s%s; %s is central", servers, missing(r.Unreachable), r.Central).As(api.VerdictWarning,
 			"start the unreachable voters; if one is permanently lost, run usher node remove NODE and join a replacement"))
 	case len(r.Voters) == 2:
-		return one(ok(check, "%s; %s is central; a cluster with two voters cannot tolerate a failure", servers, r.Central).As(api.VerdictWarning, "add a third voter; it can run with --engine none"))
+		return one(ok(check, "%s; %s is central; a cluster with two voters cannot tolerate a failure", servers,
+			r.Central).As(api.VerdictWarning, "add a third voter; it can run with --engine none"))
 	}
 	role := r.State
 	if !r.Voter {
@@ -163,7 +170,8 @@ func sameState(f Facts) []api.Line {
 	case r == nil:
 		return f.unknown(check)
 	case len(r.Differing) > 0:
-		return one(ok(check, "differs from the state on %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed, `see "Nodes have different states" in the runbook`))
+		return one(ok(check, "differs from the state on %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed,
+			`see "Nodes have different states" in the runbook`))
 	}
 	return one(ok(check, "no differences between nodes detected"))
 }
@@ -218,7 +226,9 @@ func engines(f Facts) []api.Line {
 			l.Seen += ": " + strings.Join(strings.Fields(e.Err), " ")
 		}
 		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy
-		out = append(out, withVerdict(l, bad, e.Health != peer.Healthy, "check that the engine is running; to repeat the agent's health probe, run: "+e.ProbeCommand))
+		out = append(out,
+			withVerdict(l, bad, e.Health != peer.Healthy,
+				"check that the engine is running; to repeat the agent's health probe, run: "+e.ProbeCommand))
 		out = append(out, engineLoad(e)...)
 	}
 	return out

@@ -13,7 +13,8 @@ func disk(f Facts) []api.Line {
 	case d == nil:
 		return f.unknown(check)
 	case d.Err != nil:
-		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, "check the disk and its mount: findmnt -T "+d.Path+", dmesg"))
+		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed,
+			"check the disk and its mount: findmnt -T "+d.Path+", dmesg"))
 	}
 	percent := uint64(100)
 	if d.Total > 0 {
@@ -31,7 +32,8 @@ func syncTime(f Facts) []api.Line {
 	case s == nil:
 		return f.unknown(check)
 	case s.Err != nil:
-		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, "check the disk and its mount: findmnt -T "+s.Path+", dmesg"))
+		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed,
+			"check the disk and its mount: findmnt -T "+s.Path+", dmesg"))
 	}
 	l := ok(check, "syncing a 4 KiB write takes %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
 	return one(withVerdict(l, s.Median > SyncFailed, s.Median > SyncWarning,
@@ -124,16 +126,19 @@ func libraries(f Facts) []api.Line {
 func (l Library) judge() []api.Line {
 	check := "library " + l.Name
 	if l.Problem != "" {
-		return one(ok(check, "%s is not being replicated: %s", l.Folder, l.Problem).As(api.VerdictFailed, "usher library status "+l.Name+" shows the details"))
+		return one(ok(check, "%s is not being replicated: %s", l.Folder, l.Problem).As(api.VerdictFailed,
+			"usher library status "+l.Name+" shows the details"))
 	}
 	if l.Err != nil {
-		return one(ok(check, "%s: %s", l.Folder, oneLine(l.Err)).As(api.VerdictFailed, "check the disk and its mount: findmnt -T "+l.Folder+", dmesg"))
+		return one(ok(check, "%s: %s", l.Folder, oneLine(l.Err)).As(api.VerdictFailed,
+			"check the disk and its mount: findmnt -T "+l.Folder+", dmesg"))
 	}
 	var out []api.Line
 	if l.Closed != "" {
-		out = append(out, ok(check+", readers", "engines that do not run as the agent's user cannot read %s", l.Closed).As(api.VerdictWarning,
-			"move libraries to a folder that engines can read (docs/libraries.md, Folders); ignore this if all engines run as the "+
-				"agent's user"))
+		out = append(out,
+			ok(check+", readers", "engines that do not run as the agent's user cannot read %s", l.Closed).As(api.VerdictWarning,
+				"move libraries to a folder that engines can read (docs/libraries.md, Folders); ignore this if all engines run as the "+
+					"agent's user"))
 	}
 	space := ok(check+", room", "%s free of %s at %s", bytesText(l.Free), bytesText(l.Total), l.Folder)
 	frees := "free up space or grow the file system"
@@ -146,7 +151,9 @@ func (l Library) judge() []api.Line {
 	}
 	if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
 		quota := ok(check+", quota", "%d%% in use: %s of %s", used, bytesText(uint64(l.Bytes)), bytesText(uint64(l.Quota))) //nolint:gosec // not negative
-		out = append(out, withVerdict(quota, used >= api.QuotaUrgent, true, "delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
+		out = append(out,
+			withVerdict(quota, used >= api.QuotaUrgent, true,
+				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
 	}
 	left := uint64(max(l.Quota-l.Bytes, 0)) //nolint:gosec // not negative
 	if l.SharesDataDisk && (l.Quota == 0 || left > l.Free) {
@@ -154,8 +161,10 @@ func (l Library) judge() []api.Line {
 		if l.Quota > 0 {
 			seen = "may grow by " + bytesText(left) + ", and " + bytesText(l.Free) + " are free"
 		}
-		out = append(out, ok(check+", disk", "%s is on the same disk as the data directory and %s: it could fill the disk and leave no space for the Raft log", l.Folder, seen).As(
-			api.VerdictWarning, "set a quota that fits (usher library set "+l.Name+" --quota SIZE), or move the library to a separate disk"))
+		out = append(out, ok(check+", disk", "%s is on the same disk as the data directory and %s: it could fill the disk and leave no "+
+			"space for the Raft log", l.Folder, seen).As(
+			api.VerdictWarning,
+			"set a quota that fits (usher library set "+l.Name+" --quota SIZE), or move the library to a separate disk"))
 	}
 	if len(out) > 0 {
 		return out

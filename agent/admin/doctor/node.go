@@ -38,7 +38,8 @@ func JudgeAgent(answered, tried string, holder int) api.Line {
 			fmt.Sprintf("the agent is starting, stopping or hung: check systemctl status usher and ps -o stat,wchan %d, and restart "+
 				"it if it does not recover", holder))
 	}
-	return ok(check, "no agent responds at %s", tried).As(api.VerdictFailed, "start the agent: systemctl start usher; if it exits, journalctl -u usher shows why")
+	return ok(check, "no agent responds at %s", tried).As(api.VerdictFailed,
+		"start the agent: systemctl start usher; if it exits, journalctl -u usher shows why")
 }
 
 func directory(f Facts) []api.Line {
@@ -48,16 +49,19 @@ func directory(f Facts) []api.Line {
 	case d == nil:
 		return f.unknown(check)
 	case d.Err != nil:
-		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, "make the directory readable by the agent's user, or specify the correct one with --data-dir"))
+		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed,
+			"make the directory readable by the agent's user, or specify the correct one with --data-dir"))
 	case d.Unfinished:
-		return one(ok(check, "%s: a recovery was interrupted just before it finished", d.Path).As(api.VerdictFailed, "run usher recover again to resume the recovery"))
+		return one(ok(check, "%s: a recovery was interrupted just before it finished", d.Path).As(api.VerdictFailed,
+			"run usher recover again to resume the recovery"))
 	case len(d.Loose) > 0:
 		first := d.Loose[0]
 		mode := "600"
 		if first.Mode.IsDir() {
 			mode = "700"
 		}
-		return one(ok(check, "%s has mode %04o%s: other users of this machine may be able to read secrets", first.Path, first.Mode.Perm(), more(len(d.Loose)-1)).As(
+		return one(ok(check, "%s has mode %04o%s: other users of this machine may be able to read secrets", first.Path, first.Mode.Perm(),
+			more(len(d.Loose)-1)).As(
 			api.VerdictFailed, "run: chmod "+mode+" "+first.Path+"; then consider who may have read the keys"))
 	case len(d.Foreign) > 0:
 		return one(ok(check, "%s does not belong to %s, the directory's owner%s", d.Foreign[0], d.Owner, more(len(d.Foreign)-1)).As(
@@ -95,12 +99,15 @@ func certificates(f Facts) []api.Line {
 		}
 	}
 	left, ca := i.Ends.Sub(f.Now), i.CAEnds.Sub(f.Now)
-	own := withVerdict(ok("identity", "node %s, certificate expires in %s (%s)", i.ID.Short(), days(left), day(i.Ends)), false, left < RenewalWarning, renews)
+	own := withVerdict(ok("identity", "node %s, certificate expires in %s (%s)", i.ID.Short(), days(left), day(i.Ends)), false,
+		left < RenewalWarning, renews)
 	if left <= 0 {
-		own = ok("identity", "the certificate of node %s expired on %s: other nodes reject its connections", i.ID.Short(), day(i.Ends)).As(api.VerdictFailed,
+		own = ok("identity", "the certificate of node %s expired on %s: other nodes reject its connections", i.ID.Short(),
+			day(i.Ends)).As(api.VerdictFailed,
 			"check this machine's clock, then start the agent to renew the certificate; if the log shows that renewal fails, "+joinAgain)
 	}
-	authority := withVerdict(ok("certificate authority", "expires in %s (%s)", days(ca), day(i.CAEnds)), false, ca < CertificateWarning, "rotate the CA while all nodes are up: usher ca rotate")
+	authority := withVerdict(ok("certificate authority", "expires in %s (%s)", days(ca), day(i.CAEnds)), false, ca < CertificateWarning,
+		"rotate the CA while all nodes are up: usher ca rotate")
 	if ca <= 0 {
 		authority = ok("certificate authority", "expired on %s: nodes reject each other's connections", day(i.CAEnds)).As(api.VerdictFailed,
 			"check this machine's clock; if it is correct, save the settings and tasks, then create a new cluster")
@@ -115,11 +122,14 @@ func servedCertificates(f Facts) []api.Line {
 		left, renew := c.Ends.Sub(f.Now), "write a renewed certificate to the same file; the agent reloads it automatically"
 		switch {
 		case c.Err != nil:
-			out = append(out, ok(c.Name, "%s: %s", c.Path, oneLine(c.Err)).As(api.VerdictFailed, "put the certificate at that path and make it readable by the agent's user, or specify the correct file with "+c.Flag))
+			out = append(out,
+				ok(c.Name, "%s: %s", c.Path, oneLine(c.Err)).As(api.VerdictFailed,
+					"put the certificate at that path and make it readable by the agent's user, or specify the correct file with "+c.Flag))
 		case left <= 0:
 			out = append(out, ok(c.Name, "%s expired on %s: clients reject it", c.Path, day(c.Ends)).As(api.VerdictFailed, renew))
 		default:
-			out = append(out, withVerdict(ok(c.Name, "%s expires in %s (%s)", c.Path, days(left), day(c.Ends)), false, left < CertificateWarning, renew))
+			out = append(out,
+				withVerdict(ok(c.Name, "%s expires in %s (%s)", c.Path, days(left), day(c.Ends)), false, left < CertificateWarning, renew))
 		}
 	}
 	return out
@@ -140,7 +150,9 @@ func ports(f Facts) []api.Line {
 		case f.Offline != "":
 			out = append(out, skipped(p.Name, p.Addr+" is free; "+f.Offline))
 		case p.Err != nil:
-			out = append(out, ok(p.Name, "%s does not respond: %s", p.Addr, oneLine(p.Err)).As(api.VerdictFailed, "check the log (journalctl -u usher) and restart the agent"))
+			out = append(out,
+				ok(p.Name, "%s does not respond: %s", p.Addr, oneLine(p.Err)).As(api.VerdictFailed,
+					"check the log (journalctl -u usher) and restart the agent"))
 		default:
 			out = append(out, ok(p.Name, "listening on %s", p.Addr))
 		}
@@ -155,7 +167,8 @@ func address(f Facts) []api.Line {
 	case a == nil:
 		return f.unknown(check)
 	case a.Err != nil:
-		return one(ok(check, "%s", oneLine(a.Err)).As(api.VerdictFailed, "specify the address with --advertise, or with cluster.advertise in the configuration file"))
+		return one(ok(check, "%s", oneLine(a.Err)).As(api.VerdictFailed,
+			"specify the address with --advertise, or with cluster.advertise in the configuration file"))
 	case a.Here:
 		return one(ok(check, "%s belongs to this machine", a.Addr))
 	}
@@ -178,7 +191,8 @@ func names(f Facts) []api.Line {
 	}
 	switch {
 	case len(bad) > 0:
-		return one(ok(check, "cannot be resolved: %s", strings.Join(bad, "; ")).As(api.VerdictFailed, "check the machine's name resolution (getent hosts NAME), or use IP addresses in the configuration"))
+		return one(ok(check, "cannot be resolved: %s", strings.Join(bad, "; ")).As(api.VerdictFailed,
+			"check the machine's name resolution (getent hosts NAME), or use IP addresses in the configuration"))
 	case len(good) == 0:
 		return one(ok(check, "the configuration contains no host names to resolve"))
 	}

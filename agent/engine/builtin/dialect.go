@@ -41,7 +41,9 @@ func detectSeparator(start []byte, whole bool) (comma rune, named bool, err erro
 	case len(even) == 1 || len(even) > 1 && even[0] == '\t':
 		return even[0], false, nil
 	case len(even) > 1:
-		return 0, false, malformed(1, 1, "%q and %q both split all lines evenly: add the line sep=%[1]c or sep=%[2]c above the column names", even[0], even[1])
+		return 0, false,
+			malformed(1, 1, "%q and %q both split all lines evenly: add the line sep=%[1]c or sep=%[2]c above the column names", even[0],
+				even[1])
 	}
 	if oneColumnOfNumbers(start, widths) {
 		return ';', false, nil

@@ -281,7 +281,9 @@ func (e *Examiner) engineFacts() []doctor.Engine {
 	for _, engine := range e.Engines {
 		st := engine.Status()
 		url := publicURL(engine.Config().URL)
-		facts := doctor.Engine{Name: engine.Name(), URL: url, Health: st.Health, Since: st.Since, Err: st.Err, ProbeCommand: engine.Probe().Command(url)}
+		facts := doctor.Engine{
+			Name: engine.Name(), URL: url, Health: st.Health, Since: st.Since, Err: st.Err, ProbeCommand: engine.Probe().Command(url),
+		}
 		facts.LoadErr = cmp.Or(st.ReportErr, st.LoadHint)
 		if load := st.Report.Permille(); load >= 0 && !engine.Config().Builtin {
 			facts.Driver, facts.Permille = st.Report.Driver, load

@@ -151,9 +151,9 @@ func TestBadAnswers(t *testing.T) {
 	}{
 		"garbage":       {"SSH-2.0-OpenSSH_9.2\r\n\r\n", true, "malformed HTTP"},
 		"nothing":       {"", false, "EOF"},
-		"silence":       {"", true, "no answer in time (2s)"},
+		"silence":       {"", true, "timed out waiting for a response (2s)"},
 		"endless head":  {"HTTP/1.1 200 OK\r\nX: " + strings.Repeat("y", 2*maxHead), true, "longer than 65536 bytes"},
-		"endless hints": {strings.Repeat("HTTP/1.1 103 Early Hints\r\n\r\n", 20), true, "interim answers"},
+		"endless hints": {strings.Repeat("HTTP/1.1 103 Early Hints\r\n\r\n", 20), true, "interim responses"},
 		"cut body":      {"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", false, "unexpected EOF"},
 	}
 	for name, tc := range tests {
@@ -200,7 +200,7 @@ func TestBusyIsNotDead(t *testing.T) {
 		wantHealth(t, e, peer.Healthy)
 		time.Sleep(10 * time.Second)
 		wantHealth(t, e, peer.Unhealthy)
-		if s := e.Status(); !strings.Contains(s.Err, "no answer in time (2s)") {
+		if s := e.Status(); !strings.Contains(s.Err, "timed out waiting for a response (2s)") {
 			t.Errorf("error %q", s.Err)
 		}
 		time.Sleep(10 * time.Minute)

@@ -207,7 +207,7 @@ func TestProbeGRPC(t *testing.T) {
 			}
 		})
 		defer f.stop()
-		for probe, want := range map[string]string{"grpc": "", "grpc up": `"up" does not serve`, "grpc other": "code 5: unknown service"} {
+		for probe, want := range map[string]string{"grpc": "", "grpc up": `"up" is not serving`, "grpc other": "code 5: unknown service"} {
 			e.SetProbe(probe)
 			if err := e.probeHealth(t.Context(), time.Second); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", probe, err)

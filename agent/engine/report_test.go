@@ -128,7 +128,7 @@ func TestDiscovery(t *testing.T) {
 		"login redirect":  {status(302), 2, 2, false, ""},
 		"no secret":       {status(401), 2, 2, false, ""},
 		"start page":      {body("text/html", "<h1>Hello</h1>"), 2, 2, false, ""},
-		"broken":          {status(500), 18, 20, false, "answered 500"},
+		"broken":          {status(500), 18, 20, false, "returned status 500"},
 		"cut off":         {http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), 18, 20, false, "EOF"},
 		"bad json":        {body("application/json", "{"), 18, 20, false, "load report"},
 		"too long":        {body("application/json", strings.Repeat(" ", maxBody+1)), 18, 20, false, "longer than"},
@@ -215,7 +215,7 @@ func TestSecretIsSentToTheAPIOnly(t *testing.T) {
 		if got := load.Load(); got != "Bearer correct-horse-battery" {
 			t.Errorf("the load question carries %q", got)
 		}
-		if s := e.Status(); !strings.Contains(s.ReportErr, "403 to our secret") {
+		if s := e.Status(); !strings.Contains(s.ReportErr, "rejected the shared secret with status 403") {
 			t.Errorf("a refused secret is not reported: %q", s.ReportErr)
 		}
 	})

@@ -70,7 +70,7 @@ func TestParseCronErrors(t *testing.T) {
 		{"5/15 * * * *", "a step needs a range or *: use 5-59/15"},
 		{"x/15 * * * *", `"x" is outside 0-59`},
 		{"0 0 ? * MON", "? is not supported: use *"},
-		{"CRON_TZ=Europe/Berlin 0 6 * * *", "the task has one for all of them"},
+		{"CRON_TZ=Europe/Berlin 0 6 * * *", "set the task's zone instead"},
 		{"30-10 * * * *", "the range 30-10 begins after its end"},
 		{"0 0 * * sat-mon", "the range sat-mon begins after its end"},
 		{"1,,2 * * * *", `"" is outside 0-59`},
@@ -86,7 +86,7 @@ func TestParseCronErrors(t *testing.T) {
 		{"0 0 * * monday", `"monday" is outside 0-7`},
 		{"0 0 * * unm", `"unm" is outside 0-7`},
 		{"007 * * * *", `"007" is outside 0-59`},
-		{"TZ=UTC 0 0 * *", "the time zone does not stand in the expression"},
+		{"TZ=UTC 0 0 * *", "the expression must not contain a time zone"},
 		{"@reboot", "use one of @hourly"},
 		{"@every 5m", "give an interval instead"},
 	} {

@@ -52,7 +52,7 @@ func TestPlanWrites(t *testing.T) {
 			"claim t@10 attempt 1 on b/builtin",
 		}},
 		{"no node has a copy", sceneAt(65).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp = 60*1e9, 5*1e9 }).files(same).with(func(in *input) { in.Files.Libraries[0].Carriers = nil }), []string{
-			"missed t@60: no node that may run it has a copy of library docs that is in order for 5s", "look at 2m0s",
+			"missed t@60: no eligible node has a replica of library docs that is healthy for 5s", "look at 2m0s",
 		}},
 	})
 }
@@ -76,7 +76,7 @@ func TestPlanReadsWhatTheTaskBeforeWrote(t *testing.T) {
 		{"where they are by now", begin(10).files(nil, wrote()).with(func(in *input) { in.Files.Libraries[0].Carriers[1].Complete = 60 }), []string{"claim t@10 attempt 1 on b/builtin"}},
 		{"nobody has them yet", begin(11).files(nil, wrote()), []string{"look at 1m10s"}},
 		{"nobody gets them", begin(70).files(nil, wrote()), []string{
-			"missed t@10: attempt 1: no node that may run it has docs/a.qvd and 2 more, which task load wrote for 1m0s",
+			"missed t@10: attempt 1: no eligible node has docs/a.qvd and 2 more, which task load wrote for 1m0s",
 		}},
 		{"who has them is gone", begin(11).files(nil, wrote(2)).with(func(in *input) { in.Peers[1].Status = peer.StatusFailed }), []string{"look at 1m10s"}},
 		{"a call needs none", begin(10, call).files(nil, wrote()), []string{"claim t@10 attempt 1 on a/"}},
@@ -227,7 +227,7 @@ func TestWaitReasonNamesTheFile(t *testing.T) {
 			t.Errorf("it waits: %s", got)
 		}
 		c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library})
-		if got, want := reason(), "no node that may run it has docs/a.qvd, which task load wrote"; got != want {
+		if got, want := reason(), "no eligible node has docs/a.qvd, which task load wrote"; got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	})

@@ -191,7 +191,7 @@ func TestPlanMissed(t *testing.T) {
 		{"busy is a reason", sceneAt(75).task("t", 0, func(t *fsm.Task) { t.Every = 70 * time.Second; t.CatchUp = 5 * time.Second }).
 			open("u", 70, fsm.OccurrenceStarted).open("v", 70, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
 			with(func(in *input) { in.Parallel = 1 }), []string{
-			"missed t@70: every node that may run it has as many runs as it takes, see scheduler.parallel for 5s", "look at 1m55s",
+			"missed t@70: all eligible nodes are busy; see scheduler.parallel for 5s", "look at 1m55s",
 		}},
 		{"what is missing is a reason, also while all nodes are busy", sceneAt(75).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp, t.Engine = 70*time.Second, 5*time.Second, "none" }).
 			open("u", 70, fsm.OccurrenceStarted).open("v", 70, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"time"
 
-	_ "time/tzdata" // a machine without a time zone database has zones all the same
+	_ "time/tzdata" // provides time zones on machines without a zone database
 
 	"github.com/ushercluster/usher/fsm"
 )

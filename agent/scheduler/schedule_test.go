@@ -64,8 +64,8 @@ func TestValidate(t *testing.T) {
 		{"leap day", "", fsm.Task{Cron: "0 0 29 2 *"}},
 		{"neither", "give either a cron expression or an interval", fsm.Task{}},
 		{"both", "give either a cron expression or an interval", fsm.Task{Every: time.Second, Cron: "@daily"}},
-		{"short", "every 10ms: an interval is at least 1s", fsm.Task{Every: 10 * time.Millisecond}},
-		{"negative", "every -1s: an interval is at least 1s", fsm.Task{Every: -time.Second}},
+		{"short", "every 10ms: an interval must be at least 1s", fsm.Task{Every: 10 * time.Millisecond}},
+		{"negative", "every -1s: an interval must be at least 1s", fsm.Task{Every: -time.Second}},
 		{"zone", `zone "Europe/Atlantis": use an IANA name such as Europe/Berlin, or UTC`, fsm.Task{Cron: "@daily", Zone: "Europe/Atlantis"}},
 		{"machine's zone", `zone "Local": use an IANA name`, fsm.Task{Cron: "@daily", Zone: "Local"}},
 		{"path", `zone "../../etc/passwd": use an IANA name`, fsm.Task{Cron: "@daily", Zone: "../../etc/passwd"}},
@@ -146,7 +146,7 @@ func TestTriggersAreDueTogether(t *testing.T) {
 		{"only after others", fsm.Task{Triggers: triggers("after x")}, "never comes due again"},
 		{"not while", fsm.Task{Every: time.Hour, NotWhile: windows("0 2 * * * for 20h", "0 22 * * * for 2h")}, "1 01:00, 2 00:00, 2 01:00, 3 00:00, 3 01:00, 4 00:00"},
 		{"not while, to the end of it", fsm.Task{Every: 4 * time.Hour, NotWhile: windows("0 5 * * * for 7h")}, "1 04:00, 1 12:00, 1 16:00, 1 20:00, 2 00:00, 2 04:00"},
-		{"never but then", fsm.Task{Every: time.Hour, NotWhile: windows("@daily for 24h")}, ": its windows leave no time: it never comes due again"},
+		{"never but then", fsm.Task{Every: time.Hour, NotWhile: windows("@daily for 24h")}, ": its blackout windows (--not-while) leave no time to run: it never comes due again"},
 	} {
 		c.task.Start = fsm.StampOf(start)
 		var got []string

@@ -86,11 +86,10 @@ func alarms(v *request) (*pageModel, error) {
 	for _, w := range all.Items {
 		switch {
 		case w.Silenced != nil:
-			p.Silent = append(p.Silent,
-				alarm{
-					Warning: w, Line: v.alarm(w).Line,
-					Buttons: v.buttons(button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"}),
-				})
+			p.Silent = append(p.Silent, alarm{
+				Warning: w, Line: v.alarm(w).Line,
+				Buttons: v.buttons(button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"}),
+			})
 		case w.Acknowledged != nil:
 			p.Seen = append(p.Seen, v.alarm(w))
 		}

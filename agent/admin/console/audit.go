@@ -100,11 +100,10 @@ func compareAudits(v *request, _ url.Values) (*pageModel, error) {
 	}[got.Result]
 	t := table{Title: v.T("Copies"), Of: v.T("Node"), Head: []string{v.T("Result"), v.T("Entries"), v.T("Checksum")}}
 	for _, c := range got.Copies {
-		t.Rows = append(t.Rows,
-			row{
-				Name: c.Node.Name, NeedsAttention: c.Result == api.AuditDifferent,
-				Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}},
-			})
+		t.Rows = append(t.Rows, row{
+			Name: c.Node.Name, NeedsAttention: c.Result == api.AuditDifferent,
+			Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}},
+		})
 	}
 	return v.tables(&pageModel{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
 }

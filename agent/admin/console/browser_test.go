@@ -193,7 +193,7 @@ func TestScript(t *testing.T) {
 		{"a node that goes away and comes back", func(t *testing.T) {
 			p.Visit(url + "nodes")
 			c.answer(testCluster(), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
-			p.Until("document.querySelector('.live').textContent === 'No answer' && document.querySelector('main.old')")
+			p.Until("document.querySelector('.live').textContent === 'Connection lost' && document.querySelector('main.old')")
 			// The server responds at once only if the page lacks a part. Otherwise the page would look offline for liveWait.
 			if got := p.Eval("document.querySelector('[data-part=state]').dataset.version"); got != `""` {
 				t.Errorf("the page still claims version %s of its state", got)
@@ -207,7 +207,7 @@ func TestScript(t *testing.T) {
 				w.Header().Set("Content-Type", "text/html")
 				fmt.Fprint(w, "<!doctype html><title>Who are you?</title>")
 			})
-			p.Until("document.querySelector('.live').textContent === 'No answer'")
+			p.Until("document.querySelector('.live').textContent === 'Connection lost'")
 			p.Eval("new Promise(done => setTimeout(done, 1000))")
 			if n := c.asked() - before; n > 3 {
 				t.Errorf("it was asked %d times in a second", n)

@@ -50,11 +50,10 @@ func libraries(v *request) (*pageModel, error) {
 			if c.Complete && c.Warning != "" {
 				copied = badge{"warn", "wait", v.T("needs attention")}
 			}
-			t.Rows = append(t.Rows,
-				row{
-					Name: c.Node.Name, Href: at("nodes", c.Node.Name),
-					Cells: []cell{{Badge: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}},
-				})
+			t.Rows = append(t.Rows, row{
+				Name: c.Node.Name, Href: at("nodes", c.Node.Name),
+				Cells: []cell{{Badge: copied, More: cmp.Or(c.Problem, c.Warning)}, {Text: c.Folder, Code: true}},
+			})
 		}
 		out = append(out, t)
 	}

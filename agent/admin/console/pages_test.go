@@ -52,7 +52,7 @@ func TestYoungCluster(t *testing.T) {
 		}
 	}})
 	page := visitPage(t, f, "GET", "/console/", "").Body.String()
-	for _, want := range []string{"One hour", `data-steps="59" data-step="1"`, ">09:10</text>"} {
+	for _, want := range []string{"Last hour", `data-steps="59" data-step="1"`, ">09:10</text>"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("home lacks %s", want)
 		}
@@ -100,14 +100,14 @@ func TestSurvives(t *testing.T) {
 		want              string
 	}{
 		{"one server", 1, 1, nil, "would not survive"},
-		{"two", 2, 2, nil, "would stop all changes"},
-		{"three, of which one is away", 3, 2, nil, "would stop all changes"},
-		{"three, of which two are away", 3, 1, nil, "have stopped"},
-		{"three", 3, 3, nil, "would survive one lost disk"},
-		{"five", 5, 5, library(1, true, true, true), "would survive 2 lost disks"},
-		{"five, with two copies of files", 5, 5, library(1, true, true), "would survive one lost disk"},
-		{"one copy is whole", 3, 3, library(1, true, false), "Files could be lost"},
-		{"an empty library", 3, 3, library(0), "would survive one lost disk"},
+		{"two", 2, 2, nil, "would make the cluster read-only"},
+		{"three, of which one is away", 3, 2, nil, "would make the cluster read-only"},
+		{"three, of which two are away", 3, 1, nil, "is read-only"},
+		{"three", 3, 3, nil, "would survive one disk failure"},
+		{"five", 5, 5, library(1, true, true, true), "would survive 2 disk failures"},
+		{"five, with two copies of files", 5, 5, library(1, true, true), "would survive one disk failure"},
+		{"one copy is whole", 3, 3, library(1, true, false), "could lose files"},
+		{"an empty library", 3, 3, library(0), "would survive one disk failure"},
 	} {
 		v := &request{Cluster: api.Status{Servers: api.Servers{Voters: tt.voters, Reachable: tt.reachable}}}
 		if got := v.survives(tt.libraries).Title; !strings.Contains(got, tt.want) {
@@ -124,7 +124,7 @@ func TestServersThatAreAway(t *testing.T) {
 	gone := testNode(status.Raft.Voters[1].Name, 0, 0, 0)
 	gone.Status = peer.StatusFailed
 	count := func(f fakeAPI) int {
-		return strings.Count(visitPage(t, f, http.MethodGet, "/console/safety", "").Body.String(), "does not answer")
+		return strings.Count(visitPage(t, f, http.MethodGet, "/console/safety", "").Body.String(), "<small>unreachable<")
 	}
 	if n := count(f.with(fakeAPI{"GET /v1/status": status, "GET /v1/nodes/" + gone.Name: gone})) - count(testCluster()); n != 1 {
 		t.Errorf("%d servers are said not to answer", n)

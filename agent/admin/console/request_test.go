@@ -39,7 +39,7 @@ func TestCallsAreTheBrowsers(t *testing.T) {
 			r.Header.Set("Authorization", "Bearer of-somebody-else")
 			r.RemoteAddr = "10.1.2.3:4567"
 			var got *http.Request
-			calls := &calls{browser: r, api: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			calls := &apiTransport{browser: r, api: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				got = r
 				w.Header().Set("Set-Cookie", "usher00=fresh")
 				_, _ = w.Write([]byte(`{}`))
@@ -86,7 +86,7 @@ func TestChangesAreDoneOnce(t *testing.T) {
 		return api.Occurrence{}
 	}})
 	first := visitPage(t, f, "POST", "/console/tasks/stock/run", "key=one")
-	if page := first.Body.String(); first.Code != http.StatusGatewayTimeout || !strings.Contains(page, `name="key" value="one"`) || !strings.Contains(page, "nothing is done twice") {
+	if page := first.Body.String(); first.Code != http.StatusGatewayTimeout || !strings.Contains(page, `name="key" value="one"`) || !strings.Contains(page, "will not be applied twice") {
 		t.Errorf("status %d, %s", first.Code, page)
 	}
 	second := visitPage(t, f, "POST", "/console/tasks/stock/run", "key=one")

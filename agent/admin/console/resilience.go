@@ -189,11 +189,10 @@ func examine(v *request, _ url.Values) (*pageModel, error) {
 	order := []api.Verdict{api.VerdictFailed, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped}
 	slices.SortStableFunc(found.Checks, func(a, b api.Line) int { return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict) })
 	for _, c := range found.Checks {
-		t.Rows = append(t.Rows,
-			row{
-				Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed,
-				Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}},
-			})
+		t.Rows = append(t.Rows, row{
+			Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed,
+			Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}},
+		})
 	}
 	s := &pageModel{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}
 	if n := api.Tally(found.Checks); n[api.VerdictFailed]+n[api.VerdictWarning] > 0 {

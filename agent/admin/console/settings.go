@@ -90,11 +90,10 @@ func (p *settingsPage) SettingButtons(s api.Setting) []button {
 	}
 	all := []button{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
 	if before := valueBefore(s, p.History); before != "" {
-		all = append(all,
-			button{
-				Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(),
-				Needs: "admin",
-			})
+		all = append(all, button{
+			Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(),
+			Needs: "admin",
+		})
 	}
 	return p.buttons(all...)
 }

@@ -97,7 +97,7 @@ func TestFileOfTasksIsTakenOver(t *testing.T) {
 	}
 	f["PUT /v1/tasks/orders-daily"] = &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodeConflict, Detail: "it has changed"}
 	half := visitPage(t, f, "POST", "/console/import-tasks", form.Encode())
-	if want := "Orders-daily: it has changed. Before that 1 of 2 tasks were changed."; half.Code != http.StatusPreconditionFailed || !strings.Contains(half.Body.String(), want) {
+	if want := "Orders-daily: it has changed. 1 of 2 tasks were changed before this error."; half.Code != http.StatusPreconditionFailed || !strings.Contains(half.Body.String(), want) {
 		t.Errorf("status %d, and not %q: %s", half.Code, want, half.Body)
 	}
 	form.Set("file", "tasks: {load: {document: raw, every: 2h}}")

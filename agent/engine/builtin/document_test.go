@@ -33,7 +33,7 @@ func TestDocumentKey(t *testing.T) {
 	for file, want := range map[string]string{
 		"sales.txt": "does not end in .csv", "sales": "does not end", ".csv": "begins with a dot", ".a.csv": "begins with a dot",
 		"a\nb.csv": "not printable", "a\xff.csv": "not printable", strings.Repeat("ä", 65) + ".csv": "longer than 128 bytes",
-		"a;b.csv": "cannot be part of an address", `a\b.csv`: "cannot be part", "a .csv": "cannot be part",
+		"a;b.csv": "not allowed in a URL", `a\b.csv`: "not allowed in a URL", "a .csv": "not allowed in a URL",
 	} {
 		if got, err := DocumentKey(file); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %q, %v", file, got, err)

@@ -50,8 +50,8 @@ func TestNumbersAsWritten(t *testing.T) {
 		{"Swiss", []string{"1'234.50", "12.25"}, "1246.75", ""},
 		{"French", []string{"1\u202f234,50", "1\u202f234\u202f567"}, "1235801.50", ""},
 		{"English", []string{"1,234.50", "2,000", "3"}, "3237.50", ""},
-		{"thousands or decimals", []string{"1.234", "999", "12.000"}, "", `text, because "1.234" may be more than a thousand or not`},
-		{"the same with a comma", []string{"1,234"}, "", `text, because "1,234" may be more than a thousand or not`},
+		{"thousands or decimals", []string{"1.234", "999", "12.000"}, "", `text, because "1.234" could contain either a decimal point or a thousands separator`},
+		{"the same with a comma", []string{"1,234"}, "", `text, because "1,234" could contain either a decimal point or a thousands separator`},
 		{"both", []string{"1.5", "1,5"}, "", "text, because its numbers are written in different ways, or too long"},
 		{"two signs between thousands", []string{"1 234 567", "1'234"}, "", "text, because its numbers are written in different ways, or too long"},
 		{"too long together", []string{"1234567890123456", "1.12"}, "", "text, because its numbers are written in different ways, or too long"},
@@ -116,7 +116,7 @@ func TestSpellingsOfNumbers(t *testing.T) {
 		{"the same with one row", "n\n1,5\n", "1.5", ""},
 		{"the same with whole numbers", "n\r\n3\r\n-1.234,5\r\n", "-1231.5", ""},
 		{"one column with commas between thousands", "n\n1,234.50\n12\n", "1246.50", ""},
-		{"one column that may be either", "n\n1,234\n2,500\n", "", `text, because "1,234" may be more than a thousand or not`},
+		{"one column that may be either", "n\n1,234\n2,500\n", "", `text, because "1,234" could contain either a decimal point or a thousands separator`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tab, err := loadText(tt.in)

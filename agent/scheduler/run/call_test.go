@@ -47,15 +47,15 @@ func TestValidateCall(t *testing.T) {
 		{"user", at("http://ada@bi.example.com/"), "user or password"},
 		{"large port", at("http://x:65536/"), "port"},
 		{"port 0", at("http://x:0/"), "port"},
-		{"line break", at("http://x/\r\nX: y"), "cannot be read"},
+		{"line break", at("http://x/\r\nX: y"), "is invalid"},
 		{"fragment", at("http://x/#a"), "#"},
 		{"long URL", at("http://x/" + strings.Repeat("a", MaxURLBytes)), "URL has"},
 		{"empty header", header("", "x"), "header"},
 		{"header with a space", header("X A", "x"), "header"},
 		{"header with a colon", header("X:", "x"), "header"},
 		{"two headers in one", header("X", "a\r\nY: b"), "control character"},
-		{"host", header("host", "x"), "by itself"},
-		{"framing", header("transfer-ENCODING", "chunked"), "by itself"},
+		{"host", header("host", "x"), "set automatically"},
+		{"framing", header("transfer-ENCODING", "chunked"), "set automatically"},
 		{"many headers", with(func(c *Call) { c.Header = make([]Header, MaxHeaders+1) }), "headers"},
 		{"large", with(func(c *Call) { c.Body = strings.Repeat("a", MaxCallBytes) }), "at most 32768"},
 		{"status", with(func(c *Call) { c.Status = []int{101} }), "status 101"},
@@ -106,16 +106,16 @@ func TestDo(t *testing.T) {
 	}{
 		{"success", 200, nil, "", false},
 		{"any success", 204, nil, "", false},
-		{"other than asked for", 200, []int{202}, "the answer was 200 OK", false},
+		{"other than asked for", 200, []int{202}, "the server returned 200 OK", false},
 		{"as asked for", 404, []int{202, 404}, "", false},
-		{"not found", 404, nil, "the answer was 404 Not Found", true},
-		{"slow request", 408, nil, "the answer was 408 Request Timeout", false},
-		{"too early", 425, nil, "the answer was 425 Too Early", false},
-		{"too many", 429, nil, "the answer was 429 Too Many Requests", false},
-		{"server's fault", 503, nil, "the answer was 503 Service Unavailable", false},
-		{"no known status", 599, nil, "the answer was 599", false},
-		{"redirect", 302, nil, "the answer was 302 Found, and redirects are not followed", false},
-		{"redirect for good", 308, nil, "the answer was 308 Permanent Redirect, and redirects are not followed", true},
+		{"not found", 404, nil, "the server returned 404 Not Found", true},
+		{"slow request", 408, nil, "the server returned 408 Request Timeout", false},
+		{"too early", 425, nil, "the server returned 425 Too Early", false},
+		{"too many", 429, nil, "the server returned 429 Too Many Requests", false},
+		{"server's fault", 503, nil, "the server returned 503 Service Unavailable", false},
+		{"no known status", 599, nil, "the server returned 599", false},
+		{"redirect", 302, nil, "the server returned 302 Found, and redirects are not followed", false},
+		{"redirect for good", 308, nil, "the server returned 308 Permanent Redirect, and redirects are not followed", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestRefusedDial(t *testing.T) {
 	no := errors.New("169.254.169.254 is forbidden")
 	c := NewCaller(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, no }})
 	err := c.Do(t.Context(), Call{URL: "http://169.254.169.254/latest"}, io.Discard)
-	judge(t, err, "no answer: "+no.Error(), false)
+	judge(t, err, "no response: "+no.Error(), false)
 	if !errors.Is(err, no) {
 		t.Error("the cause is lost")
 	}
@@ -206,7 +206,7 @@ func TestEndlessBody(t *testing.T) {
 			t.Error(err)
 		}
 		<-left
-		if n := out.Len(); n < MaxResponseBytes || n > MaxResponseBytes+100 || !strings.HasSuffix(out.String(), "x\n(not read further than 65536 bytes)\n") {
+		if n := out.Len(); n < MaxResponseBytes || n > MaxResponseBytes+100 || !strings.HasSuffix(out.String(), "x\n(truncated after 65536 bytes)\n") {
 			t.Errorf("printed %d bytes", n)
 		}
 	})
@@ -222,7 +222,7 @@ func TestSlowServers(t *testing.T) {
 		err   string
 		out   string
 	}{
-		{"no head", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no answer: " + errLate.Error(), ""},
+		{"no head", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no response: " + errLate.Error(), ""},
 		{"a body that drips", func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				io.WriteString(w, "drip ")
@@ -232,7 +232,7 @@ func TestSlowServers(t *testing.T) {
 				case <-r.Context().Done():
 				}
 			}
-		}, "the answer broke off: " + errLate.Error(), "200 OK\ndrip drip drip "},
+		}, "the response was interrupted: " + errLate.Error(), "200 OK\ndrip drip drip "},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -69,7 +69,7 @@ func TestEnvironmentIsClean(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q\nwant %q", got, want)
 	}
-	judge(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard), `program p: "A=B" cannot be in an environment`, true)
+	judge(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard), `program p: environment variable "A=B" has an invalid name or value`, true)
 }
 
 // hangLimit is how long a test waits for something that must happen. The programs of these tests sleep much longer.

@@ -53,8 +53,8 @@ func TestSecretsOfCalls(t *testing.T) {
 		{header("costs $5 {secret}"), ""},
 		{header("Bearer ${secret:Hook}"), "header Authorization: write ${secret:NAME}"},
 		{header("${secret:hook} ${secret:hook"), "header Authorization: write ${secret:NAME}"},
-		{fsm.Call{URL: "http://example.com/?key=${secret:hook}"}, "headers alone"},
-		{fsm.Call{URL: "http://example.com/", Body: "${secret:hook}"}, "headers alone"},
+		{fsm.Call{URL: "http://example.com/?key=${secret:hook}"}, "only in headers"},
+		{fsm.Call{URL: "http://example.com/", Body: "${secret:hook}"}, "only in headers"},
 	} {
 		err := Validate(fsm.Task{Name: "tell", Action: fsm.ActionHTTP, Call: c.call, Every: time.Hour})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

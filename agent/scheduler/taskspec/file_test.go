@@ -125,9 +125,9 @@ func TestTaskFileHasEachField(t *testing.T) {
 func TestTaskFileErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                    "the file is empty",
-		"settings: {}":                        "below the key tasks",
-		"tasks: {}\nx: {}":                    "below the key tasks",
-		"tasks:":                              "below the key tasks",
+		"settings: {}":                        "single top-level key",
+		"tasks: {}\nx: {}":                    "single top-level key",
+		"tasks:":                              "single top-level key",
 		"tasks: [1]":                          "line 1: keys and values are expected here",
 		"tasks: {a: {document: d, crom: x}}":  `line 1: tasks.a: "crom" is not known`,
 		"tasks: {a: {cron: x}}":               "line 1: task a does nothing",

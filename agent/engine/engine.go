@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -33,11 +34,11 @@ const (
 type Options struct {
 	Dial       DialFunc         // required; makes every connection
 	Roots      *x509.CertPool   // CAs for the certificate of an https engine; nil is the system's
-	Now        func() time.Time // nil is time.Now
+	Now        func() time.Time // nil means time.Now
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer // nil leaves the metrics unregistered
 	Timing     Timing                // zero is DefaultTiming
-	Processes  process.System        // of the machine that Dial connects from; nil disables the process driver
+	Processes  process.System        // the local machine's processes; nil disables the process driver
 }
 
 // Engine is one application server that the agent fronts. It is safe for
@@ -52,15 +53,15 @@ type Engine struct {
 
 	processes process.System // may be nil
 
-	changed  chan struct{} // for the reader of Changed; holds at most one value
-	probeNow chan struct{} // to Run: probe now
-	untold   untold        // for RunChanges
+	changed     chan struct{} // for the reader of Changed; holds at most one value
+	probeNow    chan struct{} // signals Run to probe immediately
+	changeQueue changeQueue   // notifications for RunChanges to deliver
 
 	mu            sync.Mutex
 	timing        Timing
 	probeBy       Probe // see SetProbe
 	state         healthState
-	probeDuration time.Duration  // by the last probe
+	probeDuration time.Duration  // duration of the last probe
 	probeShare    float64        // see Status.ProbePermille; 0 to 1
 	localAddr     netip.AddrPort // where the last connection went, if the engine is on this machine
 	load          loadState
@@ -77,10 +78,10 @@ type Status struct {
 	ReportErr string  // why a driver that is configured, or that the engine seems to support, has failed; advice follows a semicolon
 	LoadHint  string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
 
-	ProbeDuration time.Duration // of the last probe
+	ProbeDuration time.Duration // duration of the last probe
 
-	// Blocked reports that the last probe timed out although the engine is there. It is set
-	// after a single such probe, so Health may still be Healthy.
+	// Blocked reports that the last probe timed out although the engine accepts connections. It is set after a single such probe,
+	// so Health may still be Healthy.
 	Blocked bool
 
 	// ProbePermille is the share of Timing.Timeout that recent probes took, from 0 to 1000, averaged
@@ -88,9 +89,8 @@ type Status struct {
 	ProbePermille int
 }
 
-// New returns an engine that has not been probed: it is Unhealthy until the
-// first good answer. Nothing is started. It registers collectors that carry the
-// engine's name as a constant label, so that several engines share a registerer.
+// New returns an engine that is Unhealthy until its first successful probe. It starts no goroutines. Its metrics carry the engine's
+// name as a constant label, so several engines can share a registerer.
 func New(cfg Config, o Options) (*Engine, error) {
 	cfg, err := cfg.normalize()
 	if err != nil {
@@ -114,11 +114,11 @@ func New(cfg Config, o Options) (*Engine, error) {
 	}
 	e := &Engine{
 		cfg: cfg, dial: o.Dial, now: o.Now, metrics: m, timing: o.Timing, probeBy: cfg.Health, processes: o.Processes,
-		log:      o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
-		changed:  make(chan struct{}, 1),
-		probeNow: make(chan struct{}, 1),
-		untold:   untold{wake: make(chan struct{}, 1), folders: map[string]*untoldFolder{}},
-		state:    newHealthState(o.Now()),
+		log:         o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
+		changed:     make(chan struct{}, 1),
+		probeNow:    make(chan struct{}, 1),
+		changeQueue: changeQueue{wake: make(chan struct{}, 1), folders: map[string]*folderChanges{}},
+		state:       newHealthState(o.Now()),
 	}
 	e.load = loadState{settings: DriverSettings{Driver: DriverAuto}, driver: &usherDriver{e}}
 	if cfg.Builtin {
@@ -143,7 +143,7 @@ func (e *Engine) Name() string { return e.cfg.Name }
 // Host is the engine's host:port.
 func (e *Engine) Host() string { return e.cfg.URL.Host }
 
-// HostHeader is what the engine wants as Host; empty preserves the user's.
+// HostHeader returns the Host header to send to the engine, or "" to preserve the user's.
 func (e *Engine) HostHeader() string { return e.cfg.HostHeader }
 
 // MaxSessions is how many sessions the engine may hold; 0 is no limit.
@@ -159,8 +159,8 @@ func (e *Engine) Health() (peer.Health, time.Time) {
 	return e.state.health, e.state.since
 }
 
-// Busy reports whether an engine that is Unhealthy is so because it does not answer in time. A program
-// that does one thing at a time is like that while it computes.
+// Busy reports whether the engine is Unhealthy because its probes time out. That is typical of a single-threaded program during a
+// long computation.
 func (e *Engine) Busy() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -186,8 +186,9 @@ func (e *Engine) status() Status {
 	return s
 }
 
-// Changed receives a value after the status has changed; several changes may be one value. It has one reader. It
-// ignores ProbeDuration, ProbePermille and LoadHint, and a load that the agent measures unless that reaches or leaves 1000.
+// Changed returns a channel that receives a value after the status changes. Changes may be coalesced, and there must be only one
+// reader. Changes to ProbeDuration, ProbePermille and LoadHint are not signaled. A load that the agent measures is signaled only
+// when it reaches or leaves 1000.
 func (e *Engine) Changed() <-chan struct{} { return e.changed }
 
 // SetTiming changes the timing and starts the next probe at once. It returns the error
@@ -206,8 +207,8 @@ func (e *Engine) SetTiming(t Timing) error {
 	return nil
 }
 
-// SetProbe changes how the engine is probed, and starts the next probe at once. "" is as Config.Health says, and so it
-// stays with Config.OwnHealth. It returns the error of ParseProbe.
+// SetProbe changes the health probe and runs it immediately. If text is empty or Config.OwnHealth is set, Config.Health is used
+// instead. It returns any error from ParseProbe.
 func (e *Engine) SetProbe(text string) error {
 	p := e.cfg.Health
 	if text != "" && !e.cfg.OwnHealth {
@@ -226,7 +227,7 @@ func (e *Engine) SetProbe(text string) error {
 	return nil
 }
 
-// Probe is how the engine is probed.
+// Probe returns the current health probe.
 func (e *Engine) Probe() Probe {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -256,8 +257,8 @@ func (e *Engine) Run(ctx context.Context) error {
 	}
 }
 
-// observe feeds the state machine and publishes a change. A connection that the caller
-// cancelled is no evidence about the engine: do not report it here.
+// observe feeds an observation to the state machine and publishes any change. Do not report a connection that the caller canceled,
+// because it says nothing about the engine.
 func (e *Engine) observe(saw evidence, why string) {
 	e.mu.Lock()
 	before := e.state
@@ -273,8 +274,8 @@ func (e *Engine) observe(saw evidence, why string) {
 		return
 	}
 	e.metrics.health(after.health)
-	if after.health == peer.Dead { // the next one may offer more
-		e.untold.setRefused(false)
+	if after.health == peer.Dead { // after a restart, the engine may support notifications
+		e.changeQueue.setRefused(false)
 	}
 	ev := e.log.Info()
 	if after.health != peer.Healthy {
@@ -288,5 +289,66 @@ func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
+	}
+}
+
+// metrics are one engine's collectors; its name is a constant label.
+type metrics struct {
+	probes  *prometheus.CounterVec
+	seconds prometheus.Histogram
+	dials   *prometheus.CounterVec
+	reloads *prometheus.CounterVec
+	state   *prometheus.GaugeVec
+}
+
+func newMetrics(reg prometheus.Registerer, engine string) (*metrics, error) {
+	labels := prometheus.Labels{"engine": engine}
+	counter := func(name, help string) *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, []string{"result"})
+	}
+	m := &metrics{
+		probes: counter("usher_engine_probes_total", "Health probes of an engine, by result (good, bad)."),
+		dials:  counter("usher_engine_dials_total", "Connections opened to an engine, by result (ok, refused, error)."),
+		reloads: counter("usher_engine_reloads_total",
+			"Reload calls to an engine, by result (ok, or the code of the error)."),
+		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "usher_engine_probe_seconds", Help: "How long health probes of an engine took.", ConstLabels: labels,
+			Buckets: []float64{.001, .005, .02, .1, .5, 1, 2, 5},
+		}),
+		state: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "usher_engine_health", Help: "1 for the engine's current health state, 0 for the other states.", ConstLabels: labels,
+		}, []string{"health"}),
+	}
+	if reg == nil {
+		return m, nil
+	}
+	for _, c := range []prometheus.Collector{m.probes, m.dials, m.reloads, m.seconds, m.state} {
+		if err := reg.Register(c); err != nil {
+			return nil, fmt.Errorf("register metrics of engine %s: %w", engine, err)
+		}
+	}
+	return m, nil
+}
+
+func (m *metrics) probe(took time.Duration, good bool) {
+	result := "bad"
+	if good {
+		result = "good"
+	}
+	m.probes.WithLabelValues(result).Inc()
+	m.seconds.Observe(took.Seconds())
+}
+
+func (m *metrics) dial(result string) { m.dials.WithLabelValues(result).Inc() }
+
+func (m *metrics) reload(result string) { m.reloads.WithLabelValues(result).Inc() }
+
+func (m *metrics) health(now peer.Health) {
+	for _, h := range []peer.Health{peer.Healthy, peer.Unhealthy, peer.Dead} {
+		v := 0.0
+		if h == now {
+			v = 1
+		}
+		m.state.WithLabelValues(string(h)).Set(v)
 	}
 }

@@ -14,11 +14,11 @@ import (
 type evidence int
 
 const (
-	sawRefusal    evidence = iota // nothing listens there
+	sawRefusal    evidence = iota // the connection was refused
 	sawConnection                 // a connection was accepted
-	sawGoodProbe                  // the engine answered as expected
-	sawBadProbe                   // a wrong answer, or the end of the connection
-	sawLateProbe                  // no answer in time, from an engine that is there
+	sawGoodProbe                  // the engine responded as expected
+	sawBadProbe                   // an unexpected response, or a closed connection
+	sawLateProbe                  // a timeout, although the engine accepts connections
 )
 
 // healthState is the state machine of an engine's health. It is a value: next returns
@@ -26,11 +26,11 @@ const (
 type healthState struct {
 	health   peer.Health
 	since    time.Time // when health last changed
-	busy     bool      // the last probe was late; it may be well but for that
-	accepted time.Time // when it took a connection last
+	busy     bool      // the last probe timed out; the engine may otherwise be fine
+	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
 	probed   bool      // at least one probe has finished
-	refusals int       // in a row; connections reset it
+	refusals int       // consecutive refused connections
 	fails    int       // bad probes in a row
 	passes   int       // good probes in a row
 }
@@ -44,7 +44,7 @@ func newHealthState(now time.Time) healthState {
 	return healthState{health: peer.Unhealthy, since: now, err: "not probed yet"}
 }
 
-// next is the state machine of the package comment.
+// next returns the state after an observation. The package comment has the state diagram.
 func (m healthState) next(saw evidence, err string, now time.Time, t Timing) healthState {
 	switch saw {
 	case sawRefusal:
@@ -88,7 +88,7 @@ func (m healthState) withHealth(h peer.Health, now time.Time) healthState {
 
 // errProbeTimeout is the cause of a probe's timeout, so that the status says more than
 // "context deadline exceeded".
-var errProbeTimeout = errors.New("no answer in time")
+var errProbeTimeout = errors.New("timed out waiting for a response")
 
 // probe checks the health once, and fetches the load report if it is due.
 func (e *Engine) probe(ctx context.Context) {
@@ -109,7 +109,7 @@ func (e *Engine) probe(ctx context.Context) {
 	e.metrics.probe(took, err == nil)
 	if err != nil {
 		saw := sawBadProbe
-		if errors.Is(err, errProbeTimeout) && e.takesConnections(start) {
+		if errors.Is(err, errProbeTimeout) && e.acceptsConnections(start) {
 			saw = sawLateProbe
 		}
 		e.observe(saw, err.Error())
@@ -137,9 +137,9 @@ func nextProbeShare(average float64, took, timeout time.Duration, err error) flo
 // permille converts a share from 0 to 1 to thousandths.
 func permille(share float64) int { return int(share*1000 + 0.5) }
 
-// takesConnections reports whether an engine that is late is there: it has taken a connection since then. On
-// this machine nothing but a full queue of connections keeps one waiting.
-func (e *Engine) takesConnections(since time.Time) bool {
+// acceptsConnections reports whether an engine whose probe timed out is still running, because it has accepted a connection since the
+// given time. That is always assumed on loopback, where only a full accept queue can delay a connection.
+func (e *Engine) acceptsConnections(since time.Time) bool {
 	host := e.cfg.URL.Hostname()
 	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
 		return true
@@ -163,20 +163,20 @@ func (e *Engine) probeHealth(ctx context.Context, timeout time.Duration) error {
 	if p.Kind == ProbeGRPC {
 		return e.probeGRPC(ctx, p)
 	}
-	ans, err := e.roundTrip(ctx, request{method: p.Method, target: p.Path, host: p.Host})
+	resp, err := e.roundTrip(ctx, request{method: p.Method, target: p.Path, host: p.Host})
 	if err != nil {
 		return contextCause(ctx, err)
 	}
-	return p.checkStatus(ans.status)
+	return p.checkStatus(resp.status)
 }
 
-// checkStatus returns an error unless a healthy engine may answer with that status.
+// checkStatus returns an error unless the HTTP status indicates a healthy engine.
 func (p Probe) checkStatus(status int) error {
 	switch {
 	case p.Status != 0 && status != p.Status:
-		return fmt.Errorf("%s %s answered %d, want %d", p.Method, p.Path, status, p.Status)
+		return fmt.Errorf("%s %s returned status %d, expected %d", p.Method, p.Path, status, p.Status)
 	case p.Status == 0 && status >= 500:
-		return fmt.Errorf("%s %s answered %d", p.Method, p.Path, status)
+		return fmt.Errorf("%s %s returned status %d", p.Method, p.Path, status)
 	}
 	return nil
 }

@@ -2,22 +2,27 @@ package engine
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/textproto"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/net/http2"
 
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Engines that speak HTTP/2 alone, such as gRPC servers, have the schemes h2c and h2. Whoever talks to one gets a connection in
-// memory and speaks HTTP/1.1 on it, as with every other engine; each has a connection to the engine behind it.
+// Engines that support only HTTP/2, such as gRPC servers, use the schemes h2c and h2. Dialing one returns an in-memory connection
+// on which the caller speaks HTTP/1.1, as with any other engine. Each of these is bridged to its own HTTP/2 connection.
 const (
 	schemeH2C = "h2c" // without TLS
 	schemeH2  = "h2"
@@ -25,13 +30,14 @@ const (
 
 func (c Config) speaksHTTP2() bool { return c.URL.Scheme == schemeH2C || c.URL.Scheme == schemeH2 }
 
-// link is such a connection in memory. It replaces its connection to the engine if the engine has not processed a request.
+// link is an in-memory HTTP/1.1 connection that is bridged to an HTTP/2 engine. It reconnects and resends if the engine did not
+// process a request.
 type link struct {
 	net.Conn // the caller's end
 	far      net.Conn
 	engine   *Engine
 	scheme   string
-	cancel   context.CancelFunc // ends what goes on at the engine
+	cancel   context.CancelFunc // cancels the request in progress
 
 	cc *http.ClientConn // Only the serve goroutine changes it.
 
@@ -107,9 +113,9 @@ func (l *link) setBusy(busy bool) {
 	_ = l.far.SetReadDeadline(time.Time{})
 }
 
-var errUnread = errors.New("the engine has answered before it read the request")
+var errUnread = errors.New("the engine responded before reading the whole request")
 
-// relay passes one request on and its answer back. After an error the connection is of no use.
+// relay forwards one request and its response. After an error, the connection is unusable.
 func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 	r, err := http.ReadRequest(in)
 	if err != nil {
@@ -122,17 +128,17 @@ func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 	r.RequestURI, r.URL.Scheme, r.URL.Host, r.Close = "", l.scheme, r.Host, false
 	delete(r.Header, "Connection")
 	if isGRPC(r.Header) {
-		r.Header.Set("Te", "trailers") // without it gRPC servers refuse the call; it is the hop's, so nobody has passed it on
+		r.Header.Set("Te", "trailers") // gRPC servers require this hop-by-hop header, which the door does not forward
 	}
 	if _, ok := r.Header["User-Agent"]; !ok {
-		r.Header["User-Agent"] = nil // or one would be made up
+		r.Header["User-Agent"] = nil // otherwise net/http adds a default
 	}
 	resp, err := l.roundTrip(ctx, r, body)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	if err := passAnswer(l.far, resp, r.Method == http.MethodHead); err != nil {
+	if err := writeResponse(l.far, resp, r.Method == http.MethodHead); err != nil {
 		return err
 	}
 	if !body.ended.Load() {
@@ -143,8 +149,8 @@ func (l *link) relay(ctx context.Context, in *bufio.Reader) error {
 
 func isGRPC(h http.Header) bool { return strings.HasPrefix(h.Get("Content-Type"), "application/grpc") }
 
-// passInterim writes an interim response as HTTP/1.1.
-func (l *link) passInterim(status int, h textproto.MIMEHeader) error {
+// writeInterim writes an interim response as HTTP/1.1.
+func (l *link) writeInterim(status int, h textproto.MIMEHeader) error {
 	b, err := http1.AppendStatusLine(nil, status, http.StatusText(status))
 	if err == nil {
 		_, err = l.far.Write(http1.AppendEnd(appendHeader(b, http.Header(h))))
@@ -152,14 +158,14 @@ func (l *link) passInterim(status int, h textproto.MIMEHeader) error {
 	return err
 }
 
-// passAnswer writes an answer as HTTP/1.1, each piece as it comes. bodiless says that it was a HEAD.
-func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
+// writeResponse streams a response as HTTP/1.1. bodiless is true for the response to a HEAD request.
+func writeResponse(out io.Writer, resp *http.Response, bodiless bool) error {
 	b, err := http1.AppendStatusLine(nil, resp.StatusCode, http.StatusText(resp.StatusCode))
 	if err != nil {
 		return err
 	}
 	bodiless = bodiless || resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotModified
-	// Only chunks can have trailers behind them, which gRPC sends without announcing them.
+	// Trailers require chunked encoding, and gRPC sends trailers without announcing them.
 	chunked := resp.ContentLength < 0 || resp.ContentLength > 0 && (len(resp.Trailer) > 0 || isGRPC(resp.Header))
 	if chunked && !bodiless {
 		delete(resp.Header, "Content-Length")
@@ -169,7 +175,7 @@ func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
 	case bodiless:
 	case chunked:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
-	case resp.Header["Content-Length"] == nil: // the stream has ended with the head, as it does when gRPC fails
+	case resp.Header["Content-Length"] == nil: // the stream ended with the headers, as it does for a gRPC error
 		b = http1.AppendLength(b, 0)
 	}
 	if _, err := out.Write(http1.AppendEnd(b)); err != nil || bodiless {
@@ -202,8 +208,146 @@ func passAnswer(out io.Writer, resp *http.Response, bodiless bool) error {
 func appendHeader(b []byte, h http.Header) []byte {
 	for name, values := range h {
 		for _, v := range values {
-			b, _ = http1.AppendField(b, name, v) // what cannot be written has no place in HTTP/1.1
+			b, _ = http1.AppendField(b, name, v) // drop headers that are invalid in HTTP/1.1
 		}
 	}
 	return b
+}
+
+// Limits for sending a request again.
+const (
+	maxResends = 3
+	maxReplay  = 1 << 20 // maximum body bytes that may already have been sent
+)
+
+// roundTrip sends a request. If it was never written, or the engine has not processed it, roundTrip sends it again on a new
+// connection, whatever its method (RFC 9113 8.7). That is routine with servers that limit the age of connections.
+func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*http.Response, error) {
+	defer body.final.Store(true)
+	for resends := 0; ; resends++ {
+		var written atomic.Bool
+		attempt := r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+			WroteHeaderField: func(string, []string) { written.Store(true) }, // called before the header is sent
+			Got1xxResponse:   l.writeInterim,
+		}))
+		if r.Body != http.NoBody {
+			attempt.Body = body.open()
+		}
+		resp, err := l.cc.RoundTrip(attempt)
+		if err == nil || ctx.Err() != nil || resends == maxResends {
+			return resp, err
+		}
+		if cameTooLate := !written.Load() && l.cc.Available() == 0; !cameTooLate && !unprocessed(err) {
+			return nil, err
+		}
+		_, _ = attempt.Body.Close(), l.cc.Close()
+		dialing, cancel := context.WithTimeout(ctx, dialTimeout)
+		ok := body.complete() && l.dial(dialing) == nil
+		if cancel(); !ok {
+			return nil, err
+		}
+	}
+}
+
+// unprocessed reports whether the engine has said that it did not process a request. The retries of http.Transport cannot be
+// used, because they include PROTOCOL_ERROR, which promises nothing.
+func unprocessed(err error) bool {
+	if reset, ok := errors.AsType[http2.StreamError](err); ok {
+		return reset.Code == http2.ErrCodeRefusedStream
+	}
+	// Neither net/http nor x/net/http2 has a type or an exported value for a stream above the last ID. A test pins the text.
+	return err.Error() == "http2: Transport received Server's graceful shutdown GOAWAY"
+}
+
+// replay streams a request body to successive attempts. It buffers what it has sent so that the next attempt can start over.
+type replay struct {
+	pieces chan []byte // closed after the last one
+	err    error       // the read error or EOF; valid once pieces is closed
+	ended  atomic.Bool // The source has been read to its end.
+	final  atomic.Bool // No other attempt will follow.
+
+	mu   sync.Mutex // held by a Read
+	kept []byte
+	lost bool // kept is incomplete
+}
+
+// newReplay reads from src in a goroutine, so that an attempt can end while the client sends nothing. The goroutine ends when
+// src fails or ends, or after ctx.
+func newReplay(ctx context.Context, src io.Reader) *replay {
+	b := &replay{pieces: make(chan []byte)}
+	if src == http.NoBody {
+		b.ended.Store(true)
+		return b
+	}
+	go func() {
+		defer close(b.pieces)
+		for buf := make([]byte, 16<<10); b.err == nil; {
+			var n int
+			n, b.err = src.Read(buf)
+			b.ended.Store(errors.Is(b.err, io.EOF))
+			select {
+			case b.pieces <- bytes.Clone(buf[:n]):
+			case <-ctx.Done():
+				b.err = ctx.Err()
+			}
+		}
+	}()
+	return b
+}
+
+// complete reports whether another attempt can read the body from its beginning. The last attempt must have been closed.
+func (b *replay) complete() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.lost
+}
+
+// open returns the body for the next attempt.
+func (b *replay) open() io.ReadCloser {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return &replayReader{body: b, rest: b.kept, closed: make(chan struct{})}
+}
+
+type replayReader struct {
+	body   *replay
+	rest   []byte
+	closed chan struct{}
+	once   sync.Once
+}
+
+// Read implements io.Reader.
+func (r *replayReader) Read(p []byte) (int, error) {
+	b := r.body
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for len(r.rest) == 0 {
+		select {
+		case <-r.closed: // It must not take a piece from the next attempt.
+			return 0, http.ErrBodyReadAfterClose
+		default:
+		}
+		select {
+		case <-r.closed:
+		case piece, ok := <-b.pieces:
+			if !ok {
+				return 0, b.err
+			}
+			if b.lost = b.lost || b.final.Load() || len(b.kept)+len(piece) > maxReplay; b.lost {
+				b.kept = nil
+			} else {
+				b.kept = append(b.kept, piece...)
+			}
+			r.rest = piece
+		}
+	}
+	n := copy(p, r.rest)
+	r.rest = r.rest[n:]
+	return n, nil
+}
+
+// Close makes a blocked Read return.
+func (r *replayReader) Close() error {
+	r.once.Do(func() { close(r.closed) })
+	return nil
 }

@@ -28,21 +28,21 @@ func TestParseReloadResponse(t *testing.T) {
 	}{
 		"done":         {200, "application/json", `{"rows":5,"duration_ms":12,"message":"ok\nfine"}`, ReloadResult{5, 12, "ok fine"}, nil},
 		"no content":   {204, "", "", ReloadResult{}, nil},
-		"start page":   {200, "text/html", "<h1>", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine answered 200 without JSON", Permanent: true}},
+		"start page":   {200, "text/html", "<h1>", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine returned status 200 without JSON", Permanent: true}},
 		"bad json":     {200, "application/json", "{", ReloadResult{}, &ReloadError{Code: CodeBadAnswer, Message: "unexpected end of JSON input"}},
 		"stale":        {409, "application/problem+json", `{"code":"stale_fence","detail":"12 is known"}`, ReloadResult{}, &ReloadError{Code: CodeStaleFence, Message: "12 is known", Permanent: true}},
-		"running":      {409, "application/problem+json", `{"code":"reload_running"}`, ReloadResult{}, &ReloadError{Code: CodeRunning, Message: "the engine answered 409"}},
+		"running":      {409, "application/problem+json", `{"code":"reload_running"}`, ReloadResult{}, &ReloadError{Code: CodeRunning, Message: "the engine returned status 409"}},
 		"unknown":      {404, "application/problem+json", `{"code":"unknown_document","title":"Not Found"}`, ReloadResult{}, &ReloadError{Code: CodeUnknown, Message: "Not Found", Permanent: true}},
-		"no such path": {404, "text/plain", "404 page not found", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine answered 404", Permanent: true}},
-		"no body":      {404, "", "", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine answered 404", Permanent: true}},
-		"501":          {501, "", "", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine answered 501", Permanent: true}},
-		"login":        {302, "", "", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine answered 302", Permanent: true}},
+		"no such path": {404, "text/plain", "404 page not found", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine returned status 404", Permanent: true}},
+		"no body":      {404, "", "", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine returned status 404", Permanent: true}},
+		"501":          {501, "", "", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine returned status 501", Permanent: true}},
+		"login":        {302, "", "", ReloadResult{}, &ReloadError{Code: CodeNotOffered, Message: "the engine returned status 302", Permanent: true}},
 		"malformed":    {422, "application/json", `{"error":"3 fields","line":7,"column":2}`, ReloadResult{}, &ReloadError{Code: CodeMalformed, Message: "3 fields", Line: 7, Column: 2}},
-		"denied":       {401, "", "", ReloadResult{}, &ReloadError{Code: CodeDenied, Message: "the engine answered 401", Permanent: true}},
-		"bad request":  {400, "application/problem+json", `{"code":"bad_request"}`, ReloadResult{}, &ReloadError{Code: CodeBadRequest, Message: "the engine answered 400", Permanent: true}},
+		"denied":       {401, "", "", ReloadResult{}, &ReloadError{Code: CodeDenied, Message: "the engine returned status 401", Permanent: true}},
+		"bad request":  {400, "application/problem+json", `{"code":"bad_request"}`, ReloadResult{}, &ReloadError{Code: CodeBadRequest, Message: "the engine returned status 400", Permanent: true}},
 		"timeout":      {504, "application/problem+json", `{"code":"timeout","detail":"took too long"}`, ReloadResult{}, &ReloadError{Code: CodeTimeout, Message: "took too long"}},
-		"server error": {500, "text/html", "<h1>oops", ReloadResult{}, &ReloadError{Code: CodeFailed, Message: "the engine answered 500"}},
-		"wild numbers": {422, "application/json", `{"line":-7,"column":-1}`, ReloadResult{}, &ReloadError{Code: CodeMalformed, Message: "the engine answered 422"}},
+		"server error": {500, "text/html", "<h1>oops", ReloadResult{}, &ReloadError{Code: CodeFailed, Message: "the engine returned status 500"}},
+		"wild numbers": {422, "application/json", `{"line":-7,"column":-1}`, ReloadResult{}, &ReloadError{Code: CodeMalformed, Message: "the engine returned status 422"}},
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestReloadOfADeadEngine(t *testing.T) {
 	})
 }
 
-// streaming answers with these parts, a second apart, and flushes each.
+// streaming returns a handler that writes and flushes the parts one second apart.
 func streaming(parts ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -206,19 +206,19 @@ func TestReloadWithProgress(t *testing.T) {
 		"the longest line":              {stream: []string{lines(`{"progress":"`+long+`"}`, `{}`)}, said: long[:maxMessage] + "\n"},
 		"no content":                    {stream: []string{lines(`{"status":204}`)}},
 		"a line too long":               {stream: []string{lines(`{"progress":"`+long+`x"}`, `{}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is longer than 4096 bytes"},
-		"no JSON":                       {stream: []string{lines(`{"progress":"a"}`, "panic: oh", `{}`)}, said: "a\n", err: &ReloadError{Code: CodeBadAnswer}, says: `line 2 is no JSON object: "panic: oh"`},
-		"no JSON at the end":            {stream: []string{"panic: oh"}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is no JSON object"},
-		"half an object":                {stream: []string{lines(`{"progress":`, `"a"}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is no JSON object"},
-		"no object":                     {stream: []string{lines("null")}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is no JSON object"},
+		"no JSON":                       {stream: []string{lines(`{"progress":"a"}`, "panic: oh", `{}`)}, said: "a\n", err: &ReloadError{Code: CodeBadAnswer}, says: `line 2 is not a JSON object: "panic: oh"`},
+		"no JSON at the end":            {stream: []string{"panic: oh"}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is not a JSON object"},
+		"half an object":                {stream: []string{lines(`{"progress":`, `"a"}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is not a JSON object"},
+		"no object":                     {stream: []string{lines("null")}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 is not a JSON object"},
 		"progress that is no text":      {stream: []string{lines(`{"progress":50}`, `{}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 1 cannot be read"},
 		"more after the result":         {stream: []string{lines(`{"progres":"a"}`, `{"rows":5}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "line 2 follows the result"},
-		"nothing":                       {err: &ReloadError{Code: CodeUnreachable}, says: "broke off"},
-		"no last line":                  {stream: []string{lines(`{"progress":"a"}`)}, said: "a\n", err: &ReloadError{Code: CodeUnreachable}, says: "broke off"},
-		"half a last line":              {stream: []string{lines(`{"progress":"a"}`), `{"rows":5`}, said: "a\n", err: &ReloadError{Code: CodeUnreachable}, says: "broke off"},
+		"nothing":                       {err: &ReloadError{Code: CodeUnreachable}, says: "ended before the result"},
+		"no last line":                  {stream: []string{lines(`{"progress":"a"}`)}, said: "a\n", err: &ReloadError{Code: CodeUnreachable}, says: "ended before the result"},
+		"half a last line":              {stream: []string{lines(`{"progress":"a"}`), `{"rows":5`}, said: "a\n", err: &ReloadError{Code: CodeUnreachable}, says: "ended before the result"},
 		"a malformed document":          {stream: []string{lines(`{"status":422,"code":"malformed_document","error":"3 fields","line":7,"column":2}`)}, err: &ReloadError{Code: CodeMalformed, Line: 7, Column: 2}, says: "3 fields"},
 		"taken over":                    {stream: []string{lines(`{"progress":"a"}`, `{"status":409,"code":"stale_fence","detail":"12 is known"}`)}, said: "a\n", err: &ReloadError{Code: CodeStaleFence, Permanent: true}, says: "12 is known"},
-		"a status alone":                {stream: []string{lines(`{"status":500}`)}, err: &ReloadError{Code: CodeFailed}, says: "answered 500"},
-		"a problem without its status":  {stream: []string{lines(`{"error":{"text":"oh"}}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "without its status"},
+		"a status alone":                {stream: []string{lines(`{"status":500}`)}, err: &ReloadError{Code: CodeFailed}, says: "returned status 500"},
+		"a problem without a status":  {stream: []string{lines(`{"error":{"text":"oh"}}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "without a status"},
 		"a status that cannot be":       {stream: []string{lines(`{"status":7}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "status 7"},
 		"a status that is not a number": {stream: []string{lines(`{"status":"422"}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "cannot be read"},
 	}
@@ -295,7 +295,7 @@ func TestProgressIsAskedFor(t *testing.T) {
 func TestProgressWithoutEnd(t *testing.T) {
 	for name, tc := range map[string]struct {
 		abort time.Duration // 0 is never
-		line  string        // after 10 s
+		line  string        // sent after 10 s
 		code  string
 		took  time.Duration
 	}{
@@ -367,8 +367,8 @@ func TestReadAnswerOfAStream(t *testing.T) {
 	const head = "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\n"
 	c := request{method: http.MethodPost, progress: io.Discard}
 	long := io.MultiReader(strings.NewReader(head+"\r\n"), &endless{line: `{"progress":"` + strings.Repeat("x", 1000) + "\"}\n", n: 1000}, strings.NewReader("{}"))
-	if ans, err := readResponse(long, c); err != nil || string(ans.body) != "{}" {
-		t.Errorf("a megabyte: got %+v, %v", ans, err)
+	if resp, err := readResponse(long, c); err != nil || string(resp.body) != "{}" {
+		t.Errorf("a megabyte: got %+v, %v", resp, err)
 	}
 	if _, err := readResponse(strings.NewReader(head+"Transfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n"), c); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("without the last chunk: got %v", err)
@@ -381,10 +381,10 @@ func FuzzReadStream(f *testing.F) {
 	f.Add([]byte("{\"progress\":\"a\"}\n{\"rows\":"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var said bytes.Buffer
-		ans, err := readStream(bytes.NewReader(b), &said)
+		resp, err := readStream(bytes.NewReader(b), &said)
 		var again bytes.Buffer
 		ans2, err2 := readStream(iotest.OneByteReader(bytes.NewReader(b)), &again)
-		if fmt.Sprint(err) != fmt.Sprint(err2) || !cmp.Equal(ans.body, ans2.body) || said.String() != again.String() {
+		if fmt.Sprint(err) != fmt.Sprint(err2) || !cmp.Equal(resp.body, ans2.body) || said.String() != again.String() {
 			t.Errorf("%q: byte by byte it is %v, not %v", b, err2, err)
 		}
 		for line := range strings.Lines(said.String()) {
@@ -394,8 +394,8 @@ func FuzzReadStream(f *testing.F) {
 		}
 		var bad *lineError
 		switch {
-		case err == nil && (ans.status < 200 || ans.status > 599 || len(ans.body) > MaxProgressLine || !bytes.Contains(b, ans.body)):
-			t.Errorf("%q: %+v", b, ans)
+		case err == nil && (resp.status < 200 || resp.status > 599 || len(resp.body) > MaxProgressLine || !bytes.Contains(b, resp.body)):
+			t.Errorf("%q: %+v", b, resp)
 		case err != nil && !errors.As(err, &bad) && !errors.Is(err, errNoResult):
 			t.Errorf("%q: %v", b, err)
 		}

@@ -95,8 +95,8 @@ func FuzzParseReport(f *testing.F) {
 	})
 }
 
-// asked serves GET load with h and counts the requests.
-func asked(n *atomic.Int64, h http.Handler) http.Handler {
+// countLoads serves GET load with h and counts the requests.
+func countLoads(n *atomic.Int64, h http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", status(200))
 	mux.HandleFunc(DefaultPrefix+"load", func(w http.ResponseWriter, r *http.Request) {
@@ -117,7 +117,7 @@ func TestDiscovery(t *testing.T) {
 	good := body("application/json; charset=utf-8", `{"version":1,"sessions":7}`)
 	tests := map[string]struct {
 		handler   http.Handler
-		least     int64 // questions in ten minutes
+		least     int64 // minimum number of requests in ten minutes
 		most      int64
 		offered   bool
 		reportErr string
@@ -128,7 +128,7 @@ func TestDiscovery(t *testing.T) {
 		"login redirect":  {status(302), 2, 2, false, ""},
 		"no secret":       {status(401), 2, 2, false, ""},
 		"start page":      {body("text/html", "<h1>Hello</h1>"), 2, 2, false, ""},
-		"broken":          {status(500), 18, 20, false, "answered 500"},
+		"broken":          {status(500), 18, 20, false, "returned status 500"},
 		"cut off":         {http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), 18, 20, false, "EOF"},
 		"bad json":        {body("application/json", "{"), 18, 20, false, "load report"},
 		"too long":        {body("application/json", strings.Repeat(" ", maxBody+1)), 18, 20, false, "longer than"},
@@ -138,12 +138,12 @@ func TestDiscovery(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var n atomic.Int64
 				f := newFakeEngine(t)
-				f.serve(asked(&n, tc.handler))
+				f.serve(countLoads(&n, tc.handler))
 				defer f.stop()
 				e := f.engine(nil)
 				defer run(t, e)()
 				time.Sleep(10*time.Minute - 10*time.Second)
-				wantHealth(t, e, peer.Healthy) // whatever the API does
+				wantHealth(t, e, peer.Healthy) // the engine API does not affect health
 				s := e.Status()
 				if (s.Report != nil) != tc.offered || !strings.Contains(s.ReportErr, tc.reportErr) || (s.ReportErr != "") != (tc.reportErr != "") {
 					t.Errorf("report %+v, error %q", s.Report, s.ReportErr)
@@ -161,7 +161,7 @@ func TestReportChangesAndGoes(t *testing.T) {
 		var gone atomic.Bool
 		var n atomic.Int64
 		f := newFakeEngine(t)
-		f.serve(asked(&n, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f.serve(countLoads(&n, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if gone.Load() {
 				w.WriteHeader(404)
 				return
@@ -215,7 +215,7 @@ func TestSecretIsSentToTheAPIOnly(t *testing.T) {
 		if got := load.Load(); got != "Bearer correct-horse-battery" {
 			t.Errorf("the load question carries %q", got)
 		}
-		if s := e.Status(); !strings.Contains(s.ReportErr, "403 to our secret") {
+		if s := e.Status(); !strings.Contains(s.ReportErr, "rejected the shared secret with status 403") {
 			t.Errorf("a refused secret is not reported: %q", s.ReportErr)
 		}
 	})

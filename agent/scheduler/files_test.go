@@ -16,10 +16,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// files gives the scene a library that both nodes carry, whose disks are 1 and 2, and says what tasks write.
+// files adds a library with replicas 1 and 2 on the two nodes, and sets the files that each task writes.
 func (s *scene) files(writes map[string][]string, wrote ...*fsm.TaskFiles) *scene {
 	s.in.Files = &fileInput{
-		Libraries: []libraryCopies{{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}}},
+		Libraries: []libraryReplicas{{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}}},
 		Writes:    func(t *fsm.Task) []string { return writes[t.Name] },
 		Wrote: func(task string) *fsm.TaskFiles {
 			for _, w := range wrote {
@@ -52,7 +52,7 @@ func TestPlanWrites(t *testing.T) {
 			"claim t@10 attempt 1 on b/builtin",
 		}},
 		{"no node has a copy", sceneAt(65).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp = 60*1e9, 5*1e9 }).files(same).with(func(in *input) { in.Files.Libraries[0].Carriers = nil }), []string{
-			"missed t@60: no node that may run it has a copy of library docs that is in order for 5s", "look at 2m0s",
+			"missed t@60: no eligible node has a replica of library docs that is healthy for 5s", "look at 2m0s",
 		}},
 	})
 }
@@ -76,7 +76,7 @@ func TestPlanReadsWhatTheTaskBeforeWrote(t *testing.T) {
 		{"where they are by now", begin(10).files(nil, wrote()).with(func(in *input) { in.Files.Libraries[0].Carriers[1].Complete = 60 }), []string{"claim t@10 attempt 1 on b/builtin"}},
 		{"nobody has them yet", begin(11).files(nil, wrote()), []string{"look at 1m10s"}},
 		{"nobody gets them", begin(70).files(nil, wrote()), []string{
-			"missed t@10: attempt 1: no node that may run it has docs/a.qvd and 2 more, which task load wrote for 1m0s",
+			"missed t@10: attempt 1: no eligible node has docs/a.qvd and 2 more, which task load wrote for 1m0s",
 		}},
 		{"who has them is gone", begin(11).files(nil, wrote(2)).with(func(in *input) { in.Peers[1].Status = peer.StatusFailed }), []string{"look at 1m10s"}},
 		{"a call needs none", begin(10, call).files(nil, wrote()), []string{"claim t@10 attempt 1 on a/"}},
@@ -85,11 +85,11 @@ func TestPlanReadsWhatTheTaskBeforeWrote(t *testing.T) {
 	})
 }
 
-// changes are those of a job in a test. They are published after pause.
+// changes is a fake FileChanges that publishes its files after pause.
 type changes struct {
 	pause  time.Duration
 	err    error
-	files  []fsm.RunFiles // none: nothing has changed
+	files  []fsm.RunFiles // empty if nothing changed
 	closed int
 }
 
@@ -108,7 +108,7 @@ type permanent struct{ error }
 
 func (permanent) Permanent() bool { return true }
 
-// TestRunPublishes: what a run writes takes effect with its end, for which the task's time-out does not count.
+// A run's files take effect when it ends. Publishing them does not count toward the task's timeout.
 func TestRunPublishes(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -154,7 +154,7 @@ func TestRunPublishes(t *testing.T) {
 	}
 }
 
-// withDocs has the nodes of a state carry the library docs, and publishes a file there.
+// withDocs creates the library "docs" with a replica on each node, and publishes a file in it.
 func (c *cluster) withDocs(path string) (library uint64, disks []uint64) {
 	c.t.Helper()
 	library = c.must(&fsm.PutLibrary{Name: "docs", Copies: 1, Least: 1}).Revision
@@ -201,7 +201,7 @@ func TestFilesOfATask(t *testing.T) {
 	}
 }
 
-// TestWaitReasonNamesTheFile that a run lacks, once the only node that had it carries the library no more.
+// The wait reason names the missing file after the only node that had it has lost its replica.
 func TestWaitReasonNamesTheFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newState(t, 2, fsm.FeatureLevel)
@@ -227,7 +227,7 @@ func TestWaitReasonNamesTheFile(t *testing.T) {
 			t.Errorf("it waits: %s", got)
 		}
 		c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library})
-		if got, want := reason(), "no node that may run it has docs/a.qvd, which task load wrote"; got != want {
+		if got, want := reason(), "no eligible node has docs/a.qvd, which task load wrote"; got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	})

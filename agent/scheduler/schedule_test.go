@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -63,8 +64,8 @@ func TestValidate(t *testing.T) {
 		{"leap day", "", fsm.Task{Cron: "0 0 29 2 *"}},
 		{"neither", "give either a cron expression or an interval", fsm.Task{}},
 		{"both", "give either a cron expression or an interval", fsm.Task{Every: time.Second, Cron: "@daily"}},
-		{"short", "every 10ms: an interval is at least 1s", fsm.Task{Every: 10 * time.Millisecond}},
-		{"negative", "every -1s: an interval is at least 1s", fsm.Task{Every: -time.Second}},
+		{"short", "every 10ms: an interval must be at least 1s", fsm.Task{Every: 10 * time.Millisecond}},
+		{"negative", "every -1s: an interval must be at least 1s", fsm.Task{Every: -time.Second}},
 		{"zone", `zone "Europe/Atlantis": use an IANA name such as Europe/Berlin, or UTC`, fsm.Task{Cron: "@daily", Zone: "Europe/Atlantis"}},
 		{"machine's zone", `zone "Local": use an IANA name`, fsm.Task{Cron: "@daily", Zone: "Local"}},
 		{"path", `zone "../../etc/passwd": use an IANA name`, fsm.Task{Cron: "@daily", Zone: "../../etc/passwd"}},
@@ -98,8 +99,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// A scheduleCache answers as Due does, also when the task changes or is asked about out
-// of order.
+// A scheduleCache returns the same times as Due, even if the task changes or the queries are out of order.
 func TestScheduleCache(t *testing.T) {
 	c := newScheduleCache()
 	task := &fsm.Task{Name: "t", Cron: "*/7 * * * *"}
@@ -146,7 +146,7 @@ func TestTriggersAreDueTogether(t *testing.T) {
 		{"only after others", fsm.Task{Triggers: triggers("after x")}, "never comes due again"},
 		{"not while", fsm.Task{Every: time.Hour, NotWhile: windows("0 2 * * * for 20h", "0 22 * * * for 2h")}, "1 01:00, 2 00:00, 2 01:00, 3 00:00, 3 01:00, 4 00:00"},
 		{"not while, to the end of it", fsm.Task{Every: 4 * time.Hour, NotWhile: windows("0 5 * * * for 7h")}, "1 04:00, 1 12:00, 1 16:00, 1 20:00, 2 00:00, 2 04:00"},
-		{"never but then", fsm.Task{Every: time.Hour, NotWhile: windows("@daily for 24h")}, ": its windows leave no time: it never comes due again"},
+		{"never but then", fsm.Task{Every: time.Hour, NotWhile: windows("@daily for 24h")}, ": its blackout windows (--not-while) leave no time to run: it never comes due again"},
 	} {
 		c.task.Start = fsm.StampOf(start)
 		var got []string
@@ -178,7 +178,7 @@ func TestTriggersAreDueTogether(t *testing.T) {
 	}
 }
 
-// A Calendar answers as Next does, whenever and in whichever order it is asked.
+// A Calendar returns the same times as Next, for queries in any order.
 func TestCalendar(t *testing.T) {
 	c := NewCalendar()
 	start := utc("2026-03-27T00:00:00Z") // clocks change two days later
@@ -188,10 +188,58 @@ func TestCalendar(t *testing.T) {
 	}
 	for i := range 2000 {
 		task := tasks[i%len(tasks)]
-		task.Start, task.Modified = fsm.StampOf(start), uint64(i/1000) // it is not saved, then it is
+		task.Start, task.Modified = fsm.StampOf(start), uint64(i/1000) // first unsaved, then saved
 		after := start.Add(time.Duration(i*7919%5000) * time.Minute)
 		if got, want := c.Next(task, after, 1+i%3), Next(task, after, 1+i%3); !slices.EqualFunc(got, want, time.Time.Equal) {
 			t.Fatalf("%s after %s: %v, not %v", task.Name, after, got, want)
+		}
+	}
+}
+
+func TestLongQuietTimeEnds(t *testing.T) {
+	from := time.Date(2030, 12, 31, 23, 59, 59, 0, time.UTC)
+	for _, tt := range []struct{ cron, window, want string }{
+		{"* * * * *", "* * 1-14 jan * for 1m", "2031-01-15T00:00:00Z"},
+		{"* * * * *", "* * 1-14 jan * for 30s", "2031-01-15T00:00:00Z"},
+		{"* * * * * *", "* * * * jan-nov * for 1s", "2031-12-01T00:00:00Z"},
+		{"* * * * *", "*/5 * * jan-jun * for 5m", "2031-07-01T00:00:00Z"},
+		{"* * * * *", "* * 1-14 jan * for 1h", "2031-01-15T00:59:00Z"},
+	} {
+		w, err := fsm.ParseWindow(tt.window)
+		if err != nil {
+			t.Fatal(err)
+		}
+		task := fsm.Task{Name: "t", Cron: tt.cron, NotWhile: []fsm.Window{w}, Start: fsm.StampOf(from)}
+		if due, err := Due(task, from); err != nil || formatTime(due) != tt.want {
+			t.Errorf("%s, not while %s: due %s, %v; want %s", tt.cron, tt.window, due, err, tt.want)
+		}
+	}
+}
+
+// However far blocked skips ahead, all of that time is inside a window, also when clocks change.
+func TestBlockedSkipsOnlyQuietTime(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	changes := map[string]time.Time{
+		"Europe/Berlin":       time.Date(2030, 3, 31, 1, 0, 0, 0, time.UTC),
+		"America/New_York":    time.Date(2030, 11, 3, 6, 0, 0, 0, time.UTC),
+		"Australia/Lord_Howe": time.Date(2030, 4, 6, 15, 0, 0, 0, time.UTC),
+		"Pacific/Chatham":     time.Date(2030, 9, 28, 14, 0, 0, 0, time.UTC),
+	}
+	for range 500 {
+		zone := either(r, "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Pacific/Chatham")
+		w := fsm.Window{
+			Cron: either(r, "0", "30", "*/20") + " " + either(r, "*", "0-59", "4-59/5", "*/7", "0-29", "50") + " " + either(r, "*", "1", "2", "2-3") + " * * *",
+			For:  either(r, 20*time.Second, time.Minute, 5*time.Minute, 7*time.Minute, time.Hour),
+		}
+		s, err := parseSchedule(&fsm.Task{Cron: "* * * * *", Zone: zone, NotWhile: []fsm.Window{w}}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		at := changes[zone].Add(time.Duration(r.IntN(720)-360) * 10 * time.Second)
+		for until := s.blocked(at); at.Before(until); at = at.Add(10 * time.Second) {
+			if begin := s.windows[0].cron.next(at.Add(-w.For), s.zone); begin.After(at) {
+				t.Fatalf("%s in %s: quiet until %s, but no window contains %s", w, zone, until, at)
+			}
 		}
 	}
 }

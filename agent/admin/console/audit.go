@@ -8,17 +8,21 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// auditPage says who changed what.
+// auditPage shows the audit log.
 type auditPage struct {
-	*visit
+	*request
 	Filter api.AuditFilter
 	Rows   []api.Audit
-	More   string // address with older rows
+	More   string // URL of the page with older rows
 }
 
-func audit(v *visit) (*sheet, error) {
-	p := &auditPage{visit: v, Filter: api.AuditFilter{Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since")}}
-	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(rowsAtOnce, v.Query("before")))
+func audit(v *request) (*pageModel, error) {
+	p := &auditPage{
+		request: v, Filter: api.AuditFilter{
+			Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since"),
+		},
+	}
+	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")))
 	if err != nil {
 		return nil, err
 	}
@@ -26,21 +30,25 @@ func audit(v *visit) (*sheet, error) {
 	if l.Next != "" {
 		p.More = v.With("before", l.Next)
 	}
-	return &sheet{
-		Title: v.T("Audit"), Lead: v.T("What people and programs asked the cluster to change, also what was refused."), Parts: []string{"audit-filter", "audit"}, Data: p,
-		Acts: v.acts(v.accessesAct(), act{Name: v.T("Compare servers"), Href: at("compare-audits"), Needs: "operator"}, act{Name: v.T("Download"), Href: "/v1/audit/export", Page: true}),
+	return &pageModel{
+		Title: v.T("Audit log"), Lead: v.T("Changes requested by users and API clients, including those that were denied."),
+		Parts: []string{"audit-filter", "audit"}, Data: p,
+		Buttons: v.buttons(
+			v.signInLogButton(), button{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"},
+			button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true},
+		),
 	}, nil
 }
 
-// changeInWords is a row of the audit as people read it.
-type changeInWords struct {
+// auditText is an audit entry formatted for display.
+type auditText struct {
 	Action, Name, Detail string
-	Href                 string // of what was changed; "": it has no page, or is gone
+	Href                 string // URL of the changed object; empty if it has no page or was deleted
 }
 
-// Change says what a row of the audit has done, with so many of its values at most.
-func (v *visit) Change(a api.Audit, most int) changeInWords {
-	out := changeInWords{Action: a.Action, Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
+// Change formats an audit entry. most limits the number of changed fields that are listed.
+func (v *request) Change(a api.Audit, most int) auditText {
+	out := auditText{Action: a.Action, Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
 	switch kind, did, _ := strings.Cut(a.Action, "."); {
 	case out.Name == "" || did == "remove" || did == "delete":
 	case a.Action == "setting.set" || a.Action == "setting.unset":
@@ -50,7 +58,7 @@ func (v *visit) Change(a api.Audit, most int) changeInWords {
 	case a.Action == "task.put":
 		out.Href = at("tasks", a.Target)
 	}
-	var said []string
+	var parts []string
 	for _, c := range a.Changes[:min(most, len(a.Changes))] {
 		text := v.T("%s, now %s", c.Before, c.After)
 		switch {
@@ -62,41 +70,48 @@ func (v *visit) Change(a api.Audit, most int) changeInWords {
 		if c.Field != "" {
 			text = c.Field + ": " + text
 		}
-		said = append(said, text)
+		parts = append(parts, text)
 	}
 	if len(a.Changes) > most {
-		said = append(said, "…")
+		parts = append(parts, "…")
 	}
-	if len(said) > 0 {
-		out.Detail = strings.Join(said, "; ")
+	if len(parts) > 0 {
+		out.Detail = strings.Join(parts, "; ")
 	}
 	return out
 }
 
-func askCompareAudits(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Compare the servers' copies of the audit?"), Text: []string{v.T("Each server has one. If somebody has changed one of them, it differs.")},
-		Command: command("usher", "audit", "verify"), Do: v.T("Compare them"), Back: at("audit"),
+func compareAuditsDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title:   v.T("Verify the audit log?"),
+		Text:    []string{v.T("Each voter keeps a copy of the audit log. Comparing the copies shows whether one was tampered with.")},
+		Command: command("usher", "audit", "verify"), Do: v.T("Verify"), Back: at("audit"),
 	}, nil
 }
 
-func compareAudits(v *visit, _ url.Values) (*sheet, error) {
+func compareAudits(v *request, _ url.Values) (*pageModel, error) {
 	got, err := v.api.VerifyAudit(v.ctx())
 	if err != nil {
 		return nil, err
 	}
-	title := map[string]string{api.AuditSame: v.T("All copies are the same"), api.AuditDifferent: v.T("Copies differ"), api.AuditIncomplete: v.T("Not all servers answered; the others have the same")}[got.Result]
-	t := table{Title: v.T("Copies"), Of: v.T("Server"), Head: []string{v.T("Result"), v.T("Rows"), v.T("Check sum")}}
+	title := map[string]string{
+		api.AuditSame: v.T("All copies match"), api.AuditDifferent: v.T("Copies differ"),
+		api.AuditIncomplete: v.T("Some nodes did not respond; all other copies match"),
+	}[got.Result]
+	t := table{Title: v.T("Copies"), Of: v.T("Node"), Head: []string{v.T("Result"), v.T("Entries"), v.T("Checksum")}}
 	for _, c := range got.Copies {
-		t.Rows = append(t.Rows, row{Name: c.Node.Name, Wants: c.Result == api.AuditDifferent, Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}}})
+		t.Rows = append(t.Rows, row{
+			Name: c.Node.Name, NeedsAttention: c.Result == api.AuditDifferent,
+			Cells: []cell{{Text: v.word(c.Result), More: c.Error}, {Text: v.Number(c.Rows)}, {Text: c.SHA256, Code: true}},
+		})
 	}
-	return v.tables(&sheet{Title: title, Up: &link{v.T("Audit"), at("audit")}}, t), nil
+	return v.tables(&pageModel{Title: title, Up: &link{v.T("Audit log"), at("audit")}}, t), nil
 }
 
-// Who is whoever did something, as the API names them: token:ID, user:PROVIDER/NAME, local:USER. Tokens have a name for those who
-// may see tokens, until they are removed.
-func (v *visit) Who(actor string) string {
-	if actor == "none" { // what a new cluster begins with
+// Who formats an actor that the API identifies as token:ID, user:PROVIDER/NAME or local:USER. It shows a token's name instead of
+// its ID if the token still exists and the caller may view tokens.
+func (v *request) Who(actor string) string {
+	if actor == "none" { // the actor of a new cluster's initial state
 		return v.T("the cluster")
 	}
 	kind, name, ok := strings.Cut(actor, ":")
@@ -109,7 +124,7 @@ func (v *visit) Who(actor string) string {
 	return v.word(kind) + " " + name
 }
 
-func (v *visit) tokenName(id string) string {
+func (v *request) tokenName(id string) string {
 	if name := v.tokens[id]; name != "" {
 		return name
 	}
@@ -122,4 +137,64 @@ func (v *visit) tokenName(id string) string {
 	}
 	v.tokens[id] = name
 	return name
+}
+
+// accessesPage is the sign-in log: sign-ins, opened documents and denials. Live updates stop once all nodes have responded, because
+// each refresh makes every node read its log files.
+type accessesPage struct {
+	*request
+	Filter   api.AccessFilter
+	Rows     []api.Access
+	Gathered gathered
+	More     string // URL of the page with older rows
+}
+
+func accesses(v *request) (*pageModel, error) {
+	p := &accessesPage{
+		request: v, Filter: api.AccessFilter{
+			Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: v.Query("since"),
+		},
+	}
+	l, err := v.api.Accesses(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")), api.Soon())
+	if err != nil {
+		return nil, err
+	}
+	p.Rows, p.Gathered = l.Items, gatheredOf(v, l)
+	if l.Renewing { // the text changes when the refresh ends, which updates open pages
+		p.Gathered.Summary += " " + v.T("Collecting data from the nodes.")
+	}
+	if l.Next != "" && !l.Gathering {
+		p.More = v.With("before", l.Next)
+	}
+	return &pageModel{
+		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents and denied requests at all doors, newest first."),
+		Up:     &link{v.T("Audit log"), at("audit")},
+		Static: !l.Gathering && !l.Renewing, Parts: []string{"accesses"}, Data: p,
+	}, nil
+}
+
+func (v *request) signInLogButton() button {
+	return button{Name: v.T("Sign-in log"), Href: at("audit", "access"), Needs: "operator", Page: true}
+}
+
+// Kinds returns the choices for the event filter.
+func (p *accessesPage) Kinds() []option {
+	all := []option{{"", p.T("All")}}
+	for _, kind := range []string{api.AccessSignedIn, api.AccessOpened, api.AccessRefused} {
+		all = append(all, option{kind, p.KindBadge(kind).Text})
+	}
+	return all
+}
+
+// KindBadge returns the badge for a kind of event.
+func (p *accessesPage) KindBadge(kind string) badge {
+	switch kind {
+	case api.AccessSignedIn:
+		return badge{"", "ok", p.T("signed in")}
+	case api.AccessOpened:
+		return badge{"", "ok", p.T("opened")}
+	case api.AccessRefused:
+		return badge{"warn", "warn", p.T("denied")}
+	}
+	return badge{"warn", "warn", p.word(kind)}
 }

@@ -1,58 +1,63 @@
 package console
 
 import (
+	"net/http"
+	"net/url"
+	"strings"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// documentsPage says who holds which document, and what reloads it.
+// documentsPage lists the documents, the engines that have them loaded, and their reload tasks.
 type documentsPage struct {
-	*visit
+	*request
 	Finder    *finder
 	Documents []api.Document
 }
 
-func documents(v *visit) (*sheet, error) {
+func documents(v *request) (*pageModel, error) {
 	list, f, err := find(v, v.api.Documents, "key", v.T("Document"))
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range list {
-		v.know(d.Nodes...)
+		v.cacheNames(d.Nodes...)
 	}
-	f.state("loaded", v.T("In memory"), false)
-	f.state("idle", v.T("Only reloaded"), false)
-	return &sheet{
-		Title: v.T("Documents"), Lead: v.T("What engines hold in memory, and what tasks reload."), Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
+	f.state("loaded", v.T("Loaded"), false)
+	f.state("idle", v.T("Not loaded"), false)
+	return &pageModel{
+		Title: v.T("Documents"), Lead: v.T("Documents that are loaded on engines or reloaded by tasks."),
+		Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
 	}, nil
 }
 
-// documentPage is one document: where it is, how fresh it is, and who has it open.
+// documentPage shows one document's engines, reloads and open sessions.
 type documentPage struct {
-	*visit
+	*request
 	Document api.Document
-	Tasks    []api.Task      // the first of them
-	Engines  []peer.EngineID // likewise
+	Tasks    []api.Task      // at most documentTasks
+	Engines  []peer.EngineID // at most pageSize
 }
 
-// documentTasks is how many of its tasks a document's page shows: each is asked for.
+// documentTasks limits the tasks shown on a document's page, because each one requires an API call.
 const documentTasks = 12
 
-func document(v *visit) (*sheet, error) {
-	d, err := v.api.Document(v.ctx(), v.r.PathValue("document"), api.Soon(), api.Page(rowsAtOnce, ""))
+func document(v *request) (*pageModel, error) {
+	d, err := v.api.Document(v.ctx(), v.r.PathValue("document"), api.Soon(), api.Page(pageSize, ""))
 	if err != nil {
 		return nil, err
 	}
-	v.know(d.Nodes...)
-	p := &documentPage{visit: v, Document: d, Engines: d.Engines[:min(len(d.Engines), rowsAtOnce)]}
+	v.cacheNames(d.Nodes...)
+	p := &documentPage{request: v, Document: d, Engines: d.Engines[:min(len(d.Engines), pageSize)]}
 	for _, name := range d.Tasks[:min(len(d.Tasks), documentTasks)] {
-		if t, err := v.api.Task(v.ctx(), name); err == nil { // else it has just been removed
+		if t, err := v.api.Task(v.ctx(), name); err == nil { // an error means that the task was just deleted
 			p.Tasks = append(p.Tasks, t)
 		}
 	}
-	lead := v.T("No engine holds it now.")
+	lead := v.T("Not loaded on any engine.")
 	if n := len(d.Engines); n > 0 {
-		lead = v.Count(n, "One engine holds it.", "%s engines hold it.")
+		lead = v.Count(n, "Loaded on one engine.", "Loaded on %s engines.")
 	}
 	if n := max(d.Open, len(d.Sessions)); n > 0 {
 		lead += " " + v.Count(n, "One user has it open.", "%s users have it open.")
@@ -60,16 +65,137 @@ func document(v *visit) (*sheet, error) {
 	if !d.Reloaded.IsZero() {
 		lead += " " + v.T("Last reload: %s.", v.When(d.Reloaded))
 	}
-	return &sheet{Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Acts: v.reloadActs(d.Tasks, "main"), Parts: []string{"document-page"}, Data: p}, nil
+	return &pageModel{
+		Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Buttons: v.reloadButtons(d.Tasks, "main"),
+		Parts: []string{"document-page"}, Data: p,
+	}, nil
 }
 
-// reloadActs run the tasks that reload a document; with several, somebody has to choose on the document's page.
-func (v *visit) reloadActs(tasks []string, colour string) []act {
+// reloadButtons returns a Reload button if exactly one task reloads the document. If several do, the user picks one on the document's
+// page.
+func (v *request) reloadButtons(tasks []string, style string) []button {
 	if len(tasks) != 1 {
 		return nil
 	}
-	return v.acts(act{Name: v.T("Reload"), Href: at("tasks", tasks[0], "run"), Needs: "runner", Colour: colour})
+	return v.buttons(button{Name: v.T("Reload"), Href: at("tasks", tasks[0], "run"), Needs: "runner", Class: style})
 }
 
-// Reload is for rows.
-func (v *visit) Reload(tasks []string) []act { return v.reloadActs(tasks, "quiet") }
+// Reload returns the Reload button for a table row.
+func (v *request) Reload(tasks []string) []button { return v.reloadButtons(tasks, "quiet") }
+
+// portalPage lists the catalog entries, which control how documents appear in the portal.
+type portalPage struct {
+	*request
+	Finder *finder
+	Tables []table
+}
+
+func portal(v *request) (*pageModel, error) {
+	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
+	if err != nil && !hasStatus(err, http.StatusNotFound) { // the setting is missing until the cluster is fully upgraded
+		return nil, err
+	}
+	s := &pageModel{
+		Title: v.T("Portal"), Lead: v.T("The portal shows users the documents that they can open. Customize how documents appear in it."),
+		Parts:   []string{"finder", "tables"},
+		Buttons: v.buttons(button{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Class: "main"}),
+	}
+	if enabled.Value != "true" {
+		s.Lead = v.T("The portal is disabled. Enable it to show users the documents that they can open.")
+		s.Buttons = append(v.buttons(button{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}),
+			s.Buttons...)
+	}
+	list, f, err := find(v, v.api.Catalogue, "document", v.T("Document"))
+	if err != nil {
+		return nil, err
+	}
+	f.state("shown", v.T("Visible"), false)
+	f.state("hidden", v.T("Hidden"), false)
+	t := table{
+		Title: v.T("Documents"), Note: v.T("with custom details"), Of: v.T("Document"),
+		Head: []string{v.T("Title"), v.T("Category"), v.T("Image"), v.T("State")},
+		None: v.T("No documents have custom details. The portal shows the document names that it finds in tasks, libraries and engines."),
+	}
+	for _, e := range list {
+		state := cell{Badge: badge{"on", "on", v.T("visible")}}
+		if e.Hidden {
+			state = cell{Text: v.T("hidden")}
+		}
+		t.Rows = append(t.Rows, row{
+			Name: e.Document, Cells: []cell{{Text: e.Title, More: e.Text}, {Text: e.Category}, {Text: strings.ToUpper(strings.TrimPrefix(e.PictureType, "image/"))}, state},
+			Buttons: v.buttons(
+				button{Name: v.T("Edit"), Href: at("portal", e.Document, "edit"), Needs: "operator", Class: "quiet"},
+				button{Name: v.T("Remove"), Href: at("portal", e.Document, "forget"), Needs: "operator", Class: "quiet"},
+			),
+		})
+	}
+	s.Data = &portalPage{v, f, []table{t}}
+	return s, nil
+}
+
+func describeDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("document")
+	q := &dialog{
+		Title:   v.T("Add document details"),
+		Command: command("usher", "catalogue", "set", "DOCUMENT", "--title", "TITLE", "--category", "CATEGORY", "--picture", "FILE"),
+		Do:      v.T("Save"), Back: at("portal"),
+		Fields: []field{
+			{
+				Name: "document", Label: v.T("Document"), Value: v.Query("document"), Help: v.T("The document's name on the engines."),
+				Required: true,
+			},
+			{Name: "title", Label: v.T("Title"), Help: v.T("Shown to users instead of the document name.")},
+			{Name: "text", Label: v.T("Description")},
+			{Name: "category", Label: v.T("Category")},
+			{
+				Name: "picture", Label: v.T("Image"), Kind: "file",
+				Help: v.T("PNG, JPEG, GIF or WebP, up to 32 KiB. Leave empty to keep the current image."),
+			},
+			{Name: "none", Label: v.T("Remove image"), Kind: "check"},
+			{Name: "hidden", Label: v.T("Hide from the portal (users can still open it)"), Kind: "check"},
+		},
+	}
+	if name == "" {
+		return q, nil
+	}
+	e, err := v.api.CatalogueEntry(v.ctx(), name)
+	if err != nil {
+		return nil, err
+	}
+	q.Title, q.Command, q.Fields[0] = v.T("Edit %s", name), command("usher", "catalogue", "set", name, "--title", "TITLE"), field{Name: "etag", Kind: "hidden", Value: e.Etag}
+	for i, value := range []string{e.Title, e.Text, e.Category} {
+		q.Fields[i+1].Value = value
+	}
+	if e.Hidden {
+		q.Fields[len(q.Fields)-1].Value = "yes"
+	}
+	return q, nil
+}
+
+func describe(v *request, form url.Values) (*pageModel, error) {
+	name, only := v.r.PathValue("document"), api.IfMatch(form.Get("etag"))
+	if name == "" {
+		name, only = strings.TrimSpace(form.Get("document")), api.IfAbsent()
+	}
+	change := api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{
+		Title: strings.TrimSpace(form.Get("title")), Text: strings.TrimSpace(form.Get("text")), Category: strings.TrimSpace(form.Get("category")), Hidden: form.Get("hidden") != "",
+	}}
+	if b := api.Picture(form.Get("picture")); len(b) > 0 || form.Get("none") != "" {
+		change.Picture = &b
+	}
+	_, err := v.api.PutCatalogueEntry(v.ctx(), name, change, only)
+	return redirectTo(at("portal")), err
+}
+
+func removeDetailsDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("document")
+	return &dialog{
+		Title:   v.T("Remove the portal details of %s?", name),
+		Text:    []string{v.T("The portal will show the document's name without an image. The document itself is not deleted.")},
+		Command: command("usher", "catalogue", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("portal"),
+	}, nil
+}
+
+func removeDetails(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("portal")), v.api.RemoveCatalogueEntry(v.ctx(), v.r.PathValue("document"))
+}

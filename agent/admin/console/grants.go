@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// grants says who may open what.
-func (v *visit) grants() ([]table, error) {
+// grants returns the table of grants for the Users page.
+func (v *request) grants() ([]table, error) {
 	all, f, err := find(v, v.api.Grants, "name", v.T("Group, user or document"))
 	if err != nil {
 		return nil, err
@@ -22,58 +22,77 @@ func (v *visit) grants() ([]table, error) {
 		f.state(name, name, false)
 	}
 	if len(f.States) < 3 {
-		f.States = nil // there is one application
+		f.States = nil // a single application needs no filter
 	}
 	t := table{
-		Title: v.T("Who may open what"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("To"), v.T("Application")}, Finder: f,
-		None: v.T("There is no grant: whoever may come to an application can open all of it. The first one closes it to everybody else."),
-		Acts: v.acts(act{Name: v.T("Try somebody out"), Href: at("people", "may"), Page: true}, act{Name: v.T("Grant something"), Href: at("new-grant"), Needs: "admin", Colour: "main"}),
+		Title: v.T("Grants"), Of: v.T("Grant"), Head: []string{v.T("Documents or paths"), v.T("Users and groups"), v.T("Application")},
+		Finder: f,
+		None: v.T("No grants. Anyone with access to an application can open everything in it. " +
+			"The first grant restricts the application to users with a grant."),
+		Buttons: v.buttons(
+			button{Name: v.T("Check access"), Href: at("people", "may"), Page: true},
+			button{Name: v.T("New grant"), Href: at("new-grant"), Needs: "admin", Class: "main"},
+		),
 	}
 	if v.Query("search")+v.Query("state") != "" {
-		t.None = v.T("No grant is like that.")
+		t.None = v.T("No matching grants.")
 	}
 	for _, g := range all {
 		t.Rows = append(t.Rows, row{
-			Name: g.Name, Href: at("people", "grants", g.Name), Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}}, Acts: v.grantActs(g, "quiet"),
+			Name: g.Name, Href: at("people", "grants", g.Name),
+			Cells:   []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}},
+			Buttons: v.grantButtons(g, "quiet"),
 		})
 	}
 	return []table{t}, nil
 }
 
-func (v *visit) grantActs(g api.Grant, colour string) []act {
-	return v.acts(
-		act{Name: v.T("Edit"), Href: at("grants", g.Name, "edit"), Needs: "admin", Colour: colour},
-		act{Name: v.T("Remove"), Href: at("grants", g.Name, "remove"), Needs: "admin", Colour: colour},
+func (v *request) grantButtons(g api.Grant, style string) []button {
+	return v.buttons(
+		button{Name: v.T("Edit"), Href: at("grants", g.Name, "edit"), Needs: "admin", Class: style},
+		button{Name: v.T("Remove"), Href: at("grants", g.Name, "remove"), Needs: "admin", Class: style},
 	)
 }
 
-// grantPage is one grant, with what it does not do although one may think so.
+// grantPage shows one grant, with warnings about ways in which it may not work as expected.
 type grantPage struct {
-	*visit
+	*request
 	Notes []string
 }
 
-func showGrant(v *visit) (*sheet, error) {
+func showGrant(v *request) (*pageModel, error) {
 	g, err := v.api.Grant(v.ctx(), v.r.PathValue("grant"))
 	if err != nil {
 		return nil, err
 	}
-	return &sheet{
-		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: v.T("In the application %s. By %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
-		Up: &link{v.T("People"), at("people")}, Acts: v.grantActs(g, ""),
+	return &pageModel{
+		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
+		Lead:  v.T("Application: %s. Last changed by %s, %s.", g.Application, v.Who(g.By), v.When(g.At)),
+		Up:    &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
 		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
 	}, nil
 }
 
-func askGrant(v *visit) (*question, error) {
-	q := &question{
-		Title: v.T("Grant something"), Text: []string{v.T("Any grant that fits lets somebody in. There is none that forbids.")}, Do: v.T("Grant it"), Back: at("people"),
+func grantDialog(v *request) (*dialog, error) {
+	q := &dialog{
+		Title: v.T("New grant"), Text: []string{v.T("Any matching grant allows access. Grants cannot deny access.")},
+		Do: v.T("Grant access"), Back: at("people"),
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
-			{Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Help: v.T("A pattern of their names with * and ?.") + " " + v.T("Enter * for the whole application.")},
-			{Name: "path", Label: v.T("or paths"), Value: v.Query("path"), Hint: "/reports/*", Code: true, Help: v.T("For what pages load from addresses that name no document.")},
-			{Name: "to", Label: v.T("To whom"), Kind: "area", Rows: 3, Value: v.Query("to"), Help: v.T("One a line: group:NAME, user:NAME, signed-in for all who are known, or anyone for everybody.")},
-			{Name: "name", Label: v.T("Name of the grant"), Help: v.T("Empty: it is named after its documents.")},
+			{
+				Name: "document", Label: v.T("Documents"), Value: v.Query("document"), Hint: "Finance*", Code: true,
+				Help: v.T("A document name. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application."),
+			},
+			{
+				Name: "path", Label: v.T("Paths (instead of documents)"), Value: v.Query("path"), Hint: "/reports/*", Code: true,
+				Help: v.T("For URLs that do not identify a document, such as resources that pages load."),
+			},
+			{
+				Name: "to", Label: v.T("Users and groups"), Kind: "area", Rows: 3, Value: v.Query("to"),
+				Help: v.T("One per line: group:NAME, user:NAME, signed-in (all authenticated users) or anyone (including " +
+					"anonymous users)."),
+			},
+			{Name: "name", Label: v.T("Name"), Help: v.T("Leave empty to name the grant after its documents.")},
 		},
 	}
 	if name := v.r.PathValue("grant"); name != "" {
@@ -82,7 +101,7 @@ func askGrant(v *visit) (*question, error) {
 			return nil, err
 		}
 		q.Title, q.Do, q.Command = v.T("Edit the grant %s", name), v.T("Save"), command("usher", "grant", "set", name, "--to", "WHO")
-		q.Text = []string{v.T("What users have open and may open no longer ends within two seconds.")}
+		q.Text = []string{v.T("Users who lose access to an open document are disconnected from it within two seconds.")}
 		q.Fields[0].Value, q.Fields[1].Value, q.Fields[2].Value = g.Document, g.Path, strings.Join(g.To, "\n")
 		q.Fields[3] = field{Name: "etag", Kind: "hidden", Value: g.Etag}
 		return q, nil
@@ -97,8 +116,8 @@ func askGrant(v *visit) (*question, error) {
 	return q, nil
 }
 
-// applicationOptions are all applications to choose from, the default one first.
-func (v *visit) applicationOptions() ([]option, error) {
+// applicationOptions returns all applications as options for a select field, starting with the default application.
+func (v *request) applicationOptions() ([]option, error) {
 	all, err := v.api.Applications(v.ctx(), api.Page(api.MaxPage, ""))
 	out := []option{{fsm.DefaultApplication, fsm.DefaultApplication}}
 	for _, a := range all.Items {
@@ -107,15 +126,15 @@ func (v *visit) applicationOptions() ([]option, error) {
 	return out, err
 }
 
-func putGrant(v *visit, form url.Values) (*sheet, error) {
+func putGrant(v *request, form url.Values) (*pageModel, error) {
 	spec := api.GrantSpec{
 		Application: cmp.Or(form.Get("application"), fsm.DefaultApplication), Document: strings.TrimSpace(form.Get("document")), Path: strings.TrimSpace(form.Get("path")), To: lines(form.Get("to")),
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
-		return nil, &fieldError{"document", v.T("Name either documents or paths.")}
+		return nil, &fieldError{"document", v.T("Enter either documents or paths, but not both.")}
 	case len(spec.To) == 0:
-		return nil, &fieldError{"to", v.T("Say who may open it.")}
+		return nil, &fieldError{"to", v.T("Enter at least one user or group.")}
 	}
 	if name := v.r.PathValue("grant"); name != "" {
 		g, err := v.api.Grant(v.ctx(), name)
@@ -124,7 +143,7 @@ func putGrant(v *visit, form url.Values) (*sheet, error) {
 		}
 		spec.Application = g.Application
 		_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfMatch(form.Get("etag")))
-		return goTo(at("people", "grants", name)), err
+		return redirectTo(at("people", "grants", name)), err
 	}
 	all, err := api.All(v.ctx(), v.api.Grants)
 	if err != nil {
@@ -142,11 +161,11 @@ func putGrant(v *visit, form url.Values) (*sheet, error) {
 		name = names[max(0, slices.IndexFunc(names, free))]
 	}
 	_, err = v.api.PutGrant(v.ctx(), name, spec, api.IfAbsent())
-	return goTo(at("people", "grants", name)), err
+	return redirectTo(at("people", "grants", name)), err
 }
 
-// firstGrant asks before an application is closed, and says to what.
-func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) {
+// firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.
+func (v *request) firstGrant(spec api.GrantSpec, form url.Values) (*pageModel, error) {
 	documents, err := api.All(v.ctx(), v.api.Documents)
 	if err != nil {
 		return nil, err
@@ -162,28 +181,32 @@ func (v *visit) firstGrant(spec api.GrantSpec, form url.Values) (*sheet, error) 
 	for _, a := range applications[1:] {
 		names = append(names, a.Value)
 	}
-	q := &question{
-		Title: v.T("Close the application %s to everybody else?", spec.Application), Do: v.T("Grant it, and close the rest"), Leave: v.T("Leave it open"), Danger: true, Back: at("people"),
-		Text:    []string{v.T("This is its first grant. From then on only those get in whom a grant names: now %s.", strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
+	q := &dialog{
+		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true,
+		Back: at("people"),
+		Text: []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.",
+			strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, names))},
 		Command: command(grantCommand(spec)...),
 		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
 	}
 	for _, name := range []string{"document", "path", "to", "name", "application"} {
 		q.Fields = append(q.Fields, field{Name: name, Kind: "hidden", Value: form.Get(name)})
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
-// closes says what nobody can open any more.
-func (v *visit) closes(documents []string) string {
+// closes returns the sentence that lists the documents that will become inaccessible.
+func (v *request) closes(documents []string) string {
 	const most = 10
 	switch more := len(documents) - most; {
 	case len(documents) == 0:
-		return v.T("Until you grant more, nobody can open anything else there. What is open ends once.")
+		return v.T("Until you add more grants, no one can open anything else in this application. Open connections are interrupted once.")
 	case more > 0:
-		return v.T("Until you grant more, nobody can open these documents: %s, and %s more. What is open ends once.", strings.Join(documents[:most], ", "), v.Number(more))
+		return v.T("Until you add more grants, no one can open these documents: %s, and %s more. "+
+			"Open connections are interrupted once.", strings.Join(documents[:most], ", "), v.Number(more))
 	}
-	return v.T("Until you grant more, nobody can open these documents: %s. What is open ends once.", strings.Join(documents, ", "))
+	return v.T("Until you add more grants, no one can open these documents: %s. Open connections are interrupted once.",
+		strings.Join(documents, ", "))
 }
 
 func grantCommand(spec api.GrantSpec) []string {
@@ -202,36 +225,38 @@ func grantCommand(spec api.GrantSpec) []string {
 	return out
 }
 
-func askRemoveGrant(v *visit) (*question, error) {
+func removeGrantDialog(v *request) (*dialog, error) {
 	g, err := v.api.Grant(v.ctx(), v.r.PathValue("grant"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
-		Title: v.T("Take back %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
+	return &dialog{
+		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
 		Text: []string{
-			v.T("What they have open because of it ends within two seconds, unless another grant lets them in."),
-			v.T("The application %s stays closed to everybody whom no grant names. The setting sign_in.access opens it.", g.Application),
+			v.T("These users lose access within two seconds, even to open documents, unless another grant applies."),
+			v.T("The application %s remains restricted to users with a grant. "+
+				"To lift the restriction, change sign_in.access.", g.Application),
 		},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: g.Etag}},
-		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Take it back"), Leave: v.T("Leave it"), Danger: true, Back: at("people"),
+		Command: command("usher", "grant", "remove", g.Name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, nil
 }
 
-func removeGrant(v *visit, form url.Values) (*sheet, error) {
-	return goTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
+func removeGrant(v *request, form url.Values) (*pageModel, error) {
+	return redirectTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
 }
 
-// mayPage tries out what somebody may open.
-type mayPage struct {
-	*visit
+// checkAccessPage is the "Check access" page, which tests whether a user may open a document or path.
+type checkAccessPage struct {
+	*request
 	Applications []option
 }
 
-func may(v *visit) (*sheet, error) {
-	p := &mayPage{visit: v}
-	s := &sheet{
-		Title: v.T("What may somebody open?"), Lead: v.T("Name a user, groups and a document, and see which grant decides."), Up: &link{v.T("People"), at("people")}, Parts: []string{"may"}, Data: p,
+func checkAccess(v *request) (*pageModel, error) {
+	p := &checkAccessPage{request: v}
+	s := &pageModel{
+		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."),
+		Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,
 	}
 	var err error
 	if p.Applications, err = v.applicationOptions(); err != nil {
@@ -250,7 +275,7 @@ func may(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	who, what := cmp.Or(user, v.T("Somebody who is not signed in")), cmp.Or(document, path)
+	who, what := cmp.Or(user, v.T("An anonymous user")), cmp.Or(document, path)
 	switch {
 	case r.Refused != "":
 		s.Title, s.Lead = v.T("%s may not open %s", who, what), sentence(r.Refused)
@@ -258,18 +283,24 @@ func may(v *visit) (*sheet, error) {
 		if user != "" {
 			to = fsm.ToUser + user
 		}
-		s.Acts = v.acts(act{Name: v.T("Grant it"), Href: at("new-grant") + "?" + url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin", Colour: "main"})
+		s.Buttons = v.buttons(button{
+			Name: v.T("Grant access"),
+			Href: at("new-grant") + "?" +
+				url.Values{"document": {document}, "path": {path}, "to": {to}, "application": {r.Application}}.Encode(), Needs: "admin",
+			Class: "main",
+		})
 	case r.Grant != "":
-		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("By the grant %s.", r.Grant)
-		s.Acts = v.acts(act{Name: v.T("See the grant"), Href: at("people", "grants", r.Grant), Page: true})
+		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("Allowed by the grant %s.", r.Grant)
+		s.Buttons = v.buttons(button{Name: v.T("View grant"), Href: at("people", "grants", r.Grant), Page: true})
 	default:
-		s.Title, s.Lead = v.T("%s may open %s", who, what), v.T("No grant decides: whoever may come to the application %s can open all of it.", r.Application)
+		s.Title, s.Lead = v.T("%s may open %s", who, what),
+			v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
 	}
 	return s, nil
 }
 
-// hostOf is a host that leads to an application; "" for the default one.
-func (v *visit) hostOf(application string) (string, error) {
+// hostOf returns a host name that is routed to the application, or "" for the default application.
+func (v *request) hostOf(application string) (string, error) {
 	if application == "" || application == fsm.DefaultApplication {
 		return "", nil
 	}
@@ -283,14 +314,14 @@ func (v *visit) hostOf(application string) (string, error) {
 // widenField is the check box with which the user agrees that a change widens access.
 const widenField = "widen"
 
-// askToWiden adds that check box to a form whose change was refused because it widens access.
-func (v *visit) askToWiden(q *question, form url.Values) {
+// confirmWidening adds the widenField check box to a form whose change was rejected because it widens access.
+func (v *request) confirmWidening(q *dialog, form url.Values) {
 	if q.Problem.Code != api.CodeWidensAccess {
 		return
 	}
 	q.Danger, q.Problem.Next = true, ""
 	for i, f := range q.Fields {
-		if f.Kind == "file" { // a browser would make the user choose it again
+		if f.Kind == "file" { // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}

@@ -9,106 +9,109 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// homePage answers whether users are served, and what needs somebody.
+// homePage is the dashboard. It shows whether the cluster is serving users and what needs attention.
 type homePage struct {
-	*visit
+	*request
 	Todo  []alarm
-	Day   *day // nil: the API has no figures
+	Day   *day // nil if there are no statistics
 	Nodes []api.Node
-	All   bool // these are all nodes
+	All   bool // whether Nodes contains every node
 
 	Running []api.Occurrence
-	Next    []api.Task // that are due soonest
+	Next    []api.Task // the tasks that are due next
 
 	Changes []api.Audit
-	License *api.License // nil: no seats are needed
+	License *api.License // nil if users need no seats
 }
 
-// Limits of what home shows.
+// Limits on the number of items on the home page.
 const (
 	homeAlarms  = 5
-	homeNodes   = 12 // with more nodes, only those that are away and the busiest three
+	homeNodes   = 12 // larger clusters show only unreachable nodes and the three busiest
 	homeTasks   = 5
-	homeTimes   = 6 // of each of them, in the day
+	homeTimes   = 6 // upcoming runs per task in the chart
 	homeChanges = 5
 )
 
-func home(v *visit) (*sheet, error) {
+func home(v *request) (*pageModel, error) {
 	switch {
-	case v.Query("login") != "": // usher login leads here
-		return goTo(at("terminal") + "?" + v.r.URL.RawQuery), nil
-	case v.Partial():
-		return goTo(at("tasks")), nil
+	case v.Query("login") != "": // the URL that usher login prints
+		return redirectTo(at("terminal") + "?" + v.r.URL.RawQuery), nil
+	case v.Scoped():
+		return redirectTo(at("tasks")), nil
 	case v.NoQuorum():
-		return noMajority(v)
+		return noQuorumHome(v)
 	}
-	p := &homePage{visit: v}
+	p := &homePage{request: v}
 	for _, w := range v.Alarms[:min(len(v.Alarms), homeAlarms)] {
 		p.Todo = append(p.Todo, v.alarm(w))
 	}
-	for _, ask := range []func() error{p.askNodes, p.askTasks, p.askChanges, p.askLicense} {
-		if err := ask(); err != nil {
+	for _, load := range []func() error{p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
+		if err := load(); err != nil {
 			return nil, err
 		}
 	}
 	var err error
-	if p.Day, err = v.askDay("", p.Next); err != nil {
+	if p.Day, err = v.loadChart("", p.Next); err != nil {
 		return nil, err
 	}
-	return &sheet{Title: v.served(), Lead: v.agreed(), Parts: []string{"home-todo", "day", "home"}, Data: p}, nil
+	return &pageModel{Title: v.headline(), Lead: v.healthSummary(), Parts: []string{"home-todo", "day", "home"}, Data: p}, nil
 }
 
-// served is the first line: whether users are served, and whether somebody is needed.
-func (v *visit) served() string {
-	needs := v.T("Nothing needs you.")
+// headline returns the page's headline: whether users are being served, and the number of problems.
+func (v *request) headline() string {
+	needs := v.T("No problems.")
 	if n := len(v.Alarms); n > 0 {
 		needs = v.needs(n) + "."
 	}
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
 		if v.Cluster.Counts.Sessions == 0 {
-			return v.T("Nobody gets in.") + " " + needs
+			return v.T("New sessions are being refused.") + " " + needs
 		}
-		return v.T("Nobody new gets in; those who are in work on.") + " " + needs
+		return v.T("New sessions are being refused; open sessions continue.") + " " + needs
 	}
-	return v.T("Users are served.") + " " + needs
+	return v.T("The cluster is serving users.") + " " + needs
 }
 
-// needs says how many things need somebody; few of them as one would say it.
-func (v *visit) needs(n int) string {
-	words := []string{"", v.T("One thing needs you"), v.T("Two things need you"), v.T("Three things need you"), v.T("Four things need you"), v.T("Five things need you")}
+// needs returns the text for n problems. Small numbers are spelled out.
+func (v *request) needs(n int) string {
+	words := []string{
+		"", v.T("One problem needs attention"), v.T("Two problems need attention"), v.T("Three problems need attention"),
+		v.T("Four problems need attention"), v.T("Five problems need attention"),
+	}
 	if n < len(words) {
 		return words[n]
 	}
-	return v.T("%s things need you", v.Number(n))
+	return v.T("%s problems need attention", v.Number(n))
 }
 
-// agreed says how servers and engines are, and who schedules.
-func (v *visit) agreed() string {
+// healthSummary summarizes the health of the voters and engines, and names the central node.
+func (v *request) healthSummary() string {
 	s, c := v.Cluster.Servers, v.Cluster.Counts
 	var out []string
 	switch {
 	case s.Voters == 1:
-		out = append(out, v.T("One server decides alone."))
+		out = append(out, v.T("The cluster has a single voter."))
 	case s.Reachable == s.Voters:
-		out = append(out, v.T("All %d servers agree.", s.Voters))
+		out = append(out, v.T("All %d voters are reachable.", s.Voters))
 	default:
-		out = append(out, v.T("%d of %d servers agree.", s.Reachable, s.Voters))
+		out = append(out, v.T("%d of %d voters are reachable.", s.Reachable, s.Voters))
 	}
 	switch {
 	case c.Engines == 0:
-		out = append(out, v.T("There is no engine."))
+		out = append(out, v.T("No engines are configured."))
 	case c.EnginesHealthy < c.Engines:
 		out = append(out, v.T("%d of %d engines are healthy.", c.EnginesHealthy, c.Engines))
 	default:
 		out = append(out, v.Count(c.Engines, "The engine is healthy.", "All %s engines are healthy."))
 	}
 	if v.Cluster.Central != nil {
-		out = append(out, v.T("%s starts the tasks.", v.Cluster.Central.Name))
+		out = append(out, v.T("%s is the central node.", v.Cluster.Central.Name))
 	}
 	return strings.Join(out, " ")
 }
 
-func (p *homePage) askNodes() error {
+func (p *homePage) loadNodes() error {
 	if p.All = p.Cluster.Counts.Nodes <= homeNodes; p.All {
 		all, err := p.api.Nodes(p.ctx(), api.Page(homeNodes, ""), api.WithDay())
 		p.Nodes = all.Items
@@ -123,20 +126,20 @@ func (p *homePage) askNodes() error {
 	return err
 }
 
-// Spread draws how busy many nodes are; nothing where they are few.
+// Spread draws a histogram of the nodes by CPU usage. It is empty for a small cluster.
 func (p *homePage) Spread() template.HTML {
 	all := p.Cluster.NodesByCPU
 	if len(all) == 0 {
 		return ""
 	}
-	each, said := 100/len(all), make([]string, len(all))
+	each, labels := 100/len(all), make([]string, len(all))
 	for i, n := range all {
-		said[i] = p.T("%s from %d %% on", p.Number(n), i*each)
+		labels[i] = p.T("%s from %d %%", p.Number(n), i*each)
 	}
-	return spread(p.T("Nodes by CPU")+": "+strings.Join(said, ", "), all)
+	return spread(p.T("Nodes by CPU")+": "+strings.Join(labels, ", "), all)
 }
 
-func (p *homePage) askTasks() error {
+func (p *homePage) loadTasks() error {
 	running, err := p.api.Occurrences(p.ctx(), api.OccurrenceFilter{State: "claimed,started"}, api.Page(homeTasks, ""))
 	if err != nil {
 		return err
@@ -147,7 +150,7 @@ func (p *homePage) askTasks() error {
 	return err
 }
 
-func (p *homePage) askChanges() error {
+func (p *homePage) loadChanges() error {
 	if !p.May("operator") {
 		return nil
 	}
@@ -156,7 +159,7 @@ func (p *homePage) askChanges() error {
 	return err
 }
 
-func (p *homePage) askLicense() error {
+func (p *homePage) loadLicense() error {
 	l, err := p.api.License(p.ctx())
 	if err == nil && l.Limited {
 		p.License = &l
@@ -164,19 +167,19 @@ func (p *homePage) askLicense() error {
 	return err
 }
 
-// quorumPage says what goes on and what waits while too few servers reach each other.
+// quorumPage replaces the home page while the cluster has no quorum. It shows what still works and what is suspended.
 type quorumPage struct {
-	*visit
-	Servers []api.Node // those that are away first
+	*request
+	Servers []api.Node // the voters, unreachable ones first
 	Must    int
 }
 
-func noMajority(v *visit) (*sheet, error) {
+func noQuorumHome(v *request) (*pageModel, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
 	}
-	p := &quorumPage{visit: v, Must: v.Cluster.Servers.Voters/2 + 1}
+	p := &quorumPage{request: v, Must: v.Cluster.Servers.Voters/2 + 1}
 	for _, n := range all.Items {
 		if n.Voter {
 			p.Servers = append(p.Servers, n)
@@ -185,12 +188,13 @@ func noMajority(v *visit) (*sheet, error) {
 	slices.SortStableFunc(p.Servers, func(a, b api.Node) int {
 		return b2i(a.Status == peer.StatusAlive) - b2i(b.Status == peer.StatusAlive)
 	})
-	title := v.T("Users are served, but nothing can be changed.")
+	title := v.T("The cluster is serving users, but it is read-only.")
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
-		title = v.T("Nobody new gets in, and nothing can be changed.")
+		title = v.T("The cluster is read-only and is refusing new sessions.")
 	}
-	return &sheet{
-		Title: title, Lead: v.T("What %s knew at %s. This page goes on by itself when the others are back.", v.Cluster.Node.Name, v.Second(v.AsOf())),
+	return &pageModel{
+		Title: title, Lead: v.T("This is the last state known to %s, as of %s. "+
+			"The page updates automatically when the quorum is restored.", v.Cluster.Node.Name, v.Second(v.AsOf())),
 		Parts: []string{"no-majority"}, Data: p,
 	}, nil
 }

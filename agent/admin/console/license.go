@@ -12,53 +12,54 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// licensePage says when the license ends, and which seats are free.
+// licensePage shows the license's validity and the use of its seats.
 type licensePage struct {
-	*visit
+	*request
 	License api.License
 	Seats   []api.Seat
-	More    string // address of the seats that follow
+	More    string // URL of the next page of seats
 	History []api.LicenseEntry
-	Pace    []string // how fast seats are taken
+	Pace    []string // sentences about the rate at which seats are being assigned
 }
 
-func license(v *visit) (*sheet, error) {
+func license(v *request) (*pageModel, error) {
 	l, err := v.api.License(v.ctx())
 	if err != nil {
 		return nil, err
 	}
-	seats, err := v.api.Seats(v.ctx(), api.SeatFilter{User: v.Query("user")}, api.Page(rowsAtOnce, v.Query("after")))
+	seats, err := v.api.Seats(v.ctx(), api.SeatFilter{User: v.Query("user")}, api.Page(pageSize, v.Query("after")))
 	if err != nil {
 		return nil, err
 	}
-	history, err := v.api.LicenseHistory(v.ctx(), api.Page(rowsAtOnce, ""))
+	history, err := v.api.LicenseHistory(v.ctx(), api.Page(pageSize, ""))
 	if err != nil {
 		return nil, err
 	}
-	p := &licensePage{visit: v, License: l, Seats: seats.Items, History: history.Items}
+	p := &licensePage{request: v, License: l, Seats: seats.Items, History: history.Items}
 	if seats.Next != "" {
 		p.More = v.With("after", seats.Next)
 	}
-	if err := p.askPace(); err != nil {
+	if err := p.loadForecast(); err != nil {
 		return nil, err
 	}
-	acts := []act{{Name: v.T("Apply a license"), Href: at("apply-license"), Needs: "license", Colour: "main"}}
+	buttons := []button{{Name: v.T("Apply license"), Href: at("apply-license"), Needs: "license", Class: "main"}}
 	if l.Standing != "none" {
-		acts = []act{
-			{Name: v.T("Apply the next one"), Href: at("apply-license"), Needs: "license", Colour: "main"}, {Name: v.T("Download"), Href: "/v1/license/file", Page: true},
+		buttons = []button{
+			{Name: v.T("Update license"), Href: at("apply-license"), Needs: "license", Class: "main"},
+			{Name: v.T("Download"), Href: "/v1/license/file", Page: true},
 			{Name: v.T("Remove"), Href: at("remove-license"), Needs: "license"},
 		}
 	}
-	return &sheet{
-		Title: v.T("License"), Lead: v.standing(l), Parts: []string{"license", "license-history"}, Data: p, Acts: v.acts(acts...),
+	return &pageModel{
+		Title: v.T("License"), Lead: v.standing(l), Parts: []string{"license", "license-history"}, Data: p, Buttons: v.buttons(buttons...),
 	}, nil
 }
 
-// paceDays is how far back the pace looks at which seats are taken.
+// paceDays is the number of past days on which the seat forecast is based.
 const paceDays = 30
 
-// askPace says whether named seats will soon be too few.
-func (p *licensePage) askPace() error {
+// loadForecast forecasts when the named seats will run out, and stores the text in p.Pace.
+func (p *licensePage) loadForecast() error {
 	i := slices.IndexFunc(p.License.Seats, func(s api.SeatUse) bool { return s.Kind == "named" && s.Owned > 0 })
 	if i < 0 {
 		return nil
@@ -70,36 +71,37 @@ func (p *licensePage) askPace() error {
 			taken += d.Taken
 		}
 	}
-	p.Pace = []string{p.T("Named seats that were taken in the last %d days: %s.", paceDays, p.Number(taken))}
+	p.Pace = []string{p.T("Named seats assigned in the last %d days: %s.", paceDays, p.Number(taken))}
 	if free := p.License.Seats[i].Free; taken > 0 && free > 0 {
-		p.Pace = append(p.Pace, p.T("At this pace the last one goes: %s.", p.Day(p.Now.AddDate(0, 0, free*paceDays/taken))))
+		p.Pace = append(p.Pace, p.T("At this rate, seats will run out: %s.", p.Day(p.Now.AddDate(0, 0, free*paceDays/taken))))
 	}
 	return err
 }
 
-// standing says what the license means for users.
-func (v *visit) standing(l api.License) string {
+// standing describes the license's status and its effect on users.
+func (v *request) standing(l api.License) string {
 	switch l.Standing {
 	case "none":
-		return v.T("There is none. Users need no seat.")
+		return v.T("No license is applied. Users do not need seats.")
 	case "expired":
-		return v.T("It ended on %s. Nobody new gets in; those who are in can stay.", v.Day(l.Until))
+		return v.T("The license expired on %s. New sessions are refused; open sessions continue.", v.Day(l.Until))
 	case "not_yet_valid":
-		return v.T("It begins on %s. Until then nobody gets in.", v.Day(l.Begins))
+		return v.T("The license becomes valid on %s. Until then, new sessions are refused.", v.Day(l.Begins))
 	case "ending":
 		if l.Ends.Equal(l.Until) {
-			return v.T("It ends on %s, %s. From then on nobody new gets in; those who are in can stay.", v.Day(l.Until), v.In(l.Until))
+			return v.T("The license expires on %s, %s. After that, new sessions are refused; open sessions continue.", v.Day(l.Until),
+				v.In(l.Until))
 		}
-		return v.T("A part of it ends on %s, %s. Who is in then can stay.", v.Day(l.Ends), v.In(l.Ends))
+		return v.T("Part of the license expires on %s, %s. Open sessions will continue.", v.Day(l.Ends), v.In(l.Ends))
 	}
 	if l.Until.IsZero() {
-		return v.T("It is valid, and does not end.")
+		return v.T("The license is valid and does not expire.")
 	}
-	return v.T("It is valid until %s.", v.Day(l.Until))
+	return v.T("The license is valid until %s.", v.Day(l.Until))
 }
 
-// SeatKind names a kind of seats.
-func (v *visit) SeatKind(kind string) string {
+// SeatKind returns the display name of a seat type.
+func (v *request) SeatKind(kind string) string {
 	switch kind {
 	case "named":
 		return v.T("Named")
@@ -113,15 +115,15 @@ func (v *visit) SeatKind(kind string) string {
 	return kind
 }
 
-// SeatMeter is how full the seats of a kind are.
-func (v *visit) SeatMeter(s api.SeatUse) template.HTML {
+// SeatMeter draws the usage bar for a seat type.
+func (v *request) SeatMeter(s api.SeatUse) template.HTML {
 	if s.Owned == 0 {
 		return ""
 	}
 	return meter((s.Taken-s.Returning)*1000/s.Owned, s.Returning*1000/s.Owned, 950)
 }
 
-// ByGroup is the group that has brought a seat, "" for none.
+// ByGroup returns the group through which a seat was assigned, or "" if there is none.
 func (p *licensePage) ByGroup(s api.Seat) string {
 	group, ok := strings.CutPrefix(s.By, "group:")
 	if !ok {
@@ -130,8 +132,8 @@ func (p *licensePage) ByGroup(s api.Seat) string {
 	return group
 }
 
-// LastCame is when a seat's user was there last; "" where that is not known.
-func (p *licensePage) LastCame(s api.Seat) string {
+// LastSeen returns when the seat was last used, or "" if that is unknown.
+func (p *licensePage) LastSeen(s api.Seat) string {
 	switch {
 	case s.Sessions > 0:
 		return p.T("now")
@@ -143,13 +145,13 @@ func (p *licensePage) LastCame(s api.Seat) string {
 	return ""
 }
 
-// House draws the seats of a kind.
-func (p *licensePage) House(s api.SeatUse) template.HTML {
-	return house(p.T("%d seats: %d taken, %d on their way back, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
+// SeatMap draws the seat map for a seat type.
+func (p *licensePage) SeatMap(s api.SeatUse) template.HTML {
+	return seatMap(p.T("%d seats: %d used, %d pending release, %d free", s.Owned, s.Taken-s.Returning, s.Returning, s.Free), s)
 }
 
-// house draws rows of seats as in a theatre. From 2,500 seats on one drawn seat stands for several.
-func house(said string, s api.SeatUse) template.HTML {
+// seatMap draws rows of seats, as in a theater. Above 2,500 seats, each drawn seat represents several.
+func seatMap(altText string, s api.SeatUse) template.HTML {
 	const inRow, most = 25, 2500
 	each := (s.Owned + most - 1) / most
 	if s.Owned <= 0 {
@@ -158,7 +160,8 @@ func house(said string, s api.SeatUse) template.HTML {
 	all := (s.Owned + each - 1) / each
 	taken, back := (s.Taken-s.Returning+each-1)/each, s.Returning/each
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg class="house" viewBox="0 0 706 %d" role="img" aria-label="%s">`, (all+inRow-1)/inRow*21+26, template.HTMLEscapeString(said))
+	fmt.Fprintf(&b, `<svg class="house" viewBox="0 0 706 %d" role="img" aria-label="%s">`, (all+inRow-1)/inRow*21+26,
+		template.HTMLEscapeString(altText))
 	for i := range all {
 		x := 12 + i%inRow*26
 		switch column := i % inRow; { // two aisles
@@ -178,30 +181,36 @@ func house(said string, s api.SeatUse) template.HTML {
 		fmt.Fprintf(&b, `<path class="%s" d="M%d %.1fh16v8a5 5 0 0 1-5 5h-6a5 5 0 0 1-5-5z"/>`, class, x, 8+float64(i/inRow*21)+math.Round(120*(1-bow*bow))/10)
 	}
 	b.WriteString("</svg>")
-	return template.HTML(b.String()) //nolint:gosec // of numbers, and one text that is escaped
+	return template.HTML(b.String()) //nolint:gosec // contains only numbers and escaped text
 }
 
-// ReleaseActs take a seat from its user.
-func (p *licensePage) ReleaseActs(s api.Seat) []act {
+// ReleaseButtons returns the Release button if the seat can be released.
+func (p *licensePage) ReleaseButtons(s api.Seat) []button {
 	if s.User == "" || s.State == api.SeatReleased || s.State == api.SeatReturning || s.Kind != "named" && s.Kind != "document" {
 		return nil
 	}
-	return p.acts(act{Name: p.T("Release"), Href: at("seats", s.User, "release") + "?" + url.Values{"document": {s.Document}}.Encode(), Needs: "license", Colour: "quiet"})
+	return p.buttons(button{
+		Name: p.T("Release"), Href: at("seats", s.User, "release") + "?" + url.Values{"document": {s.Document}}.Encode(), Needs: "license",
+		Class: "quiet",
+	})
 }
 
-func askApplyLicense(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Apply the next license"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("See what changes"), Back: at("license"),
+func applyLicenseDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Apply license"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Preview changes"), Back: at("license"),
 		Fields: []field{
-			{Name: "text", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("You see what it changes before anything is changed.")},
-			{Name: "serial", Label: v.T("Serial number, as it came with the file")},
-			{Name: "control", Label: v.T("Control number, likewise")},
+			{
+				Name: "text", Label: v.T("File"), Kind: "file", Required: true,
+				Help: v.T("You can review the changes before they are applied."),
+			},
+			{Name: "serial", Label: v.T("Serial number (supplied with the file)")},
+			{Name: "control", Label: v.T("Control number (supplied with the file)")},
 		},
 	}, nil
 }
 
-// applyLicense asks once more, with what would change.
-func applyLicense(v *visit, form url.Values) (*sheet, error) {
+// applyLicense previews the changes on the first submission, and applies the license once the user confirms them.
+func applyLicense(v *request, form url.Values) (*pageModel, error) {
 	spec := api.LicenseSpec{Text: form.Get("text"), Serial: form.Get("serial"), Control: form.Get("control")}
 	if form.Get("sure") != "" {
 		only := api.IfAbsent()
@@ -209,29 +218,32 @@ func applyLicense(v *visit, form url.Values) (*sheet, error) {
 			only = api.IfMatch(etag)
 		}
 		_, err := v.api.ApplyLicense(v.ctx(), spec, only)
-		return goTo(at("license")), err
+		return redirectTo(at("license")), err
 	}
 	would, err := v.api.CheckLicense(v.ctx(), spec)
 	if err != nil {
 		return nil, err
 	}
-	q := &question{Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply it"), Leave: v.T("Keep the present one"), Danger: len(would.Losses) > 0, Back: at("license")}
+	q := &dialog{
+		Title: v.T("Apply this license?"), Command: command("usher", "license", "apply", "FILE"), Do: v.T("Apply license"),
+		Danger: len(would.Losses) > 0, Back: at("license"),
+	}
 	for _, o := range []option{{spec.Text, "text"}, {spec.Serial, "serial"}, {spec.Control, "control"}, {would.Etag, "etag"}, {"yes", "sure"}} {
 		q.Fields = append(q.Fields, field{Name: o.Name, Kind: "hidden", Value: o.Value})
 	}
 	if would.Same {
-		q.Text = []string{v.T("It is in force already.")}
+		q.Text = []string{v.T("This license is already applied.")}
 	}
 	for _, loss := range would.Losses {
 		q.Text = append(q.Text, sentence(loss))
 	}
 	for _, c := range would.Changes {
-		q.Tried = append(q.Tried, strings.TrimSpace(v.T("%s: %s, then %s", c.Field, orDash(c.Before), orDash(c.After))))
+		q.Preview = append(q.Preview, strings.TrimSpace(v.T("%s: from %s to %s", c.Field, orDash(c.Before), orDash(c.After))))
 	}
-	return v.questionSheet(q), nil
+	return v.dialogModel(q), nil
 }
 
-func askRemoveLicense(v *visit) (*question, error) {
+func removeLicenseDialog(v *request) (*dialog, error) {
 	l, err := v.api.License(v.ctx())
 	if err != nil {
 		return nil, err
@@ -240,25 +252,26 @@ func askRemoveLicense(v *visit) (*question, error) {
 	if err != nil {
 		return nil, err
 	}
-	then := v.T("There are no limits then: anybody gets in, and every node may be active.")
+	then := v.T("Without a license, the number of users and active nodes is unlimited.")
 	if required.Value == "true" {
-		then = v.T("Nobody new gets in then, because license.required is set.")
+		then = v.T("New sessions will be refused, because license.required is set.")
 	}
-	return &question{
-		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the file first if you may want it back.")}, Fields: []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
-		Command: command("usher", "license", "remove"), Do: v.T("Remove it"), Leave: v.T("Keep it"), Danger: true, Back: at("license"),
+	return &dialog{
+		Title: v.T("Remove the license?"), Text: []string{then, v.T("Download the license file first if you might need it again.")},
+		Fields:  []field{{Name: "etag", Kind: "hidden", Value: l.Etag}},
+		Command: command("usher", "license", "remove"), Do: v.T("Remove"), Danger: true, Back: at("license"),
 	}, nil
 }
 
-func removeLicense(v *visit, form url.Values) (*sheet, error) {
+func removeLicense(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.RemoveLicense(v.ctx(), api.IfMatch(form.Get("etag")))
-	return goTo(at("license")), err
+	return redirectTo(at("license")), err
 }
 
-// Grants sums up what a former license had.
+// Grants summarizes the entitlements of a license in the history.
 func (p *licensePage) Grants(e api.LicenseEntry) string {
 	if e.Removed {
-		return p.T("none: it was removed")
+		return p.T("none (license removed)")
 	}
 	var out []string
 	for _, t := range e.Terms {
@@ -274,32 +287,36 @@ func orDash(text string) string {
 	return text
 }
 
-func askGiveSeat(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Give a seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Give the seat"), Back: at("license"),
-		Fields: []field{{Name: "user", Label: v.T("User"), Must: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all, a named seat")}},
+func giveSeatDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Assign seat"), Command: command("usher", "license", "assign", "USER"), Do: v.T("Assign seat"), Back: at("license"),
+		Fields: []field{
+			{Name: "user", Label: v.T("User"), Required: true}, {Name: "document", Label: v.T("Document"), Hint: v.T("all (named seat)")},
+		},
 	}, nil
 }
 
-func giveSeat(v *visit, form url.Values) (*sheet, error) {
+func giveSeat(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.AssignSeat(v.ctx(), api.SeatSpec{User: strings.TrimSpace(form.Get("user")), Document: strings.TrimSpace(form.Get("document"))})
-	return goTo(at("license")), err
+	return redirectTo(at("license")), err
 }
 
-func askRelease(v *visit) (*question, error) {
+func releaseDialog(v *request) (*dialog, error) {
 	user := v.r.PathValue("user")
 	words := []string{"usher", "license", "release", user}
 	if document := v.Query("document"); document != "" {
 		words = append(words, "--document", document)
 	}
-	return &question{
-		Title: v.T("Release the seat of %s?", user), Text: []string{v.T("Open sessions go on. Somebody else may have the seat after a while, which the license sets.")},
+	return &dialog{
+		Title: v.T("Release the seat of %s?", user),
+		Text: []string{v.T("Open sessions continue. The seat becomes available to other users after a waiting period set " +
+			"by the license.")},
 		Fields:  []field{{Name: "document", Kind: "hidden", Value: v.Query("document")}},
-		Command: command(words...), Do: v.T("Release it"), Leave: v.T("Leave it"), Back: at("license"),
+		Command: command(words...), Do: v.T("Release"), Back: at("license"),
 	}, nil
 }
 
-func release(v *visit, form url.Values) (*sheet, error) {
+func release(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.ReleaseSeat(v.ctx(), v.r.PathValue("user"), form.Get("document"))
-	return goTo(at("license")), err
+	return redirectTo(at("license")), err
 }

@@ -1,7 +1,10 @@
 package console
 
 import (
+	"context"
+	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -9,21 +12,21 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// nodePage is one node: what it serves, and what it is.
+// nodePage shows one node's engines, sessions and properties.
 type nodePage struct {
-	*visit
+	*request
 	Node     api.Node
-	Engines  []api.Engine // with what their own agent knows, if it answers
+	Engines  []api.Engine // includes details from the node's agent, if it responds
 	Sessions []api.Session
-	Day      *day // nil: nothing is known of it
+	Day      *day // nil if there are no statistics
 }
 
-func node(v *visit) (*sheet, error) {
+func node(v *request) (*pageModel, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
 	}
-	p := &nodePage{visit: v, Node: n}
+	p := &nodePage{request: v, Node: n}
 	for _, e := range n.Engines {
 		if own, err := v.api.Engine(v.ctx(), e.ID); err == nil {
 			e = own
@@ -37,13 +40,16 @@ func node(v *visit) (*sheet, error) {
 	if p.Sessions = sessions.Items; isCounted(sessions) {
 		p.Node.Load.Sessions = sessions.Totals.States[n.Name]
 	}
-	if !v.Partial() && n.Status == peer.StatusAlive {
-		p.Day, _ = v.askDay(n.Name, nil) // else it does not answer, which the page says
+	if !v.Scoped() && n.Status == peer.StatusAlive {
+		p.Day, _ = v.loadChart(n.Name, nil) // fails if the node is unreachable, which the page already shows
 		if p.Day != nil {
-			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // as the first line has it; figures are a minute or two behind
+			p.Day.Lanes[0].Now = strconv.Itoa(p.Node.Load.Sessions) // match the summary; statistics lag by a minute or two
 		}
 	}
-	return &sheet{Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Acts: p.acts(p.all()...), Parts: []string{"day", "node"}, Data: p}, nil
+	return &pageModel{
+		Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Buttons: p.buttons(p.all()...), Parts: []string{"day", "node"},
+		Data: p,
+	}, nil
 }
 
 func (p *nodePage) lead() string {
@@ -51,22 +57,22 @@ func (p *nodePage) lead() string {
 	var out []string
 	switch {
 	case n.Status == peer.StatusFailed && !n.Since.IsZero():
-		return p.T("It has not answered since %s. Its users go on at other nodes.", p.When(n.Since))
+		return p.T("This node has been unreachable since %s. Other nodes are serving its users.", p.When(n.Since))
 	case n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect:
-		return p.T("It does not answer. Its users go on at other nodes.")
+		return p.T("This node is unreachable. Other nodes are serving its users.")
 	case len(n.Engines) == 0:
-		out = append(out, p.T("It has no engine."))
+		out = append(out, p.T("This node has no engine."))
 	default:
-		out = append(out, p.Count(n.Load.Sessions, "Serves 1 session.", "Serves %s sessions."))
+		out = append(out, p.Count(n.Load.Sessions, "This node is serving 1 session.", "This node is serving %s sessions."))
 	}
 	switch n.State {
 	case peer.StateDraining:
-		out = append(out, p.T("It is drained: nobody new comes."))
+		out = append(out, p.T("It is draining and accepts no new sessions."))
 		if !n.StateUntil.IsZero() {
-			out = append(out, p.T("Who is still there moves at %s.", p.When(n.StateUntil)))
+			out = append(out, p.T("Remaining sessions will be moved at %s.", p.When(n.StateUntil)))
 		}
 	case peer.StateStandby:
-		out = append(out, p.T("On standby, it takes nobody until it is activated or another node is lost."))
+		out = append(out, p.T("It is on standby and accepts no sessions until it is activated or another node fails."))
 	}
 	if n.StateReason != "" {
 		out = append(out, p.T("Reason: %s.", strings.TrimSuffix(n.StateReason, ".")))
@@ -74,49 +80,62 @@ func (p *nodePage) lead() string {
 	return strings.Join(out, " ")
 }
 
-func (p *nodePage) all() []act {
+func (p *nodePage) all() []button {
 	name := p.Node.Name
-	var out []act
+	var out []button
 	if p.Node.State == peer.StateActive {
-		out = append(out, act{Name: p.T("Drain"), Href: at("nodes", name, "drain"), Needs: "operator", Colour: "main"})
+		out = append(out, button{Name: p.T("Drain"), Href: at("nodes", name, "drain"), Needs: "operator", Class: "main"})
 	} else {
-		out = append(out, act{Name: p.T("Activate"), Href: at("nodes", name, "activate"), Needs: "operator", Colour: "main"})
+		out = append(out, button{Name: p.T("Activate"), Href: at("nodes", name, "activate"), Needs: "operator", Class: "main"})
 	}
 	if p.Node.State != peer.StateStandby {
-		out = append(out, act{Name: p.T("Standby"), Href: at("nodes", name, "standby"), Needs: "operator"})
+		out = append(out, button{Name: p.T("Standby"), Href: at("nodes", name, "standby"), Needs: "operator"})
 	}
-	if p.Partial() {
+	if p.Scoped() {
 		return out
 	}
 	if p.Node.Voter && !p.Node.Central {
-		out = append(out, act{Name: p.T("Make central"), Href: at("move-central") + "?" + url.Values{"to": {name}}.Encode(), Needs: "operator"})
+		out = append(out,
+			button{Name: p.T("Make central"), Href: at("move-central") + "?" + url.Values{"to": {name}}.Encode(), Needs: "operator"})
 	}
 	return append(out,
-		act{Name: p.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
-		act{Name: p.T("Examine"), Href: at("nodes", name, "examine"), Needs: "operator"},
-		act{Name: p.T("Edit"), Href: at("nodes", name, "edit"), Needs: "admin"},
-		act{Name: p.T("Remove"), Href: at("nodes", name, "remove"), Needs: "admin", Colour: "danger"},
+		button{Name: p.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
+		button{Name: p.T("Run diagnostics"), Href: at("nodes", name, "examine"), Needs: "operator"},
+		button{Name: p.T("Edit"), Href: at("nodes", name, "edit"), Needs: "admin"},
+		button{Name: p.T("Remove"), Href: at("nodes", name, "remove"), Needs: "admin", Class: "danger"},
 	)
 }
 
-func askEditNode(v *visit) (*question, error) {
+func editNodeDialog(v *request) (*dialog, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
+	return &dialog{
 		Title: v.T("Edit %s", n.Name), Command: command("usher", "node", "set", n.Name, "--weight", strconv.Itoa(n.Weight)), Do: v.T("Save"), Back: at("nodes", n.Name),
 		Fields: []field{
-			{Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number", Help: v.T("Its share of new users, 1 to 1000. 100 is normal.")},
-			{Name: "priority", Label: v.T("Priority"), Value: strconv.Itoa(n.Priority), Kind: "number", Help: v.T("Who takes over from standby first, 0 to 1000. The lowest goes first.")},
-			{Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "), Help: v.T("For tasks and rules, separated by commas.")},
-			{Name: "public", Label: v.T("Public name"), Value: n.PublicName, Help: v.T("The host name by which users reach its door.")},
+			{
+				Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(n.Weight), Kind: "number",
+				Help: v.T("Relative share of new sessions, from 1 to 1000. The default is 100."),
+			},
+			{
+				Name: "priority", Label: v.T("Priority"), Value: strconv.Itoa(n.Priority), Kind: "number",
+				Help: v.T("Order in which standby nodes take over, from 0 to 1000. The lowest number goes first."),
+			},
+			{
+				Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "),
+				Help: v.T("Used by tasks and rules. Separate tags with commas."),
+			},
+			{
+				Name: "public", Label: v.T("Public name"), Value: n.PublicName,
+				Help: v.T("The host name at which users reach this node's door."),
+			},
 			{Name: "etag", Kind: "hidden", Value: n.Etag},
 		},
 	}, nil
 }
 
-func editNode(v *visit, form url.Values) (*sheet, error) {
+func editNode(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	weight, err := number(v, form, "weight")
 	if err != nil {
@@ -128,19 +147,19 @@ func editNode(v *visit, form url.Values) (*sheet, error) {
 	}
 	tags, public := words(form.Get("tags")), form.Get("public")
 	_, err = v.api.UpdateNode(v.ctx(), name, api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")))
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-// number reads a whole number that somebody typed.
-func number(v *visit, form url.Values, name string) (int, error) {
+// number parses an integer form field.
+func number(v *request, form url.Values, name string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSpace(form.Get(name)))
 	if err != nil {
-		return 0, &fieldError{name, v.T("Type a whole number.")}
+		return 0, &fieldError{name, v.T("Enter a whole number.")}
 	}
 	return n, nil
 }
 
-// words are what stands between commas and at ends of lines.
+// words splits text at commas and newlines, and returns the trimmed, non-empty items.
 func words(text string) []string {
 	out := []string{}
 	for _, w := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == '\n' }) {
@@ -151,7 +170,7 @@ func words(text string) []string {
 	return out
 }
 
-// lines are those of a text, without empty ones.
+// lines returns the trimmed, non-empty lines of text.
 func lines(text string) []string {
 	out := []string{}
 	for line := range strings.Lines(text) {
@@ -162,25 +181,211 @@ func lines(text string) []string {
 	return out
 }
 
-func askRemoveNode(v *visit) (*question, error) {
+func removeNodeDialog(v *request) (*dialog, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
-		Title: v.T("Remove %s for good?", n.Name), Danger: true, Text: []string{v.T("It can never come back as the same node. To use the machine again, let it join anew.")},
-		Fields:  []field{{Name: "force", Label: v.T("Also if the servers that remain are no majority: nothing can be changed then"), Kind: "check"}},
-		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Leave: v.T("Keep it"), Back: at("nodes", n.Name),
+	q := &dialog{
+		Title: v.T("Permanently remove %s?", n.Name), Danger: true,
+		Text:    []string{v.T("This cannot be undone. To use the machine again, join it as a new node.")},
+		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses its quorum and becomes read-only"), Kind: "check"}},
+		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Back: at("nodes", n.Name),
 	}
 	if s := n.Load.Sessions; s > 0 {
-		q.Text = append(q.Text, v.Count(s, "The session on it is lost. To avoid that, drain it first.", "The %s sessions on it are lost. To avoid that, drain it first."))
+		q.Text = append(q.Text,
+			v.Count(s, "One open session will be lost. To avoid that, drain the node first.",
+				"%s open sessions will be lost. To avoid that, drain the node first."))
 	}
 	if s, err := v.api.Setting(v.ctx(), "sign_in.provider"); err == nil && s.Value != "" {
-		q.Text = append(q.Text, v.T("Everybody who is signed in has to sign in again, because it knows the keys."))
+		q.Text = append(q.Text, v.T("All users must sign in again, because this node knows the sign-in keys."))
 	}
 	return q, nil
 }
 
-func removeNode(v *visit, form url.Values) (*sheet, error) {
-	return goTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "")
+func removeNode(v *request, form url.Values) (*pageModel, error) {
+	return redirectTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "")
+}
+
+// EngineBadge returns an engine's status badge. Health problems take precedence over the administrative state.
+func (v *request) EngineBadge(e api.Engine) badge {
+	switch {
+	case e.Health == "":
+		return badge{"", "wait", e.Name}
+	case e.Health != peer.Healthy:
+		return badge{"bad", "bad", e.Name + ", " + v.word(string(e.Health))}
+	case e.State == peer.StateDraining:
+		return badge{"", "pause", e.Name + ", " + v.T("draining")}
+	}
+	return badge{"", "ok", e.Name}
+}
+
+// UsageText is an engine's load with the signal that determined it, or "" if it is unknown.
+func (v *request) UsageText(u api.Usage) string {
+	signal := string(u.Signal)
+	switch u.Signal {
+	case "":
+		return ""
+	case peer.SignalRequests:
+		signal = v.T("requests")
+	case peer.SignalProbe:
+		signal = v.T("health probe")
+	case peer.SignalProcess:
+		signal = v.T("process")
+	case peer.SignalMetrics:
+		signal = v.T("metrics")
+	case peer.SignalReport:
+		signal = v.T("engine's report")
+	case peer.SignalCPU:
+		signal = v.T("CPU")
+	case peer.SignalMemory:
+		signal = v.T("memory")
+	}
+	if u.Saturated {
+		return v.T("saturated") + " (" + signal + ")"
+	}
+	return v.Percent(u.Permille) + " (" + signal + ")"
+}
+
+// EngineButtons returns the buttons for one of the node's engines.
+func (p *nodePage) EngineButtons(e api.Engine) []button {
+	to := func(what string) string { return at("nodes", p.Node.Name, "engines", e.Name, what) }
+	state := button{Name: p.T("Drain"), Href: to("drain"), Needs: "operator"}
+	if e.State == peer.StateDraining {
+		state.Name, state.Href = p.T("Activate"), to("activate")
+	}
+	return p.buttons(state, button{Name: p.T("Weight"), Href: to("weigh"), Needs: "operator"})
+}
+
+// requestedEngine fetches the engine identified by the URL path.
+func (v *request) requestedEngine() (api.Engine, error) {
+	return v.api.Engine(v.ctx(), peer.MakeEngineID(peer.ID(v.r.PathValue("node")), v.r.PathValue("engine")))
+}
+
+// engineCommand returns a "usher node" command line that is limited to one engine.
+func engineCommand(do string, e api.Engine, more ...string) string {
+	return command(append([]string{"usher", "node", do, e.Node.Name, "--engine", e.Name}, more...)...)
+}
+
+func drainEngineDialog(v *request) (*dialog, error) {
+	e, err := v.requestedEngine()
+	if err != nil {
+		return nil, err
+	}
+	q := &dialog{
+		Title: v.T("Drain engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("New sessions will go to other engines.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Engine upgrade")}},
+		Command: engineCommand("drain", e), Do: v.T("Drain"), Back: at("nodes", e.Node.Name),
+	}
+	if e.Sessions > 0 {
+		q.Text = append(q.Text,
+			v.Count(e.Sessions, "The open session continues until it ends.", "The %s open sessions continue until they end."))
+	}
+	if len(e.Runs) > 0 {
+		q.Text = append(q.Text, v.T("These task runs continue until they finish: %s.", v.Some(e.Runs)))
+	}
+	return q, nil
+}
+
+func drainEngine(v *request, form url.Values) (*pageModel, error) {
+	return v.setEngineState(form, v.api.DrainEngine)
+}
+
+func activateEngineDialog(v *request) (*dialog, error) {
+	e, err := v.requestedEngine()
+	if err != nil {
+		return nil, err
+	}
+	return &dialog{
+		Title: v.T("Activate engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("It starts accepting new sessions immediately.")},
+		Command: engineCommand("activate", e), Do: v.T("Activate"), Back: at("nodes", e.Node.Name),
+	}, nil
+}
+
+func activateEngine(v *request, form url.Values) (*pageModel, error) {
+	return v.setEngineState(form, v.api.ActivateEngine)
+}
+
+func (v *request) setEngineState(form url.Values, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error)) (*pageModel, error) {
+	node := v.r.PathValue("node")
+	_, err := set(v.ctx(), peer.MakeEngineID(peer.ID(node), v.r.PathValue("engine")), api.StateChange{Reason: form.Get("reason")})
+	return redirectTo(at("nodes", node)), err
+}
+
+func weighEngineDialog(v *request) (*dialog, error) {
+	e, err := v.requestedEngine()
+	if err != nil {
+		return nil, err
+	}
+	return &dialog{
+		Title: v.T("Weight of engine %s on %s", e.Name, e.Node.Name), Command: engineCommand("set", e, "--weight", strconv.Itoa(e.Weight)),
+		Fields: []field{{
+			Name: "weight", Label: v.T("Weight"), Value: strconv.Itoa(e.Weight), Kind: "number",
+			Help: v.T("Share of new sessions relative to the other engines on %s, from 1 to 1000. The default is 100.", e.Node.Name),
+		}},
+		Do: v.T("Save"), Back: at("nodes", e.Node.Name),
+	}, nil
+}
+
+func weighEngine(v *request, form url.Values) (*pageModel, error) {
+	weight, err := number(v, form, "weight")
+	if err != nil {
+		return nil, err
+	}
+	node := v.r.PathValue("node")
+	_, err = v.api.UpdateEngine(v.ctx(), peer.MakeEngineID(peer.ID(node), v.r.PathValue("engine")), api.EngineUpdate{Weight: &weight})
+	return redirectTo(at("nodes", node)), err
+}
+
+// logPage shows the end of a node's log. It does not update live, because each read creates an audit entry.
+type logPage struct {
+	*request
+	Log  api.NodeLog
+	Cut  bool   // whether the node has more matching lines
+	More string // URL that shows more lines
+}
+
+func nodeLog(v *request) (*pageModel, error) {
+	name := v.r.PathValue("node")
+	l, err := v.api.NodeLog(v.ctx(), name, api.LogFilter{Level: v.Query("level"), Search: v.Query("search"), Since: v.Query("since"), Lines: v.rowsWanted() + 1})
+	if err != nil {
+		return nil, err
+	}
+	slices.Reverse(l.Lines)
+	p := &logPage{request: v, Log: l}
+	if len(l.Lines) > v.rowsWanted() {
+		p.Log.Lines, p.Cut, p.More = l.Lines[:v.rowsWanted()], true, v.moreRows()
+	}
+	return &pageModel{
+		Title: v.T("Log of %s", name), Lead: v.T("Newest entries first, with secrets redacted. Each view is recorded in the audit log."),
+		Up:     &link{name, at("nodes", name)},
+		Static: true, Parts: []string{"log"}, Data: p,
+	}, nil
+}
+
+// Levels returns the choices for the log level filter.
+func (p *logPage) Levels() []option {
+	return []option{
+		{"", p.T("all levels")}, {"info", p.T("info and above")}, {"warn", p.T("warnings and errors")}, {"error", p.T("errors")},
+	}
+}
+
+// LineBadge returns the badge for a log line's level. Warnings and errors are highlighted.
+func (p *logPage) LineBadge(l api.LogLine) badge {
+	switch l.Level {
+	case "error", "fatal", "panic":
+		return badge{"bad", "bad", l.Level}
+	case "warn":
+		return badge{"warn", "warn", l.Level}
+	}
+	return badge{"", "off", l.Level}
+}
+
+// Facts formats the fields of a log line as key=value pairs.
+func (p *logPage) Facts(l api.LogLine) string {
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(l.Fields)) {
+		out = append(out, name+"="+l.Fields[name])
+	}
+	return strings.Join(out, " ")
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// nodesPage says who is away and who is full.
+// nodesPage lists the nodes with their status and load.
 type nodesPage struct {
-	*visit
+	*request
 	Finder *finder
 	Nodes  []api.Node
 }
 
-func nodes(v *visit) (*sheet, error) {
+func nodes(v *request) (*pageModel, error) {
 	list, f, err := find(v, v.api.Nodes, "name", v.T("Name, tag or address"), api.WithDay())
 	if err != nil {
 		return nil, err
@@ -26,55 +26,58 @@ func nodes(v *visit) (*sheet, error) {
 	f.state("active", v.T("Active"), false)
 	f.state("draining", v.T("Draining"), false)
 	f.state("standby", v.T("Standby"), false)
-	f.state("away", v.T("Away"), true)
-	s := &sheet{Title: v.T("Nodes"), Acts: v.acts(act{Name: v.T("Add a node"), Href: at("new-join-token"), Needs: "admin", Colour: "main"}), Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list}}
-	if !v.Partial() {
+	f.state("away", v.T("Down"), true)
+	s := &pageModel{
+		Title: v.T("Nodes"), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Class: "main"}),
+		Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list},
+	}
+	if !v.Scoped() {
 		c := v.Cluster.Counts
-		s.Lead = v.T("%d of %d answer. They have %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
+		s.Lead = v.T("%d of %d nodes are up, serving %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
 		s.Parts = append(s.Parts, "voters")
 	}
 	return s, nil
 }
 
-// NodeMark is how a node is: what is wrong goes before what is wanted.
-func (v *visit) NodeMark(n api.Node) mark {
+// NodeBadge returns a node's status badge. Reachability problems take precedence over the administrative state.
+func (v *request) NodeBadge(n api.Node) badge {
 	switch {
 	case n.Status != peer.StatusAlive:
 		return v.Reach(n)
 	case n.State == peer.StateDraining:
-		return mark{"", "pause", v.T("draining")}
+		return badge{"", "pause", v.T("draining")}
 	case n.State == peer.StateStandby:
-		return mark{"", "off", v.T("standby")}
+		return badge{"", "off", v.T("standby")}
 	}
-	return mark{"on", "on", v.T("active")}
+	return badge{"on", "on", v.T("active")}
 }
 
-// DayOf are the sessions of a node since yesterday, if there is nothing else to say of it.
-func (v *visit) DayOf(n api.Node) template.HTML {
+// DayOf draws a sparkline of a node's sessions over the last 24 hours. It is empty unless the node is up and active.
+func (v *request) DayOf(n api.Node) template.HTML {
 	if n.Status != peer.StatusAlive || n.State != peer.StateActive {
 		return ""
 	}
-	return mini(n.DaySessions)
+	return sparkline(n.DaySessions)
 }
 
-// Reach is whether a node answers the others.
-func (v *visit) Reach(n api.Node) mark {
+// Reach returns the badge that shows whether a node is reachable.
+func (v *request) Reach(n api.Node) badge {
 	switch n.Status {
 	case peer.StatusAlive:
-		return mark{"on", "on", v.T("up")}
+		return badge{"on", "on", v.T("up")}
 	case peer.StatusSuspect:
-		return mark{"warn", "warn", v.T("silent")}
+		return badge{"warn", "warn", v.T("not responding")}
 	}
-	return mark{"bad", "bad", v.T("does not answer")}
+	return badge{"bad", "bad", v.T("unreachable")}
 }
 
-// Reports is false for a node that is gone, whose load is therefore not known.
-func (v *visit) Reports(n api.Node) bool {
+// Reports is false for a node that is down, whose load is therefore unknown.
+func (v *request) Reports(n api.Node) bool {
 	return n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect
 }
 
-// Memory is how much of a node's memory is in use, in thousandths.
-func (v *visit) Memory(n api.Node) int {
+// Memory returns the node's memory usage in thousandths.
+func (v *request) Memory(n api.Node) int {
 	total := n.Load.MemTotalBytes
 	if total == 0 {
 		return 0
@@ -82,40 +85,40 @@ func (v *visit) Memory(n api.Node) int {
 	return int(float64(total-min(n.Load.MemFreeBytes, total)) / float64(total) * 1000)
 }
 
-// Spare is how many servers may be lost before nothing can be changed.
+// Spare returns how many more voters can fail without the cluster losing its quorum.
 func (p *nodesPage) Spare() int {
 	s := p.Cluster.Servers
 	return max(0, s.Reachable-s.Voters/2-1)
 }
 
-// Note is what is worth to know of a node beside its state.
+// Note returns a short remark to show next to a node's state, or "".
 func (p *nodesPage) Note(n api.Node) string {
 	switch {
 	case n.Status == peer.StatusFailed && !n.Since.IsZero():
-		return p.T("Away since %s", p.When(n.Since))
+		return p.T("Down since %s", p.When(n.Since))
 	case n.StateReason != "":
 		return p.T("Reason: %s.", n.StateReason)
 	case n.State == peer.StateStandby:
-		return p.T("Takes over when one is lost")
+		return p.T("Takes over if a node fails")
 	case len(n.Engines) == 0 && n.Voter:
-		return p.T("Votes, has no engine")
+		return p.T("Voter without an engine")
 	}
 	return ""
 }
 
-// NodeActs are what can be done with a node in a list.
-func (v *visit) NodeActs(n api.Node) []act {
+// NodeButtons returns the buttons for a node's row in a list.
+func (v *request) NodeButtons(n api.Node) []button {
 	if n.State == peer.StateActive {
 		if len(n.Engines) == 0 {
 			return nil
 		}
-		return v.acts(act{Name: v.T("Drain"), Href: at("nodes", n.Name, "drain"), Needs: "operator", Colour: "quiet"})
+		return v.buttons(button{Name: v.T("Drain"), Href: at("nodes", n.Name, "drain"), Needs: "operator", Class: "quiet"})
 	}
-	return v.acts(act{Name: v.T("Activate"), Href: at("nodes", n.Name, "activate"), Needs: "operator", Colour: "quiet"})
+	return v.buttons(button{Name: v.T("Activate"), Href: at("nodes", n.Name, "activate"), Needs: "operator", Class: "quiet"})
 }
 
-// others are the other nodes that take new users now.
-func (v *visit) others(n api.Node) ([]string, error) {
+// others returns the names of the nodes other than n that currently accept new sessions.
+func (v *request) others(n api.Node) ([]string, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	var out []string
 	for _, o := range all.Items {
@@ -126,8 +129,8 @@ func (v *visit) others(n api.Node) ([]string, error) {
 	return out, err
 }
 
-// Some names a few of many.
-func (v *visit) Some(all []string) string {
+// Some joins the first three names and summarizes the rest as "and N more".
+func (v *request) Some(all []string) string {
 	const few = 3
 	if len(all) > few {
 		return v.T("%s and %d more", strings.Join(all[:few], ", "), len(all)-few)
@@ -135,7 +138,7 @@ func (v *visit) Some(all []string) string {
 	return strings.Join(all, ", ")
 }
 
-func askDrain(v *visit) (*question, error) {
+func drainDialog(v *request) (*dialog, error) {
 	n, err := v.api.Node(v.ctx(), v.r.PathValue("node"))
 	if err != nil {
 		return nil, err
@@ -144,37 +147,38 @@ func askDrain(v *visit) (*question, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
+	q := &dialog{
 		Title: v.T("Drain %s?", n.Name), Command: command("usher", "node", "drain", n.Name), Back: at("nodes", n.Name),
-		Do: v.T("Drain %s", n.Name), Leave: v.T("Leave it active"),
+		Do: v.T("Drain %s", n.Name),
 		Fields: []field{
-			{Name: "reason", Label: v.T("Reason, for the others"), Hint: v.T("Windows updates")},
-			{Name: "deadline", Label: v.T("Who is still there moves to another node"), Kind: "select", Help: v.T("Users who move lose what they have not saved."), Options: []option{
-				{"", v.T("never, I wait")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
-			}},
-			{Name: "standby", Label: v.T("Put it on standby when it is empty"), Kind: "check"},
+			{Name: "reason", Label: v.T("Reason"), Hint: v.T("Windows updates")},
+			{Name: "deadline", Label: v.T("Move remaining sessions to other nodes"), Kind: "select",
+				Help: v.T("Users lose unsaved work when their session is moved."), Options: []option{
+					{"", v.T("never")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
+				}},
+			{Name: "standby", Label: v.T("Put the node on standby after draining"), Kind: "check"},
 		},
 	}
-	q.Text = []string{v.T("New users go to %s.", v.Some(others))}
+	q.Text = []string{v.T("New sessions will go to %s.", v.Some(others))}
 	if len(others) == 0 {
-		q.Danger, q.Text = true, []string{v.T("No other node takes new users: nobody new gets in until one is active.")}
+		q.Danger, q.Text = true, []string{v.T("No other node is available. New sessions will be refused until you activate one.")}
 	}
 	if s := n.Load.Sessions; s > 0 {
-		q.Text = append(q.Text, v.Count(s, "The session on it stays until it ends.", "The %s sessions on it stay until they end."))
+		q.Text = append(q.Text, v.Count(s, "The open session continues until it ends.", "The %s open sessions continue until they end."))
 	}
 	if len(n.Runs) > 0 {
-		q.Text = append(q.Text, v.T("These runs of tasks continue until they end: %s.", v.Some(n.Runs)))
+		q.Text = append(q.Text, v.T("These task runs continue until they finish: %s.", v.Some(n.Runs)))
 	}
 	return q, nil
 }
 
-func drain(v *visit, form url.Values) (*sheet, error) {
+func drain(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	change := api.StateChange{Reason: form.Get("reason")}
 	if text := form.Get("deadline"); text != "" {
 		d, err := time.ParseDuration(text)
 		if err != nil {
-			return nil, &fieldError{"deadline", v.T("Choose one of these.")}
+			return nil, &fieldError{"deadline", v.T("Select one of the options.")}
 		}
 		change.Deadline = api.Duration(d)
 	}
@@ -182,52 +186,56 @@ func drain(v *visit, form url.Values) (*sheet, error) {
 		change.Then = peer.StateStandby
 	}
 	_, err := v.api.Drain(v.ctx(), name, change)
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-func askActivate(v *visit) (*question, error) {
+func activateDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
-	return &question{
-		Title: v.T("Activate %s?", name), Text: []string{v.T("It gets new users at once.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others")}},
+	return &dialog{
+		Title: v.T("Activate %s?", name), Text: []string{v.T("It starts accepting new sessions immediately.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
 		Command: command("usher", "node", "activate", name), Do: v.T("Activate %s", name), Back: at("nodes", name),
 	}, nil
 }
 
-func activate(v *visit, form url.Values) (*sheet, error) {
+func activate(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	_, err := v.api.Activate(v.ctx(), name, api.StateChange{Reason: form.Get("reason")})
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-func askStandby(v *visit) (*question, error) {
+func standbyDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
-	return &question{
-		Title: v.T("Put %s on standby?", name), Text: []string{v.T("It takes no users until it is activated, or takes the place of a node that is lost.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason, for the others")}},
-		Command: command("usher", "node", "standby", name), Do: v.T("Put it on standby"), Back: at("nodes", name),
+	return &dialog{
+		Title:   v.T("Put %s on standby?", name),
+		Text:    []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
+		Command: command("usher", "node", "standby", name), Do: v.T("Put on standby"), Back: at("nodes", name),
 	}, nil
 }
 
-func standby(v *visit, form url.Values) (*sheet, error) {
+func standby(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
 	_, err := v.api.Standby(v.ctx(), name, api.StateChange{Reason: form.Get("reason")})
-	return goTo(at("nodes", name)), err
+	return redirectTo(at("nodes", name)), err
 }
 
-// VoterActs are what can be done with the servers that decide.
-func (p *nodesPage) VoterActs() []act {
+// VoterButtons returns the buttons of the Quorum section.
+func (p *nodesPage) VoterButtons() []button {
 	if p.Cluster.Servers.Voters < 2 {
 		return nil
 	}
-	return p.acts(act{Name: p.T("Move the central role"), Href: at("move-central"), Needs: "operator"})
+	return p.buttons(button{Name: p.T("Change central node"), Href: at("move-central"), Needs: "operator"})
 }
 
-func askMoveCentral(v *visit) (*question, error) {
-	q := &question{
-		Title: v.T("Move the central role?"), Text: []string{v.T("The central node starts tasks and keeps the cluster in order. Sessions are not affected.")},
-		Fields:  []field{{Name: "to", Label: v.T("To"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("whichever suits best")}}}},
-		Command: command("usher", "central", "move"), Do: v.T("Move it"), Leave: v.T("Leave it"), Back: at("nodes"),
+func moveCentralDialog(v *request) (*dialog, error) {
+	q := &dialog{
+		Title: v.T("Change the central node?"),
+		Text:  []string{v.T("The central node schedules tasks and coordinates the cluster. Sessions are not affected.")},
+		Fields: []field{{
+			Name: "to", Label: v.T("Move to"), Kind: "select", Value: v.Query("to"), Options: []option{{"", v.T("choose automatically")}},
+		}},
+		Command: command("usher", "central", "move"), Do: v.T("Move"), Back: at("nodes"),
 	}
 	if to := v.Query("to"); to != "" {
 		q.Command = command("usher", "central", "move", to)
@@ -240,7 +248,7 @@ func askMoveCentral(v *visit) (*question, error) {
 	return q, nil
 }
 
-func moveCentral(v *visit, form url.Values) (*sheet, error) {
+func moveCentral(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.MoveCentral(v.ctx(), form.Get("to"))
-	return goTo(at("nodes")), err
+	return redirectTo(at("nodes")), err
 }

@@ -9,20 +9,20 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// sessionsPage finds users, and says why they are where they are.
+// sessionsPage lists the sessions and explains their placement.
 type sessionsPage struct {
-	*visit
+	*request
 	Finder   *finder
 	Sessions []api.Session
-	Open     *api.Session // with all that is known of it
+	Open     *api.Session // details of the expanded row, if any
 	Gathered gathered
 }
 
-// nodeChips is by how many nodes the list can be narrowed with a click. The page of a node leads to its own.
+// nodeChips limits the node filters above the list. Any other node's sessions can be reached from that node's page.
 const nodeChips = 12
 
-func sessions(v *visit) (*sheet, error) {
-	p := &sessionsPage{visit: v}
+func sessions(v *request) (*pageModel, error) {
+	p := &sessionsPage{request: v}
 	filter, open := api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, v.Cluster.Counts.Sessions
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
@@ -39,19 +39,19 @@ func sessions(v *visit) (*sheet, error) {
 		p.Finder.state(node, node, false)
 	}
 	if id := v.Query("open"); id != "" {
-		if s, err := v.api.Session(v.ctx(), id); err == nil { // else it has ended
+		if s, err := v.api.Session(v.ctx(), id); err == nil { // an error means that the session has ended
 			p.Open = &s
 		}
 	}
-	lead := v.T("Users whose work an engine holds.")
-	if !v.Partial() {
+	lead := v.T("Open user sessions on the engines.")
+	if !v.Scoped() {
 		lead = v.Count(open, "One session is open.", "%s sessions are open.")
 	}
-	return &sheet{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
+	return &pageModel{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
 }
 
-// isCounted reports whether a list has the count of every node, and of this moment. A page then tells that number, so that it does not
-// contradict itself: load reports are a moment behind.
+// isCounted reports whether a list has current totals from every node. If so, a page shows those totals rather than the slightly
+// older load reports, so that its numbers agree with each other.
 func isCounted(l api.List[api.Session]) bool {
 	return l.Totals != nil && !l.Gathering && !l.Renewing && l.Age == 0 && len(l.Missing) == 0
 }
@@ -64,15 +64,15 @@ func names(all []api.Ref) []string {
 	return out
 }
 
-// UserOf names the user of a session.
-func (v *visit) UserOf(s api.Session) string {
+// UserOf returns the display name of a session's user.
+func (v *request) UserOf(s api.Session) string {
 	if s.User == "" {
-		return v.T("nobody known")
+		return v.T("anonymous")
 	}
 	return s.User
 }
 
-// Rows are the sessions of the list, with the open one first if it is not among them.
+// Rows returns the sessions to display. If the expanded session is not in the list, it is added at the top.
 func (p *sessionsPage) Rows() []api.Session {
 	if p.Open == nil {
 		return p.Sessions
@@ -85,55 +85,58 @@ func (p *sessionsPage) Rows() []api.Session {
 	return append([]api.Session{*p.Open}, p.Sessions...)
 }
 
-// Why says why the open session is at its engine.
+// Why explains why the expanded session was placed on its engine.
 func (p *sessionsPage) Why() string {
 	switch s := p.Open; {
 	case s.Placed != nil && s.Placed.Code == api.PlacedBest:
-		return p.T("When it began at %s, %d engines took new sessions, and this one came first by the setting placement.strategy.", p.When(s.Created), s.Placed.Engines)
+		return p.T("When the session started at %s, %d engines were available, and placement.strategy ranked "+
+			"this one first.", p.When(s.Created), s.Placed.Engines)
 	case s.Placed != nil:
 		return sentence(s.Placed.Reason)
 	case s.Moved != nil:
-		return p.T("It came from %s at %s: %s.", s.Moved.Node.Name, p.When(s.Moved.At), s.Moved.Reason)
+		return p.T("The session was moved from %s at %s: %s.", s.Moved.Node.Name, p.When(s.Moved.At), s.Moved.Reason)
 	}
-	return p.T("It began there at %s.", p.When(p.Open.Created))
+	return p.T("The session started on this node at %s.", p.When(p.Open.Created))
 }
 
-// SessionActs are what can be done with a session in a list.
-func (v *visit) SessionActs(s api.Session) []act {
-	return v.acts(act{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Colour: "quiet"})
+// SessionButtons returns the buttons for a session's row in a list.
+func (v *request) SessionButtons(s api.Session) []button {
+	return v.buttons(button{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Class: "quiet"})
 }
 
-// OpenActs are what can be done with the open session.
-func (p *sessionsPage) OpenActs() []act {
+// OpenButtons returns the buttons for the expanded session.
+func (p *sessionsPage) OpenButtons() []button {
 	route := url.Values{"user": {p.Open.User}, "client": {p.Open.Client}, "document": p.Open.Documents[:min(1, len(p.Open.Documents))]}
-	return p.acts(
-		act{Name: p.T("Where would it go now?"), Href: at("route") + "?" + route.Encode(), Page: true},
-		act{Name: p.T("Move to another node"), Href: at("sessions", p.Open.ID, "move"), Needs: "operator"},
-		act{Name: p.T("End session"), Href: at("sessions", p.Open.ID, "end"), Needs: "operator", Colour: "danger"},
+	return p.buttons(
+		button{Name: p.T("Test routing"), Href: at("route") + "?" + route.Encode(), Page: true},
+		button{Name: p.T("Move to another node"), Href: at("sessions", p.Open.ID, "move"), Needs: "operator"},
+		button{Name: p.T("End session"), Href: at("sessions", p.Open.ID, "end"), Needs: "operator", Class: "danger"},
 	)
 }
 
-func askMoveSession(v *visit) (*question, error) {
+func moveSessionDialog(v *request) (*dialog, error) {
 	s, err := v.api.Session(v.ctx(), v.r.PathValue("session"))
 	if err != nil {
 		return nil, err
 	}
-	to := []option{{"", v.T("wherever there is most room")}}
+	to := []option{{"", v.T("choose automatically")}}
 	for _, e := range v.enginesFor(s) {
 		name := v.EngineName(e)
 		to = append(to, option{name, name})
 	}
-	return &question{
-		Title: v.T("Move the session of %s away from %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
+	return &dialog{
+		Title: v.T("Move the session of %s off %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
 		Text: []string{
-			v.T("What the user has selected or not saved is lost: only the engine there has it. The next click comes to the new engine."),
-			v.T("This ends: %s, %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"), v.Count(s.InFlight, "1 request", "%s requests")),
+			v.T("The user's selections and unsaved work will be lost, because only the current engine has them. " +
+				"The next request goes to the new engine."),
+			v.T("Moving the session interrupts %s and %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"),
+				v.Count(s.InFlight, "1 request", "%s requests")),
 		},
 		Fields: []field{
-			{Name: "to", Label: v.T("To"), Kind: "select", Options: to},
+			{Name: "to", Label: v.T("Move to"), Kind: "select", Options: to},
 			{Name: "from", Kind: "hidden", Value: string(s.Engine)},
 		},
-		Command: command("usher", "session", "move", s.ID), Do: v.T("Move the session"), Leave: v.T("Let it stay"), Danger: true, Back: sessionAddress(s.ID),
+		Command: command("usher", "session", "move", s.ID), Do: v.T("Move session"), Danger: true, Back: sessionAddress(s.ID),
 	}, nil
 }
 
@@ -141,55 +144,56 @@ func sessionAddress(id string) string {
 	return at("sessions") + "?" + url.Values{"open": {id}}.Encode()
 }
 
-// enginesFor are some of the engines that could take a session now, the best first.
-func (v *visit) enginesFor(s api.Session) []peer.EngineID {
+// enginesFor returns up to pageSize other engines that could accept the session now, best first.
+func (v *request) enginesFor(s api.Session) []peer.EngineID {
 	q := api.RouteQuery{User: s.User, Client: s.Client}
 	if len(s.Documents) > 0 {
 		q.Document = s.Documents[0]
 	}
 	r, err := v.api.ExplainRoute(v.ctx(), q, s.ID)
-	if err != nil { // placement can choose all the same
+	if err != nil { // the user can still choose automatic placement
 		return nil
 	}
 	var out []peer.EngineID
 	for _, e := range r.Engines {
-		if e.Verdict == api.RouteIn && e.Engine != s.Engine && len(out) < rowsAtOnce {
+		if e.Verdict == api.RouteIn && e.Engine != s.Engine && len(out) < pageSize {
 			out = append(out, e.Engine)
 		}
 	}
 	return out
 }
 
-func moveSession(v *visit, form url.Values) (*sheet, error) {
+func moveSession(v *request, form url.Values) (*pageModel, error) {
 	id := v.r.PathValue("session")
 	_, err := v.api.MoveSession(v.ctx(), id, api.SessionMove{To: form.Get("to"), From: peer.EngineID(form.Get("from"))})
-	return goTo(sessionAddress(id)), err
+	return redirectTo(sessionAddress(id)), err
 }
 
-func askEndSession(v *visit) (*question, error) {
+func endSessionDialog(v *request) (*dialog, error) {
 	s, err := v.api.Session(v.ctx(), v.r.PathValue("session"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
-		Title:   v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
-		Text:    []string{v.T("Last seen: %s. What is not saved is lost; the next click begins anew.", v.Ago(s.LastSeen))},
-		Command: command("usher", "session", "close", s.ID), Do: v.T("End the session"), Leave: v.T("Let it go on"), Danger: true, Back: at("sessions"),
+	return &dialog{
+		Title: v.T("End the session of %s?", cmp.Or(s.User, s.Client, s.ID)),
+		Text: []string{v.T("Last seen: %s. Unsaved work will be lost. The user's next request starts a new session.",
+			v.Ago(s.LastSeen))},
+		Command: command("usher", "session", "close", s.ID), Do: v.T("End session"), Danger: true, Back: at("sessions"),
 	}, nil
 }
 
-func endSession(v *visit, _ url.Values) (*sheet, error) {
-	return goTo(at("sessions")), v.api.CloseSession(v.ctx(), v.r.PathValue("session"))
+func endSession(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("sessions")), v.api.CloseSession(v.ctx(), v.r.PathValue("session"))
 }
 
-// EngineName is NODE/ENGINE as people know it.
-func (v *visit) EngineName(id peer.EngineID) string {
+// EngineName formats an engine ID as NODE/ENGINE, using the node's name.
+func (v *request) EngineName(id peer.EngineID) string {
 	name, known := v.nodes[id.Node()]
 	if !known {
-		if n, err := v.api.Node(v.ctx(), string(id.Node())); err == nil { // else its ID has to do
+		if n, err := v.api.Node(v.ctx(), string(id.Node())); err == nil { // on error, fall back to the ID
 			name = n.Name
 		}
-		v.know(api.Ref{ID: id.Node(), Name: name})
+		v.cacheNames(api.Ref{ID: id.Node(), Name: name})
 	}
 	if name != "" {
 		return name + "/" + id.Name()
@@ -197,8 +201,8 @@ func (v *visit) EngineName(id peer.EngineID) string {
 	return string(id)
 }
 
-// know saves EngineName its questions for these nodes.
-func (v *visit) know(nodes ...api.Ref) {
+// cacheNames caches node names so that EngineName does not have to fetch them.
+func (v *request) cacheNames(nodes ...api.Ref) {
 	if v.nodes == nil {
 		v.nodes = map[peer.ID]string{}
 	}

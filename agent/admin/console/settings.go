@@ -8,19 +8,19 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// settingsPage says what differs from the defaults, and changes it.
+// settingsPage lists the settings and lets the user edit one inline.
 type settingsPage struct {
-	*visit
+	*request
 	Finder   *finder
 	Settings []api.Setting
-	Open     string // key
+	Open     string // key of the expanded setting
 	History  []api.Audit
 }
 
-func settings(v *visit) (*sheet, error) {
-	p := &settingsPage{visit: v, Open: v.Query("open")}
+func settings(v *request) (*pageModel, error) {
+	p := &settingsPage{request: v, Open: v.Query("open")}
 	var err error
-	if p.Settings, p.Finder, err = find(v, v.api.Settings, "key", v.T("What do you want to change?")); err != nil {
+	if p.Settings, p.Finder, err = find(v, v.api.Settings, "key", v.T("Search settings")); err != nil {
 		return nil, err
 	}
 	p.Finder.state("changed", v.T("Changed"), false)
@@ -40,18 +40,22 @@ func settings(v *visit) (*sheet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &sheet{
-		Title: v.T("Settings"), Lead: differ + v.T("A change is in force at once, everywhere, and can be taken back."),
-		Acts: v.acts(act{Name: v.T("Rename the cluster"), Href: at("rename-cluster"), Needs: "admin"}, act{Name: v.T("Take over a file"), Href: at("import-settings"), Needs: "admin"}, act{Name: v.T("Download"), Href: "/v1/settings/export", Page: true}), Parts: []string{"finder", "settings"}, Data: p,
+	return &pageModel{
+		Title: v.T("Settings"), Lead: differ + v.T("Changes take effect immediately on all nodes and can be undone."),
+		Buttons: v.buttons(
+			button{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"},
+			button{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"},
+			button{Name: v.T("Download"), Href: "/v1/settings/export", Page: true},
+		), Parts: []string{"finder", "settings"}, Data: p,
 	}, nil
 }
 
-// differing says which settings somebody has set, with a space behind it.
-func (v *visit) differing() (string, error) {
+// differing returns a sentence that lists the changed settings, followed by a space.
+func (v *request) differing() (string, error) {
 	l, err := v.api.Settings(v.ctx(), api.InState("changed"), api.Page(api.MaxPage, ""))
 	switch {
 	case len(l.Items) == 0:
-		return v.T("All have their defaults.") + " ", err
+		return v.T("All settings have their default values.") + " ", err
 	}
 	keys := make([]string, len(l.Items))
 	for i, s := range l.Items {
@@ -60,38 +64,42 @@ func (v *visit) differing() (string, error) {
 	return v.T("Changed: %s.", v.Some(keys)) + " ", nil
 }
 
-// settingAt is the address of the page on which a setting is open. The search brings it into sight: the list is long.
+// settingAt returns the URL of the settings page with one setting expanded. It also searches for the key, so that the setting is
+// visible in the long list.
 func settingAt(key string) string {
 	return at("settings") + "?" + url.Values{"open": {key}, "search": {key}}.Encode()
 }
 
-// SettingText is the value for people.
-func (v *visit) SettingText(s api.Setting) string {
+// SettingText formats a setting's value for display.
+func (v *request) SettingText(s api.Setting) string {
 	if s.Type != "picture" || s.Value == "" {
 		return s.Value
 	}
 	_, text, _ := strings.Cut(s.Value, ",")
-	return v.T("a picture of %s", v.Size(int64(len(text))*3/4))
+	return v.T("image, %s", v.Size(int64(len(text))*3/4))
 }
 
-// SettingActs are what can be done with a setting, apart from giving it another value.
-func (p *settingsPage) SettingActs(s api.Setting) []act {
+// SettingButtons returns the buttons that reset a setting or undo its last change.
+func (p *settingsPage) SettingButtons(s api.Setting) []button {
 	if s.Source == api.SourceDefault {
 		return nil
 	}
-	name := p.T("Back to the default")
+	name := p.T("Reset to default")
 	if s.Default != "" && len(s.Default) < 20 {
-		name = p.T("Back to %s", s.Default)
+		name = p.T("Reset to %s", s.Default)
 	}
-	all := []act{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
+	all := []button{{Name: name, Href: at("settings", s.Key, "unset"), Needs: "admin"}}
 	if before := valueBefore(s, p.History); before != "" {
-		all = append(all, act{Name: p.T("Take the last change back"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(), Needs: "admin"})
+		all = append(all, button{
+			Name: p.T("Undo last change"), Href: at("settings", s.Key, "set") + "?" + url.Values{"value": {before}}.Encode(),
+			Needs: "admin",
+		})
 	}
-	return p.acts(all...)
+	return p.buttons(all...)
 }
 
-// valueBefore is what a setting was before its last change; "" if that is its default, or if the history, the latest first, does
-// not have it whole: it hides secrets and shortens what is long.
+// valueBefore returns a setting's value before its last change, given its history, newest first. It returns "" if that value was
+// the default or may not be recorded in full: the history hides secrets and truncates long values.
 func valueBefore(s api.Setting, history []api.Audit) string {
 	if len(history) == 0 || len(history[0].Changes) != 1 || s.Type == "secret" || s.Type == "picture" {
 		return ""
@@ -103,21 +111,21 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 	return c.Before
 }
 
-// SetCommand does what the form of a setting does.
-func (v *visit) SetCommand(s api.Setting) string {
+// SetCommand returns the command line that is equivalent to the setting's form.
+func (v *request) SetCommand(s api.Setting) string {
 	if s.Type == "secret" || s.Type == "picture" {
 		return command("usher", "setting", "set", s.Key, "--file", "FILE")
 	}
 	return command("usher", "setting", "set", s.Key, "--", "VALUE")
 }
 
-func askSet(v *visit) (*question, error) {
+func setDialog(v *request) (*dialog, error) {
 	s, err := v.api.Setting(v.ctx(), v.r.PathValue("key"))
 	if err != nil {
 		return nil, err
 	}
 	f := field{Name: "value", Label: v.T("New value"), Value: s.Value, Code: true, Help: sentence(s.Accepts)}
-	if value := v.Query("value"); value != "" { // that another page proposes
+	if value := v.Query("value"); value != "" { // a link from another page prefills the value
 		f.propose(value)
 	}
 	if s.Type == "secret" {
@@ -126,47 +134,51 @@ func askSet(v *visit) (*question, error) {
 	for _, value := range s.Values {
 		f.Kind, f.Options = "select", append(f.Options, option{value, value})
 	}
-	return &question{
-		Title: v.T("Change %s", s.Key), Text: []string{sentence(s.Help), v.T("In force at once, on all nodes.")},
+	return &dialog{
+		Title: v.T("Change %s", s.Key), Text: []string{sentence(s.Help), v.T("The change takes effect immediately on all nodes.")},
 		Fields:  []field{f, {Name: "etag", Kind: "hidden", Value: s.Etag}},
 		Command: v.SetCommand(s), Do: v.T("Save"), Back: at("settings"),
 	}, nil
 }
 
-func set(v *visit, form url.Values) (*sheet, error) {
+func set(v *request, form url.Values) (*pageModel, error) {
 	key := v.r.PathValue("key")
 	only := api.IfAbsent()
-	if etag := form.Get("etag"); etag != "" { // one with its default has none
+	if etag := form.Get("etag"); etag != "" { // a setting that has its default value has no etag
 		only = api.IfMatch(etag)
 	}
 	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), only)
 	return v.afterSetting(key, s.Warnings), err
 }
 
-// afterSetting leads back to a setting that was changed, or first says what that does which its author may not want.
-func (v *visit) afterSetting(key string, warnings []string) *sheet {
+// afterSetting redirects to the changed setting. If the change produced warnings, it shows those first.
+func (v *request) afterSetting(key string, warnings []string) *pageModel {
 	if len(warnings) == 0 {
-		return goTo(settingAt(key))
+		return redirectTo(settingAt(key))
 	}
 	for i, w := range warnings {
 		warnings[i] = sentence(w)
 	}
-	return &sheet{Title: v.T("%s is changed, but look at this", key), Lead: strings.Join(warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: settingAt(key), Page: true}}}
+	return &pageModel{
+		Title: v.T("%s was changed, with warnings", key), Lead: strings.Join(warnings, " "), Static: true,
+		Buttons: []button{{Name: v.T("Back"), Href: settingAt(key), Page: true}},
+	}
 }
 
-func askUnset(v *visit) (*question, error) {
+func unsetDialog(v *request) (*dialog, error) {
 	s, err := v.api.Setting(v.ctx(), v.r.PathValue("key"))
 	if err != nil {
 		return nil, err
 	}
-	return &question{
-		Title: v.T("Back to the default of %s?", s.Key), Text: []string{v.T("It is %q now, and %q by default.", v.SettingText(s), s.Default)},
+	return &dialog{
+		Title:   v.T("Reset %s to its default?", s.Key),
+		Text:    []string{v.T("The current value is %q. The default is %q.", v.SettingText(s), s.Default)},
 		Fields:  []field{{Name: "etag", Kind: "hidden", Value: s.Etag}},
-		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Take it back"), Leave: v.T("Leave it"), Back: at("settings"),
+		Command: command("usher", "setting", "unset", s.Key), Do: v.T("Reset"), Back: at("settings"),
 	}, nil
 }
 
-func unset(v *visit, form url.Values) (*sheet, error) {
+func unset(v *request, form url.Values) (*pageModel, error) {
 	key := v.r.PathValue("key")
 	var only []api.Option
 	if etag := form.Get("etag"); etag != "" {
@@ -176,21 +188,22 @@ func unset(v *visit, form url.Values) (*sheet, error) {
 	return v.afterSetting(key, s.Warnings), err
 }
 
-func askImport(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Take over a file of settings"), Text: []string{v.T("All of them are set, or none. In force at once, on all nodes.")},
+func importDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Import settings"),
+		Text:  []string{v.T("The file is applied completely or not at all. It takes effect immediately on all nodes.")},
 		Fields: []field{
-			{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("As the page of settings lets you download it.")},
-			{Name: "reset", Label: v.T("Settings that it does not name get their defaults"), Kind: "check"},
+			{Name: "file", Label: v.T("File"), Kind: "file", Required: true, Help: v.T("Use a file downloaded from the Settings page.")},
+			{Name: "reset", Label: v.T("Reset settings that are not in the file to their defaults"), Kind: "check"},
 		},
-		Command: command("usher", "setting", "import", "FILE"), Do: v.T("Take it over"), Back: at("settings"),
+		Command: command("usher", "setting", "import", "FILE"), Do: v.T("Import"), Back: at("settings"),
 	}, nil
 }
 
-func importSettings(v *visit, form url.Values) (*sheet, error) {
+func importSettings(v *request, form url.Values) (*pageModel, error) {
 	var in api.Settings
 	if err := json.Unmarshal([]byte(form.Get("file")), &in); err != nil || len(in.Settings) == 0 {
-		return nil, &fieldError{"file", v.T("This is no file of settings as the page lets you download it.")}
+		return nil, &fieldError{"file", v.T("This is not a valid settings file. Use a file downloaded from the Settings page.")}
 	}
 	in.Reset = form.Get("reset") != ""
 	out, err := v.api.ImportSettings(v.ctx(), in)
@@ -198,19 +211,23 @@ func importSettings(v *visit, form url.Values) (*sheet, error) {
 		for i, w := range out.Warnings {
 			out.Warnings[i] = sentence(w)
 		}
-		return &sheet{Title: v.T("The settings are imported, with exceptions"), Lead: strings.Join(out.Warnings, " "), Still: true, Acts: []act{{Name: v.T("Back"), Href: at("settings"), Page: true}}}, nil
+		return &pageModel{
+			Title: v.T("The settings were imported, with warnings"), Lead: strings.Join(out.Warnings, " "), Static: true,
+			Buttons: []button{{Name: v.T("Back"), Href: at("settings"), Page: true}},
+		}, nil
 	}
-	return goTo(at("settings") + "?state=changed"), err
+	return redirectTo(at("settings") + "?state=changed"), err
 }
 
-func askRename(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Rename the cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")}, Fields: []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Must: true}},
-		Command: command("usher", "cluster", "rename", "NAME"), Do: v.T("Rename it"), Back: at("settings"),
+func renameDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Rename cluster"), Text: []string{v.T("The name is only a label. Nothing else changes.")},
+		Fields:  []field{{Name: "name", Label: v.T("Name"), Value: v.Cluster.Cluster.Name, Required: true}},
+		Command: command("usher", "cluster", "rename", "NAME"), Do: v.T("Rename"), Back: at("settings"),
 	}, nil
 }
 
-func rename(v *visit, form url.Values) (*sheet, error) {
+func rename(v *request, form url.Values) (*pageModel, error) {
 	_, err := v.api.RenameCluster(v.ctx(), strings.TrimSpace(form.Get("name")))
-	return goTo(at("settings")), err
+	return redirectTo(at("settings")), err
 }

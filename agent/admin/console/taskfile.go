@@ -15,8 +15,8 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
 
-// exportTasks has the browser save all tasks, as usher task export prints them.
-func exportTasks(v *visit) (*sheet, error) {
+// exportTasks returns all tasks as a download, in the format of usher task export.
+func exportTasks(v *request) (*pageModel, error) {
 	all, err := api.All(v.ctx(), v.api.Tasks)
 	if err != nil {
 		return nil, err
@@ -26,30 +26,34 @@ func exportTasks(v *visit) (*sheet, error) {
 		f.Tasks[t.Name] = t.TaskSpec
 	}
 	text, err := f.YAML()
-	return &sheet{File: "tasks.yaml", Data: text}, err
+	return &pageModel{File: "tasks.yaml", Data: text}, err
 }
 
-func askImportTasks(v *visit) (*question, error) {
-	return &question{
-		Title: v.T("Take over a file of tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("See what changes"), Back: at("tasks"),
-		Fields: fileOfTasks(v),
+func importTasksDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Import tasks"), Command: command("usher", "task", "import", "tasks.yaml"), Do: v.T("Preview changes"),
+		Back:   at("tasks"),
+		Fields: importFields(v),
 	}, nil
 }
 
-func fileOfTasks(v *visit) []field {
+func importFields(v *request) []field {
 	return []field{
-		{Name: "file", Label: v.T("File"), Kind: "file", Must: true, Help: v.T("As the page of tasks lets you download it. You see what it changes before anything is changed.")},
-		{Name: "remove", Label: v.T("Delete the tasks that it does not name"), Kind: "check"},
+		{
+			Name: "file", Label: v.T("File"), Kind: "file", Required: true,
+			Help: v.T("Use a file downloaded from the Tasks page. You can review the changes before they are applied."),
+		},
+		{Name: "remove", Label: v.T("Delete tasks that are not in the file"), Kind: "check"},
 	}
 }
 
 const (
-	shownChanges = 50  // of a file
-	mostChanges  = 500 // that a browser waits for: they are made one by one
+	shownChanges     = 50  // maximum number of changes listed in the preview
+	maxImportChanges = 500 // maximum per import, because the browser waits while they are applied one by one
 )
 
-// importTasks shows what a file changes, and changes it when somebody has seen that.
-func importTasks(v *visit, form url.Values) (*sheet, error) {
+// importTasks previews the changes in an uploaded file, and applies them once the user has confirmed that preview.
+func importTasks(v *request, form url.Values) (*pageModel, error) {
 	text := form.Get("file")
 	f, err := taskspec.ParseFile([]byte(text))
 	if err != nil {
@@ -70,27 +74,32 @@ func importTasks(v *visit, form url.Values) (*sheet, error) {
 	seen := digest(changes)
 	switch {
 	case len(changes) == 0:
-		return nil, &fieldError{"file", v.T("It changes nothing: all its tasks are as it has them.")}
-	case len(changes) > mostChanges:
-		return nil, &fieldError{"file", v.T("It changes %s tasks, and a page can change %s. Use the command below.", v.Number(len(changes)), v.Number(mostChanges))}
+		return nil, &fieldError{"file", v.T("Nothing to import: all tasks already match this file.")}
+	case len(changes) > maxImportChanges:
+		return nil, &fieldError{
+			"file", v.T("This file changes %s tasks, but the console can import at most %s. Use the command below.", v.Number(len(changes)),
+				v.Number(maxImportChanges)),
+		}
 	case refused > 0 || form.Get("seen") != seen:
 		return v.showChanges(changes, refused, form, seen), nil
 	}
-	return goTo(at("tasks")), v.changeTasks(changes, f)
+	return redirectTo(at("tasks")), v.changeTasks(changes, f)
 }
 
-// changeTasks makes the changes one by one. If one fails, it says how many were made.
-func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
+// changeTasks applies the changes one by one. If one fails, the error says how many were applied.
+func (v *request) changeTasks(changes []taskspec.Change, f taskspec.File) error {
 	key := v.calls.key
 	for i, c := range changes {
 		if key != "" {
-			v.calls.key = key + "-" + strconv.Itoa(i) // each is a change of its own
+			v.calls.key = key + "-" + strconv.Itoa(i) // each change needs its own idempotency key
 		}
 		err := v.changeTask(c, f.Tasks[c.Task])
 		var p *api.Problem
 		if errors.As(err, &p) && i > 0 {
 			part := *p
-			part.Detail = sentence(c.Task+": "+p.Error()) + " " + v.T("Before that %s of %s tasks were changed. Choose the file again to go on.", v.Number(i), v.Number(len(changes)))
+			part.Detail = sentence(c.Task+": "+p.Error()) + " " +
+				v.T("%s of %s tasks were changed before this error. Select the file again to continue.", v.Number(i),
+					v.Number(len(changes)))
 			err = &part
 		}
 		if err != nil {
@@ -100,7 +109,7 @@ func (v *visit) changeTasks(changes []taskspec.Change, f taskspec.File) error {
 	return nil
 }
 
-func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
+func (v *request) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 	only := api.IfAbsent()
 	if c.Etag != "" {
 		only = api.IfMatch(c.Etag)
@@ -112,48 +121,48 @@ func (v *visit) changeTask(c taskspec.Change, spec api.TaskSpec) error {
 	return err
 }
 
-// showChanges asks once more, with what would change; or for another file, with what is wrong with this one.
-func (v *visit) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *sheet {
-	q := &question{
-		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Take it over"), Leave: v.T("Leave them as they are"), Back: at("tasks"),
+// showChanges requests confirmation of the changes. If any task is invalid, it lists the errors and requests another file instead.
+func (v *request) showChanges(changes []taskspec.Change, refused int, form url.Values, seen string) *pageModel {
+	q := &dialog{
+		Title: v.Count(len(changes), "Change 1 task?", "Change %s tasks?"), Do: v.T("Import"), Back: at("tasks"),
 		Fields: []field{{Name: "file", Kind: "hidden", Value: form.Get("file")}, {Name: "remove", Kind: "hidden", Value: form.Get("remove")}, {Name: "seen", Kind: "hidden", Value: seen}},
 	}
 	if refused > 0 {
-		q.Title, q.Do = v.Count(refused, "1 task cannot be taken over", "%s tasks cannot be taken over"), v.T("See what changes")
-		q.Text, q.Fields = []string{v.T("Nothing was changed. Correct the file and choose it again.")}, fileOfTasks(v)
+		q.Title, q.Do = v.Count(refused, "1 task cannot be imported", "%s tasks cannot be imported"), v.T("Preview changes")
+		q.Text, q.Fields = []string{v.T("Nothing was changed. Correct the file and choose it again.")}, importFields(v)
 		q.refill(form)
 		changes = slices.DeleteFunc(slices.Clone(changes), func(c taskspec.Change) bool { return c.Does != "refuse" })
 	}
 	for _, c := range changes[:min(len(changes), shownChanges)] {
-		q.Tried = append(q.Tried, v.changeSaid(c))
+		q.Preview = append(q.Preview, v.describeChange(c))
 	}
 	if more := len(changes) - shownChanges; more > 0 {
-		q.Tried = append(q.Tried, v.T("and %s more", v.Number(more)))
+		q.Preview = append(q.Preview, v.T("and %s more", v.Number(more)))
 	}
-	return v.questionSheet(q)
+	return v.dialogModel(q)
 }
 
-func (v *visit) changeSaid(c taskspec.Change) string {
+func (v *request) describeChange(c taskspec.Change) string {
 	switch c.Does {
 	case "make":
-		return v.T("%s is new", c.Task)
+		return v.T("%s will be created", c.Task)
 	case "remove":
-		return v.T("%s is deleted", c.Task)
+		return v.T("%s will be deleted", c.Task)
 	case "refuse":
-		return v.T("%s cannot be: %s", c.Task, c.Fields)
+		return v.T("%s is invalid: %s", c.Task, c.Fields)
 	}
 	fields := make([]string, len(c.Differences))
 	for i, d := range c.Differences {
 		fields[i] = v.T("%s %s, now %s", strings.ReplaceAll(d.Field, "_", " "), cmp.Or(d.Was, v.T("none")), cmp.Or(d.Is, v.T("none")))
 	}
-	return v.T("%s changes: %s", c.Task, strings.Join(fields, "; "))
+	return v.T("%s will be updated: %s", c.Task, strings.Join(fields, "; "))
 }
 
-// digest is different for different values, so that nothing else is done than what somebody has seen.
+// digest returns a short hash of a value. Forms use it to check that what is applied is what the user reviewed.
 func digest(seen any) string {
 	text, err := json.Marshal(seen)
 	if err != nil {
-		panic(err) // they are texts
+		panic(err) // callers pass only values that can be marshaled
 	}
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:8])

@@ -4,20 +4,22 @@ import (
 	"cmp"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// tasksPage says what failed, what runs and what is due.
+// tasksPage lists the tasks with their last and next runs.
 type tasksPage struct {
-	*visit
+	*request
 	Finder *finder
 	Tasks  []api.Task
-	Day    *day // nil: nothing is known of it
+	Day    *day // nil if there are no statistics
 }
 
-func tasks(v *visit) (*sheet, error) {
+func tasks(v *request) (*pageModel, error) {
 	list, f, err := find(v, v.api.Tasks, "attention", v.T("Task, document or label"), api.LastRuns(14))
 	if err != nil {
 		return nil, err
@@ -26,34 +28,40 @@ func tasks(v *visit) (*sheet, error) {
 	f.state("running", v.T("Running"), false)
 	f.state("waiting", v.T("Waiting"), false)
 	f.state("paused", v.T("Paused"), false)
-	runs, err := v.askDayOfRuns()
+	runs, err := v.loadRunChart()
 	if err != nil {
 		return nil, err
 	}
-	lead := v.T("What reloads documents, calls others and runs programs.")
-	if c := v.Cluster.Counts; !v.Partial() && !c.TasksUnknown {
+	lead := v.T("Tasks reload documents, call URLs and run programs.")
+	if c := v.Cluster.Counts; !v.Scoped() && !c.TasksUnknown {
 		lead = v.Count(c.Tasks, "There is one task.", "There are %s tasks.")
 		if n := f.counts["failed"]; n > 0 && v.Query("search") == "" {
 			lead += " " + v.Count(n, "One failed.", "%s failed.")
 		}
 		if c.Running > 0 {
-			lead += " " + v.Count(c.Running, "One runs now.", "%s run now.")
+			lead += " " + v.Count(c.Running, "One is running.", "%s are running.")
 		}
 		if c.TasksPaused > 0 {
 			lead += " " + v.Count(c.TasksPaused, "One is paused.", "%s are paused.")
 		}
 	}
-	all := act{Name: v.T("Pause all"), Href: at("pause-tasks"), Needs: "admin"}
+	all := button{Name: v.T("Pause all"), Href: at("pause-tasks"), Needs: "admin"}
 	if slices.ContainsFunc(v.Cluster.Alarms, func(w api.Warning) bool { return w.Code == api.WarnSchedulePaused }) {
-		all = act{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
+		all = button{Name: v.T("Resume all"), Href: at("resume-tasks"), Needs: "admin"}
 		lead = v.T("All tasks are paused.") + " " + lead
 	}
-	acts := v.acts(all, act{Name: v.T("Take over a file"), Href: at("import-tasks"), Needs: "scheduler"}, act{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true}, act{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Colour: "main"})
-	return &sheet{Title: v.T("Tasks"), Lead: lead, Acts: acts, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs}}, nil
+	buttons := v.buttons(
+		all, button{Name: v.T("Import"), Href: at("import-tasks"), Needs: "scheduler"},
+		button{Name: v.T("Download"), Href: at("tasks.yaml"), Page: true},
+		button{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Class: "main"},
+	)
+	return &pageModel{
+		Title: v.T("Tasks"), Lead: lead, Buttons: buttons, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs},
+	}, nil
 }
 
-// Does is what a task does, in short.
-func (v *visit) Does(t api.TaskSpec) string {
+// Does returns a short description of a task's action.
+func (v *request) Does(t api.TaskSpec) string {
 	switch {
 	case t.HTTP != nil:
 		host := t.HTTP.URL
@@ -67,8 +75,8 @@ func (v *visit) Does(t api.TaskSpec) string {
 	return v.T("reloads %s", t.Document)
 }
 
-// Starts is what starts a task.
-func (v *visit) Starts(t api.TaskSpec) string {
+// Starts describes a task's schedule and other triggers.
+func (v *request) Starts(t api.TaskSpec) string {
 	var out []string
 	if t.Cron != "" {
 		out = append(out, v.cron(t.Cron)+v.zoneOf(t))
@@ -85,56 +93,56 @@ func (v *visit) Starts(t api.TaskSpec) string {
 	return strings.Join(out, "; ")
 }
 
-// trigger is one of the usual kinds in words; others are as they were written.
-func (v *visit) trigger(text string) string {
+// trigger describes a common trigger in words. It returns other triggers unchanged.
+func (v *request) trigger(text string) string {
 	if other, ok := strings.CutPrefix(text, "after "); ok {
 		if other, ok = strings.CutSuffix(other, " succeeded"); ok {
 			return v.T("after %s", strings.Trim(other, `"`))
 		}
 	}
 	if text == "external" {
-		return v.T("when a program calls")
+		return v.T("on an external trigger")
 	}
 	return text
 }
 
-// RunMark is how a run is.
-func (v *visit) RunMark(o api.Occurrence) mark {
+// RunBadge returns a run's status badge.
+func (v *request) RunBadge(o api.Occurrence) badge {
 	switch o.State {
 	case "succeeded":
-		return mark{"", "ok", v.T("succeeded")}
+		return badge{"", "ok", v.T("succeeded")}
 	case "failed", "lost", "missed":
-		return mark{"bad", "bad", v.word(o.State)}
+		return badge{"bad", "bad", v.word(o.State)}
 	case "claimed", "started":
 		if o.Started.IsZero() {
-			return mark{"on", "run", v.T("starts")}
+			return badge{"on", "run", v.T("starting")}
 		}
-		return mark{"on", "run", v.T("running, %s", v.Took(max(0, v.Now.Sub(o.Started))))}
+		return badge{"on", "run", v.T("running, %s", v.Took(max(0, v.Now.Sub(o.Started))))}
 	case "pending":
-		return mark{"warn", "wait", v.T("waits")}
+		return badge{"warn", "wait", v.T("waiting")}
 	}
-	return mark{"", "pause", v.word(o.State)} // skipped, cancelled
+	return badge{"", "pause", v.word(o.State)} // skipped or canceled
 }
 
-// TaskMark is how a task's latest run is, or why there will be none.
-func (v *visit) TaskMark(t api.Task) mark {
+// TaskBadge returns a task's status badge, which shows the state of its latest run or why it will not run.
+func (v *request) TaskBadge(t api.Task) badge {
 	switch {
 	case t.Error != "":
-		return mark{"bad", "bad", v.T("cannot run")}
+		return badge{"bad", "bad", v.T("cannot run")}
 	case t.Paused && t.Open == 0:
-		return mark{"", "pause", v.T("paused")}
+		return badge{"", "pause", v.T("paused")}
 	case t.Open == 0 && len(t.HeldBy) > 0:
-		return mark{"warn", "wait", v.T("waits")}
-	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // because another one goes on
-		return mark{"on", "run", v.T("running")}
+		return badge{"warn", "wait", v.T("waiting")}
+	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // skipped because another run is in progress
+		return badge{"on", "run", v.T("running")}
 	case t.Last != nil:
-		return v.RunMark(*t.Last)
+		return v.RunBadge(*t.Last)
 	}
-	return mark{"", "off", v.T("did not run yet")}
+	return badge{"", "off", v.T("never run")}
 }
 
-// TaskNote says more about TaskMark.
-func (v *visit) TaskNote(t api.Task) string {
+// TaskNote returns the detail text below the task's status badge.
+func (v *request) TaskNote(t api.Task) string {
 	switch {
 	case t.Error != "":
 		return t.Error
@@ -154,58 +162,61 @@ func (v *visit) TaskNote(t api.Task) string {
 	return ""
 }
 
-// Wants reports whether somebody has to look at a task.
-func (v *visit) Wants(t api.Task) bool { return v.TaskMark(t).Colour == "bad" }
+// NeedsAttention reports whether a task needs attention.
+func (v *request) NeedsAttention(t api.Task) bool { return v.TaskBadge(t).Class == "bad" }
 
-// NextTime is when a task is due.
-func (v *visit) NextTime(t api.Task) string {
+// NextTime describes when a task runs next.
+func (v *request) NextTime(t api.Task) string {
 	switch {
 	case len(t.Next) > 0:
 		return v.When(t.Next[0])
 	case t.Paused:
-		return v.T("not while paused")
+		return v.T("paused")
 	case len(t.After) > 0:
 		return v.T("after %s", strings.Join(t.After, ", "))
 	}
 	return ""
 }
 
-// TaskActs are what can be done with a task in a list.
-func (v *visit) TaskActs(t api.Task) []act {
-	return v.acts(act{Name: v.T("Run"), Href: at("tasks", t.Name, "run"), Needs: "runner", Colour: "quiet"})
+// TaskButtons returns the buttons for a task's row in a list.
+func (v *request) TaskButtons(t api.Task) []button {
+	return v.buttons(button{Name: v.T("Run"), Href: at("tasks", t.Name, "run"), Needs: "runner", Class: "quiet"})
 }
 
-func askRun(v *visit) (*question, error) {
+func runDialog(v *request) (*dialog, error) {
 	t, err := v.api.Task(v.ctx(), v.r.PathValue("task"))
 	if err != nil {
 		return nil, err
 	}
-	q := &question{
-		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("It %s. Its times stay as they are.", v.Does(t.TaskSpec))}, Fields: v.nodesFor(t),
-		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run it now"), Leave: v.T("Leave it"), Back: at("tasks", t.Name),
+	q := &dialog{
+		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))},
+		Fields:  v.nodesFor(t),
+		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}
 	if t.Usual > 0 {
 		q.Text = append(q.Text, v.T("It usually takes %s.", v.Took(t.Usual.D())))
 	}
 	if len(t.Starts) > 0 {
-		q.Text = append(q.Text, v.T("When it has succeeded, these follow: %s.", v.Some(t.Starts)))
+		q.Text = append(q.Text, v.T("If it succeeds, these tasks run next: %s.", v.Some(t.Starts)))
 	}
 	if t.Open > 0 {
-		q.Text = append(q.Text, v.T("A run of it is not over yet. With overlap %s, that decides what becomes of this one.", cmp.Or(t.Overlap, "skip")))
+		q.Text = append(q.Text,
+			v.T("A previous run has not finished. The overlap policy (%s) determines what happens to the new run.",
+				cmp.Or(t.Overlap, "skip")))
 	}
 	return q, nil
 }
 
-// nodesFor lets somebody choose where a task runs, if it could run on several nodes.
-func (v *visit) nodesFor(t api.Task) []field {
-	const most = 50 // to choose from; with more the name is typed
+// nodesFor returns a field for choosing the node that runs the task, or nil unless several nodes are eligible.
+func (v *request) nodesFor(t api.Task) []field {
+	const most = 50 // with more nodes, the field is a text input instead of a list
 	would, err := v.api.PreviewTask(v.ctx(), t.TaskSpec, api.NextTimes(1))
 	if err != nil || len(would.Nodes) < 2 {
-		return nil // it runs where it can, and says so if it cannot
+		return nil // the scheduler picks a node, or reports that none is eligible
 	}
-	f := field{Name: "node", Label: v.T("On"), Value: v.Query("node"), Hint: v.T("the least busy")}
+	f := field{Name: "node", Label: v.T("Node"), Value: v.Query("node"), Hint: v.T("least busy node")}
 	if len(would.Nodes) <= most {
-		f.Kind, f.Options = "select", []option{{"", v.T("the least busy")}}
+		f.Kind, f.Options = "select", []option{{"", v.T("least busy node")}}
 		for _, n := range would.Nodes {
 			f.Options = append(f.Options, option{n.Name, n.Name})
 		}
@@ -213,7 +224,7 @@ func (v *visit) nodesFor(t api.Task) []field {
 	return []field{f}
 }
 
-func run(v *visit, form url.Values) (*sheet, error) {
+func run(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("task")
 	var err error
 	if node := strings.TrimSpace(form.Get("node")); node != "" {
@@ -221,7 +232,7 @@ func run(v *visit, form url.Values) (*sheet, error) {
 	} else {
 		_, err = v.api.RunTask(v.ctx(), name)
 	}
-	return goTo(at("tasks", name) + "?done=started"), err // the page says what comes of it
+	return redirectTo(at("tasks", name) + "?done=started"), err // the task's page shows the outcome
 }
 
 // HasRuns reports whether any of the tasks has past runs.
@@ -234,11 +245,127 @@ func (p *tasksPage) HasRuns() bool {
 	return false
 }
 
-// RunsSaid is what the bars of past runs show.
-func (v *visit) RunsSaid(all []api.PastRun) string {
+// RunsAltText describes the chart of recent runs for screen readers.
+func (v *request) RunsAltText(all []api.PastRun) string {
 	failed := 0
 	for _, r := range all {
 		failed += b2i(isFailure(r.State))
 	}
-	return v.T("%s, %s failed", v.Count(len(all), "The last run", "The last %s runs"), v.Number(failed))
+	return v.T("%s, %s failed", v.Count(len(all), "Last run", "Last %s runs"), v.Number(failed))
+}
+
+// cron describes a common cron expression in words. It returns other expressions unchanged.
+func (v *request) cron(expression string) string {
+	f := strings.Fields(expression)
+	if len(f) != 5 || f[3] != "*" {
+		return expression
+	}
+	minute, err := strconv.Atoi(f[0])
+	if err != nil || minute < 0 || minute > 59 {
+		return expression
+	}
+	if f[1] == "*" && f[2] == "*" && f[4] == "*" {
+		return v.T("every hour at :%02d", minute)
+	}
+	hour, err := strconv.Atoi(f[1])
+	if err != nil || hour < 0 || hour > 23 {
+		return expression
+	}
+	at := v.T("at %02d:%02d", hour, minute)
+	switch {
+	case f[2] == "*" && f[4] == "*":
+		return v.T("daily %s", at)
+	case f[2] == "*" && (f[4] == "1-5" || strings.EqualFold(f[4], "mon-fri")):
+		return v.T("weekdays %s", at)
+	case f[2] == "*" && len(f[4]) == 1 && f[4] >= "0" && f[4] <= "7":
+		return v.T("%ss %s", v.Weekday(time.Weekday((f[4][0]-'0')%7)), at)
+	case f[2] == "L" && f[4] == "*":
+		return v.T("last day of the month %s", at)
+	}
+	return expression
+}
+
+// zoneOf returns a suffix that names the time zone of a task's schedule, or "" if the page shows its times in the same zone.
+func (v *request) zoneOf(t api.TaskSpec) string {
+	if zone := cmp.Or(t.Zone, "UTC"); zone != v.Zone() {
+		return " (" + zone + ")"
+	}
+	return ""
+}
+
+func pauseDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("task")
+	return &dialog{
+		Title: v.T("Pause %s?", name),
+		Text: []string{v.T("Scheduled runs are skipped and are not caught up later. " +
+			"A run in progress continues, and you can still start the task manually.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close")}},
+		Command: command("usher", "task", "pause", name), Do: v.T("Pause"), Back: at("tasks", name),
+	}, nil
+}
+
+func pause(v *request, form url.Values) (*pageModel, error) {
+	name := v.r.PathValue("task")
+	_, err := v.api.PauseTask(v.ctx(), name, form.Get("reason"))
+	return redirectTo(at("tasks", name)), err
+}
+
+func resumeDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("task")
+	return &dialog{
+		Title: v.T("Resume %s?", name), Text: []string{v.T("The task will run at its next scheduled time.")},
+		Command: command("usher", "task", "resume", name), Do: v.T("Resume"), Back: at("tasks", name),
+	}, nil
+}
+
+func resume(v *request, _ url.Values) (*pageModel, error) {
+	name := v.r.PathValue("task")
+	_, err := v.api.ResumeTask(v.ctx(), name)
+	return redirectTo(at("tasks", name)), err
+}
+
+func deleteTaskDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("task")
+	return &dialog{
+		Title: v.T("Delete %s?", name), Text: []string{v.T("Runs in progress will finish, and the run history is kept.")},
+		Command: command("usher", "task", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("tasks", name),
+	}, nil
+}
+
+func deleteTask(v *request, _ url.Values) (*pageModel, error) {
+	return redirectTo(at("tasks")), v.api.RemoveTask(v.ctx(), v.r.PathValue("task"))
+}
+
+// pauseSetting holds the reason why all schedules are paused. If it is empty, tasks run normally.
+const pauseSetting = "scheduler.pause"
+
+func pauseAllDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Pause all tasks?"),
+		Text: []string{v.T("All scheduled runs are skipped until you resume, and are not caught up later. " +
+			"Runs in progress continue, and you can still start tasks manually.")},
+		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Month-end close"), Required: true}},
+		Command: command("usher", "task", "pause", "--all", "--reason", "REASON"), Do: v.T("Pause all"), Back: at("tasks"),
+	}, nil
+}
+
+func pauseAll(v *request, form url.Values) (*pageModel, error) {
+	if strings.TrimSpace(form.Get("reason")) == "" { // an empty reason would not pause anything
+		return nil, &fieldError{"reason", v.T("This field is required.")}
+	}
+	_, err := v.api.SetSetting(v.ctx(), pauseSetting, form.Get("reason"))
+	return redirectTo(at("tasks")), err
+}
+
+func resumeAllDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title:   v.T("Resume all tasks?"),
+		Text:    []string{v.T("Tasks will run at their next scheduled times. Individually paused tasks stay paused.")},
+		Command: command("usher", "task", "resume", "--all"), Do: v.T("Resume all"), Back: at("tasks"),
+	}, nil
+}
+
+func resumeAll(v *request, _ url.Values) (*pageModel, error) {
+	_, err := v.api.UnsetSetting(v.ctx(), pauseSetting)
+	return redirectTo(at("tasks")), err
 }

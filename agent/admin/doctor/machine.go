@@ -13,15 +13,16 @@ func disk(f Facts) []api.Line {
 	case d == nil:
 		return f.unknown(check)
 	case d.Err != nil:
-		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, "look at the disk and its mount: findmnt -T "+d.Path+", dmesg"))
+		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed,
+			"check the disk and its mount: findmnt -T "+d.Path+", dmesg"))
 	}
 	percent := uint64(100)
 	if d.Total > 0 {
 		percent = d.Free / max(d.Total/100, 1)
 	}
 	l := ok(check, "%s free of %s (%d %%) at %s", bytesText(d.Free), bytesText(d.Total), percent, d.Path)
-	return one(judged(l, d.Free < DiskFailed, d.Free < DiskWarning || percent < diskWarningPercent,
-		"make room or grow the file system: an agent whose log finds no room ends"))
+	return one(withVerdict(l, d.Free < DiskFailed, d.Free < DiskWarning || percent < diskWarningPercent,
+		"free up space or grow the file system: the agent exits if it cannot write its Raft log"))
 }
 
 func syncTime(f Facts) []api.Line {
@@ -31,11 +32,12 @@ func syncTime(f Facts) []api.Line {
 	case s == nil:
 		return f.unknown(check)
 	case s.Err != nil:
-		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, "look at the disk and its mount: findmnt -T "+s.Path+", dmesg"))
+		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed,
+			"check the disk and its mount: findmnt -T "+s.Path+", dmesg"))
 	}
-	l := ok(check, "a write of 4 KiB is on disk after %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
-	return one(judged(l, s.Median > SyncFailed, s.Median > SyncWarning,
-		"give the data directory a disk that is faster, or shared with less: every change waits for it"))
+	l := ok(check, "syncing a 4 KiB write takes %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
+	return one(withVerdict(l, s.Median > SyncFailed, s.Median > SyncWarning,
+		"move the data directory to a faster or less busy disk: every change to the cluster waits for this disk"))
 }
 
 func files(f Facts) []api.Line {
@@ -47,13 +49,14 @@ func files(f Facts) []api.Line {
 	case n.Err != nil:
 		return one(skipped(check, oneLine(n.Err)))
 	}
-	const next = "set LimitNOFILE=262144 (systemctl edit usher), or ulimit -n before the start: each user's connection takes one, and one more to the engine"
+	const next = "set LimitNOFILE=262144 (systemctl edit usher), or raise ulimit -n before starting: each user connection needs one " +
+		"descriptor, plus one for the engine connection"
 	if n.Open < 0 {
-		return one(judged(ok(check, "limit %d", n.Limit), n.Limit < filesFailed, n.Limit < FilesWarning, next))
+		return one(withVerdict(ok(check, "limit %d", n.Limit), n.Limit < filesFailed, n.Limit < FilesWarning, next))
 	}
 	full := uint64(n.Open) > n.Limit/100*filesFullness //nolint:gosec // not negative, see above
 	l := ok(check, "%d of %d in use", n.Open, n.Limit)
-	return one(judged(l, n.Limit < filesFailed || full, n.Limit < FilesWarning, next))
+	return one(withVerdict(l, n.Limit < filesFailed || full, n.Limit < FilesWarning, next))
 }
 
 func memory(f Facts) []api.Line {
@@ -67,20 +70,20 @@ func memory(f Facts) []api.Line {
 	}
 	own := ""
 	if m.Own > 0 {
-		own = "; the agent has " + bytesText(m.Own)
+		own = "; the agent uses " + bytesText(m.Own)
 	}
 	l := ok(check, "%s free of %s%s", bytesText(m.Free), bytesText(m.Total), own)
-	return one(judged(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
-		"see what takes it: ps aux --sort=-rss | head; drain the node if its engines need more"))
+	return one(withVerdict(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
+		"find out what is using memory: ps aux --sort=-rss | head; drain the node if its engines need more"))
 }
 
-// JudgeUnit is the line of the service; u is nil where systemd is not in charge.
-// running says that an agent answers.
+// JudgeUnit returns the report line for the systemd service. u is nil on a machine without systemd. running is true if an agent
+// responds.
 func JudgeUnit(u *Unit, running bool) api.Line {
 	const check = "service"
 	switch {
 	case u == nil:
-		return skipped(check, "systemd is not in charge here")
+		return skipped(check, "this machine does not run systemd")
 	case u.Err != nil:
 		return skipped(check, oneLine(u.Err))
 	case u.Load != "loaded":
@@ -92,14 +95,14 @@ func JudgeUnit(u *Unit, running bool) api.Line {
 		l.Seen += " (" + u.Result + ")"
 		return l.As(api.VerdictFailed, "journalctl -u usher -n 50 shows the reason; correct it, then systemctl start usher")
 	case u.Active != "active" && running:
-		return l.As(api.VerdictWarning, "the agent that answers was started by somebody else: stop that, then systemctl start usher")
+		return l.As(api.VerdictWarning, "the running agent was not started by systemd: stop it, then run systemctl start usher")
 	case u.Active != "active":
 		return l.As(api.VerdictFailed, "systemctl start usher")
 	case !strings.HasPrefix(u.File, "enabled"):
-		return l.As(api.VerdictWarning, "systemctl enable usher, or the machine comes back without it")
+		return l.As(api.VerdictWarning, "run systemctl enable usher so that the agent starts after a reboot")
 	case u.Restarts >= manyRestarts:
-		l.Seen += ", and was started again " + plural(u.Restarts, "time")
-		return l.As(api.VerdictWarning, "journalctl -u usher says why it ended")
+		l.Seen += ", and was restarted " + plural(u.Restarts, "time")
+		return l.As(api.VerdictWarning, "run journalctl -u usher to see why the agent exited")
 	}
 	return l
 }
@@ -109,4 +112,62 @@ func orWord(s, other string) string {
 		return other
 	}
 	return s
+}
+
+// libraries returns one report line for each healthy library and one for each problem of the others.
+func libraries(f Facts) []api.Line {
+	var out []api.Line
+	for _, l := range f.Libraries {
+		out = append(out, l.judge()...)
+	}
+	return out
+}
+
+func (l Library) judge() []api.Line {
+	check := "library " + l.Name
+	if l.Problem != "" {
+		return one(ok(check, "%s is not being replicated: %s", l.Folder, l.Problem).As(api.VerdictFailed,
+			"usher library status "+l.Name+" shows the details"))
+	}
+	if l.Err != nil {
+		return one(ok(check, "%s: %s", l.Folder, oneLine(l.Err)).As(api.VerdictFailed,
+			"check the disk and its mount: findmnt -T "+l.Folder+", dmesg"))
+	}
+	var out []api.Line
+	if l.Closed != "" {
+		out = append(out,
+			ok(check+", readers", "engines that do not run as the agent's user cannot read %s", l.Closed).As(api.VerdictWarning,
+				"move libraries to a folder that engines can read (docs/libraries.md, Folders); ignore this if all engines run as the "+
+					"agent's user"))
+	}
+	space := ok(check+", room", "%s free of %s at %s", bytesText(l.Free), bytesText(l.Total), l.Folder)
+	frees := "free up space or grow the file system"
+	if l.Past > 0 {
+		frees += "; usher library clean " + l.Name + " deletes previous versions, which use up to " + bytesText(l.Past)
+	}
+	space = withVerdict(space, l.Free < DiskFailed, l.Free < DiskWarning || l.Free < l.Total/100*diskWarningPercent, frees)
+	if space.Verdict != api.VerdictOK {
+		out = append(out, space)
+	}
+	if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
+		quota := ok(check+", quota", "%d%% in use: %s of %s", used, bytesText(uint64(l.Bytes)), bytesText(uint64(l.Quota))) //nolint:gosec // not negative
+		out = append(out,
+			withVerdict(quota, used >= api.QuotaUrgent, true,
+				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
+	}
+	left := uint64(max(l.Quota-l.Bytes, 0)) //nolint:gosec // not negative
+	if l.SharesDataDisk && (l.Quota == 0 || left > l.Free) {
+		seen := "has no quota"
+		if l.Quota > 0 {
+			seen = "may grow by " + bytesText(left) + ", and " + bytesText(l.Free) + " are free"
+		}
+		out = append(out, ok(check+", disk", "%s is on the same disk as the data directory and %s: it could fill the disk and leave no "+
+			"space for the Raft log", l.Folder, seen).As(
+			api.VerdictWarning,
+			"set a quota that fits (usher library set "+l.Name+" --quota SIZE), or move the library to a separate disk"))
+	}
+	if len(out) > 0 {
+		return out
+	}
+	return one(ok(check, "%s, %s free", l.Folder, bytesText(l.Free)))
 }

@@ -4,6 +4,8 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,7 +17,8 @@ import (
 	"time"
 )
 
-// TestTexts: the catalogue has every text that a page can show, once, with the same values, and no others.
+// TestTexts checks that the catalog translates every text that a page can show exactly once, with the same format verbs, and that
+// it has no unused entries.
 func TestTexts(t *testing.T) {
 	used := map[string]bool{}
 	for d := range time.Weekday(7) {
@@ -70,7 +73,7 @@ func TestValues(t *testing.T) {
 
 var verb = regexp.MustCompile(`%(?:%|(?:\[(\d+)\])?\d*([a-z]))`)
 
-// values are those that fmt puts into a text, by their order in the call: "1s", "2d".
+// values returns the format verbs in text, each prefixed with its argument's position, such as "1s" and "2d".
 func values(text string) []string {
 	var out []string
 	next := 1
@@ -79,7 +82,7 @@ func values(text string) []string {
 			continue // %%
 		}
 		if found[1] != "" {
-			next, _ = strconv.Atoi(found[1]) // it has digits alone
+			next, _ = strconv.Atoi(found[1]) // the pattern matches only digits
 		}
 		out = append(out, strconv.Itoa(next)+found[2])
 		next++
@@ -88,7 +91,8 @@ func values(text string) []string {
 	return out
 }
 
-// shownBy collects the texts that a file has translated, with their places: v.T("All"), {{.T "All"}}, Count(n, "1 day", "%s days").
+// shownBy calls add with each translatable text in a file and its position. It recognizes v.T("All"), {{.T "All"}} and Count(n, "1
+// day", "%s days").
 func shownBy(t *testing.T, file string, add func(place, text string)) {
 	t.Helper()
 	b, err := os.ReadFile(file)
@@ -135,7 +139,7 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 		default:
 			return true
 		}
-		if len(call.Args) < to || file == "locale.go" && !isLiteral(call.Args[from]) { // its own methods hand texts on
+		if len(call.Args) < to || file == "locale.go" && !isLiteral(call.Args[from]) { // Locale's methods pass variables to T
 			return true
 		}
 		for _, arg := range call.Args[from:to] {
@@ -213,6 +217,21 @@ func shownByTemplate(t *testing.T, tree *parse.Tree, n parse.Node, add func(plac
 			} else {
 				t.Errorf("%s: %s is no literal, so that this test cannot look it up in the catalogue", place, arg)
 			}
+		}
+	}
+}
+
+func TestLanguages(t *testing.T) {
+	for accept, want := range map[string]string{
+		"": "en", "de": "de", "de-CH": "de", "DE": "de", "fr, de;q=0.8, en;q=0.9": "en", "fr,de;q=0.9,en;q=0.8": "de", "en,de": "en", "de;q=0": "en", "*": "en", "de;q=x,en;q=0.1": "en", "x;;;,": "en",
+	} {
+		r := httptest.NewRequest(http.MethodGet, "/", nil)
+		r.Header.Set("Accept-Language", accept)
+		if got := InLanguageOf(r, time.Now()); got.Language != want {
+			t.Errorf("%q: %s, want %s", accept, got.Language, want)
+		}
+		if got := Of(r, time.Now()); got.Language != "en" { // Of serves pages that may not be fully translated
+			t.Errorf("%q, on a page that does not ask: %s", accept, got.Language)
 		}
 	}
 }

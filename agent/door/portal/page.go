@@ -1,38 +1,41 @@
 package portal
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode"
 )
 
-// page is what templates show.
+// page is the data for the templates.
 type page struct {
 	*Visit
 	choice
 	Title         string
-	Style, Script string // addresses
-	At, LastPage  int    // from 1
+	Style, Script string // URLs
+	At, LastPage  int    // current and last page number, starting at 1
 	Rows          []*Document
 	Open          []openSession
-	Trouble       string // why a session goes on that the visitor has ended
+	Trouble       string // error message if a session could not be ended
 	marks         marks
 }
 
 func newPage(v *Visit, c choice, m marks) *page {
-	p := &page{Visit: v, choice: c, Title: v.T("Documents"), marks: m, LastPage: max((len(c.Found)+rowsAtOnce-1)/rowsAtOnce, 1)}
-	p.At, _ = strconv.Atoi(v.Query.Get("page")) // 0 for none
+	p := &page{Visit: v, choice: c, Title: v.T("Documents"), marks: m, LastPage: max((len(c.Found)+pageSize-1)/pageSize, 1)}
+	p.At, _ = strconv.Atoi(v.Query.Get("page")) // 0 if absent or malformed
 	p.At = min(max(p.At, 1), p.LastPage)
-	begin := (p.At - 1) * rowsAtOnce
-	p.Rows = c.Found[begin:min(begin+rowsAtOnce, len(c.Found))]
+	begin := (p.At - 1) * pageSize
+	p.Rows = c.Found[begin:min(begin+pageSize, len(c.Found))]
 	return p
 }
 
-// IsDocuments reports whether it is the list, not that of sessions.
+// IsDocuments reports whether this is the document list rather than the session list.
 func (p *page) IsDocuments() bool { return p.Visit.Page == Documents }
 
-// Window is what the browser calls the page. Whoever hears it learns what a search has found.
+// Window returns the browser window's title. It includes the number of search results so that screen readers announce it.
 func (p *page) Window() string {
 	if !p.IsDocuments() || p.All == 0 || p.IsStart() {
 		return p.Title
@@ -40,40 +43,40 @@ func (p *page) Window() string {
 	return p.Heading() + ": " + p.Count(len(p.Found), "1 document", "%s documents")
 }
 
-// Search is what the visitor looks for.
+// Search returns the current search text.
 func (p *page) Search() string { return p.Query.Get("search") }
 
-// Category is the one that the visitor has chosen; "" for all.
+// Category returns the selected category, or "" for all categories.
 func (p *page) Category() string { return p.Query.Get("category") }
 
-// IsStart reports whether nothing narrows the list.
+// IsStart reports whether this is the first page of the unfiltered list.
 func (p *page) IsStart() bool {
-	return p.Search() == "" && p.Category() == "" && !p.OnlyFavourites() && p.At == 1
+	return p.Search() == "" && p.Category() == "" && !p.OnlyFavorites() && p.At == 1
 }
 
-// OnlyFavourites reports whether the visitor wants these alone.
-func (p *page) OnlyFavourites() bool { return p.Query.Has("favourites") }
+// OnlyFavorites reports whether the list is filtered to favorites.
+func (p *page) OnlyFavorites() bool { return p.Query.Has("favourites") }
 
-// FirstFavourites are as many as the start has room for.
-func (p *page) FirstFavourites() []*Document { return first(p.Favourites, favouritesAtOnce) }
+// FirstFavorites returns the favorites that fit on the start page.
+func (p *page) FirstFavorites() []*Document { return first(p.Favorites, shownFavorites) }
 
-// Heading names the documents below it.
+// Heading returns the heading of the document list.
 func (p *page) Heading() string {
 	switch {
 	case p.Search() != "":
-		return p.T("Found")
+		return p.T("Search results")
 	case p.Category() != "":
 		return p.Category()
-	case p.OnlyFavourites():
-		return p.T("Favourites")
+	case p.OnlyFavorites():
+		return p.T("Favorites")
 	}
 	return p.T("All documents")
 }
 
-// HasManyCategories reports whether they would push the documents off a phone.
-func (p *page) HasManyCategories() bool { return len(p.Categories) > categoriesAtOnce }
+// HasManyCategories reports whether the category list is long enough to push the documents off a phone's screen.
+func (p *page) HasManyCategories() bool { return len(p.Categories) > shownCategories }
 
-// with is the address of the list with another value; "" leaves it out.
+// with returns the list's URL with one query parameter replaced. An empty value removes the parameter.
 func (p *page) with(name, value string) string {
 	q := url.Values{}
 	for _, keep := range []string{"search", "category", "favourites"} {
@@ -85,21 +88,21 @@ func (p *page) with(name, value string) string {
 		q.Del(name)
 	}
 	if len(q) == 0 {
-		return "./?all=1" // which shows the list also where it has one document
+		return "./?all=1" // shows the list instead of redirecting, even if there is only one document
 	}
 	return "./?" + q.Encode()
 }
 
-// InCategory is the address of a category's documents.
+// InCategory returns the URL that lists a category's documents.
 func (p *page) InCategory(name string) string { return p.with("category", name) }
 
-// Before is the address of the page before this one; "": there is none.
-func (p *page) Before() string { return p.turned(-1) }
+// Before returns the URL of the previous page, or "" if there is none.
+func (p *page) Before() string { return p.pageURL(-1) }
 
-// After is that of the next one.
-func (p *page) After() string { return p.turned(1) }
+// After returns the URL of the next page, or "" if there is none.
+func (p *page) After() string { return p.pageURL(1) }
 
-func (p *page) turned(by int) string {
+func (p *page) pageURL(by int) string {
 	at := p.At + by
 	if at < 1 || at > p.LastPage {
 		return ""
@@ -107,32 +110,32 @@ func (p *page) turned(by int) string {
 	return p.with("page", strconv.Itoa(at))
 }
 
-// Back is the query of this page, for forms that lead back to it.
+// Back returns this page's query string, so that forms can redirect back to it.
 func (p *page) Back() string { return p.Query.Encode() }
 
 // card is a document in a list.
 type card struct {
 	*Document
 	Reload
-	Page      *page
-	Mark      mark
-	Favourite bool
+	Page     *page
+	Mark     mark
+	Favorite bool
 }
 
-// Cards are documents with all that the page shows of them.
+// Cards adds the reload times and the favorite status to each document.
 func (p *page) Cards(all []*Document) []card {
 	out := make([]card, len(all))
 	for i, d := range all {
 		m := markOf(p.User, d.Key)
-		out[i] = card{d, p.Reloads(d), p, m, slices.Contains(p.marks.favourites, m)}
+		out[i] = card{d, p.Reloads(d), p, m, slices.Contains(p.marks.favorites, m)}
 	}
 	return out
 }
 
-// Version of the picture.
+// Version returns the hash of the document's image, for use in its URL.
 func (c card) Version() string { return c.version }
 
-// Letter stands in place of a picture.
+// Letter returns the initial that is shown if the document has no image.
 func (c card) Letter() string {
 	for _, r := range c.Title {
 		if unicode.IsLetter(r) || unicode.IsNumber(r) {
@@ -141,3 +144,75 @@ func (c card) Letter() string {
 	}
 	return ""
 }
+
+// MarksCookie is the name of the cookie that stores favorites and recently opened documents.
+const MarksCookie = "usher_portal"
+
+// These limits keep the cookie below the 4 KB that browsers allow.
+const (
+	maxFavorites = 200
+	maxRecents   = 8
+)
+
+// mark identifies a document in the cookie. It is a hash of the user and the document, so that users who share a browser have
+// separate lists and the cookie reveals no names.
+type mark [6]byte
+
+func markOf(user, document string) (m mark) {
+	sum := sha256.Sum256(append(append(append(make([]byte, 0, 256), user...), 0), document...))
+	copy(m[:], sum[:])
+	return m
+}
+
+func (m mark) String() string { return base64.RawURLEncoding.EncodeToString(m[:]) }
+
+// marks holds a user's favorites and recently opened documents, each newest first. In the cookie, a period separates the two lists:
+//
+//	AbCdEfGhIjKlMnOp.QrStUvWx
+type marks struct{ favorites, recents []mark }
+
+// readMarks parses the cookie's value, skipping malformed entries.
+func readMarks(cookie string) marks {
+	favorites, recents, _ := strings.Cut(cookie, ".")
+	return marks{splitMarks(favorites, maxFavorites), splitMarks(recents, maxRecents)}
+}
+
+func splitMarks(s string, most int) []mark {
+	const length = len(mark{}) * 8 / 6
+	var out []mark
+	for ; len(s) >= length && len(out) < most; s = s[length:] {
+		if b, err := base64.RawURLEncoding.DecodeString(s[:length]); err == nil {
+			out = append(out, mark(b))
+		}
+	}
+	return out
+}
+
+func (m marks) String() string {
+	var b strings.Builder
+	for _, f := range m.favorites {
+		b.WriteString(f.String())
+	}
+	b.WriteByte('.')
+	for _, r := range m.recents {
+		b.WriteString(r.String())
+	}
+	return b.String()
+}
+
+// toggle adds a document to the favorites or removes it. If the list is full, the oldest favorite is dropped.
+func (m *marks) toggle(of mark) {
+	if i := slices.Index(m.favorites, of); i >= 0 {
+		m.favorites = slices.Delete(m.favorites, i, i+1)
+		return
+	}
+	m.favorites = first(append([]mark{of}, m.favorites...), maxFavorites)
+}
+
+// opened moves a document to the front of the recently opened list.
+func (m *marks) opened(of mark) {
+	others := slices.DeleteFunc(slices.Clone(m.recents), func(o mark) bool { return o == of })
+	m.recents = first(append([]mark{of}, others...), maxRecents)
+}
+
+func first[T any](all []T, n int) []T { return all[:min(len(all), n)] }

@@ -1,3 +1,14 @@
+// Package portal renders the pages on which users find their documents.
+//
+//	catalog, tasks, libraries, engines ──► List ───────────┐
+//	                                                       ▼
+//	browser ──► door: the user's identity ──► Visit ──► Portal.Answer ──► page, image or redirect
+//	            and permissions
+//
+// The portal makes no access decisions; the caller supplies them as Visit.May. A denied document is invisible: it contributes no
+// title, count or image, and requests for it get the same response as requests for a document that does not exist.
+//
+// Everything works without JavaScript. The script only reports the browser's time zone.
 package portal
 
 import (
@@ -11,15 +22,84 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/fsm"
 )
 
+// Page identifies a portal page by its path relative to the portal's root.
+type Page string
+
+// The portal's pages. Open, Mark and End perform an action and then redirect.
+const (
+	Documents    Page = ""
+	Open         Page = "open"    // ?document=KEY redirects to the document and records it as recently opened
+	Picture      Page = "picture" // ?document=KEY
+	Mark         Page = "mark"    // POST
+	OpenSessions Page = "sessions"
+	End          Page = "end" // POST
+	Style        Page = "portal.css"
+	Script       Page = "portal.js"
+)
+
+// Pages returns all of the portal's pages.
+func Pages() []Page { return []Page{Documents, Open, Picture, Mark, OpenSessions, End, Style, Script} }
+
+// Public reports whether a page is the same for all users and contains nothing confidential.
+func (p Page) Public() bool { return p == Style || p == Script }
+
+// Changes reports whether a page accepts only form submissions.
+func (p Page) Changes() bool { return p == Mark || p == End }
+
+// Visit is a portal request that the door has parsed and authenticated.
+type Visit struct {
+	locale.Locale
+	Page  Page
+	Query url.Values
+	Form  url.Values // set if Page.Changes is true
+	Marks string     // value of MarksCookie
+	Look  *branding.Look
+
+	User       string // empty for an anonymous user
+	CanSignIn  bool   // whether sign-in is available to anonymous users
+	CanSignOut bool
+	MustSignIn bool                       // anonymous users may open only what is granted to "anyone"
+	May        func(*Document) bool       // reports whether the user may open a document; called for every document
+	Reloads    func(*Document) Reload     // called only for the displayed documents
+	Sessions   func() []Session           // returns the user's open sessions; may be slow
+	EndSession func(Session) (ended bool) // may be slow
+}
+
+// Reload holds the times of a document's last and next reload. A zero time means unknown.
+type Reload struct{ Last, Next time.Time }
+
+// Session is one of the user's open sessions.
+type Session struct {
+	ID        string
+	Documents []string // keys
+	Opened    time.Time
+	Used      time.Time // zero if unknown
+	Here      bool      // whether the session belongs to this browser
+}
+
+// Answer is the response to send to the browser.
+type Answer struct {
+	Status   int // HTTP status code
+	Type     string
+	Body     []byte
+	Location string // redirect target, which may be relative to the portal; if set, Body is empty
+	Marks    string // new value of MarksCookie; empty leaves the cookie unchanged
+	Keep     bool   // the response may be cached permanently, because its URL changes with its content
+	SignIn   bool   // the user must sign in first; if set, all other fields are unused
+}
+
 //go:embed portal.html portal.css portal.js
 var files embed.FS
 
-// Policy is the Content-Security-Policy of all pages: whatever a title says, no script runs but the one file.
+// Policy is the Content-Security-Policy of all pages. It allows only the portal's script file, so a document's title cannot inject
+// a script.
 const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 const (
@@ -27,14 +107,14 @@ const (
 	plainType = "text/plain; charset=utf-8"
 )
 
-// Portal answers visits. It is safe for concurrent use.
+// Portal handles portal requests. It is safe for concurrent use.
 type Portal struct {
 	templates     *template.Template
 	style, script []byte
-	versions      map[Page]string // of these two
+	versions      map[Page]string // content hashes of the style sheet and the script
 }
 
-// New reads the templates.
+// New parses the embedded templates and returns a Portal.
 func New() (*Portal, error) {
 	t, err := template.ParseFS(files, "portal.html")
 	if err != nil {
@@ -51,7 +131,7 @@ func New() (*Portal, error) {
 	return p, nil
 }
 
-// Answer makes what a visitor gets. The list may be nil for a page that is Public.
+// Answer returns the response to a request. The list may be nil if the requested page is Public.
 func (p *Portal) Answer(l *List, v *Visit) (*Answer, error) {
 	switch v.Page {
 	case Style:
@@ -71,7 +151,7 @@ func (p *Portal) Answer(l *List, v *Visit) (*Answer, error) {
 	return p.documents(l, v)
 }
 
-// documents is the page with the list. Who may open one document alone is led there.
+// documents renders the document list. A user who may open only one document is redirected to it.
 func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	m := readMarks(v.Marks)
 	c := choose(l, v, m)
@@ -82,21 +162,21 @@ func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	case c.All == 0:
 		return p.render("nothing", &page{Visit: v, Title: v.T("Documents")})
 	case c.All == 1 && !unknown && len(v.Query) == 0:
-		return open(l, v.asking(Open, c.Found[0].Key)), nil
+		return open(l, v.withPage(Open, c.Found[0].Key)), nil
 	}
 	return p.render("documents", newPage(v, c, m))
 }
 
-// asking is the same visitor with another wish.
-func (v *Visit) asking(page Page, document string) *Visit {
+// withPage returns a copy of v that requests a different page for the given document.
+func (v *Visit) withPage(page Page, document string) *Visit {
 	other := *v
 	other.Page, other.Query = page, url.Values{"document": {document}}
 	return &other
 }
 
-// notFound is also for documents that are not the visitor's.
+// notFound returns the response for a document that does not exist or that the user may not open.
 func notFound(v *Visit) *Answer {
-	return &Answer{Status: http.StatusNotFound, Type: plainType, Body: []byte(v.T("There is nothing here.") + "\n")}
+	return &Answer{Status: http.StatusNotFound, Type: plainType, Body: []byte(v.T("Not found.") + "\n")}
 }
 
 func picture(l *List, v *Visit) *Answer {
@@ -113,22 +193,22 @@ func open(l *List, v *Visit) *Answer {
 	case d == nil && v.User == "" && v.CanSignIn:
 		return &Answer{SignIn: true}
 	case d == nil:
-		return leadTo("./") // an old link: the list says what there is
+		return redirectTo("./") // the link is outdated, so show the current list
 	}
 	m := readMarks(v.Marks)
 	m.opened(markOf(v.User, d.Key))
-	a := leadTo(d.Address)
+	a := redirectTo(d.Address)
 	a.Marks = m.String()
 	return a
 }
 
-func leadTo(address string) *Answer {
+func redirectTo(address string) *Answer {
 	return &Answer{Status: http.StatusSeeOther, Type: plainType, Location: address}
 }
 
-// toggle makes a document a favourite, or takes that back, and leads to where the list was.
+// toggle adds or removes a favorite and redirects back to the same position in the list.
 func toggle(l *List, v *Visit) *Answer {
-	a := leadTo("./")
+	a := redirectTo("./")
 	if back, err := url.ParseQuery(v.Form.Get("back")); err == nil && len(back) > 0 {
 		a.Location += "?" + back.Encode()
 	}
@@ -157,19 +237,19 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	if v.Page == End {
 		i := slices.IndexFunc(open, func(s Session) bool { return s.ID == v.Form.Get("session") })
 		if i < 0 || v.EndSession(open[i]) {
-			return leadTo(string(OpenSessions)), nil
+			return redirectTo(string(OpenSessions)), nil
 		}
-		pg.Trouble = v.T("The server of this session does not answer. Please try again.")
+		pg.Trouble = v.T("The session could not be ended because its host is not responding. Please try again.")
 	}
 	for _, s := range open {
 		var titles []string
 		for _, key := range s.Documents {
-			if d := l.find(v, key); d != nil { // what is not theirs any more is not named
+			if d := l.find(v, key); d != nil { // omit documents that the user may no longer open
 				titles = append(titles, d.Title)
 			}
 		}
 		if len(titles) == 0 {
-			titles = []string{v.T("A session")}
+			titles = []string{v.T("Session")}
 		}
 		pg.Open = append(pg.Open, openSession{s, strings.Join(titles, ", ")})
 	}
@@ -180,7 +260,8 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 	return a, err
 }
 
-// styleFor is the style sheet with the site's colour. That marks the page, and no text has it: nobody knows how it reads.
+// styleFor returns the style sheet with the site's color. The color is used only as an accent, never for text, because its contrast
+// is unknown.
 func (p *Portal) styleFor(l *branding.Look) (css []byte, version string) {
 	if l.Colour == "" {
 		return p.style, p.versions[Style]
@@ -193,7 +274,7 @@ func (p *Portal) render(name string, pg *page) (*Answer, error) {
 	pg.Style, pg.Script = string(Style)+"?v="+version, string(Script)+"?v="+p.versions[Script]
 	var b bytes.Buffer
 	if err := p.templates.ExecuteTemplate(&b, name, pg); err != nil {
-		return nil, fmt.Errorf("make the portal's page: %w", err)
+		return nil, fmt.Errorf("render the portal's page: %w", err)
 	}
 	return &Answer{Status: http.StatusOK, Type: htmlType, Body: b.Bytes()}, nil
 }

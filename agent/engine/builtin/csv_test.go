@@ -17,7 +17,7 @@ func loadText(s string) (*Table, error) {
 	return Load(context.Background(), strings.NewReader(s), 64*mib)
 }
 
-// dump shows a table as lines of fields, with '#' on names of numbers.
+// dump formats a table as lines of fields. It marks the names of numeric columns with '#'.
 func dump(t *Table) string {
 	var b strings.Builder
 	for i := range t.Columns {
@@ -93,12 +93,12 @@ func TestLoadMalformed(t *testing.T) {
 	}{
 		"empty":               {"", 1, 1, "empty"},
 		"only a mark":         {"\uFEFF", 1, 1, "empty"},
-		"only line breaks":    {"\n\n\n", 1, 1, "no line"},
+		"only line breaks":    {"\n\n\n", 1, 1, "no content"},
 		"no name":             {"a,,c\n1,2,3\n", 1, 3, "column 2 has no name"},
 		"last name missing":   {"a,b,\n1,2,3\n", 2, 5, "3 fields where the header has 2"},
-		"title":               {"Sales 2026\na;b;c\n1;2;3\n", 1, 1, `line 1 is one field, and the lines below have 3 with ';' between them: the first line must name the columns, so remove a title`},
-		"title with edges":    {"Sales 2026;;\n;;\na;b;c\n1;2;3\n", 3, 3, "no title may be above the column names"},
-		"two separators":      {"a,b;c,d\n1,2;3,4\n", 1, 1, `';' and ',' both split all lines evenly: write sep=; or sep=, into a line above`},
+		"title":               {"Sales 2026\na;b;c\n1;2;3\n", 1, 1, `line 1 has one field, but the following lines have 3 separated by ';': the first line must name the columns, so remove any title`},
+		"title with edges":    {"Sales 2026;;\n;;\na;b;c\n1;2;3\n", 3, 3, "remove any title above the column names"},
+		"two separators":      {"a,b;c,d\n1,2;3,4\n", 1, 1, `';' and ',' both split all lines evenly: add the line sep=; or sep=, above`},
 		"twice":               {"a,b,a\n", 1, 5, `column 3 has the same name as column 1: "a"`},
 		"twice after trim":    {"a, a\n", 1, 4, "same name"},
 		"name with control":   {"a,b\x01\n", 1, 3, "not printable"},
@@ -217,7 +217,7 @@ func FuzzLoad(f *testing.F) {
 			}
 			return
 		}
-		// What was read, written again, is the same table.
+		// Writing the table as CSV and loading it again must give the same table.
 		var out bytes.Buffer
 		out.WriteString("sep=,\n") // the writer does not quote other separators
 		w := csv.NewWriter(&out)
@@ -227,7 +227,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		_ = w.Write(names)
 		for r := range tab.Rows {
-			if row := tab.row(r); len(row) > 1 || row[0] != "" { // else an empty line, which is no record
+			if row := tab.row(r); len(row) > 1 || row[0] != "" { // otherwise the line would be empty, which is not a record
 				_ = w.Write(row)
 			} else {
 				out.WriteString("")
@@ -240,7 +240,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%q, written as %q: %v", b, out.Bytes(), err)
 		}
-		// CSV readers make "\r\n" within quotes "\n"; so does ours, once.
+		// CSV readers, including this one, convert a quoted "\r\n" to "\n" once.
 		if diff := cmp.Diff(dump(tab), dump(again)); diff != "" {
 			t.Errorf("%q: %s", b, diff)
 		}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io/fs"
 	"slices"
 	"strings"
@@ -16,10 +17,10 @@ import (
 type Table struct {
 	Columns []Column
 	Rows    int
-	Bytes   int64     // of memory, about
-	Loaded  time.Time // by the server's clock
+	Bytes   int64     // approximate memory usage
+	Loaded  time.Time // load time, according to Options.Now
 
-	// Encoding and Separator are how the file is written, as far as it had to be found out.
+	// Encoding and Separator are the file's detected format.
 	Encoding  charset.Encoding
 	Separator rune
 
@@ -27,7 +28,7 @@ type Table struct {
 	// "12" from the first half of "1234", and a sum that is silently wrong is worse than an error.
 	cutOff error
 
-	file fs.FileInfo // that it was read from; nil if it is not a document's
+	file fs.FileInfo // the source file; nil if the table is not a document
 }
 
 // Column is one column of a table: scaled numbers, or codes into a dictionary of
@@ -35,16 +36,16 @@ type Table struct {
 type Column struct {
 	Name    string
 	Numeric bool
-	Note    string // why it is text although it looks like numbers; "" if it does not
+	Note    string // if the column looks numeric but is treated as text, the reason
 
 	point    byte    // if Numeric: the decimal point
-	group    rune    // between thousands
-	decimals int     // of the scaled numbers
+	group    rune    // thousands separator
+	decimals int     // decimal places by which numbers are scaled
 	numbers  []int64 // scaled
-	form     form    // of all numbers, unless there are forms
+	form     form    // format of all numbers, if forms is nil
 	forms    []form
 
-	codes []uint32 // else
+	codes []uint32 // if not Numeric: indexes into texts
 	texts texts
 }
 
@@ -77,7 +78,7 @@ func (t *Table) column(name string) (*Column, bool) {
 	return nil, false
 }
 
-// memory estimates what the table holds.
+// memory estimates the table's memory usage in bytes.
 func (t *Table) memory() int64 {
 	n := int64(0)
 	for i := range t.Columns {
@@ -154,7 +155,7 @@ func (t *Table) Query(q Query) (Answer, error) {
 	return ans, nil
 }
 
-// notNumeric is the error for a sum of a text column. It says why a column that looks like numbers is none.
+// notNumeric returns the error for summing a text column. If the column looks numeric, the error explains why it is not.
 func notNumeric(c *Column) error {
 	if c.Note != "" {
 		return fmt.Errorf("sum %q: %w: %s", c.Name, ErrNotNumeric, c.Note)
@@ -191,7 +192,7 @@ func (t *Table) has(column, value string) bool {
 // columnFilter is the selection of one column, resolved to codes or numbers.
 type columnFilter struct {
 	column  *Column
-	codes   []bool // by code
+	codes   []bool // whether each code is selected
 	numbers []int64
 }
 
@@ -256,8 +257,7 @@ func (t *Table) numeric() []string {
 	return out
 }
 
-// parseFilter splits "column:value". A column's name may hold a colon itself, so
-// the longest name that fits wins.
+// parseFilter splits "column:value". A column name may itself contain a colon, so the longest matching name wins.
 func (t *Table) parseFilter(s string) (column, value string, err error) {
 	for i := range t.Columns {
 		name := t.Columns[i].Name
@@ -269,4 +269,76 @@ func (t *Table) parseFilter(s string) (column, value string, err error) {
 		return "", "", fmt.Errorf("filter %q: %w; write COLUMN:VALUE", s, ErrNoColumn)
 	}
 	return column, value, nil
+}
+
+// texts holds a column's distinct strings, indexed by code in order of first appearance. They share one allocation, because a
+// column may have tens of millions.
+type texts struct {
+	all  string
+	ends []uint32 // end offset of each string within the field all
+}
+
+func (t *texts) len() int { return len(t.ends) }
+
+func (t *texts) at(code uint32) string {
+	from := uint32(0)
+	if code > 0 {
+		from = t.ends[code-1]
+	}
+	return t.all[from:t.ends[code]]
+}
+
+// memory returns the memory usage in bytes.
+func (t *texts) memory() int64 { return int64(len(t.all)) + 4*int64(len(t.ends)) }
+
+// maxTexts is the maximum total size of a column's distinct strings in bytes.
+const maxTexts = 1<<32 - 1
+
+// textsBuilder collects distinct texts.
+type textsBuilder struct {
+	texts
+	b     strings.Builder
+	seed  maphash.Seed
+	slots []uint32 // open-addressing hash table of code+1, where 0 is free; its length is a power of two
+}
+
+func newTextsBuilder() *textsBuilder {
+	return &textsBuilder{seed: maphash.MakeSeed(), slots: make([]uint32, 16)}
+}
+
+// code returns the code of s, adding s if it is new. It returns false if that would exceed maxTexts.
+func (t *textsBuilder) code(s string) (uint32, bool) {
+	slot := t.find(s)
+	if code := t.slots[slot]; code != 0 {
+		return code - 1, true
+	}
+	if t.b.Len()+len(s) > maxTexts {
+		return 0, false
+	}
+	t.b.WriteString(s)
+	t.all = t.b.String() // no copy
+	t.ends = append(t.ends, uint32(len(t.all)))
+	code := uint32(len(t.ends))
+	t.slots[slot] = code
+	if len(t.ends) > len(t.slots)/4*3 {
+		t.grow()
+	}
+	return code - 1, true
+}
+
+// find returns the slot that holds s, or the free slot where s belongs.
+func (t *textsBuilder) find(s string) int {
+	mask := len(t.slots) - 1
+	i := int(maphash.String(t.seed, s)) & mask //nolint:gosec // the mask makes it a slot
+	for t.slots[i] != 0 && t.at(t.slots[i]-1) != s {
+		i = (i + 1) & mask
+	}
+	return i
+}
+
+func (t *textsBuilder) grow() {
+	t.slots = make([]uint32, 2*len(t.slots))
+	for code := range t.ends {
+		t.slots[t.find(t.at(uint32(code)))] = uint32(code) + 1
+	}
 }

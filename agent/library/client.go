@@ -19,13 +19,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// client asks the libraries of other agents.
+// client sends requests to the library servers of other agents.
 type client struct{ http *http.Client }
 
 const (
 	dialTimeout = 5 * time.Second
-	silence     = 10 * time.Second // after which a transfer is given up
-	connections = 4                // to one node
+	silence     = 10 * time.Second // a transfer is aborted after this long without data
+	connections = 4                // per node
 	readBuffer  = 256 << 10
 )
 
@@ -48,13 +48,13 @@ func newClient(dial func(context.Context, peer.ID) (net.Conn, error)) *client {
 	}}
 }
 
-// Close closes connections that are not in use.
+// Close closes idle connections.
 func (c *client) Close() { c.http.CloseIdleConnections() }
 
-// errSilent means that the other end sent nothing for too long.
+// errSilent means that the other node sent no data for too long.
 var errSilent = errors.New("the other node has sent nothing for 10 seconds")
 
-// do sends a request. The answer's body ends with errSilent when nothing comes.
+// do sends a request. Reading the response body fails with errSilent if the other node stops sending.
 func (c *client) do(ctx context.Context, node peer.ID, method, path string, in any, header http.Header) (*http.Response, error) {
 	var out io.Reader
 	if in != nil {
@@ -76,7 +76,7 @@ func (c *client) do(ctx context.Context, node peer.ID, method, path string, in a
 	resp, err := c.http.Do(req)
 	if err != nil {
 		cancel(nil)
-		return nil, fmt.Errorf("ask node %s: %w", node, err)
+		return nil, fmt.Errorf("request to node %s: %w", node, err)
 	}
 	body := &watched{resp.Body, ctx, cancel, time.AfterFunc(silence, func() { cancel(errSilent) })}
 	body.timer.Stop()
@@ -89,7 +89,7 @@ func (c *client) do(ctx context.Context, node peer.ID, method, path string, in a
 	return resp, nil
 }
 
-// answerError is another node's refusal.
+// answerError is an error response from another node.
 type answerError struct {
 	node   peer.ID
 	status int
@@ -98,8 +98,8 @@ type answerError struct {
 
 func (e *answerError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
 
-// watched is a body that may not be silent for long while somebody reads it. How long the reader takes for what it has got,
-// on a slow disk, is its own affair.
+// watched is a response body with an idle timeout. The timer runs only during Read, so time that the caller spends writing to a
+// slow disk does not count.
 type watched struct {
 	io.ReadCloser
 	ctx    context.Context
@@ -126,7 +126,7 @@ func (w *watched) Close() error {
 	return err
 }
 
-// fetch gets a file from a node, from where it was interrupted on.
+// fetch downloads a file from a node, resuming after the bytes that in already holds.
 func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *folder.Incoming, id content.ID, size int64, progress func(int)) error {
 	if in.Offset() < size {
 		header := http.Header{"Range": {fmt.Sprintf("bytes=%d-", in.Offset())}}
@@ -137,7 +137,7 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 		defer resp.Body.Close()
 		left := size - in.Offset()
 		if n, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64); resp.StatusCode != http.StatusPartialContent || err != nil || n != left {
-			return fmt.Errorf("node %s has other bytes under %s", node, id)
+			return fmt.Errorf("node %s has a file of the wrong size for content %s", node, id)
 		}
 		if _, err := io.CopyBuffer(struct{ io.Writer }{counted{in, progress}}, struct{ io.Reader }{io.LimitReader(resp.Body, left)}, make([]byte, readBuffer)); err != nil {
 			return fmt.Errorf("fetch %s from node %s: %w", id, node, err)
@@ -147,7 +147,7 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 	return err
 }
 
-// counted tells how many bytes were written.
+// counted is a writer that reports the size of each write to a callback.
 type counted struct {
 	io.Writer
 	tell func(int)
@@ -160,8 +160,8 @@ func (c counted) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// smallFiles asks for several files in one request. each gets the bytes of one, which are valid until it returns; a file
-// that the node does not have is left out.
+// smallFiles downloads several files in one request and calls each for every file that the node has. The bytes are valid only until
+// each returns.
 func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, ids []content.ID, each func(content.ID, []byte) error) error {
 	resp, err := c.do(ctx, node, http.MethodPost, fmt.Sprintf("/contents/%d", library), ids, nil)
 	if err != nil {
@@ -179,7 +179,7 @@ func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, i
 			continue
 		}
 		if size > smallFile {
-			return fmt.Errorf("node %s sends a file of %d bytes among small ones", node, size)
+			return fmt.Errorf("node %s sent a file of %d bytes, which is too large for a batch of small files", node, size)
 		}
 		if _, err := io.ReadFull(resp.Body, buf[:size]); err != nil {
 			return fmt.Errorf("fetch files from node %s: %w", node, err)
@@ -191,7 +191,8 @@ func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, i
 	return nil
 }
 
-// offer tells a node of a staged publication, and waits until it has kept the bytes. It returns the disk.
+// offer announces a staged publication to a node and waits until the node has stored its content. It returns the node's disk
+// number.
 func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func(offerLine)) (disk uint64, err error) {
 	resp, err := c.do(ctx, node, http.MethodPost, "/offer", o, nil)
 	if err != nil {

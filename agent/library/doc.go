@@ -1,16 +1,17 @@
-// Package library keeps this node's copies of libraries as the cluster has them, and publishes files.
+// Package library keeps this node's replicas of libraries in sync with the cluster state, and publishes files.
 //
-//	publisher                     carriers                         replicated state
+//	publisher                     other replicas                  replicated state
 //	upload -> incoming
-//	StageFiles ------------------------------------------------->  staged
-//	offer ----------------------> fetch what is missing, sync it
-//	      <---- "kept on disk 7"
-//	PublishFiles, disks 3, 7 ----------------------------------->  versions of files
-//	put in place                  put in place  <----------------  every copy follows the state
+//	StageFiles -------------------------------------------------> staged
+//	offer ----------------------> fetch missing content, sync it
+//	      <---------------------- "stored on disk 7"
+//	PublishFiles, disks 3, 7 -----------------------------------> file versions
+//	install                       install <---------------------- every replica follows the state
 //
-// In a library of mode folder people write to the folders, too: watch.go publishes what they do, like any other change.
+// To install a version means to make it appear at its path in the library's folder, where engines read it. In a library whose mode
+// is "folder" (a shared folder), users also write to the folders directly, and the watcher publishes their changes like any others.
 //
-// The cluster decides and the disk never does: a copy puts in place what the state says, and fetches what it lacks from
-// any carrier. Bytes are named by their content (package content), so nothing is sent twice, and a damaged file cannot
-// spread. A state that is older than one by which something was decided here decides nothing.
+// The cluster state is authoritative, never the disk: a replica installs the versions that the state lists and fetches missing
+// content from any other replica. Content is identified by its hash (see package content), so nothing is sent twice and a damaged
+// file cannot spread. A replica never acts on a state older than one that it has already acted on.
 package library

@@ -21,8 +21,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestBadSource: one that sends other bytes for a file keeps no other file from coming, and one that falls silent is given
-// up; what it had sent is not asked for again.
+// TestBadSource checks that one corrupt file does not block the others, and that a stalled download is aborted and later resumed
+// where it stopped.
 func TestBadSource(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -63,13 +63,13 @@ func TestBadSource(t *testing.T) {
 	})
 }
 
-// badSource is another node's libraries as nobody would want them.
+// badSource is a library server that misbehaves.
 type badSource struct {
 	http.Server
 	texts map[content.ID]string
 
 	mu     sync.Mutex
-	wrong  content.ID // gets other bytes
+	wrong  content.ID // is served with corrupt data
 	ranges []string
 }
 
@@ -109,7 +109,7 @@ func (s *badSource) serve(c *cluster, i int) {
 		w.WriteHeader(http.StatusPartialContent)
 		io.WriteString(w, text[:len(text)/2]) //nolint:errcheck // the other end says enough
 		http.NewResponseController(w).Flush() //nolint:errcheck // likewise
-		<-r.Context().Done()                  // half a file, and not a word
+		<-r.Context().Done()                  // Stall after half of the file.
 	})
 	s.Handler = mux
 	l, err := c.net.Host(fmt.Sprintf("n%d", i), ipOf(i)).Listen(c.t.Context(), "tcp", ipOf(i)+":1")
@@ -119,15 +119,15 @@ func (s *badSource) serve(c *cluster, i int) {
 	go s.Serve(l) //nolint:errcheck // Close ends it
 }
 
-// oldState is what a node has after a start: an old snapshot, and no leader.
+// oldState simulates a node that has just restarted: it has an old snapshot and no leader.
 type oldState struct{ *fsm.FSM }
 
 func (oldState) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, error) {
 	return fsm.Result{}, errors.New("no quorum")
 }
 
-// TestOldStateDecidesNothing: a folder that lost its index does not know that the state is older, and keeps its files all
-// the same.
+// TestOldStateDecidesNothing checks that a folder that lost its index keeps its files, although it cannot tell that the node's
+// state is outdated.
 func TestOldStateDecidesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -170,8 +170,8 @@ func TestOldStateDecidesNothing(t *testing.T) {
 	})
 }
 
-// TestClonedMachine: a folder that is a copy of another node's is refused, with that node's name; and asking does not keep
-// the cluster busy.
+// TestClonedMachine checks that a copy of another node's folder is rejected with that node's name, and that the retries do not
+// flood the cluster.
 func TestClonedMachine(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -194,7 +194,7 @@ func TestClonedMachine(t *testing.T) {
 	})
 }
 
-// TestConfirmAFolderInUse: it does not make the agent take the next empty folder for the library's.
+// TestConfirmAFolderInUse checks that confirming a working folder does not make the agent adopt an empty folder later.
 func TestConfirmAFolderInUse(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -218,7 +218,7 @@ func TestConfirmAFolderInUse(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(m.dir, ".usher/library")); err == nil {
 			t.Error("the empty folder was taken")
 		}
-		if err := m.Confirm("documents", false); err != nil { // now it is meant
+		if err := m.Confirm("documents", false); err != nil { // This confirmation applies to the empty folder.
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -228,14 +228,14 @@ func TestConfirmAFolderInUse(t *testing.T) {
 	})
 }
 
-// TestStopWhileOpening: a copy that is about to open its folder, and one whose library goes, end all the same.
+// TestStopWhileOpening checks that a replica stops even if it is about to open its folder or its library is being removed.
 func TestStopWhileOpening(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		for i := range 40 {
 			m.start(c)
-			for range 50 * i { // at another point each time
+			for range 50 * i { // Stop at a different point each time.
 				runtime.Gosched()
 			}
 			m.stop()
@@ -255,7 +255,8 @@ func TestStopWhileOpening(t *testing.T) {
 	})
 }
 
-// TestRespelled: a node that was away when a file was deleted and written anew in other letters has only the new one.
+// TestRespelled deletes a file and recreates it in different letter case while a node is down. That node must end up with only the
+// new file.
 func TestRespelled(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -282,7 +283,7 @@ func TestRespelled(t *testing.T) {
 	})
 }
 
-// TestOneDiskLeft loses all disks but any one of those that the answer names, at once.
+// TestOneDiskLeft checks that a publication survives the immediate loss of all but one of the disks that confirmed it.
 func TestOneDiskLeft(t *testing.T) {
 	for left := range 2 {
 		inBubble(t, func(t *testing.T) {
@@ -318,7 +319,7 @@ func TestOneDiskLeft(t *testing.T) {
 	}
 }
 
-// TestAlone: a node that reaches no others says so of what it needs them for.
+// TestAlone checks the errors that an isolated node returns for operations that need other nodes.
 func TestAlone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -340,7 +341,7 @@ func TestAlone(t *testing.T) {
 	})
 }
 
-// TestPastVersionsOnANewDisk: they are there once the disks that had them are gone.
+// TestPastVersionsOnANewDisk checks that a new disk fetches past versions, so that they survive the loss of the original disks.
 func TestPastVersionsOnANewDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -370,7 +371,7 @@ func TestPastVersionsOnANewDisk(t *testing.T) {
 	})
 }
 
-// TestManyFiles publishes many files at once: in the slow tier, as many as can take effect together.
+// TestManyFiles publishes many files at once. The slow tier uses the maximum for one publication.
 func TestManyFiles(t *testing.T) {
 	files := testtier.Size(200, fsm.MaxPublished)
 	inBubble(t, func(t *testing.T) {
@@ -445,7 +446,7 @@ func TestLargeFile(t *testing.T) {
 	})
 }
 
-// looking looks each time before it is read.
+// looking is a reader that calls a function before each Read.
 type looking struct {
 	io.Reader
 	look func()
@@ -457,8 +458,8 @@ func (l looking) Read(p []byte) (int, error) {
 	return l.Reader.Read(p)
 }
 
-// TestFileThatCannotBePutInPlace: it is told, tried again, and keeps neither others nor the cluster
-// busy.
+// TestFileThatCannotBePutInPlace checks that a failed installation is reported and retried, without blocking other files or
+// flooding the cluster.
 func TestFileThatCannotBePutInPlace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -17,13 +17,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// want is a file's bytes that somebody needs here.
+// want identifies content that this node needs.
 type want struct {
 	id   content.ID
 	size int64
 }
 
-// progress is how much has arrived. It is safe for concurrent use.
+// progress counts the files and bytes received. It is safe for concurrent use.
 type progress struct {
 	files atomic.Int64
 	bytes atomic.Int64
@@ -33,10 +33,10 @@ func (p *progress) line() offerLine {
 	return offerLine{Files: int(p.files.Load()), Bytes: p.bytes.Load()}
 }
 
-// ErrNobodyHas means that no node that can be reached has a file's bytes.
-var ErrNobodyHas = errors.New("no node that can be reached has the file's bytes")
+// ErrNobodyHas means that no reachable node has a file's content.
+var ErrNobodyHas = errors.New("no reachable node has the file's content")
 
-// gather gets what is not here from the first of some nodes that has it.
+// gather downloads the content that the folder lacks, trying the nodes of from in order.
 func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from []peer.ID, how *progress) error {
 	if len(from) == 0 {
 		from = []peer.ID{""}
@@ -64,7 +64,7 @@ func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from
 	return errors.Join(errs[:min(len(errs), 3)]...)
 }
 
-// missingOf are those that are not here, each once.
+// missingOf returns the content that the folder lacks, without duplicates.
 func missingOf(f *folder.Folder, all []want) []want {
 	seen := map[content.ID]bool{}
 	return slices.DeleteFunc(slices.Clone(all), func(w want) bool {
@@ -74,7 +74,7 @@ func missingOf(f *folder.Folder, all []want) []want {
 	})
 }
 
-// split puts small files together, and each large one by itself.
+// split divides downloads into jobs. Small files are batched, and each large file is a job of its own.
 func split(all []want) (jobs [][]want) {
 	var batch []want
 	bytes := int64(0)
@@ -121,7 +121,7 @@ func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, 
 	return fmt.Errorf("%d files: %w", len(job), err)
 }
 
-// isOfDisk reports whether this node could not store what came, rather than get it.
+// isOfDisk reports whether err comes from storing a file locally rather than from downloading it.
 func isOfDisk(err error) bool {
 	return errors.As(err, new(*folder.SpaceError)) || errors.As(err, new(*fs.PathError))
 }
@@ -145,7 +145,7 @@ func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want,
 	for i, w := range job {
 		ids[i] = w.id
 	}
-	var damaged error // one such file does not keep the others from coming
+	var damaged error // One damaged file does not stop the others.
 	err := r.all.client.smallFiles(ctx, node, r.id, ids, func(id content.ID, b []byte) error {
 		in, err := f.Receive(ctx, id, int64(len(b)))
 		if in == nil || err != nil {
@@ -169,7 +169,7 @@ func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want,
 	return errors.Join(err, damaged)
 }
 
-// sources are the other nodes that may have the library's files: first those that are alive, in any order.
+// sources returns the other live nodes that have a replica of the library, in random order.
 func (r *replica) sources(v fsm.View) []peer.ID {
 	var out []peer.ID
 	for _, c := range v.Carriers(r.id) {
@@ -181,9 +181,9 @@ func (r *replica) sources(v fsm.View) []peer.ID {
 	return out
 }
 
-// fetchAll fetches what versions need, until ctx ends.
+// fetchAll downloads the content of missing versions until ctx is canceled.
 func (r *replica) fetchAll(ctx context.Context) {
-	var looked *folder.Folder // for past versions
+	var looked *folder.Folder // the folder that was last checked for missing past versions
 	var nextPast time.Time
 	pause := time.NewTimer(0)
 	defer pause.Stop()
@@ -195,12 +195,13 @@ func (r *replica) fetchAll(ctx context.Context) {
 			return
 		}
 		f, all := r.folder.Load(), r.wanted()
-		pause.Reset(min(retryEvery+time.Duration(len(all))*time.Millisecond, time.Minute)) // to look for many takes a while
+		// Pause longer if many files are missing, because checking them is slow.
+		pause.Reset(min(retryEvery+time.Duration(len(all))*time.Millisecond, time.Minute))
 		if f == nil {
 			continue
 		}
 		var errs []error
-		for rest := all; len(rest) > 0; { // what has arrived is put in place, while others come
+		for rest := all; len(rest) > 0; { // Each batch is installed while the next one downloads.
 			var part []folder.File
 			part, rest = nextBatch(rest, r.all.inUse())
 			if wants := missingOf(f, r.stillWanted(part)); len(wants) > 0 {
@@ -225,11 +226,11 @@ func (r *replica) fetchAll(ctx context.Context) {
 	}
 }
 
-// pastEvery is how often it is looked for past versions that are not here.
+// pastEvery is the interval between checks for missing past versions.
 const pastEvery = time.Hour
 
-// fetchPast fetches past versions that this disk did not have when they were published: it is new, or the node was away. So
-// they outlast the disks that had them.
+// fetchPast downloads past versions that this disk did not store when they were published, because it is new or its node was
+// unreachable. This lets them survive the loss of the disks that first stored them.
 func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
 	v := r.all.cfg.Node.View()
 	own := v.Carrier(r.id, r.all.cfg.Node.Self)
@@ -268,7 +269,7 @@ func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
 	return errors.Join(errs[:min(len(errs), 3)]...)
 }
 
-// stillWanted are the bytes that versions need which were not replaced meanwhile.
+// stillWanted returns the content needed by those versions that are still missing and have not been superseded.
 func (r *replica) stillWanted(all []folder.File) (out []want) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -280,7 +281,7 @@ func (r *replica) stillWanted(all []folder.File) (out []want) {
 	return out
 }
 
-// setFull remembers that the disk has no room for what is missing.
+// setFull records whether err says that the disk is too full for the missing files.
 func (r *replica) setFull(err error) {
 	var full *folder.SpaceError
 	errors.As(err, &full)
@@ -293,7 +294,7 @@ func (r *replica) setFull(err error) {
 	}
 }
 
-// keep fetches what a staged publication needs, and promises to keep it. It returns the disk that has it.
+// keep downloads the content of a staged publication and stores it durably. It returns this node's disk number.
 func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *progress) (uint64, error) {
 	v, err := r.viewAt(ctx, o.Revision)
 	if err != nil {
@@ -301,7 +302,7 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 	}
 	changes := v.StagedChanges(o.Publication)
 	if len(changes) == 0 {
-		return 0, errors.New("the publication was given up")
+		return 0, errors.New("the publication was abandoned")
 	}
 	f, own := r.folder.Load(), v.Carrier(r.id, r.all.cfg.Node.Self)
 	if f == nil || own == nil || folder.Disk(own.Disk) != f.Disk() {
@@ -331,16 +332,16 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 		if err == nil {
 			return own.Number, nil
 		}
-		if !errors.Is(err, fs.ErrNotExist) || try == 3 { // bytes that nobody had needed may have been swept meanwhile
+		if !errors.Is(err, fs.ErrNotExist) || try == 3 { // Retry if a sweep has just removed content that it considered unused.
 			return 0, err
 		}
 	}
 }
 
-// stateTimeout is how long a node may be behind the one that asks it.
+// stateTimeout limits how long to wait for this node to catch up with a revision.
 const stateTimeout = 10 * time.Second
 
-// viewAt waits until this node's state is at a revision.
+// viewAt waits until this node's state has reached a revision, and returns that state.
 func (r *replica) viewAt(ctx context.Context, revision uint64) (fsm.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
@@ -352,7 +353,7 @@ func (r *replica) viewAt(ctx context.Context, revision uint64) (fsm.View, error)
 		select {
 		case <-v.Newer():
 		case <-ctx.Done():
-			return v, fmt.Errorf("the node's state is at revision %d, and needs %d", v.Revision(), revision)
+			return v, fmt.Errorf("this node's state is at revision %d and has not reached revision %d", v.Revision(), revision)
 		}
 	}
 }

@@ -24,8 +24,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// cluster is a replicated state that all nodes see at once, and a network in memory. It lives in a bubble of
-// testing/synctest.
+// cluster is a fake cluster with one state shared by all nodes and an in-memory network. It runs in a testing/synctest bubble.
 type cluster struct {
 	t   *testing.T
 	net *memnet.Net
@@ -40,7 +39,7 @@ func idOfNode(i int) peer.ID { return peer.ID(strings.Repeat(string(rune('a'+i-1
 
 func ipOf(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
 
-// newCluster makes one of n nodes with the library documents.
+// newCluster creates a cluster with n nodes and a library named "documents".
 func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	return newClusterAt(t, n, fsm.FeatureLevel)
@@ -84,7 +83,7 @@ func (c *cluster) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
 	return out[0], out[0].Err()
 }
 
-// entries are all so far. Nodes add more at any time.
+// entries returns the log entries so far. Nodes may append more at any time.
 func (c *cluster) entries() [][]byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,18 +104,18 @@ func (c *cluster) must(command fsm.Command) fsm.Result {
 
 func (c *cluster) library() *fsm.Library { return c.View().Library("documents") }
 
-// machine is one node's copy of the library.
+// machine is a node with a replica of the library.
 type machine struct {
 	*Libraries
 	c      *cluster
 	i      int
-	dir    string // of the library
+	dir    string // the library's folder
 	host   *memnet.Host
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
 	opened  []string // documents with sessions
-	changes struct { // in the order in which they were put in place
+	changes struct { // changed paths, in order of installation
 		sync.Mutex
 		paths []string
 	}
@@ -181,7 +180,7 @@ func (m *machine) stop() {
 	m.done.Wait()
 }
 
-// publish publishes texts by path.
+// publish publishes files, given as pairs of path and text.
 func (m *machine) publish(pairs ...string) (Published, error) {
 	m.c.t.Helper()
 	var changes []fsm.FileChange
@@ -215,7 +214,7 @@ func (m *machine) problem() string {
 	return errors.Join(err, errors.New(s.Problem)).Error()
 }
 
-// eventually waits in the bubble's time.
+// eventually waits in fake time until cond is true.
 func (c *cluster) eventually(limit time.Duration, what string, cond func() bool) {
 	c.t.Helper()
 	for end := time.Now().Add(limit); !cond(); time.Sleep(20 * time.Millisecond) {
@@ -225,7 +224,7 @@ func (c *cluster) eventually(limit time.Duration, what string, cond func() bool)
 	}
 }
 
-// carriers waits until so many nodes have a copy.
+// carriers waits until n nodes have a replica.
 func (c *cluster) carriers(n int) {
 	c.t.Helper()
 	c.eventually(time.Minute, fmt.Sprint(n, " copies"), func() bool { return len(c.View().Carriers(c.library().ID())) == n })
@@ -240,11 +239,11 @@ func sum(text string) fsm.Content {
 }
 
 func inBubble(t *testing.T, test func(t *testing.T)) {
-	t.TempDir() // made outside: it is removed when all has stopped
+	t.TempDir() // Create it outside the bubble, so that it is removed after everything has stopped.
 	synctest.Test(t, test)
 }
 
-// zeros is as many bytes as somebody reads.
+// zeros is an endless stream of zero bytes.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }

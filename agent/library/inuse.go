@@ -9,25 +9,25 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// batchEnough is how many bytes are fetched before what has arrived is put in place, and it is looked anew which documents
-// are in use.
+// batchEnough is the target size of a download batch in bytes. After each batch, its files are installed and the documents in use
+// are checked again.
 const batchEnough = 256 << 20
 
-// batchSize counts what is fetched together.
+// batchSize counts the files and bytes in a download batch.
 type batchSize struct {
 	files int
 	bytes int64
 }
 
-// add reports whether the batch is full. There is something for each connection in any case.
+// add counts a file and reports whether the batch is full. A full batch has at least one file per connection.
 func (s *batchSize) add(f folder.File) (full bool) {
 	s.files++
 	s.bytes += f.Size
 	return s.files == batchFiles || s.files >= connections && s.bytes >= batchEnough
 }
 
-// nextBatch takes from missing versions those that are fetched next: those of documents in use, or else the first of all. It
-// may change all.
+// nextBatch picks the missing versions to download next: those of documents in use if there are any, otherwise the first ones. It
+// may modify all.
 func nextBatch(all []folder.File, inUse []string) (batch, rest []folder.File) {
 	var size batchSize
 	if used := namesOf(inUse); len(used) > 0 {
@@ -60,8 +60,8 @@ func (l *Libraries) inUse() []string {
 	return l.cfg.InUse()
 }
 
-// documentNames are the last names of documents, folded. Engines call a file by its path on the disk or below some folder, or
-// by its name without the ending; so files of the same name elsewhere count, too.
+// documentNames is a set of case-folded base names of documents. Engines refer to a file by an absolute path, a relative path, or
+// its name without the extension, so only base names are compared. Files with the same name in other directories match too.
 type documentNames map[string]bool
 
 func namesOf(documents []string) documentNames {

@@ -42,7 +42,7 @@ func TestNextBatch(t *testing.T) {
 	}
 }
 
-// TestDocumentsInUseComeFirst: on a disk that is new they are in place before all others.
+// TestDocumentsInUseComeFirst checks that a new disk installs documents with open sessions before all others.
 func TestDocumentsInUseComeFirst(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -23,43 +23,43 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config is what Libraries need.
+// Config holds the dependencies and settings of Libraries.
 type Config struct {
 	Node *node.Node
-	// Dir is where folders are made, by the names of their libraries. Folders has those that are elsewhere: a node carries
-	// their libraries in any case.
+	// Dir is the parent directory of the libraries' folders, which are named after the libraries. Folders overrides the location by
+	// library name. The node always keeps a replica of a library listed there.
 	Dir     string
 	Folders map[string]string
-	// Memory is a file that remembers which folders this node had, so that an unmounted disk is not taken for a new one.
+	// Memory is the path of a file that records this node's folders, so that an unmounted disk is not mistaken for a new one.
 	Memory string
 
-	Dial     func(context.Context, peer.ID) (net.Conn, error) // to the listener of another agent's libraries
+	Dial     func(context.Context, peer.ID) (net.Conn, error) // connects to another agent's Listener
 	Listener net.Listener
-	Remote   func(net.Conn) peer.ID // the authenticated other end
-	Alive    func(peer.ID) bool     // as far as gossip knows
-	// Changed is called after files of a library were put in place here, or removed. It must return at once.
+	Remote   func(net.Conn) peer.ID // returns the authenticated peer
+	Alive    func(peer.ID) bool     // according to gossip
+	// Changed is called after files have been installed or removed on this node. It must not block.
 	Changed func(library string, paths []string)
-	// InUse names documents with open sessions, as engines call them: their files are fetched first. It may be nil.
+	// InUse returns the engines' names for the documents that have open sessions. Their files are downloaded first. It may be nil.
 	InUse func() []string
 
 	Registerer prometheus.Registerer
 }
 
-// Libraries are this node's copies. They are safe for concurrent use.
+// Libraries manages this node's replicas. It is safe for concurrent use.
 type Libraries struct {
 	cfg     Config
 	client  *client
 	metrics *metrics
 
 	mu     sync.Mutex
-	copies map[uint64]*replica // by library
+	copies map[uint64]*replica // by library ID
 	adopt  map[uint64]bool     // folders that an operator confirmed
 
 	memory sync.Mutex // held while Config.Memory is written
 	disks  map[uint64]folder.Disk
 }
 
-// Open reads what the node remembers. Run does the rest.
+// Open creates a Libraries and loads Config.Memory. Replication starts with Run.
 func Open(cfg Config) (*Libraries, error) {
 	l := &Libraries{
 		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer),
@@ -74,7 +74,7 @@ func Open(cfg Config) (*Libraries, error) {
 		err = json.Unmarshal(b, &disks)
 	}
 	if err != nil {
-		cfg.Node.Log.Warn().Err(err).Str("file", cfg.Memory).Msg("it is not known which folders of libraries this node had: an unmounted disk is not recognised until the next start")
+		cfg.Node.Log.Warn().Err(err).Str("file", cfg.Memory).Msg("cannot read the list of this node's library folders; an unmounted disk will not be detected until the next start")
 	}
 	for id, disk := range disks {
 		if len(disk) == len(folder.Disk{}) {
@@ -84,7 +84,7 @@ func Open(cfg Config) (*Libraries, error) {
 	return l, nil
 }
 
-// remember notes the disk of a library, and forgets it with a zero one.
+// remember durably records the disk ID of a library's folder. A zero disk deletes the entry.
 func (l *Libraries) remember(id uint64, disk folder.Disk) error {
 	l.memory.Lock()
 	defer l.memory.Unlock()
@@ -114,7 +114,7 @@ func (l *Libraries) remember(id uint64, disk folder.Disk) error {
 	return durable.Rename(temp, l.cfg.Memory)
 }
 
-// disk is the one that this node had for a library; zero: none.
+// disk returns the recorded disk ID of a library's folder, or zero if there is none.
 func (l *Libraries) disk(id uint64) folder.Disk {
 	l.memory.Lock()
 	defer l.memory.Unlock()
@@ -122,11 +122,11 @@ func (l *Libraries) disk(id uint64) folder.Disk {
 }
 
 const (
-	retryEvery = 5 * time.Second // what could not be done
+	retryEvery = 5 * time.Second // delay before a failed operation is retried
 	sweepEvery = 10 * time.Minute
 )
 
-// Run keeps the node's copies as the state says, until ctx ends.
+// Run keeps this node's replicas in sync with the cluster state until ctx is canceled.
 func (l *Libraries) Run(ctx context.Context) error {
 	defer l.client.Close()
 	defer l.closeAll()
@@ -148,23 +148,23 @@ func (l *Libraries) Run(ctx context.Context) error {
 	}
 }
 
-// follow opens and closes copies, and tells each that there is a newer state.
+// follow starts and retires replicas to match v, and notifies each of the new state.
 func (l *Libraries) follow(ctx context.Context, v fsm.View) {
 	self := v.Node(l.cfg.Node.Self)
 	if self == nil {
 		return
 	}
-	for id, r := range l.carry(ctx, v, self) { // without the lock: to end a copy takes a while
+	for id, r := range l.carry(ctx, v, self) { // Retiring a replica is slow, so it happens without the lock.
 		r.retire(v.LibraryByID(id) == nil)
 		if err := l.remember(id, folder.Disk{}); err != nil {
-			l.cfg.Node.Log.Warn().Err(err).Msg("a library that is no longer carried is not forgotten")
+			l.cfg.Node.Log.Warn().Err(err).Msg("cannot remove a retired replica from the list of this node's library folders")
 		}
 	}
 	l.reportGone(ctx, v, self)
 }
 
-// reportGone tells the cluster of copies that this node has no more, those from before its start included. What fails is
-// tried again with the next state.
+// reportGone reports the replicas that this node no longer keeps, including those dropped before it started. A failed report is
+// retried with the next state.
 func (l *Libraries) reportGone(ctx context.Context, v fsm.View, self *fsm.Node) {
 	ctx, cancel := context.WithTimeout(ctx, retryEvery)
 	defer cancel()
@@ -173,12 +173,12 @@ func (l *Libraries) reportGone(ctx context.Context, v fsm.View, self *fsm.Node) 
 			continue
 		}
 		if _, err := l.cfg.Node.Propose(ctx, &fsm.ReportCarrier{Node: self.ID, Library: row.ID()}); err != nil {
-			l.cfg.Node.Log.Debug().Err(err).Msg("the cluster does not know yet that this node has no copy any more")
+			l.cfg.Node.Log.Debug().Err(err).Msg("cannot report that this node no longer has a replica")
 		}
 	}
 }
 
-// carry starts the copies that this node has to have, wakes them, and returns those that it has no more.
+// carry starts any missing replicas and wakes all that this node should keep. It unregisters and returns the others.
 func (l *Libraries) carry(ctx context.Context, v fsm.View, self *fsm.Node) (over map[uint64]*replica) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -210,8 +210,8 @@ func (l *Libraries) carry(ctx context.Context, v fsm.View, self *fsm.Node) (over
 	return over
 }
 
-// Carries reports whether a node has a copy of a library: it has a folder of its own for it, or an engine and one of the
-// library's tags, if there are any.
+// Carries reports whether node n should keep a replica of a library. It should if it has a folder configured for the library (own).
+// Otherwise it must be of class `server`, run an engine, and have one of the library's tags, if the library lists any.
 func Carries(row *fsm.Library, n *fsm.Node, own bool) bool {
 	tagged := func(tag string) bool { return slices.Contains(n.Tags, tag) }
 	return own || len(n.Engines) > 0 && n.Class == peer.ClassServer && (len(row.Nodes) == 0 || slices.ContainsFunc(row.Nodes, tagged))
@@ -229,10 +229,10 @@ func (l *Libraries) closeAll() {
 	}
 }
 
-// ErrNotHere means that this node does not carry the library.
-var ErrNotHere = errors.New("this node has no copy of the library")
+// ErrNotHere means that this node has no replica of the library.
+var ErrNotHere = errors.New("this node has no replica of the library")
 
-// copyOf is this node's copy of a library, with an open folder.
+// copyOf returns this node's replica of a library. It fails unless the replica's folder is open.
 func (l *Libraries) copyOf(id uint64) (*replica, error) {
 	l.mu.Lock()
 	r := l.copies[id]
@@ -249,8 +249,8 @@ func (l *Libraries) copyOf(id uint64) (*replica, error) {
 	return r, nil
 }
 
-// Confirm takes over a folder that was left alone because it might be somebody else's, or its disk not mounted; or deletes in
-// the library, too, what many files are gone from the folder. With putBack these come back.
+// Confirm applies an operator's decision about a folder. If the folder was refused because it seemed foreign or unmounted, Confirm
+// adopts it. If a mass deletion is awaiting confirmation, Confirm publishes it, or restores the files if putBack is set.
 func (l *Libraries) Confirm(library string, putBack bool) error {
 	row := l.cfg.Node.View().Library(library)
 	if row == nil {
@@ -266,27 +266,27 @@ func (l *Libraries) Confirm(library string, putBack bool) error {
 		r.answerGone(putBack)
 		return nil
 	}
-	if !putBack { // else its disk would be taken for another one when it is not mounted some day
+	if !putBack { // Set the flag only when asked to: it disables the check for an unmounted disk.
 		l.adopt[row.ID()] = true
 		r.notify()
 	}
 	return nil
 }
 
-// Status is what only this node knows of its copy.
+// Status holds the details of a replica that only its own node knows.
 type Status struct {
 	Folder  string
-	Missing []string // paths whose bytes are on their way, the first 1,000
+	Missing []string // the first 1,000 paths that are not installed yet
 	Aside   []folder.Aside
-	Refused []Refused // files in the folder that the library does not take
-	Gone    int       // files that are gone from it, and wait for Confirm
+	Refused []Refused // files in the folder that the library rejects
+	Gone    int       // number of deleted files that await Confirm
 	Problem string
-	Free    int64 // bytes that the disk has room for
+	Free    int64 // available disk space in bytes
 }
 
-const maxMissing = 1_000 // listed
+const maxMissing = 1_000 // limit for the lists in Status
 
-// Status tells how this node's copy of a library is.
+// Status returns the status of this node's replica of a library.
 func (l *Libraries) Status(library uint64) (Status, error) {
 	l.mu.Lock()
 	r := l.copies[library]

@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// metrics show the cluster's libraries as this node's state has them, and how far its own copies are.
+// metrics describe the cluster's libraries as this node sees them, and the progress of its own replicas.
 type metrics struct {
 	files, bytes, quota, missing, warnings *prometheus.GaugeVec
 	shown                                  map[string]bool
@@ -17,11 +17,11 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "usher_library_" + name, Help: help}, []string{"library"})
 	}
 	m := &metrics{
-		files:    gauge("files", "Files of the library, as this node's state has them."),
-		bytes:    gauge("bytes", "Bytes of the library's files, without past versions."),
-		quota:    gauge("quota_bytes", "Bytes that the library's files may have. One without a quota has no series."),
-		missing:  gauge("missing_files", "Files that this node's copy lacks."),
-		warnings: gauge("copy_warnings", "Warnings about the library's copies on all nodes: files that are not published, out of date or set aside."),
+		files:    gauge("files", "Number of files in the library, according to this node's state."),
+		bytes:    gauge("bytes", "Total size of the library's files in bytes, excluding past versions."),
+		quota:    gauge("quota_bytes", "The library's quota in bytes. A library without a quota has no series."),
+		missing:  gauge("missing_files", "Number of files missing from this node's replica."),
+		warnings: gauge("copy_warnings", "Warnings about the library's replicas on all nodes: files that are unpublished, out of date or set aside."),
 		shown:    map[string]bool{},
 	}
 	if reg != nil {
@@ -30,7 +30,8 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// show is called with each new state, and now and then. missing are those of the libraries that this node carries.
+// show updates the gauges. It is called for each new state and periodically. missing holds the number of missing files for each
+// local replica.
 func (m *metrics) show(all []*fsm.Library, missing map[uint64]int) {
 	gone := m.shown
 	m.shown = map[string]bool{}
@@ -57,7 +58,7 @@ func (m *metrics) show(all []*fsm.Library, missing map[uint64]int) {
 	}
 }
 
-// showWarnings counts what the copies of each library have reported.
+// showWarnings counts the warnings that each library's replicas have reported.
 func (m *metrics) showWarnings(v fsm.View) {
 	for _, l := range v.Libraries() {
 		n := 0
@@ -70,7 +71,7 @@ func (m *metrics) showWarnings(v fsm.View) {
 	}
 }
 
-// countMissing is how many files each of this node's copies lacks.
+// countMissing returns the number of missing files for each local replica.
 func (l *Libraries) countMissing() map[uint64]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

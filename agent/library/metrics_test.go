@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestMetrics: what is gone has no series.
+// TestMetrics checks the gauges, and that obsolete series are deleted.
 func TestMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m := newMetrics(reg)

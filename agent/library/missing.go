@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Missing are those of some contents that neither this node has nor any other that answers. silent are the nodes with a copy
-// that did not, and may have them.
+// Missing returns the content in all that neither this node nor any responding node has. silent lists the nodes with a replica that
+// did not respond and may therefore have it.
 func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
 	r, err := l.copyOf(library)
 	if err != nil {
@@ -36,7 +36,7 @@ func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Conte
 		if len(ids) == 0 || c.Node == l.cfg.Node.Self {
 			continue
 		}
-		err := errors.New("gossip does not see it")
+		err := errors.New("the node is unreachable")
 		if l.cfg.Alive(c.Node) {
 			ids, err = l.client.lackedBy(ctx, c.Node, library, ids)
 		}
@@ -44,7 +44,7 @@ func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Conte
 			return nil, nil, context.Cause(ctx)
 		}
 		if err != nil {
-			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("a node does not say which files it lacks")
+			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("cannot query a node for missing files")
 			silent = append(silent, c.Node)
 		}
 	}
@@ -55,12 +55,12 @@ func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Conte
 	return missing, silent, nil
 }
 
-// lackedBy are those of some contents that a folder does not have.
+// lackedBy returns the content IDs that the folder does not have.
 func lackedBy(f *folder.Folder, ids []content.ID) []content.ID {
 	return slices.DeleteFunc(slices.Clone(ids), f.Has)
 }
 
-// lackedBy asks a node which of some contents it does not have. Without an answer it returns all.
+// lackedBy returns the content IDs that another node does not have. On error it returns all of them.
 func (c *client) lackedBy(ctx context.Context, node peer.ID, library uint64, ids []content.ID) ([]content.ID, error) {
 	var out []content.ID
 	for some := range slices.Chunk(ids, batchFiles) {
@@ -72,7 +72,7 @@ func (c *client) lackedBy(ctx context.Context, node peer.ID, library uint64, ids
 		err = json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(&lacked)
 		resp.Body.Close()
 		if err != nil {
-			return ids, fmt.Errorf("ask node %s what it lacks: %w", node, err)
+			return ids, fmt.Errorf("query node %s for missing files: %w", node, err)
 		}
 		out = append(out, lacked...)
 	}
@@ -98,5 +98,5 @@ func (l *Libraries) serveMissing(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, ErrNotHere.Error(), http.StatusNotFound)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(lackedBy(f, ids)) // the caller sees whether it is whole
+	_ = json.NewEncoder(w).Encode(lackedBy(f, ids)) // The client detects a truncated response.
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestBytesThatNobodyHas are told from those on their way, and are in place everywhere once somebody has brought them.
+// TestBytesThatNobodyHas checks that lost content is distinguished from content in transit, and is installed everywhere once it is
+// uploaded again.
 func TestBytesThatNobodyHas(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -373,7 +373,7 @@ func (m *machine) status() Status {
 	return s
 }
 
-// reported returns what the node has told the cluster about its copy, which every node shows.
+// reported returns the problem that the node has reported for its replica, which every node shows.
 func (m *machine) reported() string {
 	return m.c.View().Carrier(m.c.library().ID(), idOfNode(m.i)).Problem
 }

@@ -17,32 +17,32 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Waiting for copies.
+// Limits for a publication.
 const (
-	patience  = 30 * time.Second // for those beyond the copies that the library wants
-	noBytes   = time.Minute      // after which a publication waits no more: no copy has got on for so long
-	stageSize = 48 << 10         // bytes of changes in one command, about
+	patience  = 30 * time.Second // how long to wait for further replicas once the desired number have the content
+	noBytes   = time.Minute      // stop waiting if no replica has made progress for this long
+	stageSize = 48 << 10         // approximate size of the changes in one command, in bytes
 )
 
-// Published is what became of a publication.
+// Published is the result of a publication.
 type Published struct {
 	Revision uint64
 	Files    int
 	Bytes    int64
-	Nodes    []peer.ID // whose disks have it
-	Copies   int       // that the library wants
+	Nodes    []peer.ID // nodes that have stored the content
+	Copies   int       // the library's desired number of replicas
 }
 
-// ErrFewDisks means that fewer disks have the files than the library needs for a change.
+// ErrFewDisks means that fewer disks stored the files than the library's minimum.
 var ErrFewDisks = errors.New("too few disks have the files")
 
-// Progress tells how far a publication is: what the slowest of the copies that it waits for has.
+// Progress is the download progress of the slowest replica that a publication is waiting for.
 type Progress struct {
 	Files, AllFiles int
 	Bytes, AllBytes int64
 }
 
-// Upload stores bytes for a publication that is still to come, within a day. size is what they are expected to be; -1:
+// Upload stores content for a publication, which must follow within a day. size is the expected size in bytes, or -1 if it is
 // unknown.
 func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error) {
 	r, err := l.copyOf(library)
@@ -66,14 +66,14 @@ func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Cont
 	return fsm.Content(id), n, err
 }
 
-// protect keeps bytes from being swept for a while.
+// protect keeps content from being swept for uploadLife.
 func (r *replica) protect(id content.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.uploads[id] = r.all.cfg.Node.Now()
 }
 
-// Open opens a file's bytes. Those of a past version may have to come from another node first.
+// Open opens the given content. It first downloads the content if this node lacks it, as it may for a past version.
 func (l *Libraries) Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error) {
 	r, err := l.copyOf(library)
 	if err != nil {
@@ -96,11 +96,11 @@ func (r *replica) obtain(ctx context.Context, f *folder.Folder, all []want) erro
 	return r.gather(ctx, f, all, r.sources(r.all.cfg.Node.View()), new(progress))
 }
 
-// Commit proposes the command that lets a publication take effect, in the name of whoever wants it.
+// Commit proposes the command that makes a publication take effect, on behalf of the user or run that requested it.
 type Commit func(context.Context, fsm.Publication) (fsm.Result, error)
 
-// Publish lets changes take effect together: once enough disks have the bytes, which are here or at another carrier. When
-// it returns they are in place on this node.
+// Publish applies changes atomically once enough disks have stored their content, which must already be on this node or another
+// replica. It then waits, for at most stateTimeout, until they are installed on this node.
 func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit Commit, tell func(Progress)) (Published, error) {
 	r, err := l.copyOf(library)
 	if err != nil {
@@ -130,7 +130,7 @@ func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.F
 	wait, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	if err := r.waitFor(wait, out.Revision); err != nil {
-		r.log.Warn().Err(err).Uint64("revision", out.Revision).Msg("a publication took effect, and is not in place here yet")
+		r.log.Warn().Err(err).Uint64("revision", out.Revision).Msg("a publication took effect but is not installed on this node yet")
 	}
 	return out, nil
 }
@@ -144,7 +144,7 @@ func wantsOf(changes []fsm.FileChange) (out []want) {
 	return out
 }
 
-// checkSizes fills in sizes that were not given, and refuses wrong ones: others would look for other bytes.
+// checkSizes fills in missing sizes and rejects wrong ones, with which other replicas could not download the content.
 func (p *publication) checkSizes(f *folder.Folder) error {
 	for i := range p.changes {
 		c := &p.changes[i]
@@ -169,7 +169,7 @@ func (p *publication) checkSizes(f *folder.Folder) error {
 	return nil
 }
 
-// publication is one on its way.
+// publication is a publication in progress.
 type publication struct {
 	r       *replica
 	id      fsm.PublicationID
@@ -193,7 +193,7 @@ func (p *publication) run(ctx context.Context, commit Commit) (Published, error)
 		return Published{}, err
 	}
 	if len(disks) < row.Least {
-		return Published{}, fmt.Errorf("%w: %d, and library %s needs %d", ErrFewDisks, len(disks), row.Name, row.Least)
+		return Published{}, fmt.Errorf("%w: %d, but library %s needs %d", ErrFewDisks, len(disks), row.Name, row.Least)
 	}
 	numbers := make([]uint64, len(disks))
 	out := Published{Files: len(p.changes), Bytes: p.bytes, Copies: row.Copies}
@@ -209,7 +209,7 @@ func (p *publication) run(ctx context.Context, commit Commit) (Published, error)
 	return out, err
 }
 
-// stage puts the changes into the state, and returns the revision from which on others see all of them.
+// stage adds the changes to the cluster state as a staged publication. It returns the first revision that contains all of them.
 func (p *publication) stage(ctx context.Context) (revision uint64, err error) {
 	n := p.r.all.cfg.Node
 	for i, part := range parts(p.changes) {
@@ -225,7 +225,7 @@ func (p *publication) stage(ctx context.Context) (revision uint64, err error) {
 	return revision, nil
 }
 
-// parts are changes as they fit into commands.
+// parts splits changes into chunks that each fit into one command.
 func parts(all []fsm.FileChange) (out [][]fsm.FileChange) {
 	begin, size := 0, 0
 	for i := range all {
@@ -239,13 +239,13 @@ func parts(all []fsm.FileChange) (out [][]fsm.FileChange) {
 	return append(out, all[begin:])
 }
 
-// disk is one that has the bytes.
+// disk identifies a disk that has stored a publication's content.
 type disk struct {
 	node   peer.ID
 	number uint64
 }
 
-// report is what a copy says of itself: that it has the bytes, or how far it is, or that it failed.
+// report is a replica's response to an offer: progress, success or failure.
 type report struct {
 	node  peer.ID
 	line  offerLine
@@ -253,7 +253,7 @@ type report struct {
 	ended bool
 }
 
-// ask offers the publication to one copy, and reports until it has the bytes, or has failed.
+// ask offers the publication to one replica and sends reports until the replica has stored the content or failed.
 func (p *publication) ask(ctx context.Context, o offer, node peer.ID, reports chan<- report) {
 	tell := func(x report) {
 		select {
@@ -272,8 +272,8 @@ func (p *publication) ask(ctx context.Context, o offer, node peer.ID, reports ch
 	tell(report{node: node, line: offerLine{Disk: number, Files: len(p.wants), Bytes: p.bytes}, err: err, ended: true})
 }
 
-// collect offers the publication to all copies and waits: for as many as the library wants, as long as they get on; and for
-// the others that are at it, 30 s at most.
+// collect offers the publication to all replicas and returns the disks that stored it. It waits for the desired number of replicas
+// as long as they make progress, and then at most 30 seconds for the rest.
 func (p *publication) collect(ctx context.Context, revision uint64, copies int) ([]disk, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -309,7 +309,7 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 				open--
 				delete(far, x.node)
 				errs = append(errs, x.err)
-				p.r.log.Warn().Err(x.err).Str("node_name", nameOf(v, x.node)).Msg("a copy does not get the new files yet")
+				p.r.log.Warn().Err(x.err).Str("node_name", nameOf(v, x.node)).Msg("a replica could not store the new files yet")
 			default:
 				open--
 				disks = append(disks, disk{x.node, x.line.Disk})
@@ -322,7 +322,7 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 			open = 0
 		case <-stalled.C:
 			open = 0
-			errs = append(errs, fmt.Errorf("no copy has got on for %s", noBytes))
+			errs = append(errs, fmt.Errorf("no replica has made progress for %s", noBytes))
 		case <-renew.C:
 			if _, err := p.renew(ctx); err != nil {
 				return nil, err
@@ -331,7 +331,7 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 			return nil, context.Cause(ctx)
 		}
 	}
-	own := func(d disk) int { // the publisher's comes first
+	own := func(d disk) int { // The publisher's disk comes first.
 		if d.node == l.cfg.Node.Self {
 			return 0
 		}
@@ -344,13 +344,13 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 	return disks[:min(len(disks), fsm.MaxCopies)], nil
 }
 
-// renew keeps what is staged for another while.
+// renew keeps the staged publication from expiring.
 func (p *publication) renew(ctx context.Context) (fsm.Result, error) {
 	n := p.r.all.cfg.Node
 	return n.Propose(ctx, &fsm.StageFiles{Node: n.Self, Publication: p.id, Library: p.r.id, Changes: parts(p.changes)[0]})
 }
 
-// tellProgress tells how far the last of the copies is that the publication waits for.
+// tellProgress reports the progress of the slowest replica that the publication still needs.
 func (p *publication) tellProgress(far map[peer.ID]offerLine, copies int) {
 	if p.tell == nil {
 		return
@@ -368,13 +368,13 @@ func (p *publication) tellProgress(far map[peer.ID]offerLine, copies int) {
 	}
 }
 
-// giveUp reports whether the publication can no longer take effect.
+// giveUp unstages the publication. It returns true if the publication can definitely no longer take effect.
 func (p *publication) giveUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, retryEvery)
 	defer cancel()
 	n := p.r.all.cfg.Node
 	if _, err := n.Propose(ctx, &fsm.UnstageFiles{Node: n.Self, Publication: p.id}); err != nil {
-		p.r.log.Debug().Err(err).Msg("what was staged took effect, or goes after an hour")
+		p.r.log.Debug().Err(err).Msg("cannot unstage a publication; it has either taken effect or will expire in an hour")
 		return false
 	}
 	return true
@@ -387,7 +387,7 @@ func nameOf(v fsm.View, id peer.ID) string {
 	return string(id)
 }
 
-// publishAgain publishes versions that this folder has and a restored state lacks.
+// publishAgain republishes the versions in this folder that were lost when the cluster state was restored from a backup.
 func (r *replica) publishAgain(ctx context.Context, f *folder.Folder) error {
 	v := r.all.cfg.Node.View()
 	row := v.LibraryByID(r.id)
@@ -419,14 +419,15 @@ func (r *replica) publishAgain(ctx context.Context, f *folder.Folder) error {
 	}
 	for some := range slices.Chunk(found, fsm.MaxPublished) {
 		if err := r.publishFound(ctx, f, some, false); err != nil {
-			return fmt.Errorf("publish again what the restored state lacks: %w", err)
+			return fmt.Errorf("republish the files missing from the restored state: %w", err)
 		}
 	}
 	return nil
 }
 
-// publishFound publishes versions again, as far as the state still lacks them. Other copies do the same at this time, so a
-// refusal means to look once more; after a second one the files that cannot be had any more are singled out, and set aside.
+// publishFound republishes the versions in found that the state still lacks. Other replicas do the same concurrently, so after one
+// rejection it checks again and retries. After a second rejection it bisects the list to find the rejected files, which are set
+// aside.
 func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []folder.File, refused bool) error {
 	v := r.all.cfg.Node.View()
 	row := v.LibraryByID(r.id)
@@ -437,7 +438,7 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	var lacked []folder.File
 	for _, file := range found {
 		c, is := newerThanState(v, row, file)
-		if is == lacking && (file.Deleted || f.Has(file.Content)) { // else others have written to it
+		if is == lacking && (file.Deleted || f.Has(file.Content)) { // Skip files that were overwritten locally.
 			p.changes, lacked = append(p.changes, c), append(lacked, file)
 		}
 	}
@@ -451,7 +452,7 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	if err != nil {
 		p.giveUp(context.WithoutCancel(ctx))
 	}
-	if out.Revision != 0 { // it was decided
+	if out.Revision != 0 { // The cluster has accepted or rejected it.
 		if _, err := r.viewAt(ctx, out.Revision); err != nil {
 			return err
 		}
@@ -471,21 +472,21 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 		}
 		return r.publishFound(ctx, f, lacked[half:], true)
 	}
-	r.log.Warn().Err(err).Str("file", lacked[0].Path).Msg("a version that the restored state lacks cannot be published again, and is set aside")
+	r.log.Warn().Err(err).Str("file", lacked[0].Path).Msg("cannot republish a version that is missing from the restored state; setting it aside")
 	return f.Disown([]string{lacked[0].Path})
 }
 
-// standing is how a version in a folder stands to a state that was restored from an older one.
+// standing says how a local version relates to a cluster state that was restored from a backup.
 type standing int
 
 const (
-	known     standing = iota // the state has it, or a later one
-	lacking                   // it was published before, and the state does not know
-	overtaken                 // likewise, and people have published another since
+	known     standing = iota // the state has this version or a later one
+	lacking                   // the version was lost in the restore
+	overtaken                 // the version was lost in the restore, and users have published another since
 )
 
-// newerThanState is the change that brings back a version which was published before the state was restored from an older
-// one. Of several copies the one with the newest version wins; what was published since by people stays.
+// newerThanState classifies a local version after a restore. If the restore lost the version, it also returns the change that
+// republishes it. Among replicas the newest version wins, but anything that users have published since the restore stays.
 func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileChange, standing) {
 	if file.Revision <= row.Until || file.Revision >= row.Restored {
 		return fsm.FileChange{}, known
@@ -495,7 +496,7 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	switch {
 	case !there && file.Deleted, there && !file.Deleted && now.Content == fsm.Content(file.Content):
 		return fsm.FileChange{}, known
-	case is == nil && row.Cleaned > row.Restored: // it may have been deleted since, and forgotten
+	case is == nil && row.Cleaned > row.Restored: // The file may have been deleted since, and its row purged.
 		return fsm.FileChange{}, overtaken
 	case is != nil && now.Revision > row.Restored && now.Was == 0 && !file.Deleted:
 		return fsm.FileChange{}, overtaken

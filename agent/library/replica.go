@@ -19,7 +19,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// replica is this node's copy of one library. One goroutine puts versions in place and fetches what is missing.
+// replica is this node's replica of one library. It has three goroutines: run installs versions, fetchAll downloads missing
+// content, and watch publishes local changes.
 type replica struct {
 	all  *Libraries
 	id   uint64
@@ -99,7 +100,7 @@ func (r *replica) start(ctx context.Context) {
 				end = f.Retire
 			}
 			if err := end(); err != nil {
-				r.log.Warn().Err(err).Msg("the folder was not closed in order")
+				r.log.Warn().Err(err).Msg("cannot close the folder cleanly")
 			}
 		}
 	}()
@@ -110,7 +111,7 @@ func (r *replica) stop() {
 	<-r.done
 }
 
-// retire ends the copy for good. Its files stay where they are.
+// retire stops the replica permanently. Its files stay on the disk.
 func (r *replica) retire(removed bool) {
 	r.over.Store(removed)
 	r.stop()
@@ -135,7 +136,7 @@ func (r *replica) run(ctx context.Context) {
 		}
 		r.setProblem(err)
 		if err := r.report(ctx); err != nil {
-			r.log.Debug().Err(err).Msg("the cluster does not know how far the copy is")
+			r.log.Debug().Err(err).Msg("cannot report the replica's progress to the cluster")
 		}
 		select {
 		case <-r.wake:
@@ -145,7 +146,7 @@ func (r *replica) run(ctx context.Context) {
 	}
 }
 
-// about is the key of the copy's notice.
+// about returns the key of the notice that says why the replica is not being updated.
 func (r *replica) about() string { return "library " + r.name }
 
 func (r *replica) problem() string {
@@ -175,14 +176,14 @@ func (r *replica) setProblem(err error) {
 	}
 }
 
-// open opens the folder, when it is not.
+// open returns the folder, opening or reopening it if necessary.
 func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	if f := r.folder.Load(); f != nil {
 		err := f.Check()
 		if err == nil {
 			return f, nil
 		}
-		if !errors.Is(err, folder.ErrOwnRemoved) { // its disk was taken away, or the folder itself
+		if !errors.Is(err, folder.ErrOwnRemoved) { // For example, the disk was unmounted or the folder was removed.
 			r.folder.Store(nil)
 			return nil, errors.Join(err, f.Close())
 		}
@@ -191,7 +192,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 		case <-time.After(retryEvery):
 		case <-ctx.Done():
 		}
-		r.log.Warn().Err(err).Msg("a program has removed usher's files from the folder, with this node's past versions")
+		r.log.Warn().Err(err).Msg("a program has removed usher's files from the folder, including this node's past versions")
 		r.folder.Store(nil)
 		if err := f.Rebuild(); err != nil {
 			return nil, fmt.Errorf("restore %s in folder %s: %w", fsm.OwnFolder, r.dir, err)
@@ -206,7 +207,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
-		return nil, fmt.Errorf("%w; if it shall be used all the same: usher library confirm %s", err, r.name)
+		return nil, fmt.Errorf("%w; to use the folder anyway, run usher library confirm %s", err, r.name)
 	case err != nil:
 		return nil, err
 	}
@@ -222,9 +223,9 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	return f, nil
 }
 
-var errSurvey = errors.New("its index was lost, or it was taken over, and its files are looked through")
+var errSurvey = errors.New("the folder is being indexed, because its index was lost or it was just adopted")
 
-// update puts in place what the state says.
+// update brings the folder up to date with the cluster state.
 func (r *replica) update(ctx context.Context) error {
 	f, err := r.open(ctx)
 	if err != nil {
@@ -240,16 +241,16 @@ func (r *replica) update(ctx context.Context) error {
 	}
 	r.shared.Store(row.Mode == fsm.ModeFolder)
 	if f.Unknown() {
-		r.setProblem(errSurvey) // nobody waits for the folder meanwhile
+		r.setProblem(errSurvey) // While there is a problem, runs do not wait for this folder.
 		fits := func(folder.File) bool { return true }
-		if r.shared.Load() && f.Given() { // the others are left to watch, as new files
+		if r.shared.Load() && f.Given() { // Index only files that match the state. The watcher publishes the rest as new.
 			fits = func(file folder.File) bool {
 				is, there := v.File(r.id, file.Path).Present()
 				return there && is.Content == fsm.Content(file.Content)
 			}
 		}
 		if err := f.Survey(ctx, fits); err != nil {
-			return fmt.Errorf("look through the folder: %w", err)
+			return fmt.Errorf("index the folder: %w", err)
 		}
 		if err := f.SetComplete(0); err != nil {
 			return err
@@ -264,11 +265,11 @@ func (r *replica) update(ctx context.Context) error {
 	if err := r.bringBack(f); err != nil {
 		return err
 	}
-	// To sweep makes room, which may be what the rest waits for.
+	// Sweep even if another step fails, because that step may need the space.
 	return errors.Join(r.lookAfterRuns(ctx, f), r.follow(ctx, f, v, row), r.sweep(ctx, f), r.stuck())
 }
 
-// forget makes follow look at all of a folder that was opened: it may be another than before.
+// forget resets the replica's progress, so that follow checks every file. A reopened folder may not be the same one as before.
 func (r *replica) forget() {
 	r.setApplied(0)
 	r.mu.Lock()
@@ -279,16 +280,16 @@ func (r *replica) forget() {
 	r.barred, r.full = nil, nil
 }
 
-// catchUp sees to it that the state is not older than the folder. After a start it is that of the last snapshot, until there
-// is a leader; and a folder whose index was lost, or whose disk is an old one, does not know how new the state has to be. So
-// the cluster is told of the copy, which others need to know in any case, and the state has to have that.
+// catchUp ensures that this node's state is at least as new as the folder. After a restart the state comes from the last snapshot
+// until there is a leader, and a folder with a lost or outdated index cannot tell how new the state must be. So catchUp reports the
+// replica to the cluster, which is necessary anyway, and waits until the local state contains that report.
 func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
 	if r.current == f {
 		return nil
 	}
 	res, err := r.tell(ctx, r.carrier(f))
 	if err != nil {
-		return fmt.Errorf("tell the cluster of this copy: %w", err)
+		return fmt.Errorf("register this replica with the cluster: %w", err)
 	}
 	if _, err := r.viewAt(ctx, res.Revision); err != nil {
 		return err
@@ -297,7 +298,8 @@ func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
 	return nil
 }
 
-// tell reports to the cluster. After a refusal it waits: each report is a new state, by which the copy is woken.
+// tell proposes a report. After a failure it returns the same error for retryEvery, because every proposal creates a new state that
+// wakes the replica, which would cause a busy loop.
 func (r *replica) tell(ctx context.Context, is fsm.ReportCarrier) (fsm.Result, error) {
 	if r.refusal != nil && time.Since(r.tried) < retryEvery {
 		return fsm.Result{}, r.refusal
@@ -308,11 +310,12 @@ func (r *replica) tell(ctx context.Context, is fsm.ReportCarrier) (fsm.Result, e
 	return res, r.refusal
 }
 
-// follow applies all that changed since the last time.
+// follow applies the changes in v that the folder does not have yet.
 func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row *fsm.Library) error {
 	from := max(r.appliedRevision(), f.Complete())
 	if from < row.Restored {
-		if r.lacking != nil && time.Since(r.published) < retryEvery { // each try is a new state, by which the copy is woken
+		// Back off: every attempt creates a new state, which wakes the replica.
+		if r.lacking != nil && time.Since(r.published) < retryEvery {
 			return r.lacking
 		}
 		r.lacking, r.published = r.publishAgain(ctx, f), time.Now()
@@ -323,7 +326,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		if row = v.LibraryByID(r.id); row == nil {
 			return nil
 		}
-		from = 0 // what was put in place after the backup may be gone from the state
+		from = 0 // Files installed after the backup may be missing from the state.
 	}
 	if row.Latest > from || from < row.Cleaned || from == 0 {
 		f.Decide(v.Revision())
@@ -334,7 +337,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		}
 	}
 	if row.Latest > from || from == 0 {
-		// All deletions first, and not only those of a batch: a file may have become a folder, or the reverse.
+		// Apply all deletions first, across batches, because a file may have become a directory or the reverse.
 		r.putSince(ctx, f, v, from, true)
 		r.putSince(ctx, f, v, from, false)
 	}
@@ -360,7 +363,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 	return nil
 }
 
-// putSince puts in place what was deleted since a revision, or all else that changed.
+// putSince applies the changes after revision from: the deletions if deleted is set, otherwise all other changes.
 func (r *replica) putSince(ctx context.Context, f *folder.Folder, v fsm.View, from uint64, deleted bool) {
 	var batch []folder.File
 	for row := range v.FilesSince(r.id, from) {
@@ -378,14 +381,14 @@ func (r *replica) putSince(ctx context.Context, f *folder.Folder, v fsm.View, fr
 	r.tryPut(f, batch)
 }
 
-// tryPut puts versions in place. Those that cannot be are tried again after a while, and keep no others from it.
+// tryPut installs versions. Those that fail are retried later and do not hold up the others.
 func (r *replica) tryPut(f *folder.Folder, batch []folder.File) {
 	if err := r.put(f, batch); err != nil {
 		r.block(f, batch, err)
 	}
 }
 
-// block has what is left of a batch, though its bytes are here, tried again after a while.
+// block schedules a retry for the versions in batch that failed to install even though their content is present.
 func (r *replica) block(f *folder.Folder, batch []folder.File, err error) {
 	here := slices.DeleteFunc(slices.Clone(batch), func(file folder.File) bool { return !file.Deleted && !f.Has(file.Content) })
 	r.mu.Lock()
@@ -398,7 +401,8 @@ func (r *replica) block(f *folder.Folder, batch []folder.File, err error) {
 	}
 }
 
-// stuck is why files are not in place, if it is not that their bytes are still to come.
+// stuck returns the error that keeps files from being installed. It returns nil if they are only waiting for a download or a local
+// writer.
 func (r *replica) stuck() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -431,7 +435,7 @@ func fileOf(row *fsm.File) folder.File {
 	}
 }
 
-// put puts versions in place, but for those that a run writes.
+// put installs versions, except those whose paths a task run may be writing.
 func (r *replica) put(f *folder.Folder, batch []folder.File) error {
 	r.writing.RLock()
 	defer r.writing.RUnlock()
@@ -442,7 +446,7 @@ func (r *replica) put(f *folder.Folder, batch []folder.File) error {
 	return r.putNow(r.putShared(f), batch)
 }
 
-// putShared is Folder.PutShared for this node.
+// putShared returns Folder.PutShared bound to this node's disk number.
 func (r *replica) putShared(f *folder.Folder) func([]folder.File) ([]folder.File, error) {
 	disk := uint64(0)
 	if c := r.all.cfg.Node.View().Carrier(r.id, r.all.cfg.Node.Self); c != nil {
@@ -474,7 +478,7 @@ func (r *replica) putNow(put func([]folder.File) ([]folder.File, error), batch [
 	return err
 }
 
-// tellChanged names the files of a batch that are in place.
+// tellChanged calls Config.Changed with the files of batch that were installed.
 func (r *replica) tellChanged(batch, missing []folder.File) {
 	var paths []string
 	for _, file := range batch {
@@ -495,8 +499,8 @@ func (r *replica) fetchMore() {
 	}
 }
 
-// arrived are versions whose bytes were missing, and are here now, in the order in which they came; and what could not be put
-// in place a while ago. It does not look at all that is missing: on a new disk that is the whole library.
+// arrived returns the missing versions that are ready to install: those whose content has arrived, in order of arrival, and those
+// whose retry is due. It avoids iterating over all missing versions, which on a new disk are the whole library.
 func (r *replica) arrived() []folder.File {
 	now := time.Now()
 	r.mu.Lock()
@@ -516,7 +520,7 @@ func (r *replica) arrived() []folder.File {
 	}
 	var out []folder.File
 	for _, path := range ready {
-		if len(out) == folder.MaxPut { // the next time
+		if len(out) == folder.MaxPut { // Leave the rest for the next call.
 			r.came[path] = max(r.came[path], 1)
 			continue
 		}
@@ -528,7 +532,7 @@ func (r *replica) arrived() []folder.File {
 	return out
 }
 
-// noteArrived notes which of some missing versions can be put in place, and wakes the copy.
+// noteArrived marks the versions whose content is now present as ready to install, and wakes the run goroutine.
 func (r *replica) noteArrived(f *folder.Folder, all []folder.File) {
 	all = slices.DeleteFunc(slices.Clone(all), func(file folder.File) bool { return file.Deleted || !f.Has(file.Content) })
 	r.mu.Lock()
@@ -551,7 +555,7 @@ func (r *replica) countMissing() int {
 	return len(r.missing)
 }
 
-// wanted are the versions that are not in place, the newest first.
+// wanted returns the versions that are not installed yet, newest first.
 func (r *replica) wanted() []folder.File {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -560,7 +564,7 @@ func (r *replica) wanted() []folder.File {
 	})
 }
 
-// removeUnlisted removes files that the cluster has forgotten: a row that is gone counts as deleted.
+// removeUnlisted deletes indexed files that have no row in the cluster state. A missing row counts as a deletion.
 func (r *replica) removeUnlisted(f *folder.Folder, v fsm.View) error {
 	r.mu.Lock()
 	maps.DeleteFunc(r.missing, func(path string, file folder.File) bool { return !file.Deleted && v.File(r.id, path) == nil })
@@ -608,7 +612,7 @@ func (r *replica) setApplied(rev uint64) {
 	}
 }
 
-// waitFor returns when the folder shows a revision, but for what is missing.
+// waitFor waits until the replica has applied revision rev. Some versions may still be missing then.
 func (r *replica) waitFor(ctx context.Context, rev uint64) error {
 	for {
 		r.mu.Lock()
@@ -627,10 +631,11 @@ func (r *replica) waitFor(ctx context.Context, rev uint64) error {
 	}
 }
 
-// reportEvery is how often the cluster is told that a copy goes on as it should.
+// reportEvery is the minimum interval between routine progress reports.
 const reportEvery = time.Minute
 
-// report tells the cluster how far the copy is: at once when something is wrong with it, and when it is all right again.
+// report reports the replica's status to the cluster. Routine progress is rate-limited, but the start and end of a problem are
+// reported at once.
 func (r *replica) report(ctx context.Context) error {
 	n, now, f := r.all.cfg.Node, r.all.cfg.Node.Now(), r.folder.Load()
 	known := n.View().Carrier(r.id, n.Self)
@@ -646,12 +651,12 @@ func (r *replica) report(ctx context.Context) error {
 		if is.Problem == "" && atSharedLevel(n.View()) {
 			is.Problem = fsm.PackWarnings(warnings)
 		}
-	case f == nil && known != nil: // its disk was taken away
+	case f == nil && known != nil: // The folder is no longer available.
 		is = fsm.ReportCarrier{
 			Node: n.Self, Library: r.id, Disk: known.Disk, Folder: known.Folder, Complete: known.Complete, Missing: known.Missing, Problem: clip(r.problem(), 500),
 		}
 	default:
-		return nil // it was never a carrier, or is not allowed to be one
+		return nil // The cluster has not registered this replica, or has rejected it.
 	}
 	// The numbers in warnings change with every file, which is not worth a command each time.
 	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) && now.Sub(r.told) < overdue
@@ -665,7 +670,7 @@ func (r *replica) report(ctx context.Context) error {
 	return err
 }
 
-// carrier is what the cluster is told of an open folder.
+// carrier returns the status report for an open folder.
 func (r *replica) carrier(f *folder.Folder) fsm.ReportCarrier {
 	disk := f.Disk()
 	return fsm.ReportCarrier{
@@ -680,7 +685,7 @@ func clip(s string, n int) string {
 	return strings.ToValidUTF8(s[:n], "")
 }
 
-// uploadLife is how long bytes wait for their publication.
+// uploadLife is how long uploaded content is kept if it is not published.
 const uploadLife = 24 * time.Hour
 
 // putBackLost restores files that were deleted from a folder that only usher should change.
@@ -700,7 +705,7 @@ func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 	return err
 }
 
-// sweep restores lost files, and removes bytes that no version has any more.
+// sweep periodically restores lost files and removes content that no version refers to.
 func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 	now := r.all.cfg.Node.Now()
 	if now.Sub(r.swept) < sweepEvery {
@@ -713,7 +718,7 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 		}
 	}
 	_, err := f.Sweep(func(unneeded map[content.ID]bool) {
-		v := r.all.cfg.Node.View() // newer than any by which something was promised
+		v := r.all.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.
 		r.mu.Lock()
 		for id, at := range r.uploads {
 			if now.Sub(at) > uploadLife {

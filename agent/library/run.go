@@ -14,40 +14,40 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// A run of a task has its engine write files in this node's folders. While it does, no other version is put in place there.
-// What it has written is copied, given to the other copies, and takes effect with the command that ends the run. In any case
-// these files are in the end what the state says of them.
+// During a task run, the engine writes files directly into this node's folders, and no other versions are installed at those paths.
+// The output is then copied, offered to the other replicas, and published by the command that ends the run. Whether or not the run
+// succeeds, the files end up matching the cluster state.
 
-// RunConfig says what a run may do.
+// RunConfig says which files a task run may use.
 type RunConfig struct {
 	Task   string
 	Fence  uint64
 	Writes []string // LIBRARY/PATTERN
-	Reads  []string // libraries in which the run may change nothing else
+	Reads  []string // libraries in which any change outside Writes is an error
 }
 
-// Run is the part of a task's run that concerns files. Its methods are called one after the other.
+// Run tracks the files of a task run. It is not safe for concurrent use.
 type Run struct {
 	all   *Libraries
 	cfg   RunConfig
 	parts []*runFiles
 }
 
-// runFiles is a run in one library.
+// runFiles is the part of a Run that concerns one library.
 type runFiles struct {
 	r      *replica
 	f      *folder.Folder
 	task   string
 	fence  uint64
-	writes []string // patterns of paths, folded
+	writes []string // case-folded path patterns
 
 	before map[string]folder.Stat
-	kept   map[string]folder.File // versions that the run may write over
-	taken  map[string]folder.File // what it wrote
+	kept   map[string]folder.File // versions that the run may overwrite
+	taken  map[string]folder.File // copies of the files that the run wrote
 }
 
-// BeginRun waits until the folders show what the state was when the run was claimed, and keeps a copy of each file that the
-// run may write. It returns nil if the run has nothing to do with libraries. Whoever gets a Run closes it.
+// BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
+// run may write. It returns nil if the run uses no libraries. Otherwise the caller must close the Run.
 func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err error) {
 	if err := l.waitForAll(ctx, cfg.Fence); err != nil {
 		return nil, err
@@ -77,10 +77,10 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 	return run, nil
 }
 
-// beginPatience is how long a run waits for what was published before it: to put many files in place takes a while.
+// beginPatience is how long a run waits for earlier publications to be installed, which is slow if they have many files.
 const beginPatience = 5 * time.Minute
 
-// waitForAll waits until the copies show a revision. One that is not kept up to date is no reason to wait.
+// waitForAll waits until all local replicas have applied a revision. It skips replicas that have a problem.
 func (l *Libraries) waitForAll(ctx context.Context, revision uint64) error {
 	l.mu.Lock()
 	all := slices.Collect(maps.Values(l.copies))
@@ -92,11 +92,11 @@ func (l *Libraries) waitForAll(ctx context.Context, revision uint64) error {
 			some, cancel := context.WithTimeout(ctx, stateTimeout)
 			err := r.waitFor(some, revision)
 			cancel()
-			if err == nil || errors.Is(err, ErrNotHere) { // it has ended
+			if err == nil || errors.Is(err, ErrNotHere) { // ErrNotHere means that the replica has stopped.
 				break
 			}
 			if ctx.Err() != nil {
-				return fmt.Errorf("library %s does not show revision %d here yet: %w", r.name, revision, err)
+				return fmt.Errorf("library %s has not reached revision %d on this node yet: %w", r.name, revision, err)
 			}
 		}
 	}
@@ -138,7 +138,8 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	return err
 }
 
-// addRun holds back what a run writes.
+// addRun registers a run, so that no versions are installed at the paths that it may write. It fails if another run may write the
+// same paths.
 func (r *replica) addRun(p *runFiles) error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
@@ -153,7 +154,8 @@ func (r *replica) addRun(p *runFiles) error {
 	return nil
 }
 
-// withoutHeld leaves out, and remembers, what a run writes. r.writing is held.
+// withoutHeld removes from batch the versions whose paths a run may write, and saves them for when the run ends. The caller holds
+// r.runsMu.
 func (r *replica) withoutHeld(batch []folder.File) []folder.File {
 	if len(r.runs) == 0 {
 		return batch
@@ -172,7 +174,7 @@ func (r *replica) withoutHeld(batch []folder.File) []folder.File {
 	return out
 }
 
-// isWritten reports whether a run may write a path, other than one of them. r.writing is held.
+// isWritten reports whether any run other than but may write path. The caller holds r.runsMu.
 func (r *replica) isWritten(path string, but *runFiles) bool {
 	for _, p := range r.runs {
 		if p != but && p.mayWrite(path) {
@@ -187,12 +189,12 @@ func (p *runFiles) mayWrite(path string) bool {
 	return slices.ContainsFunc(p.writes, func(w string) bool { return rules.Matches(w, path) })
 }
 
-// keep copies the files that the run may write. If others have changed one here, it is put back first, as far as a node has
-// it.
+// keep saves a copy of each file that the run may write. A file that was changed locally is restored, provided that some node has
+// its content.
 func (p *runFiles) keep(ctx context.Context) error {
 	for _, file := range p.r.wanted() {
 		if p.mayWrite(file.Path) {
-			return fmt.Errorf("%s is not here yet", file.Path)
+			return fmt.Errorf("%s has not been replicated to this node yet", file.Path)
 		}
 	}
 	all, changed, err := p.f.KeepPast(p.mayWrite)
@@ -209,7 +211,7 @@ func (p *runFiles) keep(ctx context.Context) error {
 			err = p.putBack(file)
 		}
 		if err != nil {
-			p.r.log.Warn().Err(err).Str("file", file.Path).Msg("a file that others have changed is not put back before a run writes it")
+			p.r.log.Warn().Err(err).Str("file", file.Path).Msg("cannot restore a locally changed file before a run writes it")
 		}
 	}
 	return nil
@@ -221,29 +223,29 @@ func (p *runFiles) putBack(file folder.File) error {
 	return p.r.putNow(p.f.Put, []folder.File{file})
 }
 
-// StrayError means that a run has changed files that its task does not write.
+// StrayError means that a run changed files that are not listed in its task's writes.
 type StrayError struct {
 	Paths  []string // LIBRARY/PATH
-	Beside []string // tasks that ran in the same folders then, and may have done it
+	Beside []string // tasks that ran in the same folders at the same time and may be responsible
 }
 
 func (e *StrayError) Error() string {
 	const shown = 10
-	text := "the run changed files that its task does not write: " + strings.Join(e.Paths[:min(shown, len(e.Paths))], ", ")
+	text := "the run changed files that are not listed in its task's writes: " + strings.Join(e.Paths[:min(shown, len(e.Paths))], ", ")
 	if more := len(e.Paths) - shown; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	if len(e.Beside) > 0 {
-		text += "; or these tasks did, which ran beside it: " + strings.Join(e.Beside, ", ")
+		text += "; they may also have been changed by these concurrent tasks: " + strings.Join(e.Beside, ", ")
 	}
-	return text + "; add them to its writes"
+	return text + "; add the files to the task's writes"
 }
 
-// Permanent reports whether the run would do the same again.
+// Permanent reports whether a retry would fail in the same way.
 func (e *StrayError) Permanent() bool { return len(e.Beside) == 0 }
 
-// Publish gives what the run has written to other nodes, and has commit let it take effect. When nothing has changed it does
-// not call commit.
+// Publish distributes the files that the run wrote to the other replicas, and then calls commit to make them take effect. It does
+// not call commit if nothing has changed.
 func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.RunFiles) (fsm.Result, error)) error {
 	changes := map[*runFiles][]fsm.FileChange{}
 	var changed []*runFiles
@@ -278,7 +280,7 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 	if len(changed) == 0 {
 		return nil
 	}
-	// Each library has a publication of its own; the innermost commit has them all.
+	// Each library needs its own publication. The calls are nested, so that the innermost one commits all of them together.
 	published := false
 	var publish func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error)
 	publish = func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error) {
@@ -316,8 +318,8 @@ func (p *runFiles) checkVisible(odd folder.Odd) error {
 	return nil
 }
 
-// changed returns the files that the run has written, those that it has changed and may not, and the places that could not be
-// examined and are not ignored.
+// changed returns the files that the run was allowed to change and did, those that it changed without permission, and the paths
+// that could not be examined and are not ignored.
 func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, odd folder.Odd, err error) {
 	now, odd, err := p.f.Stats(ctx)
 	if err != nil {
@@ -329,16 +331,16 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, odd fol
 	if row := p.r.all.cfg.Node.View().LibraryByID(p.r.id); row != nil {
 		ignore = row.Ignore
 	}
-	p.r.writing.RLock() // what another run writes is either its own still, or in place already
+	p.r.writing.RLock() // With the lock, another run's files are either still reserved or already installed.
 	defer p.r.writing.RUnlock()
-	untouched, err := p.f.Untouched(paths) // by the run: another version was put in place meanwhile
+	untouched, err := p.f.Untouched(paths) // These differ only because a version was installed during the run.
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	for _, path := range paths {
 		switch {
 		case untouched[path], rules.Ignores(ignore, path), p.r.isWritten(path, p):
-		case shared && (!p.mayWrite(path) || unfitName(path) != nil || p.f.IsSideFile(path)): // somebody's change
+		case shared && (!p.mayWrite(path) || unfitName(path) != nil || p.f.IsSideFile(path)): // Treat it as a user's change.
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		default:
@@ -349,7 +351,7 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, odd fol
 	return wrote, strays, odd, nil
 }
 
-// differences are the paths at which there is something else, sorted.
+// differences returns the sorted paths that were added, changed or removed.
 func differences(before, now map[string]folder.Stat) []string {
 	var out []string
 	for path, is := range now {
@@ -366,7 +368,7 @@ func differences(before, now map[string]folder.Stat) []string {
 	return out
 }
 
-// beside are the tasks whose runs use the same folder.
+// beside returns the other tasks that are running in the same folder.
 func (p *runFiles) beside() []string {
 	p.r.writing.RLock()
 	defer p.r.writing.RUnlock()
@@ -379,15 +381,16 @@ func (p *runFiles) beside() []string {
 	return out
 }
 
-// take copies what the run has written, and says how the library changes by it. What somebody else has published in place of
-// a version that the run began with is not replaced.
+// take copies the files that the run wrote and returns the changes to publish. Each change is conditional on the version that the
+// run started with, so it cannot overwrite a concurrent publication.
 func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, error) {
 	var out []fsm.FileChange
 	v := p.r.all.cfg.Node.View()
 	for _, path := range wrote {
 		was, there := p.kept[path]
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
-		if row := v.File(p.r.id, path); there && was.Revision == 0 && row != nil { // found in the folder, and the same
+		// The file was discovered in the folder, so its record has no revision.
+		if row := v.File(p.r.id, path); there && was.Revision == 0 && row != nil {
 			was.Revision = row.Modified
 		}
 		if there {
@@ -399,12 +402,12 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 			p.taken[path] = file
 			c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, fsm.StampOf(file.Changed), file.Executable
 			if there && was.Content == file.Content && was.Executable == file.Executable {
-				continue // written anew, and the same
+				continue // The file was rewritten with the same content.
 			}
 		case there && p.f.IsGone(path):
 			c.Deleted = true
 		default:
-			return nil, fmt.Errorf("copy what the run wrote: %w", err)
+			return nil, fmt.Errorf("copy the run's output: %w", err)
 		}
 		if err := fsm.CheckPath(path); err != nil {
 			return nil, err
@@ -414,25 +417,25 @@ func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, 
 	return out, nil
 }
 
-// Close ends what is left of the run: files that it has changed and not published are put back. With later, this is done when
-// the folder is opened the next time, and files stay as they are until then.
+// Close ends the run and reverts the files that it changed but did not publish. If later is set, the files stay as they are until
+// the folder is next opened.
 func (run *Run) Close(later bool) {
 	if !later {
 		run.end(0)
 	}
 }
 
-// end has the folders show what the state says from a revision on; 0: nothing was published.
+// end makes the run's files match the cluster state at revision or later. Revision 0 means that nothing was published.
 func (run *Run) end(revision uint64) {
 	for _, p := range run.parts {
 		if err := p.end(revision); err != nil {
-			p.r.log.Warn().Err(err).Str("task", p.task).Msg("the files of a run are not in order yet") // lookAfterRuns tries again
+			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot clean up the files of a run yet") // lookAfterRuns tries again
 		}
 	}
 	run.parts = nil
 }
 
-// endTimeout is how long it may take to find out what a run has left.
+// endTimeout limits the time for finding the files that a run has changed.
 const endTimeout = time.Minute
 
 func (p *runFiles) end(revision uint64) error {
@@ -442,7 +445,7 @@ func (p *runFiles) end(revision uint64) error {
 	if _, err := p.r.viewAt(ctx, revision); err != nil {
 		return err
 	}
-	if p.before == nil { // the work has not begun
+	if p.before == nil { // The engine has not started the run.
 		return p.finish(p.f.Put, nil, true)
 	}
 	wrote, strays, _, err := p.changed(ctx)
@@ -450,8 +453,8 @@ func (p *runFiles) end(revision uint64) error {
 		return err
 	}
 	if p.r.shared.Load() {
-		// Of what has changed nobody can tell what was people's. So after a failure it goes aside; and else what they have saved
-		// on top of what the run wrote is a change of its own.
+		// In a shared folder, the run's changes cannot be told from those of users. After a failure, the changed files are
+		// therefore set aside. After a success, anything that users saved over the run's output is published as a separate change.
 		if revision == 0 {
 			return p.finish(p.putOver, wrote, true)
 		}
@@ -466,7 +469,8 @@ func (p *runFiles) end(revision uint64) error {
 	return p.finish(p.f.Put, slices.Concat(wrote, strays), revision > 0)
 }
 
-// putOver is Put over what a failed run has written. What stays in a shared folder must not pass for somebody's change.
+// putOver installs versions over the output of a failed run. In a shared folder, files that it cannot replace are dropped from the
+// index, so that they are not published as a user's changes.
 func (p *runFiles) putOver(files []folder.File) ([]folder.File, error) {
 	left, err := p.f.Put(files)
 	if !p.r.shared.Load() {
@@ -479,7 +483,7 @@ func (p *runFiles) putOver(files []folder.File) ([]folder.File, error) {
 	return left, errors.Join(err, p.f.Forget(paths))
 }
 
-// removeRun has the copy put in place what it has held back for a run, as far as finish did not.
+// removeRun unregisters a run and queues for installation any versions that are still held back for it.
 func (r *replica) removeRun(p *runFiles) {
 	r.writing.Lock()
 	defer r.writing.Unlock()
@@ -489,13 +493,13 @@ func (r *replica) removeRun(p *runFiles) {
 	for path, file := range r.held {
 		if p.mayWrite(path) {
 			delete(r.held, path)
-			r.missing[path], r.blocked[path] = file, time.Time{} // which is tried at once
+			r.missing[path], r.blocked[path] = file, time.Time{} // The zero time makes the retry due at once.
 		}
 	}
 }
 
-// finish puts in place what the state has at these paths, and what was held back. What is there goes aside, unless it was
-// noted. With last, nobody looks at the files of the run again.
+// finish installs the cluster's versions of paths and of the files held back for the run. The files that they replace are set
+// aside, unless Folder.Note has recorded them. If last is set, the run's record is deleted and its files are not checked again.
 func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths []string, last bool) error {
 	r := p.r
 	r.writing.Lock()
@@ -528,21 +532,21 @@ func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths 
 		_, _, err := p.f.KeepPast(p.mayWrite)
 		return err
 	}
-	if r.shared.Load() { // see Watcher.Hold
+	if r.shared.Load() { // Shared folders keep the spare copies: see Watcher.Hold.
 		return p.f.EndRun(p.fence)
 	}
 	spare := slices.Concat(batch, slices.Collect(maps.Values(p.kept)), slices.Collect(maps.Values(p.taken)))
 	return errors.Join(p.f.DropSpare(spare), p.f.EndRun(p.fence))
 }
 
-// An engine may go on writing after its run has failed, or this node has stopped. So the files of such runs are looked at
-// again for a while.
+// An engine may keep writing after its run has failed or this agent has stopped, so the files of such runs are rechecked for a
+// while.
 const (
 	lookEvery = time.Minute
 	lookFor   = time.Hour
 )
 
-// lookAfterRuns puts files in order that runs have left behind.
+// lookAfterRuns reverts the files that unfinished runs have left behind.
 func (r *replica) lookAfterRuns(ctx context.Context, f *folder.Folder) error {
 	now := r.all.cfg.Node.Now()
 	if r.lookedIn == f && now.Sub(r.looked) < lookEvery {
@@ -553,7 +557,7 @@ func (r *replica) lookAfterRuns(ctx context.Context, f *folder.Folder) error {
 	maps.DeleteFunc(r.left, func(fence uint64, _ time.Time) bool { return begun[fence] == nil })
 	for fence, writes := range begun {
 		p := &runFiles{r: r, f: f, task: "that did not end", fence: fence, writes: writes}
-		if r.addRun(p) != nil { // it goes on, or another one writes these files now
+		if r.addRun(p) != nil { // The run is still active, or another run is writing these files.
 			continue
 		}
 		if r.left[fence].IsZero() {
@@ -563,12 +567,13 @@ func (r *replica) lookAfterRuns(ctx context.Context, f *folder.Folder) error {
 		r.removeRun(p)
 	}
 	if err != nil {
-		return fmt.Errorf("put the files of a run in order that did not end: %w", err)
+		return fmt.Errorf("clean up the files of an unfinished run: %w", err)
 	}
 	return nil
 }
 
-// lookAfter is end without knowing how the folder was before the run: it looks at what that may have written alone.
+// lookAfter is like end, for when the folder's state before the run is unknown. It checks only the files that the run was allowed
+// to write.
 func (p *runFiles) lookAfter(ctx context.Context, last bool) error {
 	there, _, err := p.f.Stats(ctx)
 	if err != nil {
@@ -616,9 +621,9 @@ func (p *runFiles) lookAfter(ctx context.Context, last bool) error {
 	return p.finish(p.putOver, append(wrote, strangers...), last)
 }
 
-// strangers are files that the run may have made: they are newer than its beginning, and nothing else is known of them. So
-// they are not noted, and go aside. In a shared folder older ones count, too, for programs keep the times of what they copy: all
-// that could be published was when the run began, and these would be now.
+// strangers returns the unindexed files that the run may have created, judging by their modification times. They are not recorded,
+// so they will be set aside. In a shared folder, older files count too, because programs preserve times when they copy: every
+// publishable file was published before the run began, and these would otherwise be published now.
 func (p *runFiles) strangers(there map[string]folder.Stat) ([]string, error) {
 	began, err := p.f.RunBegan(p.fence)
 	if err != nil {

@@ -21,16 +21,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Other agents ask, by HTTP/1.1 on a connection that has proved who they are:
+// Agents send each other these HTTP/1.1 requests over authenticated connections:
 //
-//	GET  /content/LIBRARY/ID     bytes from the Range's beginning on
-//	POST /contents/LIBRARY       [ID ...]: for each 4 bytes of length, and the file; small ones only
-//	POST /missing/LIBRARY        [ID ...]: those that are not here
-//	GET  /aside/LIBRARY?path=P   versions of that file that were set aside
-//	POST /offer                  a staged publication: lines of JSON say how far it is, the last one that it is kept
+//	GET  /content/LIBRARY/ID    returns content, starting at the offset in the Range header
+//	POST /contents/LIBRARY      takes [ID ...] of small files; returns a 4-byte length and the content for each
+//	POST /missing/LIBRARY       takes [ID ...]; returns the IDs that this node lacks
+//	GET  /aside/LIBRARY?path=P  returns the versions of that file that were set aside
+//	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
 const (
-	smallFile   = 1 << 20 // at most, together with others
+	smallFile   = 1 << 20 // largest file that is sent in a batch
 	batchFiles  = 1_000
 	batchBytes  = 4 << 20
 	notHere     = 1<<32 - 1
@@ -38,24 +38,24 @@ const (
 	progressing = time.Second
 )
 
-// offer names a staged publication.
+// offer identifies a staged publication.
 type offer struct {
 	Library     uint64            `json:"library"`
 	Publication fsm.PublicationID `json:"publication"`
-	Revision    uint64            `json:"revision"` // of its last part
+	Revision    uint64            `json:"revision"` // revision at which its last part was staged
 }
 
-// offerLine is a line of the answer.
+// offerLine is one line of the response to an offer.
 type offerLine struct {
-	Files int    `json:"files,omitempty"` // that are here
+	Files int    `json:"files,omitempty"` // files received so far
 	Bytes int64  `json:"bytes,omitempty"`
-	Disk  uint64 `json:"disk,omitempty"` // on which all of them are kept
+	Disk  uint64 `json:"disk,omitempty"` // disk number, set once all files are stored
 	Error string `json:"error,omitempty"`
 }
 
 type peerKey struct{}
 
-// Serve answers other agents until ctx ends.
+// Serve serves other agents' requests until ctx is canceled.
 func (l *Libraries) Serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /content/{library}/{id}", l.serveContent)
@@ -84,11 +84,11 @@ func (l *Libraries) Serve(ctx context.Context) error {
 	return nil
 }
 
-// admit returns this node's copy if the caller carries the library, too. Else it answers.
+// admit returns this node's replica if the calling node also has one. Otherwise it writes an error response.
 func (l *Libraries) admit(w http.ResponseWriter, r *http.Request, library uint64) (*replica, bool) {
 	id, _ := r.Context().Value(peerKey{}).(peer.ID)
 	if l.cfg.Node.View().Carrier(library, id) == nil {
-		http.Error(w, "only nodes that carry the library get its files", http.StatusForbidden)
+		http.Error(w, "only nodes with a replica of the library may fetch its files", http.StatusForbidden)
 		return nil, false
 	}
 	c, err := l.copyOf(library)
@@ -117,7 +117,7 @@ func (l *Libraries) serveContent(w http.ResponseWriter, r *http.Request) {
 	}
 	file, err := f.Open(id)
 	if err != nil {
-		http.Error(w, "the file is not here", http.StatusNotFound)
+		http.Error(w, "this node does not have the file", http.StatusNotFound)
 		return
 	}
 	defer file.Close()
@@ -125,7 +125,7 @@ func (l *Libraries) serveContent(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(slow{w, http.NewResponseController(w)}, r, "", time.Time{}, file)
 }
 
-// slow gives each write of an answer a time of its own: how long the whole takes depends on its size.
+// slow sets a new deadline for each write, because the duration of the whole response depends on its size.
 type slow struct {
 	http.ResponseWriter
 	rc *http.ResponseController
@@ -155,7 +155,7 @@ func (l *Libraries) serveContents(w http.ResponseWriter, r *http.Request) {
 	out := bufio.NewWriterSize(slow{w, http.NewResponseController(w)}, readBuffer)
 	for _, id := range ids {
 		if c.writeSmall(out, id) != nil {
-			panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+			panic(http.ErrAbortHandler) // A partial response must not look complete.
 		}
 	}
 	if out.Flush() != nil {
@@ -163,7 +163,7 @@ func (l *Libraries) serveContents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// writeSmall writes one file with its length before it.
+// writeSmall writes one file, prefixed with its length.
 func (r *replica) writeSmall(w io.Writer, id content.ID) error {
 	size, body := uint32(notHere), io.Reader(nil)
 	if f := r.folder.Load(); f != nil {
@@ -181,14 +181,14 @@ func (r *replica) writeSmall(w io.Writer, id content.ID) error {
 	return err
 }
 
-// serveOffer fetches what a publication needs, and answers when that is on the disk.
+// serveOffer downloads the content of a publication, streams the progress, and confirms when the content is durable.
 func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	var o offer
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&o); err != nil {
 		http.Error(w, "malformed", http.StatusBadRequest)
 		return
 	}
-	if c, err := l.copyOf(o.Library); err == nil { // after a start the state may be older than the publisher's copy
+	if c, err := l.copyOf(o.Library); err == nil { // After a restart, this node's state may not list the publisher's replica yet.
 		if _, err := c.viewAt(r.Context(), o.Revision); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return

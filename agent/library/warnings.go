@@ -18,14 +18,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A copy that is up to date may still need attention. It reports that to the cluster, so that every node shows a warning.
+// A replica that is up to date may still need attention. It reports that to the cluster, so that every node shows a warning.
 
 const (
 	overdue     = 15 * time.Second // is how long a change may stay unpublished without a warning
 	overdueOpen = 2 * restless     // applies instead while a program is still writing the file
 
-	// sharedLevel is the feature level from which copies report warnings and publish directory entries. Older agents would take
-	// the warnings for a stopped copy, and write the entries as files.
+	// sharedLevel is the feature level from which replicas report warnings and publish directory entries. Older agents would
+	// mistake the warnings for a stopped replica, and write the entries as files.
 	sharedLevel = 10
 )
 
@@ -59,7 +59,7 @@ func (t tally) text(state string) string {
 	return text
 }
 
-// warnings returns what needs attention in an open folder. Only the replica's goroutine calls it.
+// warnings returns the problems in an open folder that need attention. Only the run goroutine calls it.
 func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	now := time.Now()
 	var waiting tally
@@ -112,7 +112,7 @@ func (r *replica) showWarnings(all []fsm.CarrierWarning, reported bool) {
 	n.Notices.Keep(r.watchNotice(), fmt.Sprintf("library %s: %s", r.name, strings.Join(texts, "; ")), n.Now())
 }
 
-// Warns reports whether a copy has reported a warning with the given code.
+// Warns reports whether a replica has reported a warning with the given code.
 func Warns(c *fsm.Carrier, code string) bool {
 	return slices.ContainsFunc(c.Warnings(), func(w fsm.CarrierWarning) bool { return w.Code == code })
 }
@@ -142,7 +142,7 @@ func (l *Libraries) SetAside(ctx context.Context, library uint64, path string) m
 			resp.Body.Close()
 		}
 		if err != nil {
-			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("a node does not say which files it has set aside")
+			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("cannot query a node for the files that it has set aside")
 			continue
 		}
 		out[c.Node] = some
@@ -167,6 +167,6 @@ func (l *Libraries) serveAside(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if c, ok := l.admit(w, r, library); ok {
-		_ = json.NewEncoder(w).Encode(c.setAside(r.URL.Query().Get("path"))) // the caller sees whether it is whole
+		_ = json.NewEncoder(w).Encode(c.setAside(r.URL.Query().Get("path"))) // The client detects a truncated response.
 	}
 }

@@ -21,28 +21,29 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// To the folders of a library of mode folder people may write. What they do is published, and the cluster still decides: a
-// change of a file that others have changed meanwhile comes too late, and the file is set aside when their version comes.
+// Users may write directly to the folders of a library whose mode is "folder". Their changes are published, but the cluster state
+// remains authoritative: if another node has changed the same file first, the local file is set aside when that version arrives.
 //
-// One goroutine looks at the folder and decides what is due. Others copy and publish it, so that a large file holds up neither
-// small ones nor the next look; they report to the first one, which alone keeps the books.
+// One goroutine scans the folder and decides which changes are due. Worker goroutines copy and publish them, so that a large file
+// delays neither small files nor the next scan. The workers report back to the scanning goroutine, which owns all of the watcher's
+// state.
 
-// How long a change has to last until it is published.
+// How long a change must stay stable before it is published.
 const (
-	quiet   = 5 * time.Second  // of a file of which the system does not tell whether somebody writes it
-	quieter = 5 * time.Minute  // of one that somebody has open, as some programs keep what they have saved
-	goneFor = 10 * time.Second // of a deletion: many programs save by deleting and renaming
-	moved   = 2 * time.Second  // of a rename: editors move the old version away and then write the new one
+	quiet   = 5 * time.Second  // if the system cannot tell whether the file is open for writing
+	quieter = 5 * time.Minute  // if the file is open for writing, because some programs keep saved files open
+	goneFor = 10 * time.Second // for a deletion, because many programs save by deleting and renaming
+	moved   = 2 * time.Second  // for a rename, because editors move the old version away before they write the new one
 
-	restless = time.Minute // of a file that changes all the time: it is published when nobody has it open, and a log in any case
+	restless = time.Minute // a file that keeps changing for this long is published when it is closed, and a log at once
 )
 
 // Bounds of the pause between two scans.
 const (
 	lookLeast    = 250 * time.Millisecond
-	lookNotified = 2 * time.Second  // the least while nothing happens, if the system announces changes
-	lookBusy     = 3 * time.Second  // the most while changes are waiting or announced
-	lookMost     = 15 * time.Second // the most while nothing happens
+	lookNotified = 2 * time.Second  // minimum while idle, if the system announces changes
+	lookBusy     = 3 * time.Second  // maximum while changes are pending or announced
+	lookMost     = 15 * time.Second // maximum while idle
 )
 
 // pauses returns how long to wait after a scan if something is happening, and if nothing is.
@@ -54,45 +55,45 @@ func pauses(took time.Duration, notifies bool) (busy, idle time.Duration) {
 	return min(max(10*took, lookLeast), lookBusy), min(max(100*took, least), lookMost)
 }
 
-// Many deletions are carried out only if somebody says so: when they are so many, and more than the files that are left.
+// Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
 const (
 	manyGone  = 20
-	goneCount = 10 * time.Minute // for how long deletions count that were published
+	goneCount = 10 * time.Minute // how long published deletions count toward that limit
 )
 
-// GoneError means that somebody has to say whether files that are gone from the folder shall be deleted.
+// GoneError means that so many files were deleted from the folder that an operator must confirm the deletion.
 type GoneError struct{ Gone, Files int }
 
 func (e *GoneError) Error() string {
-	return fmt.Sprintf("%d of %d files are gone from the folder: usher library confirm deletes them in the library, too, and with --put-back brings them back", e.Gone, e.Files)
+	return fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
+		"add --put-back to restore them", e.Gone, e.Files)
 }
 
-// Refused is a file in the folder that the library does not take.
+// Refused is a file in the folder that the library rejects, with the reason.
 type Refused struct{ Path, Why string }
 
-// changes are what a copy knows of what people do to its folder. Those who ask for a look use look, the rest is guarded by
-// replica.mu.
+// changes summarizes the changes that users have made to a shared folder. It is guarded by replica.mu.
 type changes struct {
 	look        chan struct{}
 	looks       int
 	pending     []string // files that are not published yet
 	refused     []Refused
 	unpublished tally // changes that are overdue or refused
-	err         error // why the folder cannot be looked at, or its changes not be published
+	err         error // why scanning or publishing fails
 	gone        *GoneError
 	lost        []string        // deletions that are not published
-	confirmed   map[string]bool // those of them that an operator wants
-	putBack     []string        // those that shall come back
+	confirmed   map[string]bool // deletions that an operator has confirmed
+	putBack     []string        // deleted files that an operator wants restored
 }
 
-// sighting is a change that is seen.
+// sighting tracks an unpublished local change across scans.
 type sighting struct {
 	folder.Change
-	first time.Time // when the file was seen to differ
-	since time.Time // when it was seen so
+	first time.Time // when a scan first found the file changed
+	since time.Time // when a scan first found the file in its current state
 	looks int
 	result
-	again   time.Time // when it is tried again
+	again   time.Time // when to retry
 	tries   int
 	tried   time.Time // when it was last refused
 	against uint64    // the library's latest publication before that attempt
@@ -101,56 +102,56 @@ type sighting struct {
 
 	open     bool   // a program had it open for writing when that was last checked
 	badName  bool   // the library refuses its name
-	movedTo  string // of a deletion: the file that it seems to have been renamed to
-	survives bool   // that file has its size and time, so the deletion needs no confirmation
+	movedTo  string // for a deletion, the path that the file seems to have been renamed to
+	survives bool   // the file at movedTo has the same size and time, so the deletion needs no confirmation
 }
 
-// result is what became of an attempt to publish a change.
+// result is the outcome of an attempt to publish a change.
 type result struct {
-	idle    bool        // it is not to be published now
-	refused string      // why the library does not take it
-	taken   folder.File // its copy, for the next attempt
+	idle    bool        // skipped, because a run may write the file or the cluster has a newer version
+	refused string      // why the library rejects the change
+	taken   folder.File // the file's copy, which the next attempt reuses
 }
 
-// watcher publishes what people write to one folder.
+// watcher publishes the changes that users make to one folder.
 type watcher struct {
 	r        *replica
 	f        *folder.Folder
 	from     *folder.Watcher
 	seen     map[string]*sighting
-	odd      map[string]time.Time // when places that cannot be carried were first seen
+	odd      map[string]time.Time // when each path that cannot be replicated was first seen
 	limits   uint64               // revision at which the library's limits last changed, or rows were freed
-	revision uint64               // of the library's latest publication at the last scan
-	soonest  time.Time            // for the next scan, if the system announces a change
-	latest   time.Time            // for the next scan in any case
-	deleted  []time.Time          // deletions that were published of late, and nobody had confirmed
-	full     time.Time            // until when there is no use in second copies: there was no room
+	revision uint64               // revision of the library's latest publication at the last scan
+	soonest  time.Time            // time of the next scan if the system announces a change
+	latest   time.Time            // time of the next scan otherwise
+	deleted  []time.Time          // times of recent deletions that were published without confirmation
+	full     time.Time            // the disk was full, so no second copies are made until this time
 
-	ctx     context.Context // of those who publish
+	ctx     context.Context // context of the workers
 	cancel  context.CancelFunc
 	sending sync.WaitGroup
 	sent    chan batch
 	busy    map[string]bool // paths that are being published
 	batches int
-	pause   time.Duration // after a failure
-	next    time.Time     // when publishing goes on after it
+	pause   time.Duration // current backoff after a failure
+	next    time.Time     // when the backoff ends
 }
 
-// batch are changes that are published together.
+// batch is a set of changes that are published together.
 type batch struct {
 	all     []*sighting
-	work    []sighting // copies, for who publishes them
+	work    []sighting // copies of all, owned by the worker
 	results []result
 	err     error
 }
 
-// Bounds of what is published at the same time.
+// Limits for concurrent publishing.
 const (
 	maxBatches = 4
-	sendBytes  = 64 << 20 // of several files together
+	sendBytes  = 64 << 20 // maximum size of a batch that holds several groups
 )
 
-// watch publishes what people write to the folder, while the library is of that mode.
+// watch publishes users' changes whenever the library's mode is "folder", until ctx is canceled.
 func (r *replica) watch(ctx context.Context) {
 	var w *watcher
 	stop := func() {
@@ -222,7 +223,7 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 	if now := time.Now(); asked || !now.Before(w.latest) || !now.Before(w.soonest) && w.from.Notified() {
 		due, err := w.look()
 		if err != nil {
-			w.closeFrom() // it may have missed something
+			w.closeFrom() // Start over, because the failed scan may have missed changes.
 			w.latest = time.Time{}
 			return 0, err
 		}
@@ -239,25 +240,26 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 	return lookLeast, nil
 }
 
-// hold keeps second copies, as long as there is room.
+// hold makes a batch of second copies. If the disk is full, it suspends copying for sweepEvery.
 func (w *watcher) hold() (more bool, err error) {
 	more, err = w.from.Hold()
 	var full *folder.SpaceError
 	if errors.As(err, &full) {
 		w.full = time.Now().Add(sweepEvery)
-		w.r.log.Warn().Err(err).Msg("there is no room for second copies: when somebody writes to a file, this node loses its last version")
+		w.r.log.Warn().Err(err).Msg("not enough disk space for second copies; if a user overwrites a file, this node loses its previous version")
 		return false, nil
 	}
 	return more, err
 }
 
-// watchNotice is the key of the notice about what people do.
+// watchNotice returns the key of the notice that shows the replica's warnings.
 func (r *replica) watchNotice() string { return "folder of library " + r.name }
 
-// setWatchProblem tells operators. The copy itself is as good as any: this is no problem of it.
+// setWatchProblem records why local changes cannot be published. Operators see it as a warning, and the replica still counts as
+// healthy.
 func (r *replica) setWatchProblem(err error) {
 	if err != nil {
-		err = fmt.Errorf("what people have written to the folder is not published yet: %w", err)
+		err = fmt.Errorf("local changes to the folder are not published yet: %w", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -267,7 +269,7 @@ func (r *replica) setWatchProblem(err error) {
 	r.changes.err = err
 }
 
-// watchProblem is what keeps changes from being published; nil: nothing.
+// watchProblem returns the error that keeps local changes from being published, if any.
 func (r *replica) watchProblem() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -277,7 +279,7 @@ func (r *replica) watchProblem() error {
 	return r.changes.err
 }
 
-// look finds changes, plans the next scan, and returns the groups of changes that have lasted.
+// look scans the folder, schedules the next scan, and returns the groups of changes that are ready to publish.
 func (w *watcher) look() ([][]*sighting, error) {
 	look, err := w.from.Look(w.ctx)
 	if err != nil {
@@ -305,7 +307,7 @@ func (w *watcher) look() ([][]*sighting, error) {
 	w.r.noteUnpublished(w.seen, look.Odd, w.odd)
 	busy, idle := pauses(look.Took, look.Notifies)
 	for _, s := range w.seen {
-		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*goneFor) { // somebody waits for it
+		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*goneFor) { // A change is pending, so scan again soon.
 			idle = busy
 			break
 		}
@@ -314,8 +316,8 @@ func (w *watcher) look() ([][]*sighting, error) {
 	return due, nil
 }
 
-// retrySooner shortens the rest of refused changes if the library has changed, because they may fit now. Other publications
-// are frequent, so they cause only one retry every few seconds.
+// retrySooner shortens the backoff of rejected changes if the library has changed, because they may be accepted now. Other
+// publications are frequent, so they cause only one retry every few seconds.
 func (w *watcher) retrySooner(row *fsm.Library) {
 	var resting []*sighting
 	for _, s := range w.seen {
@@ -335,7 +337,7 @@ func (w *watcher) retrySooner(row *fsm.Library) {
 	w.limits, w.revision = limits, row.Latest
 }
 
-// see brings what is known of changes up to date.
+// see merges the changes that a scan found with those tracked so far, and returns the new set.
 func see(before map[string]*sighting, found []folder.Change, now time.Time) map[string]*sighting {
 	after := make(map[string]*sighting, len(found))
 	for _, c := range found {
@@ -356,12 +358,12 @@ func see(before map[string]*sighting, found []folder.Change, now time.Time) map[
 	return after
 }
 
-// due returns the groups whose changes have all lasted. Those that were refused before come last, and so do files that
-// have probably only been touched, because there may be thousands of either.
+// due returns the groups whose changes have all been stable for long enough. Groups that were rejected before come last, and so do
+// files that have probably only been touched, because there may be thousands of either.
 func due(seen map[string]*sighting, now time.Time, writers func(path string) folder.Writers) [][]*sighting {
 	var changed, doubtful [][]*sighting
 	for _, group := range groups(seen) {
-		// A group that was refused rests, unless it has changed since.
+		// A rejected group waits for its backoff to end, unless it has changed since.
 		tried := !slices.ContainsFunc(group, func(s *sighting) bool { return !now.Before(s.again) || s.with != len(group) })
 		switch {
 		case tried || slices.ContainsFunc(group, func(s *sighting) bool { return !s.lasted(now, writers) }):
@@ -390,14 +392,15 @@ func (s *sighting) lasted(now time.Time, writers func(path string) folder.Writer
 	case folder.SomeWriters:
 		return lasted >= quieter
 	case folder.NoWriters:
-		// An empty file is often a beginning. Where times are whole seconds, the next save may have the same.
+		// Wait longer for an empty file, which is often about to be filled, and if timestamps have whole seconds, because another
+		// save could get the same timestamp.
 		return s.Stat.Size > 0 && cmp.Or(s.Stat.Touched, s.Stat.Changed)%int64(time.Second) != 0 || lasted >= quiet
 	}
 	return lasted >= quiet
 }
 
-// noteChanges tells others of the changes, and leaves out deletions that somebody has to confirm. deleted were published of
-// late.
+// noteChanges updates r.changes after a scan and returns due without the deletions that need confirmation. rest is the number of
+// unchanged files, and deleted the number of recently published deletions.
 func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sighting, deleted int) [][]*sighting {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -405,7 +408,7 @@ func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sigh
 	c.looks++
 	c.pending, c.lost = nil, nil
 	for path, s := range seen {
-		if s.movedTo != "" { // The new file is published with the deletion, so no scan counts it before.
+		if s.movedTo != "" { // Count a renamed file as remaining. Scans do not count it until the rename is published.
 			rest++
 		}
 		switch {
@@ -431,8 +434,8 @@ func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sigh
 	return due
 }
 
-// noteUnpublished lists what the library refuses, and counts what is overdue. since has the time at which each odd place was
-// first seen.
+// noteUnpublished records the rejected files and counts the overdue ones. since holds the time at which each path in odd was first
+// seen.
 func (r *replica) noteUnpublished(seen map[string]*sighting, odd folder.Odd, since map[string]time.Time) {
 	var refused []Refused
 	var late tally
@@ -459,14 +462,14 @@ func (r *replica) noteUnpublished(seen map[string]*sighting, odd folder.Odd, sin
 	r.changes.refused, r.changes.unpublished = refused[:min(len(refused), maxMissing)], late
 }
 
-// begin has groups of changes published while workers are available. The rest is due again at the next look.
+// begin starts publishing groups of changes while workers are available. The remaining groups are due again at the next scan.
 func (w *watcher) begin(due [][]*sighting) error {
 	if len(due) == 0 || time.Now().Before(w.next) {
 		return nil
 	}
-	if err := w.f.Check(); errors.Is(err, folder.ErrOwnRemoved) { // the replica rebuilds it
+	if err := w.f.Check(); errors.Is(err, folder.ErrOwnRemoved) { // The run goroutine rebuilds the folder.
 		return nil
-	} else if err != nil { // else an unmounted disk would delete everything
+	} else if err != nil { // Without this check, an unmounted disk would delete every file.
 		return err
 	}
 	var b batch
@@ -487,7 +490,7 @@ func (w *watcher) begin(due [][]*sighting) error {
 		}
 		size, alone := int64(0), false
 		for _, s := range group {
-			size, alone = size+s.Stat.Size, alone || s.tries > 0 // what was refused would take others with it
+			size, alone = size+s.Stat.Size, alone || s.tries > 0 // Send a previously rejected group alone, so that it cannot fail others.
 		}
 		if alone || len(b.all)+len(group) > fsm.MaxPublished || bytes+size > sendBytes {
 			flush()
@@ -507,13 +510,13 @@ func (w *watcher) begin(due [][]*sighting) error {
 	return nil
 }
 
-// A change that the library does not take is tried again after a while.
+// Initial and maximum backoff for a change that the library rejects.
 const (
 	refuseFor  = time.Minute
 	refuseMost = time.Hour
 )
 
-// settle notes what became of a batch.
+// settle records the results of a finished batch.
 func (w *watcher) settle(b batch) {
 	w.batches--
 	now := time.Now()
@@ -547,7 +550,7 @@ func (r *replica) isConfirmed(path string) bool {
 	return r.changes.confirmed[path]
 }
 
-// publish publishes changes, as far as they are the library's.
+// publish publishes those changes that are real and still current, and returns a result for each change.
 func (w *watcher) publish(all []sighting) ([]result, error) {
 	results := make([]result, len(all))
 	changes := make([]folder.Change, len(all))
@@ -583,7 +586,7 @@ func (w *watcher) publish(all []sighting) ([]result, error) {
 	return results, w.send(out)
 }
 
-// without returns the proposals but for some paths, and for the deletions of files that were renamed to these.
+// without returns the proposals except those for paths, and except the deletions of files that were renamed to one of paths.
 func without(all []proposal, paths map[string]bool) []proposal {
 	return slices.DeleteFunc(slices.Clone(all), func(p proposal) bool { return paths[p.Path] || paths[p.movedTo] })
 }
@@ -596,7 +599,7 @@ func filesOf(all []proposal) []folder.File {
 	return files
 }
 
-// proposal is a change on its way to the cluster.
+// proposal is a local change that has been prepared for publishing.
 type proposal struct {
 	*sighting
 	*result
@@ -604,7 +607,7 @@ type proposal struct {
 	change fsm.FileChange
 }
 
-// propose copies what was written, unless it is not to be published now.
+// propose copies the changed file and fills in p. It returns false if the change should not be published now.
 func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	v := w.r.all.cfg.Node.View()
 	is := v.File(w.r.id, p.Path)
@@ -628,7 +631,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	}
 	var full *folder.SpaceError
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, content.ErrChanged): // it is seen anew
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, content.ErrChanged): // The next scan picks it up.
 		return false, nil
 	case errors.As(err, &full), errors.Is(err, fs.ErrPermission):
 		p.result.refused = err.Error()
@@ -638,7 +641,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	case p.file.Taken != p.Stat && !folder.IsLog(p.Path) && w.f.Writers(p.Path) != folder.NoWriters: // another save has begun
 		w.r.release(p.file.Content)
 		return false, nil
-	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted: // changed back just now
+	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted: // The change was just reverted.
 		w.r.release(p.file.Content)
 		return false, nil
 	}
@@ -653,26 +656,26 @@ func unfitName(path string) error {
 		return err
 	}
 	if !norm.NFC.IsNormalString(path) {
-		return errors.New("its name has accents as characters of their own, as macOS writes them: rename it")
+		return errors.New("its name contains decomposed accents (not Unicode NFC), as written by macOS: rename it")
 	}
 	return nil
 }
 
-// outdated reports whether the cluster has changed a file since the disk agreed with it on base: its version comes first.
+// outdated reports whether the cluster's version of a file has changed since base. If so, it wins over the local change.
 func outdated(base folder.File, row *fsm.File) bool {
 	is, there := row.Present()
 	had := base.Path != "" && !base.Deleted
 	return there != had || there && is.Revision != base.Revision
 }
 
-// release lets copies go that were made for a publication, unless a version needs them.
+// release undoes protect, so that the content can be swept unless a version refers to it.
 func (r *replica) release(id content.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.uploads, id)
 }
 
-// send publishes changes together. When the cluster refuses them, those are singled out that it does not take.
+// send publishes changes atomically. If the cluster rejects them, it isolates the offending changes and publishes the rest.
 func (w *watcher) send(all []proposal) error {
 	r := w.r
 	p := &publication{r: r}
@@ -687,7 +690,7 @@ func (w *watcher) send(all []proposal) error {
 	out, err := p.run(w.ctx, func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
 		return r.all.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.all.cfg.Node.Self, Library: r.id, Publication: is})
 	})
-	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // else it may still take effect
+	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // Withdraw only if it can no longer take effect.
 		if err := w.f.Withdraw(filesOf(all)); err != nil {
 			return err
 		}
@@ -711,7 +714,7 @@ func (w *watcher) published(all []proposal, revision uint64) error {
 	wait, cancel := context.WithTimeout(w.ctx, stateTimeout)
 	defer cancel()
 	if err := w.r.waitFor(wait, revision); err != nil {
-		w.r.log.Debug().Err(err).Msg("what people have written is published, and not adopted here yet")
+		w.r.log.Debug().Err(err).Msg("local changes were published but are not recorded in this node's index yet")
 	}
 	for _, p := range all {
 		w.r.release(p.file.Content)
@@ -719,11 +722,11 @@ func (w *watcher) published(all []proposal, revision uint64) error {
 	return nil
 }
 
-// sendFitting publishes what the cluster does take of changes that it has refused together.
+// sendFitting retries a rejected batch without its outdated changes, or in halves, until the rejected groups are isolated.
 func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 	v := w.r.all.cfg.Node.View()
 	row := v.LibraryByID(w.r.id)
-	if row == nil || row.Mode != fsm.ModeFolder { // the next look sees it
+	if row == nil || row.Mode != fsm.ModeFolder { // The watch loop handles this.
 		return nil
 	}
 	var units [][]proposal // groups, whose members are adjacent
@@ -740,14 +743,14 @@ func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 	case len(current) < len(all):
 		parts = [][]proposal{current}
 	case len(units) == 1:
-		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("a file that somebody has put into the folder cannot be in the library")
+		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("the library rejected a file that a user put into the folder")
 		for _, p := range all {
 			p.result.refused = why.Error()
 			w.r.release(p.file.Content)
 		}
 		return nil
 	default:
-		if why.Code == fsm.CodeLimit { // as many as fit, the smallest first; deletions make room
+		if why.Code == fsm.CodeLimit { // Sort by growth, deletions first, so that as many as possible fit.
 			slices.SortStableFunc(units, func(a, b []proposal) int { return cmp.Compare(growth(a), growth(b)) })
 		}
 		parts = [][]proposal{slices.Concat(units[:len(units)/2]...), slices.Concat(units[len(units)/2:]...)}
@@ -782,13 +785,13 @@ func (r *replica) askForLook() {
 	}
 }
 
-// answerGone does what an operator wants with many files that are gone.
+// answerGone applies an operator's decision on a mass deletion: it confirms the deletion, or restores the files if putBack is set.
 func (r *replica) answerGone(putBack bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := &r.changes
 	switch {
-	case c.gone == nil: // they are there again
+	case c.gone == nil: // No deletion awaits confirmation.
 		return
 	case putBack:
 		c.putBack = c.lost
@@ -802,7 +805,7 @@ func (r *replica) answerGone(putBack bool) {
 	r.notify()
 }
 
-// bringBack has files put in place again that people have deleted.
+// bringBack arranges for follow to reinstall the deleted files that an operator wants restored.
 func (r *replica) bringBack(f *folder.Folder) error {
 	r.mu.Lock()
 	paths := r.changes.putBack
@@ -811,17 +814,17 @@ func (r *replica) bringBack(f *folder.Folder) error {
 	if len(paths) == 0 {
 		return nil
 	}
-	if err := f.SetComplete(0); err != nil { // first: else a crash would leave them away
+	if err := f.SetComplete(0); err != nil { // Do this first, or a crash would leave the files missing.
 		return err
 	}
 	r.setApplied(0)
 	return f.Forget(paths)
 }
 
-// publishPatience is how long a run waits for what people have written to its files.
+// publishPatience is how long a run waits for users' changes to its files to be published.
 const publishPatience = 30 * time.Second
 
-// awaitPublished waits until what people have written to some files is published: else a run would write over it.
+// awaitPublished waits until all local changes to paths that satisfy fits are published, so that a run does not overwrite them.
 func (r *replica) awaitPublished(ctx context.Context, fits func(path string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, publishPatience)
 	defer cancel()
@@ -830,7 +833,8 @@ func (r *replica) awaitPublished(ctx context.Context, fits func(path string) boo
 	r.mu.Unlock()
 	for {
 		r.mu.Lock()
-		looked, at := r.changes.looks > begin+1, slices.IndexFunc(r.changes.pending, fits) // one look may have been under way
+		// Wait for two scans, because the first may have started before the call.
+		looked, at := r.changes.looks > begin+1, slices.IndexFunc(r.changes.pending, fits)
 		path := ""
 		if at >= 0 {
 			path = r.changes.pending[at]
@@ -843,7 +847,7 @@ func (r *replica) awaitPublished(ctx context.Context, fits func(path string) boo
 		select {
 		case <-time.After(lookLeast):
 		case <-ctx.Done():
-			return fmt.Errorf("what somebody has written to the folder is not published yet: %s", path)
+			return fmt.Errorf("a local change to the folder is not published yet: %s", path)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func (m *machine) known(path, text string) bool { // present, a version, or aside
+func (m *machine) known(path, text string) bool { // True if the text is current, a past version, or set aside.
 	if m.file(path) == text || slices.Contains(m.aside(), path+"="+text) {
 		return true
 	}
@@ -43,7 +43,7 @@ func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func(
 	run.Close(false)
 }
 
-// TestPutBackFailsOnce: while what a failed run has written cannot be put back, it is nobody's save.
+// TestPutBackFailsOnce checks that a failed run's output is not published as a user's change while it cannot be reverted.
 func TestPutBackFailsOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -52,7 +52,8 @@ func TestPutBackFailsOnce(t *testing.T) {
 		time.Sleep(time.Minute)
 		failedRun(t, c, a, "documents/sales", func() {
 			a.write("sales", "half")
-			if err := os.Remove(filepath.Join(a.dir, ".usher", "past", content.ID(sum("v0")).String())); err != nil { // it has to come again
+			// Force the old version to be downloaded again.
+			if err := os.Remove(filepath.Join(a.dir, ".usher", "past", content.ID(sum("v0")).String())); err != nil {
 				t.Error(err)
 			}
 		})
@@ -63,7 +64,8 @@ func TestPutBackFailsOnce(t *testing.T) {
 	})
 }
 
-// TestStoppedRunWithOldTimes: what a run has unpacked is not published after a restart.
+// TestStoppedRunWithOldTimes checks that files that an interrupted run unpacked with old timestamps are not published after a
+// restart.
 func TestStoppedRunWithOldTimes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -86,7 +88,7 @@ func TestStoppedRunWithOldTimes(t *testing.T) {
 	})
 }
 
-// TestFileCalledLostAndFound: only a folder of that name is passed over.
+// TestFileCalledLostAndFound checks that lost+found is skipped only if it is a directory.
 func TestFileCalledLostAndFound(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -103,7 +105,7 @@ func TestFileCalledLostAndFound(t *testing.T) {
 	})
 }
 
-// TestSavesAfterAFailedRun: nothing that people save in the hour after it vanishes.
+// TestSavesAfterAFailedRun checks that files saved by users in the hour after a failed run are not lost.
 func TestSavesAfterAFailedRun(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -126,7 +128,7 @@ func TestSavesAfterAFailedRun(t *testing.T) {
 	})
 }
 
-// TestSavesDuringAFailedRun: what people save where it writes is put back with its files, and kept aside.
+// TestSavesDuringAFailedRun checks that files that users save at a failing run's paths are reverted with its output, and set aside.
 func TestSavesDuringAFailedRun(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -148,7 +150,7 @@ func TestSavesDuringAFailedRun(t *testing.T) {
 	})
 }
 
-// TestFailedDeletion: one that was never published brings no deleted file back later.
+// TestFailedDeletion checks that a deletion that was never published does not cause a deleted file to reappear later.
 func TestFailedDeletion(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -159,8 +161,8 @@ func TestFailedDeletion(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		b.stop()
 		a.unlink("f")
-		time.Sleep(20 * time.Second) // its publication is refused: one disk
-		a.write("f", "one")          // from the waste basket
+		time.Sleep(20 * time.Second) // Publishing the deletion fails, because only one disk is available.
+		a.write("f", "one")          // The user restores the file.
 		time.Sleep(time.Minute)
 		b.start(c)
 		time.Sleep(5 * time.Minute)
@@ -175,7 +177,7 @@ func TestFailedDeletion(t *testing.T) {
 	})
 }
 
-// TestIgnoredFileWhereARunWrites: no run waits for it.
+// TestIgnoredFileWhereARunWrites checks that a run does not wait for an ignored file to be published.
 func TestIgnoredFileWhereARunWrites(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 1)
@@ -189,7 +191,7 @@ func TestIgnoredFileWhereARunWrites(t *testing.T) {
 	})
 }
 
-// TestRefusedFilesRest: files that the library does not take are tried less and less often.
+// TestRefusedFilesRest checks that rejected files are retried with increasing backoff.
 func TestRefusedFilesRest(t *testing.T) {
 	testtier.Slow(t, "it retries 16 files for 13 minutes of fake time")
 	inBubble(t, func(t *testing.T) {
@@ -208,7 +210,7 @@ func TestRefusedFilesRest(t *testing.T) {
 	})
 }
 
-// TestFileThatIsOpen: nothing of it is published while its writer pauses.
+// TestFileThatIsOpen checks that an open file is not published while its writer pauses.
 func TestFileThatIsOpen(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -226,7 +228,7 @@ func TestFileThatIsOpen(t *testing.T) {
 	})
 }
 
-// TestModeSetLater: files that there were before have second copies, too.
+// TestModeSetLater checks that existing files get second copies when a library becomes a shared folder.
 func TestModeSetLater(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -252,7 +254,7 @@ func TestModeSetLater(t *testing.T) {
 	})
 }
 
-// TestQuestionEndsWithTheMode: in a library that people do not write to there is nothing to confirm.
+// TestQuestionEndsWithTheMode checks that a pending mass deletion needs no confirmation once the folder is no longer shared.
 func TestQuestionEndsWithTheMode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -277,7 +279,7 @@ func TestQuestionEndsWithTheMode(t *testing.T) {
 	})
 }
 
-// TestOddPlaces: what cannot be looked at keeps nothing else from being published, and deletes nothing.
+// TestOddPlaces checks that paths that cannot be examined neither block publishing nor cause deletions.
 func TestOddPlaces(t *testing.T) {
 	for _, what := range []string{"latin-1", "moved away and linked", "empty file", "endless link"} {
 		t.Run(what, func(t *testing.T) {
@@ -316,7 +318,7 @@ func TestOddPlaces(t *testing.T) {
 	}
 }
 
-// TestQuotaOfAFolder: a file that is too large keeps no small one out.
+// TestQuotaOfAFolder checks that a file that exceeds the quota does not block a smaller one.
 func TestQuotaOfAFolder(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -330,7 +332,7 @@ func TestQuotaOfAFolder(t *testing.T) {
 	})
 }
 
-// TestRoomOfSaves: only versions that are kept take room.
+// TestRoomOfSaves checks that only retained versions use disk space.
 func TestRoomOfSaves(t *testing.T) {
 	testtier.Slow(t, "it scans two folders for half an hour of fake time")
 	inBubble(t, func(t *testing.T) {
@@ -395,7 +397,7 @@ func (l *lagging) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error)
 	return res, err
 }
 
-// TestSaveAfterALostAnswer: somebody saves, the answer of the cluster is lost, and they save again: that is no conflict.
+// TestSaveAfterALostAnswer checks that saving a file again is not a conflict if the cluster's response to the first save was lost.
 func TestSaveAfterALostAnswer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -432,7 +434,7 @@ func TestSaveAfterALostAnswer(t *testing.T) {
 	})
 }
 
-// TestRunBesideASlowTransfer: a run does not wait for files that it has nothing to do with.
+// TestRunBesideASlowTransfer checks that a run does not wait for unrelated files.
 func TestRunBesideASlowTransfer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -470,7 +472,7 @@ func TestRunBesideASlowTransfer(t *testing.T) {
 	})
 }
 
-// TestTooFewDisks: a change waits, with few attempts, and status says why.
+// TestTooFewDisks checks that a change that lacks enough disks is retried only occasionally, and that the status gives the reason.
 func TestTooFewDisks(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -486,7 +488,7 @@ func TestTooFewDisks(t *testing.T) {
 	})
 }
 
-// TestBadNameWhereARunWrites: somebody's file there does not fail the run.
+// TestBadNameWhereARunWrites checks that a user's file with an invalid name does not fail a run whose patterns match it.
 func TestBadNameWhereARunWrites(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 1)
@@ -511,7 +513,7 @@ func TestBadNameWhereARunWrites(t *testing.T) {
 	})
 }
 
-// TestSlowRemoval: a folder that is deleted file by file is asked about, too.
+// TestSlowRemoval checks that a mass deletion needs confirmation even if the files are deleted one at a time.
 func TestSlowRemoval(t *testing.T) {
 	testtier.Slow(t, "it replicates and removes 200 files one by one")
 	inBubble(t, func(t *testing.T) {
@@ -532,7 +534,7 @@ func TestSlowRemoval(t *testing.T) {
 	})
 }
 
-// TestAnswerHoldsOnce: the next time that many files are gone somebody is asked again.
+// TestAnswerHoldsOnce checks that each mass deletion needs its own confirmation.
 func TestAnswerHoldsOnce(t *testing.T) {
 	testtier.Slow(t, "it scans folders with 60 files for many minutes of fake time")
 	inBubble(t, func(t *testing.T) {
@@ -568,7 +570,7 @@ func TestAnswerHoldsOnce(t *testing.T) {
 	})
 }
 
-// TestQuestionAtOneNode: others can go on publishing, also with copies at that node.
+// TestQuestionAtOneNode checks that while one node awaits confirmation, other nodes can still publish and replicate to it.
 func TestQuestionAtOneNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -591,7 +593,7 @@ func TestQuestionAtOneNode(t *testing.T) {
 	})
 }
 
-// TestCoarseTimes: where times are whole seconds, the second save in one is found.
+// TestCoarseTimes checks that a second save within the same second is detected if timestamps have whole seconds.
 func TestCoarseTimes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, all := sharedCluster(t, 2)
@@ -614,7 +616,7 @@ func TestCoarseTimes(t *testing.T) {
 	})
 }
 
-// TestLinkInPlaceOfAFile: it is not carried, and the file stays at other nodes.
+// TestLinkInPlaceOfAFile replaces a file with a symbolic link. The link must not be replicated, and other nodes must keep the file.
 func TestLinkInPlaceOfAFile(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)

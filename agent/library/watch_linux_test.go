@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestOpenWhileReplaced: somebody has opened a file, and saves after another node has published a version.
-// That version waits until the file is closed.
+// TestOpenWhileReplaced publishes a version on one node while a user has the file open for writing on another. The version must
+// wait until the file is closed.
 func TestOpenWhileReplaced(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -40,7 +40,7 @@ func TestOpenWhileReplaced(t *testing.T) {
 	})
 }
 
-// TestSaveBeginsBeforeTheCopy: a file was closed when it was seen, and is being written again when its turn comes.
+// TestSaveBeginsBeforeTheCopy starts another save after the scan has found the file closed, but before the watcher copies it.
 func TestSaveBeginsBeforeTheCopy(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -69,7 +69,7 @@ func TestSaveBeginsBeforeTheCopy(t *testing.T) {
 	})
 }
 
-// beforeProposals is a cluster that does something when a watcher is about to copy a file.
+// beforeProposals is a cluster that calls do when a watcher is about to copy a file.
 type beforeProposals struct {
 	*cluster
 	do func()
@@ -83,7 +83,7 @@ func (c beforeProposals) View() fsm.View {
 	return c.cluster.View()
 }
 
-// TestFolderWithANameOfLatin1: it does not keep a copy whose index is lost from being kept up to date.
+// TestFolderWithANameOfLatin1 checks that a directory whose name is not UTF-8 does not stop a replica from rebuilding a lost index.
 func TestFolderWithANameOfLatin1(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestDue: what is saved in steps, or still being written, is not published half.
+// TestDue checks that a file is not published while it is still being written or saved in steps.
 func TestDue(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 	file := func(path string, size int64) folder.Change {
@@ -30,7 +30,7 @@ func TestDue(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name    string
-		looks   [][]folder.Change // one each second
+		looks   [][]folder.Change // one scan per second
 		writers folder.Writers
 		want    string
 	}{
@@ -102,13 +102,13 @@ func TestSecondCopiesNeedOneScan(t *testing.T) {
 			held = len(all)
 			return held > 0
 		})
-		if held != 310 { // Scans are apart in time, and copying takes none in a bubble.
+		if held != 310 { // Fake time passes between scans, but not while copying.
 			t.Errorf("%d second copies were made before the next scan", held)
 		}
 	})
 }
 
-// write changes the folder of a node as people do.
+// write writes a file directly to the node's folder, as a user would.
 func (m *machine) write(path, text string) {
 	m.c.t.Helper()
 	name := filepath.Join(m.dir, path)
@@ -134,7 +134,7 @@ func (m *machine) unlink(path string) {
 	}
 }
 
-// sharedCluster is one of n nodes with a library that people write to.
+// sharedCluster creates a cluster with n nodes and a shared folder.
 func sharedCluster(t *testing.T, n int) (*cluster, []*machine) {
 	c := newCluster(t, n)
 	c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
@@ -209,7 +209,7 @@ func TestPeopleWriteToFolders(t *testing.T) {
 	})
 }
 
-// TestSavedWhileItTravels: a save on top of one that is being published is a new change, and no conflict.
+// TestSavedWhileItTravels checks that saving a file while its previous save is being published is a new change, not a conflict.
 func TestSavedWhileItTravels(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -224,7 +224,7 @@ func TestSavedWhileItTravels(t *testing.T) {
 	})
 }
 
-// TestTwoPeopleSave: the first commit wins, and what the other wrote is kept.
+// TestTwoPeopleSave checks that the first of two conflicting saves wins and that the other is preserved.
 func TestTwoPeopleSave(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -243,7 +243,7 @@ func TestTwoPeopleSave(t *testing.T) {
 	})
 }
 
-// TestFilesOfAStoppedNode: what people do while the agent is stopped is found when it starts.
+// TestFilesOfAStoppedNode checks that changes made while the agent is stopped are found when it starts.
 func TestFilesOfAStoppedNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -274,7 +274,7 @@ func TestFilesOfAStoppedNode(t *testing.T) {
 	})
 }
 
-// TestManyFilesGone: half of the files are deleted only when somebody says so.
+// TestManyFilesGone checks that deleting most of the files requires confirmation.
 func TestManyFilesGone(t *testing.T) {
 	for _, putBack := range []bool{false, true} {
 		t.Run(fmt.Sprint("put back ", putBack), func(t *testing.T) {
@@ -313,7 +313,7 @@ func TestManyFilesGone(t *testing.T) {
 	}
 }
 
-// TestFilesThatCannotBeCarried: each is named, and keeps no other from being published.
+// TestFilesThatCannotBeCarried checks that each file that cannot be replicated is reported and does not block the others.
 func TestFilesThatCannotBeCarried(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -343,7 +343,7 @@ func TestFilesThatCannotBeCarried(t *testing.T) {
 	})
 }
 
-// TestGivenFolder: files that were there before the library are published.
+// TestGivenFolder checks that the existing files of an adopted folder are published.
 func TestGivenFolder(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -369,8 +369,8 @@ func TestGivenFolder(t *testing.T) {
 	})
 }
 
-// TestRunBesidePeople: a run publishes what it has written, people what they have; and when it fails, only its files are put
-// back.
+// TestRunBesidePeople checks that a run and users publish their changes independently, and that a failed run reverts only its own
+// files.
 func TestRunBesidePeople(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -411,7 +411,7 @@ func TestRunBesidePeople(t *testing.T) {
 	})
 }
 
-// TestDeletedAfterASave: a file that goes before its last version was published goes everywhere.
+// TestDeletedAfterASave checks that a file deleted before its last save was published is deleted on all nodes.
 func TestDeletedAfterASave(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)

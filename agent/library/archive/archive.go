@@ -1,13 +1,13 @@
-// Package archive keeps the files of a library in a directory on any disk, as they were at one moment, with a list of them.
+// Package archive stores a point-in-time backup of a library's files in a directory, together with a manifest.
 //
-//	manifest.json             the list
-//	files/PATH                present versions
-//	past/REVISION/PATH        past versions
-//	incoming/REVISION/PATH    what the next change brings
-//	ready/REVISION/PATH       likewise, when all of it is there: the manifest beside it counts from then on
+//	manifest.json           the list of files
+//	files/PATH              current versions
+//	past/REVISION/PATH      past versions
+//	incoming/REVISION/PATH  files being written for the next commit
+//	ready/REVISION/PATH     the same files once all are complete; the manifest in ready is then the valid one
 //
-// So a change takes effect by one rename, from incoming to ready. Then everything in ready takes its place; if that is
-// interrupted, whoever changes the directory next finishes it, and whoever reads it looks in both places.
+// A commit takes effect atomically, by renaming incoming to ready. The files in ready are then moved to their final paths. If that
+// is interrupted, the next writer finishes it, and readers check both locations.
 package archive
 
 import (
@@ -32,16 +32,16 @@ const (
 
 // File is a version of a file.
 type File struct {
-	Path       string     `json:"path"` // in the library
+	Path       string     `json:"path"` // path within the library
 	Revision   uint64     `json:"revision"`
 	Past       bool       `json:"past,omitempty"`
 	Content    content.ID `json:"content"`
 	Size       int64      `json:"size"`
-	Changed    time.Time  `json:"changed"` // the file's own time
+	Changed    time.Time  `json:"changed"` // modification time
 	Executable bool       `json:"executable,omitempty"`
 }
 
-// place is where the file lies, with slashes.
+// place returns the file's slash-separated path within the archive.
 func (f File) place() string {
 	if f.Past {
 		return path.Join("past", strconv.FormatUint(f.Revision, 10), f.Path)
@@ -49,36 +49,37 @@ func (f File) place() string {
 	return path.Join("files", f.Path)
 }
 
-// staged is where the file lies below incoming and ready: one change cannot have a file and a folder of the same name.
+// staged returns the file's path below incoming and ready. It starts with the revision, because a file and a directory cannot have
+// the same name within one revision.
 func (f File) staged() string { return path.Join(strconv.FormatUint(f.Revision, 10), f.Path) }
 
 func (f File) sameAs(other File) bool {
 	return f.Content == other.Content && f.Size == other.Size && f.Executable == other.Executable && f.Changed.Equal(other.Changed)
 }
 
-// Manifest is the list of what a directory holds.
+// Manifest lists the files in an archive.
 type Manifest struct {
 	Library  string    `json:"library"`
-	Revision uint64    `json:"revision"` // of the cluster's state that it shows
+	Revision uint64    `json:"revision"` // revision of the cluster state that was saved
 	Saved    time.Time `json:"saved"`
 	Files    []File    `json:"files"`
 }
 
-// Archive is such a directory. It is for one goroutine.
+// Archive is an open backup directory. It is not safe for concurrent use.
 type Archive struct {
 	Manifest
 	dir     string
 	makeDir func(string) error
 	byPlace map[string]File
-	same    map[content.ID]File // one of those that have a content
-	brought map[string]File     // as staged: what the next Commit finds in incoming
-	step    func() error        // called before each change of the directory; nil but in tests, which end there
+	same    map[content.ID]File // one file for each content ID
+	brought map[string]File     // files that the next Commit expects in incoming, by staged path
+	step    func() error        // test hook, called before each change to the directory
 }
 
-// ErrForeign means that a directory has files, and no manifest.
-var ErrForeign = errors.New("the directory has files, and is no backup")
+// ErrForeign means that a directory contains files but no manifest.
+var ErrForeign = errors.New("the directory is not empty and is not a backup")
 
-// Open reads what a directory holds. It fails with fs.ErrNotExist if there is no manifest.
+// Open opens an archive for reading. It fails with fs.ErrNotExist if there is no manifest.
 func Open(dir string) (*Archive, error) {
 	a := &Archive{dir: dir, brought: map[string]File{}}
 	m, err := a.read(filepath.Join(ready, manifest))
@@ -89,7 +90,7 @@ func Open(dir string) (*Archive, error) {
 	return a, err
 }
 
-// Create opens a directory to change it, and makes a new one. makeDir makes a directory with those above it.
+// Create opens an archive for writing, creating it if necessary. makeDir must create a directory and its parents.
 func Create(dir string, makeDir func(string) error) (*Archive, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
@@ -105,7 +106,7 @@ func Create(dir string, makeDir func(string) error) (*Archive, error) {
 	return a, a.settle()
 }
 
-// checkEmpty accepts what an interrupted first change has left.
+// checkEmpty fails if the directory contains anything other than lost+found and the remains of an interrupted first commit.
 func (a *Archive) checkEmpty() error {
 	all, err := os.ReadDir(a.dir)
 	if err != nil {
@@ -131,7 +132,7 @@ func (a *Archive) read(name string) (Manifest, error) {
 	}
 	for _, f := range m.Files {
 		if _, err := filepath.Localize(f.place()); err != nil {
-			return Manifest{}, fmt.Errorf("%s: %q cannot be a file's path here", name, f.Path)
+			return Manifest{}, fmt.Errorf("%s: %q is not a valid file path on this system", name, f.Path)
 		}
 	}
 	return m, nil
@@ -144,12 +145,12 @@ func (a *Archive) use(m Manifest) {
 	}
 }
 
-// in is the path of a place below one of the directories; "" is the archive itself.
+// in returns the disk path of place within the subdirectory below. An empty below means the archive's root.
 func (a *Archive) in(below, place string) string {
 	return filepath.Join(a.dir, below, filepath.FromSlash(place))
 }
 
-// Name is where a file of the manifest is.
+// Name returns the disk path of a file in the manifest.
 func (a *Archive) Name(f File) string {
 	if name := a.in(ready, f.staged()); isFile(name) {
 		return name

@@ -28,7 +28,7 @@ func version(path string, revision uint64, text string) File {
 	return File{Path: path, Revision: revision, Content: id, Size: size, Changed: changed()}
 }
 
-// bring writes what is not there yet, and returns the manifest.
+// bring writes the files that the archive lacks, and returns the manifest.
 func bring(t *testing.T, a *Archive, texts map[string]string, revision uint64) Manifest {
 	t.Helper()
 	m := Manifest{Library: "documents", Revision: revision}
@@ -47,7 +47,7 @@ func bring(t *testing.T, a *Archive, texts map[string]string, revision uint64) M
 	return m
 }
 
-// texts are the files of the manifest, as a reader finds them.
+// texts returns the content of each file in the manifest, as a reader sees it.
 func texts(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	a, err := Open(dir)
@@ -65,8 +65,8 @@ func texts(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-// TestInterruptedAnywhere stops a change before each of its steps. A reader always finds the old files or the new ones, all
-// of them; and the next change ends with the new ones alone.
+// TestInterruptedAnywhere interrupts a commit before each of its steps. A reader must see either all the old files or all the new
+// ones, and the next commit must leave only the new ones.
 func TestInterruptedAnywhere(t *testing.T) {
 	before := map[string]string{"same": "same", "changes": "old", "goes": "x", "file": "becomes a folder", "folder/a": "becomes a file", "Case": "old"}
 	after := map[string]string{"same": "same", "changes": "new", "file/a": "1", "folder": "2", "case": "new", "moved": "x"}
@@ -98,7 +98,7 @@ func TestInterruptedAnywhere(t *testing.T) {
 			t.Fatalf("stopped before step %d: %v", stop, err)
 		}
 		next := bring(t, a, after, 2)
-		stray := filepath.Join(dir, incoming, "2", "same") // of a change that never came to be
+		stray := filepath.Join(dir, incoming, "2", "same") // left by an abandoned commit
 		if err := errors.Join(makeDir(filepath.Dir(stray)), os.WriteFile(stray, []byte("wrong"), 0o600), a.Commit(next)); err != nil {
 			t.Fatalf("stopped before step %d: %v", stop, err)
 		}
@@ -118,7 +118,7 @@ func TestInterruptedAnywhere(t *testing.T) {
 	}
 }
 
-// all is what a directory holds, but for the manifest.
+// all returns the files in a directory, except the manifest.
 func all(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}

@@ -13,10 +13,10 @@ import (
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
-// coarse is how exactly the worst file systems keep times.
+// coarse is the timestamp resolution of the least precise file systems.
 const coarse = 2 * time.Second
 
-// Has reports whether a version is in its place already, as far as its size and time tell.
+// Has reports whether the archive already contains a version, judging by the file's size and modification time.
 func (a *Archive) Has(f File) bool {
 	is, ok := a.byPlace[f.place()]
 	return ok && is.sameAs(f) && a.untouched(is)
@@ -27,14 +27,15 @@ func (a *Archive) untouched(f File) bool {
 	return err == nil && info.Mode().IsRegular() && info.Size() == f.Size && info.ModTime().Sub(f.Changed).Abs() <= coarse
 }
 
-// Bring says where a version has to be written that Commit shall take. Something may be there from an interrupted change.
+// Bring registers a version for the next Commit and returns the path that the caller must write it to. An interrupted backup may
+// have left a file there.
 func (a *Archive) Bring(f File) string {
 	a.brought[f.staged()] = f
 	return a.in(incoming, f.staged())
 }
 
-// Link brings a version that is here under another name, as when it became a past one. It reports false where that cannot be
-// done.
+// Link adds a version to the next Commit by hard-linking an identical file in the archive, for example when a current version has
+// become a past one. It reports whether it succeeded.
 func (a *Archive) Link(f File) bool {
 	is, ok := a.same[f.Content]
 	if !ok || !is.sameAs(f) || !a.untouched(is) {
@@ -52,16 +53,15 @@ func (a *Archive) Link(f File) bool {
 	return true
 }
 
-// Commit makes the directory hold what the manifest lists: what was brought, and what Has reports. It is done whole or not
-// at all.
+// Commit atomically updates the archive to match m. Each file in m must have been added with Bring or Link, or satisfy Has.
 func (a *Archive) Commit(m Manifest) error {
 	for _, f := range m.Files {
 		if _, ok := a.brought[f.staged()]; ok {
 			if info, err := os.Lstat(a.in(incoming, f.staged())); err != nil || info.Size() != f.Size {
-				return fmt.Errorf("%s is not in %s any more: another backup may write to it", f.Path, a.in(incoming, ""))
+				return fmt.Errorf("%s is no longer in %s: another backup may be writing to the same directory", f.Path, a.in(incoming, ""))
 			}
 		} else if !a.Has(f) {
-			return fmt.Errorf("%s was changed meanwhile", a.in("", f.place()))
+			return fmt.Errorf("%s was modified during the backup", a.in("", f.place()))
 		}
 	}
 	if err := a.makeDir(a.in(incoming, "")); err != nil {
@@ -93,7 +93,7 @@ func (a *Archive) write(m Manifest) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// finishIncoming removes what an interrupted change has left, and sees to it that the rest outlasts a power cut.
+// finishIncoming removes the remains of an interrupted commit from incoming and syncs its directories.
 func (a *Archive) finishIncoming(name string, d fs.DirEntry, err error) error {
 	if err != nil {
 		return err
@@ -111,10 +111,10 @@ func (a *Archive) finishIncoming(name string, d fs.DirEntry, err error) error {
 	return nil
 }
 
-// settle puts in place what is ready. It may have been interrupted at any point before.
+// settle moves the files in ready to their final paths. It can resume after an interruption at any point.
 func (a *Archive) settle() error {
 	next, err := a.read(filepath.Join(ready, manifest))
-	if errors.Is(err, fs.ErrNotExist) { // all is in place
+	if errors.Is(err, fs.ErrNotExist) { // Everything has been moved.
 		return os.RemoveAll(a.in(ready, ""))
 	}
 	if err != nil {
@@ -164,8 +164,8 @@ func (a *Archive) change(do func() error) error {
 	return do()
 }
 
-// removeOld removes the files that the next manifest does not have, first of all: one may be where a folder comes. Where
-// letters of both cases are one, an old name may be that of a file which is in its new place already.
+// removeOld removes the files that the next manifest does not list. It must run first, because a new directory may need the name of
+// an old file. On a case-insensitive file system, an old name may refer to a new file that has already been moved, which must stay.
 func (a *Archive) removeOld(old, next Manifest) error {
 	stays, folded := map[string]bool{}, map[string]File{}
 	for _, f := range next.Files {
@@ -180,7 +180,7 @@ func (a *Archive) removeOld(old, next Manifest) error {
 		if err := a.change(func() error { return durable.Remove(name) }); err != nil {
 			return err
 		}
-		for dir := filepath.Dir(name); len(dir) > len(a.in("", "")) && os.Remove(dir) == nil; { // as long as they are empty
+		for dir := filepath.Dir(name); len(dir) > len(a.in("", "")) && os.Remove(dir) == nil; { // Remove empty parents.
 			dir = filepath.Dir(dir)
 		}
 	}

@@ -1,10 +1,10 @@
-// Package content names the bytes of a file: an ID is the SHA-256 of the SHA-256 sums of its blocks.
+// Package content identifies files by their content. An ID is the SHA-256 hash of the SHA-256 hashes of the file's blocks.
 //
 //	bytes   | 4 MiB | 4 MiB | rest |
-//	sums    |  32   |  32   |  32  |
-//	ID      SHA-256 of the sums; of an empty file, of none
+//	hashes  |  32   |  32   |  32  |
+//	ID      SHA-256 of the hashes (an empty file has none)
 //
-// So a file can be summed by several processors, and a part of it checked by itself.
+// This format allows a file to be hashed in parallel and its blocks to be verified separately.
 package content
 
 import (
@@ -16,33 +16,33 @@ import (
 	"io"
 )
 
-// BlockSize is that of a block; the last one may be shorter.
+// BlockSize is the size of a block in bytes. A file's last block may be shorter.
 const BlockSize = 4 << 20
 
-// ID names a file's bytes. The zero ID names none.
+// ID identifies a file's content. The zero ID means no content.
 type ID [sha256.Size]byte
 
-// String is the ID in hexadecimal digits.
+// String returns the ID in hexadecimal.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
-// Parse reads what String wrote.
+// Parse parses the output of String.
 func Parse(text string) (ID, error) {
 	var id ID
 	b, err := hex.DecodeString(text)
 	if err != nil || len(b) != len(id) || hex.EncodeToString(b) != text {
-		return ID{}, fmt.Errorf("%.80q does not name a file's content", text)
+		return ID{}, fmt.Errorf("%.80q is not a valid content ID", text)
 	}
 	copy(id[:], b)
 	return id, nil
 }
 
-// Hasher sums what is written to it. Make one with New.
+// Hasher computes the ID of the data written to it. Create one with New.
 type Hasher struct {
 	block, sums hash.Hash
 	size        int64
 }
 
-// New returns a Hasher that has seen nothing.
+// New returns an empty Hasher.
 func New() *Hasher { return &Hasher{block: sha256.New(), sums: sha256.New()} }
 
 // Write implements io.Writer; it never fails.
@@ -66,10 +66,10 @@ func (h *Hasher) endBlock() {
 	h.block.Reset()
 }
 
-// Size is how many bytes were written.
+// Size returns the number of bytes written.
 func (h *Hasher) Size() int64 { return h.size }
 
-// ID names what was written. Nothing may be written afterwards.
+// ID returns the ID of the data written. Write must not be called afterwards.
 func (h *Hasher) ID() ID {
 	if h.size%BlockSize != 0 {
 		h.endBlock()
@@ -82,7 +82,7 @@ func (h *Hasher) ID() ID {
 // ErrChanged means that a file changed while it was read.
 var ErrChanged = errors.New("the file changed while it was read: it is still being written")
 
-// Sum names what r holds.
+// Sum reads r to the end and returns the ID and size of its content.
 func Sum(r io.Reader) (ID, int64, error) {
 	h := New()
 	buf := make([]byte, 256<<10)

@@ -8,7 +8,7 @@ import (
 	"testing/iotest"
 )
 
-// TestSum compares with the definition, for sizes around those of blocks.
+// TestSum checks Sum against the definition of an ID, for sizes near block boundaries.
 func TestSum(t *testing.T) {
 	data := bytes.Repeat([]byte("usher"), 2*BlockSize/5+10)
 	for _, size := range []int{0, 1, BlockSize - 1, BlockSize, BlockSize + 1, 2 * BlockSize, 2*BlockSize + 7} {

@@ -1,15 +1,15 @@
-// Package folder keeps one node's copy of a library: a plain folder that engines read, and below .usher what belongs to
-// usher.
+// Package folder manages one node's replica of a library on disk. It is a plain folder that engines read, with usher's own files
+// below .usher.
 //
-//	FOLDER/sales/eu.qvw                 a file's present version
-//	FOLDER/.usher/library               whose folder this is (JSON)
-//	              index.db              what was put in place, by path and by content (bbolt)
-//	              incoming/CONTENT      bytes that were promised to be kept, and are not in place yet
-//	              swap/N                a new file before it changes places with the old one, the old one afterwards
-//	              past/CONTENT          past versions
-//	              aside/TIME/PATH       what others had put where a version belonged
+//	FOLDER/sales/eu.qvw             the current version of a file
+//	FOLDER/.usher/library           the marker, which names the library that owns the folder (JSON)
+//	              index.db          the installed versions, by path and by content (bbolt)
+//	              incoming/CONTENT  content that has been received but not installed yet
+//	              swap/N            the new file before an exchange, and the old file after it
+//	              past/CONTENT      past versions
+//	              aside/TIME/PATH   files from other programs that were in the way of a version
 //
-// A new version changes places with the old one in one step (renameat2), so a reader finds the one or the other, whole.
-// What comes out is looked at afterwards: nothing that others wrote is ever lost. Before that, the index notes what is
-// about to happen; after a crash whatever lies in swap is told apart by its bytes.
+// A new version is installed by exchanging it atomically with the old one (renameat2), so readers always see a complete file. The
+// displaced file is examined afterwards, so nothing that another program wrote is ever lost. The index records each exchange
+// beforehand. After a crash, the files left in swap are identified by their content.
 package folder

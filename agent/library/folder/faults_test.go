@@ -18,8 +18,8 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// TestPowerCuts cuts the power at each step: what was not synced by then is half there afterwards. Every version that was
-// promised is still here, and what readers see is whole.
+// TestPowerCuts simulates a power failure at each step by truncating unsynced files. Every version that Keep confirmed must
+// survive, and readers must see only complete files.
 func TestPowerCuts(t *testing.T) {
 	for seed := range testtier.Size[uint64](3, 10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -87,7 +87,7 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 			text := fmt.Sprintf("text %d", rng.IntN(8))
 			files, texts, ids = append(files, b.version(p, text)), append(texts, text), append(ids, idOf(text))
 		}
-		left = rng.IntN(50) // 0: none
+		left = rng.IntN(50) // 0 means no crash
 		survive(func() {
 			for _, text := range texts {
 				b.receive(text)
@@ -96,7 +96,7 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 					arrived[name] = info
 				}
 			}
-			if i%2 == 0 { // else it is fetched for a version that is published already
+			if i%2 == 0 { // Odd rounds skip Keep, like a download of an already published version.
 				if err := b.Keep(b.rev, ids...); err != nil {
 					t.Fatal(err)
 				}
@@ -135,13 +135,13 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 	b.Close()
 }
 
-// TestFoldersAndFiles: a path that was a file becomes a folder, or the reverse, and neither takes the other with it.
+// TestFoldersAndFiles turns a file into a directory and back. Deleting one must not delete the other.
 func TestFoldersAndFiles(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
 	b.put("a", "", "a/b", "two")
 	b.want("a/b", "two")
-	b.put("a", "") // again, as after a start
+	b.put("a", "") // Repeat the deletion, as after a restart.
 	b.want("a/b", "two")
 	b.put("a/b", "", "a", "three")
 	b.want("a", "three")
@@ -164,7 +164,7 @@ func TestFoldersAndFiles(t *testing.T) {
 	}
 }
 
-// TestOneBadPath: a version that cannot be put in place keeps no other from it, and its bytes stay.
+// TestOneBadPath checks that a version that cannot be installed keeps its content and does not block other versions.
 func TestOneBadPath(t *testing.T) {
 	b := open(t, t.TempDir())
 	long := strings.Repeat("long", 100)
@@ -181,8 +181,8 @@ func TestOneBadPath(t *testing.T) {
 	b.want("a", "one", "z", "three", "short", "two")
 }
 
-// TestWrittenWhileReplaced: what a program writes to a file that was replaced meanwhile is neither lost nor taken for the
-// version that it had opened.
+// TestWrittenWhileReplaced writes to an open file after it was replaced. The data must be neither lost nor mistaken for the old
+// version.
 func TestWrittenWhileReplaced(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one", "b.csv", "two")
@@ -220,7 +220,7 @@ func TestWrittenWhileReplaced(t *testing.T) {
 	}
 }
 
-// TestSweepAndKeep: nothing is promised while it is looked for what may go.
+// TestSweepAndKeep checks that Keep confirms no content while Sweep is deciding what to remove.
 func TestSweepAndKeep(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.receive("one")
@@ -236,7 +236,7 @@ func TestSweepAndKeep(t *testing.T) {
 	}
 }
 
-// TestSecondPlace: bytes that are in two files are found when one is deleted or changed.
+// TestSecondPlace checks that content stored in several files is still found after one of them is deleted or changed.
 func TestSecondPlace(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "same", "b", "same", "c", "same")
@@ -248,7 +248,7 @@ func TestSecondPlace(t *testing.T) {
 	b.want("b", "emas", "c", "same", "d", "same")
 }
 
-// TestManyAlike puts one content in place at many paths, and exchanges two files.
+// TestManyAlike installs the same content at many paths, and swaps two files.
 func TestManyAlike(t *testing.T) {
 	b := open(t, t.TempDir())
 	var pairs []string
@@ -263,7 +263,7 @@ func TestManyAlike(t *testing.T) {
 	b.want(pairs...)
 }
 
-// TestFullDisk: what does not fit is refused before, or as soon as it is seen, and deletions go on.
+// TestFullDisk checks that a file that does not fit is rejected as early as possible, and that deletions still work.
 func TestFullDisk(t *testing.T) {
 	free := int64(10 << 30)
 	b := openWith(t, Config{Dir: t.TempDir(), space: func(string) (int64, int64, error) { return free, 10 << 30, nil }})
@@ -281,7 +281,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("a copy: left %v, %v", left, err)
 	}
 	b.want("a", "one")
-	in, err := b.Create(0) // of unknown size
+	in, err := b.Create(0) // The size is unknown.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -295,7 +295,7 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// TestNoSpaceLeft: others were faster than the look at how much room there is.
+// TestNoSpaceLeft simulates a disk that fills up after the free space was checked.
 func TestNoSpaceLeft(t *testing.T) {
 	device, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
@@ -315,8 +315,8 @@ func TestNoSpaceLeft(t *testing.T) {
 	}
 }
 
-// TestLostIndex: files that equal a version are adopted, all else that a version replaces or deletes is set aside, and so is
-// what an exchange has left.
+// TestLostIndex checks recovery without an index. Files that match a version are adopted. Other files that a version replaces or
+// deletes are set aside, and so are the remains of an exchange.
 func TestLostIndex(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -344,7 +344,8 @@ func TestLostIndex(t *testing.T) {
 	}
 }
 
-// TestFolderOfAnotherCluster: its library has the same ID, and was made at another time. What its index says is forgotten.
+// TestFolderOfAnotherCluster opens the folder of a library with the same ID but a different creation time. Its index must be
+// discarded.
 func TestFolderOfAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	b := openWith(t, Config{Dir: dir, Born: 1})
@@ -368,7 +369,7 @@ func TestFolderOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestDamagedMarker: an operator can confirm such a folder, as the error says.
+// TestDamagedMarker checks that an operator can confirm a folder with a damaged marker, as the error advises.
 func TestDamagedMarker(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
@@ -388,7 +389,7 @@ func TestDamagedMarker(t *testing.T) {
 	f.Close()
 }
 
-// TestIndexFails: what was put in place and could not be noted is noted the next time, and nothing is set aside.
+// TestIndexFails checks that if the index update fails after an installation, the next Put records the file and sets nothing aside.
 func TestIndexFails(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
@@ -416,7 +417,7 @@ func TestIndexFails(t *testing.T) {
 	}
 }
 
-// TestInterrupt: an agent that stops does not wait for files that are copied. The next start goes on.
+// TestInterrupt checks that shutdown does not wait for a copy in progress, and that the work continues after the next start.
 func TestInterrupt(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -434,7 +435,7 @@ func TestInterrupt(t *testing.T) {
 	again.want("a", "one", "b", "one")
 }
 
-// TestDamagedIndex: whatever a disk makes of the index, the folder goes on, and loses nothing.
+// TestDamagedIndex corrupts the index in several ways. The folder must keep working and lose no files.
 func TestDamagedIndex(t *testing.T) {
 	for name, damage := range map[string]func(b []byte){
 		"all of it":        func(b []byte) { clear(b) },
@@ -462,7 +463,7 @@ func TestDamagedIndex(t *testing.T) {
 				t.Fatal(err)
 			}
 			var again *bench
-			for range 3 { // what is found damaged later is made anew with the next opening
+			for range 3 { // Damage that is detected after Open is repaired by the next Open.
 				f, err := Open(Config{Dir: dir, Library: 7, Name: "documents", Log: zerolog.Nop()})
 				if err != nil {
 					continue
@@ -493,7 +494,7 @@ func TestDamagedIndex(t *testing.T) {
 	}
 }
 
-// TestSecondCopiesOnAFullDisk: they are made when there is room again.
+// TestSecondCopiesOnAFullDisk checks that second copies are made once there is free space again.
 func TestSecondCopiesOnAFullDisk(t *testing.T) {
 	free := int64(10 << 30)
 	b := openWith(t, Config{Dir: t.TempDir(), space: func(string) (int64, int64, error) { return free, 10 << 30, nil }})

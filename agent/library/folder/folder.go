@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// Names below the folder.
+// Paths of usher's own files, relative to the folder.
 const (
 	own      = ".usher"
 	marker   = own + "/library"
@@ -34,7 +34,7 @@ const (
 	aside    = own + "/aside"
 )
 
-// File is a version of a file, as the cluster has it.
+// File is a version of a file as recorded in the cluster state.
 type File struct {
 	Path       string `json:"path"`
 	Revision   uint64 `json:"revision"`
@@ -44,44 +44,45 @@ type File struct {
 	Size       int64     `json:"size"`
 	Changed    time.Time `json:"changed"`
 	From       uint64    `json:"-"` // number of the disk that published it
-	Taken      Stat      `json:"-"` // of the file when Take copied it
-	Waits      bool      `json:"-"` // PutShared has not put it in place, because a local program is writing to that path
+	Taken      Stat      `json:"-"` // the file's metadata when Take copied it
+	Waits      bool      `json:"-"` // PutShared has not installed it, because a local program is writing to that path
 }
 
-// Config says which folder it is.
+// Config identifies a folder and its library.
 type Config struct {
 	Dir     string
 	Library uint64 // ID
-	// Born is when the library was made, in nanoseconds: libraries of two clusters may have the same ID.
+	// Born is the library's creation time in nanoseconds. It distinguishes libraries of different clusters that have the same ID.
 	Born int64
-	Name string // of the library, for people
-	// Disk is that of the folder that this node had for the library; zero: it had none.
+	Name string // the library's display name
+	// Disk identifies the folder that this node previously used for the library. It is zero if there was none.
 	Disk Disk
-	// Adopt takes a folder over that has files and no marker, or that was another node's.
+	// Adopt allows Open to take over a folder that has files but no marker, or that belonged to another node.
 	Adopt bool
 	Now   func() time.Time
 	Log   zerolog.Logger
 
-	step  func()                                          // of tests: called before each change of the disk
-	space func(dir string) (free, total int64, err error) // likewise: instead of the disk's
-	steps bool                                            // likewise: as on a system that cannot exchange files
+	step  func()                                          // test hook, called before each change to the disk
+	space func(dir string) (free, total int64, err error) // test hook that replaces diskSpace
+	steps bool                                            // for tests: act as if the system had no atomic exchange
 }
 
-// Disk tells a folder from all others, copies of it included that are made before they are opened.
+// Disk is the random ID of a folder. It is assigned when Open first claims the folder, so copies made before that get different
+// IDs.
 type Disk [16]byte
 
-// String is the disk in hexadecimal digits.
+// String returns the ID in hexadecimal.
 func (d Disk) String() string { return hex.EncodeToString(d[:]) }
 
-// Reasons for which a folder is left alone. Nothing in it was changed.
+// Errors with which Open refuses a folder. In these cases it has not changed the folder.
 var (
-	// ErrNotMounted means that the folder is empty, and was not: its disk is probably not mounted.
-	ErrNotMounted = errors.New("the folder is empty, and had the library: is its disk mounted?")
-	// ErrNotEmpty means that the folder has files of which usher does not know whose they are.
-	ErrNotEmpty = errors.New("the folder has files that are not the library's")
+	// ErrNotMounted means that a folder that used to hold the library is empty, probably because its disk is not mounted.
+	ErrNotMounted = errors.New("the folder used to hold the library but is now empty: is its disk mounted?")
+	// ErrNotEmpty means that the folder contains files of unknown origin.
+	ErrNotEmpty = errors.New("the folder contains files that do not belong to the library")
 	// ErrOther means that the folder belongs to another library.
 	ErrOther = errors.New("the folder belongs to another library")
-	// ErrInUse means that another process has it open.
+	// ErrInUse means that another process has the folder open.
 	ErrInUse = errors.New("another agent uses the folder")
 )
 
@@ -96,22 +97,22 @@ type Folder struct {
 	idx  *index
 
 	// sweeping is locked before mu.
-	sweeping sync.RWMutex    // held by Sweep, so that it removes nothing that is just being promised
-	mu       sync.Mutex      // held while files are put in place, or removed
-	placed   map[string]bool // paths since Watcher.Look; nil: nobody watches
+	sweeping sync.RWMutex    // held by Sweep, so that it cannot remove content while Keep is confirming it
+	mu       sync.Mutex      // held while files are installed or removed
+	placed   map[string]bool // paths installed since the last Watcher.Scan; nil without a Watcher
 
-	moving sync.RWMutex          // held while a file changes its name; guards moved
-	moved  map[content.ID]record // bytes that Put has taken, where the index does not look for them yet
+	moving sync.RWMutex          // held while a file is renamed; guards moved
+	moved  map[content.ID]record // content that Put has moved but not yet recorded in the index
 
 	interrupted atomic.Bool
 
-	syncing   sync.Mutex // held while unsynced files are synced: nobody promises them before
+	syncing   sync.Mutex // held while syncing unsynced, so that Keep waits for a sync in progress
 	receiving sync.Mutex
-	writing   map[content.ID]chan struct{} // that are being received; closed at the end
-	unsynced  []string                     // files in incoming that may not be on the disk
+	writing   map[content.ID]chan struct{} // content being received; the channel is closed when that ends
+	unsynced  []string                     // files in incoming that may not be durable yet
 }
 
-// mark is what the marker holds.
+// mark is the content of the marker file.
 type mark struct {
 	Note    string `json:"note"`
 	Library string `json:"library"`
@@ -120,8 +121,8 @@ type mark struct {
 	Disk    string `json:"disk"`
 }
 
-// Open opens a folder, makes it if it does not exist, and puts in order what a crash left. Errors wrap one of those above
-// when somebody has to decide.
+// Open opens a folder, creating it if necessary, and recovers from any earlier crash. If an operator has to intervene, the error
+// wraps ErrNotMounted, ErrNotEmpty, ErrOther or ErrInUse.
 func Open(cfg Config) (_ *Folder, err error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -133,7 +134,7 @@ func Open(cfg Config) (_ *Folder, err error) {
 		cfg.space = diskSpace
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o777); err != nil { //nolint:gosec // what may be done in it says the folder above
-		return nil, fmt.Errorf("make the folder of library %s: %w", cfg.Name, err)
+		return nil, fmt.Errorf("create the folder of library %s: %w", cfg.Name, err)
 	}
 	root, err := os.OpenRoot(cfg.Dir)
 	if err != nil {
@@ -162,7 +163,7 @@ func Open(cfg Config) (_ *Folder, err error) {
 	if f.idx, err = openIndex(root, know); err != nil {
 		return nil, err
 	}
-	if takes { // now that no other agent has it
+	if takes { // The index is locked now, so no other agent is using the folder.
 		f.disk = newDisk()
 		if err := f.writeMark(f.disk); err != nil {
 			return nil, err
@@ -171,8 +172,8 @@ func Open(cfg Config) (_ *Folder, err error) {
 	return f, f.recover()
 }
 
-// identify finds out whose folder it is. takes says that it shall be the library's from now on, know what an index there
-// knows of it.
+// identify checks which library owns the folder. takes reports whether Open must claim it for this library, and know says how far
+// an existing index can be trusted.
 func (f *Folder) identify() (takes bool, know knowledge, err error) {
 	m, err := f.readMark()
 	switch {
@@ -185,12 +186,12 @@ func (f *Folder) identify() (takes bool, know knowledge, err error) {
 	default:
 		disk, err := hex.DecodeString(m.Disk)
 		if err != nil || len(disk) != len(f.disk) {
-			return false, knowsAll, fmt.Errorf("%s is damaged: confirm the folder", marker)
+			return false, knowsAll, fmt.Errorf("%s is damaged: confirm the folder with usher library confirm", marker)
 		}
 		copy(f.disk[:], disk)
 		return false, knowsAll, nil
 	}
-	given := errors.Is(err, fs.ErrNotExist) && f.cfg.Disk == Disk{} // nobody had a library there
+	given := errors.Is(err, fs.ErrNotExist) && f.cfg.Disk == Disk{} // The folder has never held a library.
 	empty, err := f.isEmpty()
 	switch {
 	case err != nil:
@@ -220,7 +221,7 @@ func (f *Folder) readMark() (mark, error) {
 		return m, err
 	}
 	if err := json.Unmarshal(b, &m); err != nil {
-		return m, fmt.Errorf("%s is damaged: confirm the folder: %w", marker, err)
+		return m, fmt.Errorf("%s is damaged: confirm the folder with usher library confirm: %w", marker, err)
 	}
 	return m, nil
 }
@@ -235,7 +236,7 @@ func (f *Folder) writeMark(disk Disk) error {
 	return f.writeSynced(marker, append(b, '\n'))
 }
 
-// writeSynced writes a file whole or not at all.
+// writeSynced writes a file atomically and durably.
 func (f *Folder) writeSynced(name string, b []byte) error {
 	temp := name + ".tmp"
 	w, err := f.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -253,7 +254,7 @@ func (f *Folder) writeSynced(name string, b []byte) error {
 	return f.syncDir(path.Dir(name))
 }
 
-// isEmpty reports whether nobody has put anything there. A new file system has lost+found.
+// isEmpty reports whether the folder contains nothing but usher's own files and lost+found, which every new file system has.
 func (f *Folder) isEmpty() (bool, error) {
 	all, err := fs.ReadDir(f.root.FS(), ".")
 	if err != nil {
@@ -267,10 +268,11 @@ func (f *Folder) isEmpty() (bool, error) {
 	return true, nil
 }
 
-// Check reports why the folder has to be opened anew. It is ErrNotMounted when the folder is no longer at its place, or another is.
+// Check returns an error if the folder must be reopened. The error wraps ErrNotMounted if the folder has disappeared or been
+// replaced.
 func (f *Folder) Check() error {
 	if f.idx.broken.Load() {
-		return fmt.Errorf("folder %s: %s is damaged, and is made anew", f.cfg.Dir, indexDB)
+		return fmt.Errorf("folder %s: %s is damaged and will be rebuilt", f.cfg.Dir, indexDB)
 	}
 	here, err := f.root.Lstat(".")
 	there, statErr := os.Stat(f.cfg.Dir)
@@ -318,7 +320,7 @@ func newDisk() (d Disk) {
 	return d
 }
 
-// Retire takes the marker away: the folder belongs to nobody from then on, and its files stay. It closes the folder.
+// Retire releases the folder from its library by renaming the marker, and closes it. The library's files stay.
 func (f *Folder) Retire() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -326,13 +328,13 @@ func (f *Folder) Retire() error {
 	return errors.Join(err, f.close())
 }
 
-// errInterrupted means that the agent stops.
-var errInterrupted = errors.New("the agent stops")
+// errInterrupted means that the agent is shutting down.
+var errInterrupted = errors.New("the agent is shutting down")
 
-// Interrupt ends what reads or copies large files, so that Close does not have to wait for them.
+// Interrupt aborts the hashing and copying of files, so that Close does not have to wait for large ones.
 func (f *Folder) Interrupt() { f.interrupted.Store(true) }
 
-// reader reads until Interrupt.
+// reader is an io.Reader that fails once Interrupt has been called.
 type reader struct {
 	io.Reader
 	f *Folder
@@ -364,13 +366,13 @@ func (f *Folder) close() error {
 	return errors.Join(err, f.root.Close())
 }
 
-// Disk tells this folder from all others.
+// Disk returns the folder's unique ID.
 func (f *Folder) Disk() Disk { return f.disk }
 
-// Dir is its path.
+// Dir returns the folder's path.
 func (f *Folder) Dir() string { return f.cfg.Dir }
 
-// rename and remove are the changes of the folder itself.
+// rename renames a file. Like remove, it calls the test hook first.
 func (f *Folder) rename(from, to string) error {
 	f.cfg.step()
 	return f.root.Rename(from, to)

@@ -54,7 +54,7 @@ func idOf(text string) content.ID {
 	return id
 }
 
-// version is a file with that text; "" is a deletion.
+// version returns a version with the given text, or a deletion if the text is empty.
 func (b *bench) version(path, text string) File {
 	b.rev++
 	if text == "" {
@@ -80,7 +80,7 @@ func (b *bench) receive(text string) {
 	}
 }
 
-// files are versions with texts by path, whose bytes are here.
+// files takes pairs of path and text, stores the texts in the folder, and returns their versions.
 func (b *bench) files(pairs []string) (all []File) {
 	b.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
@@ -92,7 +92,7 @@ func (b *bench) files(pairs []string) (all []File) {
 	return all
 }
 
-// put publishes texts by path.
+// put installs files, given as pairs of path and text.
 func (b *bench) put(pairs ...string) {
 	b.t.Helper()
 	all := b.files(pairs)
@@ -112,7 +112,7 @@ func (b *bench) others(path, text string) {
 	}
 }
 
-// want compares what readers see.
+// want checks the folder's visible files against pairs of path and text.
 func (b *bench) want(pairs ...string) {
 	b.t.Helper()
 	got := map[string]string{}
@@ -142,7 +142,7 @@ func (b *bench) want(pairs ...string) {
 	}
 }
 
-// aside are the texts that were set aside, by path.
+// aside returns the texts of the files that were set aside, by path.
 func (b *bench) aside() map[string]string {
 	b.t.Helper()
 	kept := map[string]string{}
@@ -173,7 +173,7 @@ func TestPut(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(b.dir, "a")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the empty folder stays: %v", err)
 	}
-	b.put("d/moved.csv", "two") // from past
+	b.put("d/moved.csv", "two") // The content comes from past.
 	b.want("c.csv", "three", "same.csv", "one", "d/moved.csv", "two")
 	missing, err := b.Put([]File{b.version("e.csv", "nobody has it")})
 	if err != nil || len(missing) != 1 {
@@ -181,7 +181,7 @@ func TestPut(t *testing.T) {
 	}
 }
 
-// TestOthersFiles: what others put into the folder is never lost.
+// TestOthersFiles checks that files written by other programs are never lost.
 func TestOthersFiles(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one", "gone.csv", "two")
@@ -200,7 +200,7 @@ func TestOthersFiles(t *testing.T) {
 	}
 }
 
-// TestChangedInPlace: bytes that others changed are not taken for a version's.
+// TestChangedInPlace checks that a file modified by another program is not mistaken for the installed version.
 func TestChangedInPlace(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one")
@@ -295,11 +295,11 @@ func TestReceiveGoesOn(t *testing.T) {
 	}
 }
 
-// crash is what a step panics with.
+// crash is the panic value that simulates a crash.
 type crash struct{}
 
-// TestCrashes ends the process at each step of random publications, while others write too. Afterwards every version gets
-// in place, readers have only seen whole ones, and nothing that others wrote is gone.
+// TestCrashes simulates crashes at random steps of random publications while other programs write too. Every version must
+// eventually be installed, readers must see only complete files, and nothing that the other programs wrote may be lost.
 func TestCrashes(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -311,9 +311,9 @@ func TestCrashes(t *testing.T) {
 
 func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 	dir, paths := t.TempDir(), []string{"a", "b", "d/c", "d/e"}
-	texts := map[string]bool{}    // that a reader may see
-	others := map[string]bool{}   // that must be somewhere
-	target := map[string]string{} // what the cluster has
+	texts := map[string]bool{}    // texts that a reader may see
+	others := map[string]bool{}   // texts of other programs, which must be preserved
+	target := map[string]string{} // the cluster's files
 	left := 0
 	step := func() {
 		if left--; left == 0 {
@@ -361,7 +361,7 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 				if rng.IntN(4) == 0 && !strings.Contains(p, "/") {
 					text := fmt.Sprintf("others %d %s", i, p)
 					if was, err := os.ReadFile(filepath.Join(dir, p)); err == nil {
-						delete(others, string(was)) // by themselves
+						delete(others, string(was)) // The other program overwrites its own text.
 					}
 					texts[text], others[text] = true, true
 					b.others(p, text)
@@ -375,7 +375,7 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 			}
 			files = append(files, b.version(p, text))
 		}
-		left = rng.IntN(60)              // 0: none
+		left = rng.IntN(60)              // 0 means no crash
 		survive(func() { b.Put(files) }) //nolint:errcheck // it crashes
 	}
 	left = 0
@@ -383,7 +383,7 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 	for p, text := range target {
 		pairs = append(pairs, p, text)
 	}
-	for range paths { // bytes that others had changed are fetched anew
+	for range paths { // Content that another program changed has to be fetched again.
 		files := b.files(pairs)
 		if missing, err := b.Put(files); err != nil {
 			t.Fatal(err)

@@ -17,17 +17,17 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// index is what the node knows of the folder. Every change of it is on the disk when it returns.
+// index is the database of the files in the folder. Every update is durable when it returns. It has these buckets:
 //
-//	files     PATH           -> record
-//	contents  CONTENT PATH   -> nothing: where to find bytes
-//	swaps     N              -> exchange
-//	proposed  PATH 0 CONTENT -> record, of what others have written and is being published; without content: a deletion
-//	revisions NAME           -> number
+//	files      PATH -> record
+//	contents   CONTENT PATH -> empty; used to find a file by its content
+//	swaps      N -> exchange
+//	proposed   PATH 0 CONTENT -> record of a local change that is being published; a deletion has no CONTENT
+//	revisions  NAME -> number
 type index struct {
 	db     *bbolt.DB
-	saw    atomic.Uint64 // newest, as of the next change
-	broken atomic.Bool   // it has to be made anew: see guard
+	saw    atomic.Uint64 // revision that the next update stores under the key newest
+	broken atomic.Bool   // set by guard if the index must be rebuilt
 }
 
 var (
@@ -38,15 +38,15 @@ var (
 	bucketRevisions = []byte("revisions")
 )
 
-// Revisions that the index remembers.
+// Keys in the revisions bucket.
 var (
-	newest   = []byte("newest")   // of a state by which anything was decided
-	complete = []byte("complete") // up to which every version is in place
-	shared   = []byte("shared")   // 1: people may write to the folder
-	unknown  = []byte("unknown")  // there may be files without a record: isLost, or isGiven
+	newest   = []byte("newest")   // revision of the newest state that this replica has acted on
+	complete = []byte("complete") // all versions up to this revision are installed
+	shared   = []byte("shared")   // 1 if users may write to the folder
+	unknown  = []byte("unknown")  // isLost or isGiven if the folder may contain files without a record
 )
 
-// record is a file as it was put in place, or found there.
+// record describes a file at the time when it was installed or discovered.
 type record struct {
 	File
 	// The file's metadata at that time: see Stat. Older releases stored only Seen, so their files are hashed once.
@@ -55,7 +55,7 @@ type record struct {
 	Touched int64     `json:"touched,omitempty"`
 }
 
-// exchange is a change of places that has begun.
+// exchange is the journal entry for replacing one file with another.
 type exchange struct {
 	Want File   `json:"want"`
 	Had  record `json:"had"`
@@ -63,22 +63,22 @@ type exchange struct {
 
 // Values of unknown.
 const (
-	isLost  = 1 // files that the cluster does not have may have been deleted long ago
-	isGiven = 2 // they are new
+	isLost  = 1 // files that the cluster does not list may have been deleted long ago
+	isGiven = 2 // files that the cluster does not list are new
 )
 
-// knowledge is what an index that was found can know of the folder.
+// knowledge says how far an existing index can be trusted.
 type knowledge int
 
 const (
-	knowsAll     knowledge = iota // it is the folder's
-	knowsWrong                    // it is another's, and there are files
-	knowsGiven                    // likewise, and an operator gives them to the library
-	knowsNothing                  // likewise, and there are none
+	knowsAll     knowledge = iota // the index describes this folder
+	knowsWrong                    // the index does not apply, and the folder contains files
+	knowsGiven                    // the index does not apply, and an operator is adding the folder's files to the library
+	knowsNothing                  // the index does not apply, and the folder is empty
 )
 
-// openIndex opens the index, and empties one that is not this folder's. A damaged one is put aside: the files are looked
-// through anew.
+// openIndex opens the index and clears it if it does not describe this folder. A damaged index is renamed and replaced with an
+// empty one, which causes the files to be indexed again.
 func openIndex(root *os.Root, know knowledge) (*index, error) {
 	if _, err := root.Lstat(indexDB); errors.Is(err, os.ErrNotExist) && know == knowsAll {
 		know = knowsWrong
@@ -93,14 +93,14 @@ func openIndex(root *os.Root, know knowledge) (*index, error) {
 	return readIndex(root, max(know, knowsWrong))
 }
 
-// damaged ends the name of an index that could not be read.
+// damaged is the suffix given to an unreadable index file.
 const damaged = ".damaged"
 
 func readIndex(root *os.Root, know knowledge) (*index, error) {
 	x := new(index)
 	err := x.guard(func() (err error) {
-		// The free pages are written, too: to find them by looking at all, bbolt starts a goroutine, where nobody could catch
-		// its panic over a damaged one.
+		// NoFreelistSync stays off. With it, bbolt would rebuild the free list in a goroutine of its own, where a panic on a
+		// damaged page cannot be recovered.
 		x.db, err = bbolt.Open(indexDB, 0o600, &bbolt.Options{
 			Timeout: time.Second, FreelistType: bbolt.FreelistMapType,
 			OpenFile: func(_ string, flag int, mode os.FileMode) (*os.File, error) {
@@ -157,8 +157,8 @@ func (x *index) update(change func(*bbolt.Tx) error) error {
 	})
 }
 
-// guard makes errors of what bbolt panics over: damaged pages, and a disk that fails below the mapped file. Neither is a
-// reason to end the agent, with all that it serves.
+// guard runs do and turns bbolt's panics into errors. bbolt panics on damaged pages and on disk errors in the mapped file, and
+// neither should take down the whole agent.
 func (x *index) guard(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -195,7 +195,7 @@ func (x *index) setRevision(name []byte, rev uint64) error {
 	})
 }
 
-// look returns the records of paths; a path without one has a zero record.
+// look returns the record for each path, or a zero record if there is none.
 func (x *index) look(paths []string) ([]record, error) { return x.lookIn(bucketFiles, paths) }
 
 func (x *index) lookIn(bucket []byte, keys []string) (out []record, err error) {
@@ -214,7 +214,7 @@ func (x *index) lookIn(bucket []byte, keys []string) (out []record, err error) {
 	return out, err
 }
 
-// each goes through the records in the order of their paths, from the one behind after on, until yield is false.
+// each calls yield for the records whose paths sort later than after, in order, until yield returns false.
 func (x *index) each(after string, yield func(record) bool) error {
 	return x.view(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketFiles).Cursor()
@@ -235,7 +235,8 @@ func (x *index) each(after string, yield func(record) bool) error {
 	})
 }
 
-// next is the first file, from the one behind after on, that has a content, or had it when it was put there.
+// next returns the first record with the given content whose path sorts later than after. The file may have changed since it was
+// recorded.
 func (x *index) next(id content.ID, after string) (r record, ok bool) {
 	from := append(id[:], after...)
 	//nolint:errcheck // it fails only when the index is closed; then nothing is found
@@ -285,7 +286,7 @@ func (x *index) disagree(r record) error {
 	})
 }
 
-// disown makes files strangers: what takes their place sets them aside.
+// disown clears the revision of the given files, so that they are set aside when a version replaces them.
 func (x *index) disown(paths []string) error {
 	return x.update(func(t *bbolt.Tx) error {
 		for _, p := range paths {
@@ -306,7 +307,7 @@ func (x *index) disown(paths []string) error {
 	})
 }
 
-// begin notes exchanges and returns their numbers.
+// begin records exchanges that are about to start and returns their numbers.
 func (x *index) begin(all []exchange) (numbers []uint64, err error) {
 	if len(all) == 0 {
 		return nil, nil
@@ -332,7 +333,7 @@ func (x *index) begin(all []exchange) (numbers []uint64, err error) {
 	return numbers, err
 }
 
-// end forgets exchanges and stores what is there now.
+// end deletes finished exchanges and stores the records of the files that are now installed.
 func (x *index) end(numbers []uint64, now []record) error {
 	return x.update(func(t *bbolt.Tx) error {
 		for _, n := range numbers {
@@ -349,7 +350,7 @@ func (x *index) end(numbers []uint64, now []record) error {
 	})
 }
 
-// propose notes what is being published.
+// propose records local changes that are being published.
 func (x *index) propose(all []record) error {
 	return x.update(func(t *bbolt.Tx) error {
 		for _, r := range all {
@@ -365,7 +366,7 @@ func (x *index) propose(all []record) error {
 	})
 }
 
-// proposalKey tells apart what somebody has saved one after the other.
+// proposalKey includes the content ID, so that successive saves of the same file get different keys.
 func proposalKey(f File) string {
 	if f.Deleted {
 		return f.Path + "\x00"
@@ -373,7 +374,7 @@ func proposalKey(f File) string {
 	return f.Path + "\x00" + string(f.Content[:])
 }
 
-// withdraw forgets what propose noted.
+// withdraw deletes records that propose has stored.
 func (x *index) withdraw(all []File) error {
 	return x.update(func(t *bbolt.Tx) error {
 		for _, f := range all {
@@ -385,7 +386,7 @@ func (x *index) withdraw(all []File) error {
 	})
 }
 
-// decided forgets all proposals for a path: a version has come.
+// decided deletes all proposals for a path. It is called when a version is installed there.
 func decided(t *bbolt.Tx, path string) error {
 	b, begin := t.Bucket(bucketProposed), []byte(path+"\x00")
 	var old [][]byte
@@ -433,7 +434,7 @@ func drop(t *bbolt.Tx, path string) error {
 		return nil
 	}
 	var old record
-	if err := json.Unmarshal(b, &old); err == nil { // else it has no place in contents to look for
+	if err := json.Unmarshal(b, &old); err == nil { // Without a readable record, the key in contents is unknown.
 		if err := t.Bucket(bucketContents).Delete(append(old.Content[:], path...)); err != nil {
 			return err
 		}
@@ -441,7 +442,7 @@ func drop(t *bbolt.Tx, path string) error {
 	return files.Delete([]byte(path))
 }
 
-// begun are the exchanges that a crash interrupted.
+// begun returns the exchanges that a crash interrupted.
 func (x *index) begun() (out map[uint64]exchange, err error) {
 	out = map[uint64]exchange{}
 	err = x.view(func(t *bbolt.Tx) error {

@@ -17,14 +17,14 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// MaxPut is how many versions Put takes at once.
+// MaxPut is the maximum number of versions in one call of Put.
 const MaxPut = 1_000
 
-// Put puts versions in place, at most MaxPut of different paths. It returns those that are not: their bytes are not here, or
-// err says why. The rest is in place when it returns, and on the disk.
+// Put durably installs up to MaxPut versions, which must have different paths. It returns the versions that it could not install,
+// either because their content is missing or for the reason in err.
 func (f *Folder) Put(files []File) (left []File, err error) { return f.put(files, 0) }
 
-// put is Put, or with the number of this folder's disk PutShared.
+// put implements Put if disk is zero, and PutShared if it is this folder's disk number.
 func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -45,7 +45,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	var todo []exchange
 	for i, want := range files {
 		if was, ok := f.inPlaceAs(want, had[i], disk != 0); ok {
-			was.File = want // only with another revision
+			was.File = want // Only the revision differs.
 			run.now = append(run.now, was)
 			continue
 		}
@@ -62,9 +62,9 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 		}
 		todo = append(todo, exchange{want, had[i]})
 	}
-	// Deletions make room, and what moves to another path is found in past then.
+	// Deletions come first: they free their paths, and a renamed file's content can then be taken from past.
 	slices.SortStableFunc(todo, func(a, b exchange) int { return cmp.Compare(deletedFirst(a), deletedFirst(b)) })
-	if err := f.syncArrived(); err != nil { // a power cut must not leave half a file in place
+	if err := f.syncArrived(); err != nil { // A power failure must not leave a partial file installed.
 		return append(left, wanted(todo)...), err
 	}
 	f.cfg.step()
@@ -74,7 +74,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	lost, err := run.exchangeAll(todo)
 	left = append(left, lost...)
 	if e := run.settle(); e != nil {
-		for _, is := range run.now { // they may be in place, and the index does not know
+		for _, is := range run.now { // These may be installed, but the index has not recorded them.
 			left = append(left, is.File)
 		}
 		err = errors.Join(err, e)
@@ -82,7 +82,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	return left, err
 }
 
-// adopt puts what this disk has proposed in place of the records of versions that it published.
+// adopt replaces the entries of had with this disk's own proposals, for the versions that this disk has published.
 func (f *Folder) adopt(files []File, had []record, disk uint64) error {
 	keys := make([]string, len(files))
 	for i := range files {
@@ -111,16 +111,17 @@ func wanted(todo []exchange) (out []File) {
 	return out
 }
 
-// is reports whether a record is that of a version, but for its revision.
+// is reports whether r describes the version want, ignoring the revision.
 func (r record) is(want File) bool {
 	return r.Path == want.Path && r.Deleted == want.Deleted && r.Content == want.Content && r.Executable == want.Executable
 }
 
-// inPlaceAs returns the record of a version that is in place already; or was, in a shared folder.
+// inPlaceAs reports whether a version is already installed, and returns its record. In a shared folder, the version counts as
+// installed even if a user has changed the file since.
 func (f *Folder) inPlaceAs(want File, had record, shared bool) (record, bool) {
 	if !want.Deleted {
 		f.moving.RLock()
-		if is := f.moved[want.Content]; is.Path == want.Path { // the index could not be written
+		if is := f.moved[want.Content]; is.Path == want.Path { // It was installed, but the index update failed.
 			had = is
 		}
 		f.moving.RUnlock()
@@ -128,23 +129,23 @@ func (f *Folder) inPlaceAs(want File, had record, shared bool) (record, bool) {
 	return had, had.is(want) && (shared || f.untouched(had))
 }
 
-// putRun is one call of Put.
+// putRun holds the state of one call of Put.
 type putRun struct {
 	f       *Folder
 	numbers []uint64
-	now     []record           // what is in place
-	dirs    map[string]bool    // in which something changed
-	users   map[content.ID]int // files that still need the bytes
+	now     []record           // versions installed so far
+	dirs    map[string]bool    // directories that need a sync
+	users   map[content.ID]int // number of files that still need each content
 	copies  []string           // new files in swap that were not synced
 
 	released map[string]bool // directories whose entries this call has deleted
 }
 
-// maxErrors is how many are told at once.
+// maxErrors limits how many errors one call of Put returns.
 const maxErrors = 3
 
-// exchangeAll carries out what begin has noted. One file that cannot be put in place does not keep the others from it. What
-// cannot even be undone stays noted, for the next start.
+// exchangeAll carries out the exchanges that index.begin has recorded. A failed exchange is undone and does not stop the others. If
+// undoing fails too, the exchange stays in the index for recovery at the next start.
 func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 	var done []uint64
 	var errs []error
@@ -155,9 +156,9 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 			done = append(done, r.numbers[i])
 		}
 		if errors.Is(err, syscall.EXDEV) {
-			err = errors.New("it is on another file system than the library's folder: unmount that, or make it a library of its own")
+			err = errors.New("it is not on the same file system as the library's folder: unmount that file system, or make it a separate library")
 		}
-		if undone != nil || todo[i].Want.Deleted || r.f.Has(todo[i].Want.Content) { // else its bytes have to come again
+		if undone != nil || todo[i].Want.Deleted || r.f.Has(todo[i].Want.Content) { // Missing content is not an error: it is fetched again.
 			errs = append(errs, fmt.Errorf("%s: %w", todo[i].Want.Path, errors.Join(err, undone)))
 		}
 	}
@@ -167,8 +168,8 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 			return
 		}
 		if !away {
-			if err := r.f.putAway(swapName(r.numbers[i]), todo[i]); err != nil { // the version is in place all the same
-				errs = append(errs, fmt.Errorf("%s: put away what was there: %w", todo[i].Want.Path, err))
+			if err := r.f.putAway(swapName(r.numbers[i]), todo[i]); err != nil { // The new version is installed anyway.
+				errs = append(errs, fmt.Errorf("%s: store the replaced file: %w", todo[i].Want.Path, err))
 				return
 			}
 		}
@@ -213,7 +214,7 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 	return left, errors.Join(errs[:min(len(errs), maxErrors)]...)
 }
 
-// settle syncs folders in which something changed, and notes what is there.
+// settle syncs the changed directories and records the installed versions in the index.
 func (r *putRun) settle() error {
 	if len(r.now)+len(r.numbers) == 0 {
 		return nil
@@ -225,7 +226,7 @@ func (r *putRun) settle() error {
 	if errors.Is(err, errors.ErrUnsupported) {
 		err = nil
 		for dir := range r.dirs {
-			if e := r.f.syncDir(dir); !errors.Is(e, fs.ErrNotExist) { // it went with its last file
+			if e := r.f.syncDir(dir); !errors.Is(e, fs.ErrNotExist) { // A directory is removed with its last file.
 				err = errors.Join(err, e)
 			}
 		}
@@ -248,7 +249,7 @@ func (r *putRun) settle() error {
 	return err
 }
 
-// makeDirectory puts a directory entry in place.
+// makeDirectory creates the directory that a directory entry stands for.
 func (r *putRun) makeDirectory(want File) error {
 	if err := r.f.makeFolders(path.Dir(want.Path)); err != nil {
 		return err
@@ -263,16 +264,17 @@ func (r *putRun) keepsDirectory(dir string) bool {
 	return err != nil || had[0].Path != "" && !had[0].Deleted && !r.released[dir]
 }
 
-// remove takes a file out of place. away says that nothing is left of it at name.
+// remove applies a deletion by moving the file to name, below swap. away reports that nothing is left at name to clean up.
 func (r *putRun) remove(name string, e exchange) (away bool, err error) {
 	f, to := r.f, e.Want.Path
 	info, err := f.root.Lstat(to)
 	switch {
-	case errors.Is(err, fs.ErrNotExist), notADirectory(err), err == nil && info.IsDir(): // a folder is not what was deleted
+	// A directory at that path is not the deleted file.
+	case errors.Is(err, fs.ErrNotExist), notADirectory(err), err == nil && info.IsDir():
 		away = true
 	case err != nil:
 		return false, err
-	case !f.isFolder(path.Dir(to)): // a link leads to another file of the library
+	case !f.isFolder(path.Dir(to)): // The path leads through a symbolic link to a different file.
 		away = true
 	default:
 		if away, err = f.takeOut(name, e); err != nil {
@@ -284,14 +286,14 @@ func (r *putRun) remove(name string, e exchange) (away bool, err error) {
 	if IsDirEntry(to) {
 		r.released[dir] = true
 	}
-	for ; dir != "." && !r.keepsDirectory(dir) && f.removeFolder(dir); dir = path.Dir(dir) { // its last file has gone
+	for ; dir != "." && !r.keepsDirectory(dir) && f.removeFolder(dir); dir = path.Dir(dir) { // Remove empty parents.
 		r.dirs[path.Dir(dir)] = true
 	}
 	r.now = append(r.now, record{File: e.Want})
 	return away, nil
 }
 
-// isFolder reports whether a folder is there without links on the way.
+// isFolder reports whether dir and all its parents are real directories rather than symbolic links.
 func (f *Folder) isFolder(dir string) bool {
 	for ; dir != "."; dir = path.Dir(dir) {
 		if info, err := f.root.Lstat(dir); err != nil || !info.IsDir() {
@@ -318,13 +320,14 @@ func ignore(err, target error) error {
 	return err
 }
 
-// removeFolder removes a folder if there is nothing in it, and nothing else of that name.
+// removeFolder removes name if it is an empty directory, and reports whether it did.
 func (f *Folder) removeFolder(name string) bool {
 	info, err := f.root.Lstat(name)
 	return err == nil && info.IsDir() && f.remove(name) == nil
 }
 
-// exchange lets a new file change places with what is there. away says that nothing is left of that at name.
+// exchange swaps the new file at name with the file at the target path. away reports that the old file has already been dealt with,
+// so nothing is left at name.
 func (r *putRun) exchange(name string, e exchange, is record) (away bool, err error) {
 	f := r.f
 	if err := f.makeFolders(path.Dir(e.Want.Path)); err != nil {
@@ -347,12 +350,13 @@ func (r *putRun) exchange(name string, e exchange, is record) (away bool, err er
 
 func swapName(n uint64) string { return swap + "/" + strconv.FormatUint(n, 10) }
 
-// prepare makes the new file below swap, with its time and rights. It returns its record, for when it is in place.
+// prepare creates the new file below swap and sets its modification time and mode. It returns the record to store once the file is
+// installed.
 func (r *putRun) prepare(name string, want File) (record, error) {
 	f := r.f
 	r.users[want.Content]--
 	err := fs.ErrNotExist
-	if r.users[want.Content] == 0 { // the last one takes the file itself
+	if r.users[want.Content] == 0 { // The last file that needs this content can move it instead of copying it.
 		if err = f.take(incoming+"/"+want.Content.String(), name, want.Content); errors.Is(err, fs.ErrNotExist) {
 			err = f.takePast(want.Content, name)
 		}
@@ -366,7 +370,7 @@ func (r *putRun) prepare(name string, want File) (record, error) {
 		return record{}, err
 	}
 	err = f.root.Chtimes(name, time.Time{}, want.Changed)
-	if errors.Is(err, fs.ErrPermission) { // an engine's user made it: a copy is ours
+	if errors.Is(err, fs.ErrPermission) { // The engine's user owns the file, so make a copy that the agent owns.
 		if err := f.copyContent(want.Content, name); err != nil {
 			return record{}, err
 		}
@@ -394,7 +398,7 @@ func (r *putRun) prepare(name string, want File) (record, error) {
 	return recordOf(want, statOf(info)), nil
 }
 
-// take moves bytes to swap, where Open finds them.
+// take moves content to swap and records its location, so that Open still finds it.
 func (f *Folder) take(from, name string, id content.ID) error {
 	f.moving.Lock()
 	defer f.moving.Unlock()
@@ -405,7 +409,8 @@ func (f *Folder) take(from, name string, id content.ID) error {
 	return nil
 }
 
-// takePast takes a past version. A program that had it open when it was replaced may have gone on writing.
+// takePast moves a past version to swap. It verifies the file first, because a program that had it open when it was replaced may
+// have kept writing.
 func (f *Folder) takePast(id content.ID, name string) error {
 	file := past + "/" + id.String()
 	info, err := f.root.Lstat(file)
@@ -428,12 +433,12 @@ const (
 	oldSeal   = 500_000_000 // Unix time
 )
 
-// isSealed reports whether a past version is unchanged since it was put away.
+// isSealed reports whether a past version is unchanged since it was stored.
 func isSealed(info fs.FileInfo) bool {
 	return info.ModTime().Nanosecond() == sealNanos || info.ModTime().Equal(time.Unix(oldSeal, 0))
 }
 
-// toPast puts a version away.
+// toPast stores a file as a sealed past version, or removes the file if that version is already stored.
 func (f *Folder) toPast(name string, id content.ID) error {
 	if f.hasSealed(id) {
 		return f.remove(name)
@@ -442,8 +447,8 @@ func (f *Folder) toPast(name string, id content.ID) error {
 	return f.rename(name, past+"/"+id.String())
 }
 
-// retire is toPast for a version that was in place. If a program still has it open for writing and there is a sealed copy, it goes
-// aside: what that saves would be lost with it.
+// retire is toPast for a version that has just been replaced. If toPast would remove the file while a program still has it open for
+// writing, the file is set aside instead, so that the program's writes are not lost.
 func (f *Folder) retire(name string, had record) error {
 	if f.hasSealed(had.Content) && f.Writers(name) == SomeWriters {
 		return f.setAside(name, had.Path)
@@ -483,13 +488,13 @@ func (f *Folder) copyToPast(name string, id content.ID) error {
 	return f.toPast(temp, id)
 }
 
-// hasSealed reports whether there is a past version that nobody has changed.
+// hasSealed reports whether an unmodified past version with this content exists.
 func (f *Folder) hasSealed(id content.ID) bool {
 	info, err := f.root.Lstat(past + "/" + id.String())
 	return err == nil && isSealed(info)
 }
 
-// StorePast puts bytes that have arrived to the past versions.
+// StorePast moves received content from incoming to the past versions.
 func (f *Folder) StorePast(all []content.ID) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -500,7 +505,7 @@ func (f *Folder) StorePast(all []content.ID) error {
 		f.moving.Lock()
 		err := f.toPast(incoming+"/"+id.String(), id)
 		f.moving.Unlock()
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // else it did not come
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Skip content that was not received.
 			return err
 		}
 	}
@@ -509,8 +514,8 @@ func (f *Folder) StorePast(all []content.ID) error {
 
 func (f *Folder) seal(name string) {
 	for _, at := range []time.Time{time.Unix(f.cfg.Now().Unix(), sealNanos), time.Unix(oldSeal, 0)} {
-		if err := f.root.Chtimes(name, at, at); err != nil { // another user's: it is summed when it is needed
-			f.cfg.Log.Debug().Err(err).Str("file", name).Msg("a past version has no seal")
+		if err := f.root.Chtimes(name, at, at); err != nil { // Another user owns the file, so it will be hashed when needed.
+			f.cfg.Log.Debug().Err(err).Str("file", name).Msg("cannot seal a past version")
 			return
 		}
 		if info, err := f.root.Lstat(name); err != nil || isSealed(info) {
@@ -519,7 +524,8 @@ func (f *Folder) seal(name string) {
 	}
 }
 
-// checkPast sets a past version aside when somebody has changed it: a program that had the file open went on writing.
+// checkPast reports whether a past version is intact. If a program that still had the file open has changed it, the file is set
+// aside.
 func (f *Folder) checkPast(id content.ID, info fs.FileInfo) (ok bool, err error) {
 	file := past + "/" + id.String()
 	if isSealed(info) {
@@ -541,10 +547,11 @@ func (f *Folder) checkPast(id content.ID, info fs.FileInfo) (ok bool, err error)
 	return true, nil
 }
 
-// copyStep is how much is copied before it is looked whether the agent stops.
+// copyStep is the number of bytes copied between checks for Interrupt.
 const copyStep = 256 << 20
 
-// copyContent copies bytes that are in place under another path. Others may have changed them since.
+// copyContent copies content from elsewhere in the folder to name. It verifies the copy, because another program may have changed
+// the source.
 func (f *Folder) copyContent(id content.ID, name string) error {
 	from, err := f.Open(id)
 	if err != nil {
@@ -568,7 +575,7 @@ func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 	if err != nil {
 		return err
 	}
-	for err == nil { // by the kernel, which shares blocks where the file system can
+	for err == nil { // The kernel does the copying, and shares blocks if the file system can.
 		if _, err = io.CopyN(to, from, copyStep); f.interrupted.Load() {
 			err = errInterrupted
 		}
@@ -582,7 +589,7 @@ func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 			err = ErrDamaged
 		}
 	}
-	if err == nil && info.Size() >= syncAlone { // small ones are synced together
+	if err == nil && info.Size() >= syncAlone { // Small files are synced in batches.
 		err = to.Sync()
 	}
 	err = errors.Join(err, to.Close())
@@ -595,7 +602,7 @@ func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 	return nil
 }
 
-// makeFolders makes the folders of a path. What others put where a folder belongs goes aside.
+// makeFolders creates dir and its parents. It sets aside any file that is in the way.
 func (f *Folder) makeFolders(dir string) error {
 	if dir == "." {
 		return nil
@@ -627,7 +634,7 @@ func (f *Folder) isIntact(had record) bool {
 	return err == nil && had.describes(info)
 }
 
-// keepPast puts away what came out of place, if it was intact just before and is still the same file. It reports whether
+// keepPast stores a displaced file as a past version, if it was intact just before and is still the same file. It reports whether
 // nothing is left at name.
 func (f *Folder) keepPast(name string, had record, intact bool) bool {
 	info, err := f.root.Lstat(name)
@@ -638,7 +645,8 @@ func (f *Folder) keepPast(name string, had record, intact bool) bool {
 	return same && !f.isLinked(name) && f.retire(name, had) == nil
 }
 
-// putAway keeps what came out of place, judging by its bytes: a version that was put there goes to past, all else aside.
+// putAway hashes a displaced file to decide where it goes. The previously installed version goes to past, a duplicate of the new
+// version is removed, and anything else is set aside.
 func (f *Folder) putAway(name string, e exchange) error {
 	info, err := f.root.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -656,7 +664,7 @@ func (f *Folder) putAway(name string, e exchange) error {
 			return err
 		case known && id == had.Content:
 			return f.retire(name, had)
-		case !want.Deleted && id == want.Content: // others had the same
+		case !want.Deleted && id == want.Content: // Another program had already written the new content.
 			return f.remove(name)
 		}
 	}
@@ -673,7 +681,7 @@ func (f *Folder) sum(name string) (content.ID, error) {
 	return id, err
 }
 
-// setAside keeps something that others made: usher library status lists it.
+// setAside preserves a file that another program wrote by moving it below aside, where "usher library status" lists it.
 func (f *Folder) setAside(name, as string) error {
 	to := asideName(f.cfg.Now(), as)
 	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
@@ -682,11 +690,11 @@ func (f *Folder) setAside(name, as string) error {
 	if err := f.rename(name, to); err != nil {
 		return err
 	}
-	f.cfg.Log.Warn().Str("file", as).Str("kept", to).Msg("a file that others had put in a library's folder is set aside")
+	f.cfg.Log.Warn().Str("file", as).Str("kept", to).Msg("set aside a file that another program wrote to the library's folder")
 	return f.syncDir(path.Dir(to))
 }
 
-// recover tells apart what a crash left in swap, by its bytes.
+// recover cleans up the exchanges that a crash interrupted. It identifies the files left in swap by their content.
 func (f *Folder) recover() error {
 	begun, err := f.idx.begun()
 	if err != nil {
@@ -696,7 +704,7 @@ func (f *Folder) recover() error {
 	var now []record
 	for n, e := range begun {
 		if err := f.undo(n, e); err != nil {
-			return fmt.Errorf("put %s in order after a crash: %w", e.Want.Path, err)
+			return fmt.Errorf("recover %s after a crash: %w", e.Want.Path, err)
 		}
 		if is, ok := f.inPlace(e.Want); ok {
 			now = append(now, is)
@@ -711,7 +719,7 @@ func (f *Folder) recover() error {
 	return f.removeUnfinished()
 }
 
-// undo puts away what an exchange that did not end has left in swap.
+// undo cleans up the files that an unfinished exchange left in swap.
 func (f *Folder) undo(n uint64, e exchange) error {
 	for _, name := range []string{swapName(n), swapName(n) + replaced} {
 		if err := f.undoOne(name, e); err != nil {
@@ -721,7 +729,7 @@ func (f *Folder) undo(n uint64, e exchange) error {
 	return nil
 }
 
-// undoOne decides on one file in swap: it is the new version, and goes back, or what came out of place.
+// undoOne handles one file in swap. The new version goes back to incoming, and a displaced file is passed to putAway.
 func (f *Folder) undoOne(name string, e exchange) error {
 	info, err := f.root.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -742,7 +750,7 @@ func (f *Folder) undoOne(name string, e exchange) error {
 	return f.putAway(name, e)
 }
 
-// giveBack returns a new version's bytes to incoming, unless they are in place.
+// giveBack moves a new version back to incoming, unless it is already installed.
 func (f *Folder) giveBack(name string, want File) error {
 	f.moving.Lock()
 	defer f.moving.Unlock()
@@ -757,7 +765,7 @@ func (f *Folder) giveBack(name string, want File) error {
 	return f.rename(name, incoming+"/"+want.Content.String())
 }
 
-// inPlace is the record of a version, if it is in place.
+// inPlace checks on disk whether a version is installed, and returns its record.
 func (f *Folder) inPlace(want File) (record, bool) {
 	if want.Deleted {
 		return record{File: want}, f.untouched(record{File: want})
@@ -770,7 +778,7 @@ func (f *Folder) inPlace(want File) (record, bool) {
 	return recordOf(want, statOf(info)), err == nil && id == want.Content
 }
 
-// removeUnfinished removes uploads whose senders have gone with the last process, and copies that were being made.
+// removeUnfinished removes the partial uploads and copies that the previous process left behind.
 func (f *Folder) removeUnfinished() error {
 	arrived, err := fs.ReadDir(f.root.FS(), incoming)
 	for _, e := range arrived {
@@ -786,15 +794,15 @@ func (f *Folder) removeUnfinished() error {
 		name := swap + "/" + e.Name()
 		if strings.HasSuffix(name, copying) {
 			err = errors.Join(err, f.remove(name))
-		} else { // the index that knew what it is was lost
+		} else { // The index that described this file was lost.
 			err = errors.Join(err, f.setAside(name, "interrupted-"+e.Name()))
 		}
 	}
 	return err
 }
 
-// checkArrived removes a small file that a power cut has damaged before it was synced. Large ones were synced before they
-// got their names.
+// checkArrived removes a small file from incoming if a power failure damaged it before it was synced. Large files need no check,
+// because they are synced before they get their final names.
 func (f *Folder) checkArrived(id content.ID, e fs.DirEntry) error {
 	info, err := e.Info()
 	if err != nil || info.Size() >= syncAlone {

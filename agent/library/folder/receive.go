@@ -13,41 +13,41 @@ import (
 )
 
 const (
-	partial   = ".part" // at the end of a name: the file is not whole
-	copying   = ".copy" // likewise, and it can be copied again
-	uploading = "new-"  // at the beginning: its content is not known yet
+	partial   = ".part" // suffix of an incomplete download or upload
+	copying   = ".copy" // suffix of an incomplete local copy, which is safe to delete
+	uploading = "new-"  // prefix of a file whose content ID is not known yet
 
 	bufferSize   = 256 << 10
-	syncAlone    = 1 << 20  // files from that size on are synced one by one, smaller ones together
-	syncTogether = 16       // from so many on, one flush of the file system is faster
-	lookEvery    = 64 << 20 // bytes after which the room is looked at again: others write, too
+	syncAlone    = 1 << 20  // files of at least this size are synced individually, smaller ones in batches
+	syncTogether = 16       // for this many files or more, syncing the whole file system is faster
+	lookEvery    = 64 << 20 // bytes between checks of the free space, which other programs also use
 	leastFree    = 256 << 20
-	leastShare   = 50 // a fiftieth of the disk stays free, too
+	leastShare   = 50 // at least a fiftieth of the disk also stays free
 )
 
-// SpaceError means that a file does not fit.
+// SpaceError means that the disk has too little free space for a file.
 type SpaceError struct {
 	Dir        string
 	Size, Free int64 // bytes
 }
 
 func (e *SpaceError) Error() string {
-	return fmt.Sprintf("%s has room for %d bytes, and the file has %d: make room, or give the library another folder", e.Dir, e.Free, e.Size)
+	return fmt.Sprintf("%s has %d bytes available, but the file needs %d: free some space, or move the library to another folder", e.Dir, e.Free, e.Size)
 }
 
-// Incoming is a file that arrives. Its bytes are named when it is whole.
+// Incoming is a file that is being received. Finish stores it under its content ID.
 type Incoming struct {
 	f     *Folder
 	file  *os.File
 	sum   *content.Hasher
-	want  content.ID // zero: any
+	want  content.ID // expected content; zero accepts any
 	named content.ID
 	name  string
 	ended chan struct{}
-	since int64 // bytes since the room was looked at
+	since int64 // bytes written since the free space was checked
 }
 
-// Create begins a file that may have any content.
+// Create starts receiving a file whose content ID is not known in advance.
 func (f *Folder) Create(size int64) (*Incoming, error) {
 	if err := f.checkRoom(size); err != nil {
 		return nil, err
@@ -60,8 +60,8 @@ func (f *Folder) Create(size int64) (*Incoming, error) {
 	return &Incoming{f: f, file: file, sum: content.New(), name: name}, nil
 }
 
-// Receive begins a file whose content is known, or goes on where it was interrupted: see Offset. It waits while another
-// receives the same. When the bytes are here it returns nil.
+// Receive starts receiving the given content, or resumes an interrupted transfer (see Offset). It waits while another goroutine is
+// receiving the same content. It returns nil if the folder already has the content.
 func (f *Folder) Receive(ctx context.Context, id content.ID, size int64) (*Incoming, error) {
 	ended := make(chan struct{})
 	for {
@@ -91,20 +91,20 @@ func (f *Folder) Receive(ctx context.Context, id content.ID, size int64) (*Incom
 	return in, nil
 }
 
-// resume opens the file and sums what it has.
+// resume opens the partial file and hashes the bytes that it already holds.
 func (in *Incoming) resume(size int64) (err error) {
 	if in.file, err = in.f.root.OpenFile(in.name, os.O_RDWR|os.O_CREATE, 0o666); err != nil {
 		return err
 	}
 	if info, err := in.file.Stat(); err != nil {
 		return err
-	} else if info.Size() == 0 { // as nearly always, and a buffer costs more than a small file
+	} else if info.Size() == 0 { // The usual case. Skip the buffer, which costs more than a small file.
 		return in.f.checkRoom(size)
 	}
 	if _, err := io.CopyBuffer(struct{ io.Writer }{in.sum}, struct{ io.Reader }{in.file}, make([]byte, bufferSize)); err != nil {
 		return err
 	}
-	if in.Offset() > size { // it is something else
+	if in.Offset() > size { // The partial file is too long to be this content, so start over.
 		in.sum = content.New()
 		if err := in.file.Truncate(0); err != nil {
 			return err
@@ -116,7 +116,7 @@ func (in *Incoming) resume(size int64) (err error) {
 	return in.f.checkRoom(size - in.Offset())
 }
 
-// Offset is how many bytes are here.
+// Offset returns the number of bytes received so far.
 func (in *Incoming) Offset() int64 { return in.sum.Size() }
 
 // Write implements io.Writer.
@@ -133,7 +133,7 @@ func (in *Incoming) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Named is what the bytes are called. Nothing may be written afterwards.
+// Named returns the content ID of the received bytes. Write must not be called afterwards.
 func (in *Incoming) Named() content.ID {
 	if in.named == (content.ID{}) {
 		in.named = in.sum.ID()
@@ -141,10 +141,10 @@ func (in *Incoming) Named() content.ID {
 	return in.named
 }
 
-// ErrDamaged means that bytes arrived that are not those that were asked for.
-var ErrDamaged = errors.New("the bytes that arrived are others than those that were asked for")
+// ErrDamaged means that received or copied data does not match its content ID.
+var ErrDamaged = errors.New("the received data does not match its checksum")
 
-// Finish names the whole file. Keep makes it outlast a power cut.
+// Finish verifies the complete file and stores it under its content ID. It is not necessarily durable until Keep has returned.
 func (in *Incoming) Finish() (content.ID, int64, error) {
 	id, size := in.Named(), in.sum.Size()
 	if in.want != (content.ID{}) && id != in.want {
@@ -174,7 +174,7 @@ func (in *Incoming) Finish() (content.ID, int64, error) {
 	return id, size, nil
 }
 
-// Close gives up. What has arrived of a known content stays, to go on from there.
+// Close abandons an unfinished transfer. If the content ID is known, the partial file stays so that the transfer can resume.
 func (in *Incoming) Close() error {
 	var err error
 	if in.file != nil {
@@ -197,7 +197,7 @@ func (in *Incoming) remove() {
 	in.release()
 }
 
-// release lets others receive the same content.
+// release lets other goroutines receive the same content.
 func (in *Incoming) release() {
 	if in.ended == nil {
 		return
@@ -209,8 +209,8 @@ func (in *Incoming) release() {
 	in.ended = nil
 }
 
-// Keep promises to keep all that was finished, until Sweep: it returns when that is on the disk. It fails with
-// fs.ErrNotExist when one of the contents is not here. revision is that of the state by which it was asked for.
+// Keep makes all finished transfers durable. The content then stays until Sweep finds it unneeded. Keep fails with fs.ErrNotExist
+// if any of the given content is missing. revision is the revision of the state that requires the content.
 func (f *Folder) Keep(revision uint64, all ...content.ID) error {
 	f.sweeping.RLock()
 	defer f.sweeping.RUnlock()
@@ -218,7 +218,7 @@ func (f *Folder) Keep(revision uint64, all ...content.ID) error {
 		return err
 	}
 	if err := f.syncDir(incoming); err != nil {
-		return fmt.Errorf("keep what arrived: %w", err)
+		return fmt.Errorf("sync received files: %w", err)
 	}
 	for _, id := range all {
 		if !f.Has(id) {
@@ -228,8 +228,8 @@ func (f *Folder) Keep(revision uint64, all ...content.ID) error {
 	return f.SawRevision(revision)
 }
 
-// syncArrived writes what was finished to the disk, and waits for others who are at it. What cannot be written has to come
-// again: after an error a second sync says that all is well.
+// syncArrived syncs all finished transfers, after waiting for any sync in progress. On failure it removes the files so that they
+// are fetched again, because a second fsync could wrongly report success.
 func (f *Folder) syncArrived() error {
 	f.syncing.Lock()
 	defer f.syncing.Unlock()
@@ -246,7 +246,7 @@ func (f *Folder) syncArrived() error {
 			err = errors.Join(err, e)
 		}
 	}
-	return fmt.Errorf("keep what arrived: %w", err)
+	return fmt.Errorf("sync received files: %w", err)
 }
 
 func (f *Folder) syncFiles(names []string) error {
@@ -257,7 +257,7 @@ func (f *Folder) syncFiles(names []string) error {
 	}
 	for _, name := range names {
 		file, err := f.root.OpenFile(name, os.O_RDWR, 0)
-		if errors.Is(err, fs.ErrNotExist) { // it is in place, and was synced with it
+		if errors.Is(err, fs.ErrNotExist) { // The file was synced when it was installed.
 			continue
 		}
 		if err != nil {
@@ -270,7 +270,8 @@ func (f *Folder) syncFiles(names []string) error {
 	return nil
 }
 
-// SawRevision notes the revision of a state by which something was decided. An older state decides nothing: see Newest.
+// SawRevision durably records that the replica has acted on the state at revision rev. Older states must be ignored from then on:
+// see Newest.
 func (f *Folder) SawRevision(rev uint64) error {
 	if rev <= f.idx.revision(newest) {
 		return nil
@@ -278,17 +279,17 @@ func (f *Folder) SawRevision(rev uint64) error {
 	return f.idx.setRevision(newest, rev)
 }
 
-// Decide is SawRevision for a state by which files are put in place: it is noted together with them, before they are.
+// Decide is like SawRevision, but defers the write to the next index update, which Put makes before it installs any file.
 func (f *Folder) Decide(rev uint64) {
 	if rev > f.idx.saw.Load() {
 		f.idx.saw.Store(rev)
 	}
 }
 
-// Newest is the latest revision by which anything was decided here.
+// Newest returns the revision of the newest state that this replica has acted on.
 func (f *Folder) Newest() uint64 { return f.idx.revision(newest) }
 
-// Has reports whether a file's bytes are here.
+// Has reports whether the folder has the given content.
 func (f *Folder) Has(id content.ID) bool {
 	if info, err := f.root.Lstat(incoming + "/" + id.String()); err == nil && info.Mode().IsRegular() {
 		return true
@@ -301,8 +302,8 @@ func (f *Folder) Has(id content.ID) bool {
 	return true
 }
 
-// Open opens a file by its content, wherever it is. One that others may have changed is summed before; whoever needs to be
-// sure sums what it reads.
+// Open opens a file with the given content, wherever in the folder it is stored. A file that another program may have changed is
+// hashed first. It can still change afterwards, so a caller that needs certainty must hash what it reads.
 func (f *Folder) Open(id content.ID) (*os.File, error) {
 	f.moving.RLock()
 	file, doubtful := f.find(id)
@@ -323,14 +324,14 @@ func (f *Folder) Open(id content.ID) (*os.File, error) {
 	return file, nil
 }
 
-// found is a file that had a content, and was touched since.
+// found is a file that once had the wanted content but whose metadata has changed since.
 type found struct {
 	file *os.File
 	info fs.FileInfo
-	was  record // zero: it is a past version
+	was  record // zero for a past version
 }
 
-// find opens a file that has a content, or else those that may have it.
+// find opens a file that is known to have the content. If there is none, it opens the files that may have it.
 func (f *Folder) find(id content.ID) (sure *os.File, doubtful []found) {
 	for _, name := range []string{incoming + "/" + id.String(), f.moved[id].Path} {
 		if file, info := f.openRegular(name); file != nil {
@@ -347,7 +348,7 @@ func (f *Folder) find(id content.ID) (sure *os.File, doubtful []found) {
 		doubtful = append(doubtful, found{file: file, info: info})
 	}
 	for r, ok := f.idx.next(id, ""); ok; r, ok = f.idx.next(id, r.Path) {
-		if info, err := f.root.Lstat(r.Path); err != nil || !info.Mode().IsRegular() { // to open a pipe would wait for its writer
+		if info, err := f.root.Lstat(r.Path); err != nil || !info.Mode().IsRegular() { // Opening a pipe would wait for its writer.
 			continue
 		}
 		file, info := f.openRegular(r.Path)
@@ -369,7 +370,7 @@ func (f *Folder) find(id content.ID) (sure *os.File, doubtful []found) {
 	return nil, doubtful
 }
 
-// maxDoubtful bounds how many files are open to find one.
+// maxDoubtful limits how many candidate files find keeps open.
 const maxDoubtful = 8
 
 func (f *Folder) openRegular(name string) (*os.File, fs.FileInfo) {
@@ -388,7 +389,7 @@ func (f *Folder) openRegular(name string) (*os.File, fs.FileInfo) {
 	return file, info
 }
 
-// isStill sums a file, and notes what it found for the next time.
+// isStill hashes a file and reports whether it still has the content. It records the result in the index to avoid hashing again.
 func (f *Folder) isStill(id content.ID, d found) bool {
 	is, _, err := content.Sum(reader{d.file, f})
 	if err != nil {
@@ -404,13 +405,13 @@ func (f *Folder) isStill(id content.ID, d found) bool {
 		err = f.idx.agree([]record{now})
 	}
 	if err != nil {
-		f.cfg.Log.Debug().Err(err).Str("file", d.was.Path).Msg("it is summed again the next time")
+		f.cfg.Log.Debug().Err(err).Str("file", d.was.Path).Msg("cannot update the index; the file will be hashed again")
 	}
 	_, err = d.file.Seek(0, io.SeekStart)
 	return is == id && err == nil
 }
 
-// checkRoom reports a *SpaceError if the disk would be nearly full with so many bytes more.
+// checkRoom returns a *SpaceError if writing size more bytes would leave the disk nearly full.
 func (f *Folder) checkRoom(size int64) error {
 	if room := f.Room(); size > room {
 		return &SpaceError{f.cfg.Dir, size, room}
@@ -418,10 +419,11 @@ func (f *Folder) checkRoom(size int64) error {
 	return nil
 }
 
-// Room is for how many bytes there is room, with some to spare: a disk that is full breaks more than libraries.
+// Room returns the number of bytes that the library may still write. It leaves a reserve, because a full disk would also break
+// other services.
 func (f *Folder) Room() int64 {
 	free, total, err := f.cfg.space(f.cfg.Dir)
-	if err != nil { // then writing will tell
+	if err != nil { // Assume that there is space, and let the write fail otherwise.
 		return math.MaxInt64
 	}
 	return max(0, free-max(min(leastFree, total/4), total/leastShare))

@@ -14,14 +14,14 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// A run of a task writes files in place. Until it is over, runs/FENCE says which:
+// A task run writes directly to the files in the folder. Until it ends, the file runs/FENCE lists the patterns that it may write.
 //
 //	BeginRun, KeepPast -> the engine writes -> Take -> (published, or not) -> Note, Put -> DropSpare, EndRun
 //
-// After a crash the note is still there, and whoever opens the folder puts those files in order by the state.
+// That file survives a crash, so the next agent to open the folder can restore the matching files from the cluster state.
 const runs = own + "/runs"
 
-// BeginRun notes which files a run may write, before it does. patterns are of the caller's kind.
+// BeginRun durably records which files a run may write. Call it before the run starts. The patterns are opaque to this package.
 func (f *Folder) BeginRun(fence uint64, patterns []string) error {
 	b, err := json.Marshal(patterns)
 	if err != nil {
@@ -33,7 +33,7 @@ func (f *Folder) BeginRun(fence uint64, patterns []string) error {
 	return f.writeSynced(runName(fence), b)
 }
 
-// EndRun forgets what BeginRun noted.
+// EndRun deletes the record that BeginRun made.
 func (f *Folder) EndRun(fence uint64) error {
 	if err := f.remove(runName(fence)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -43,7 +43,7 @@ func (f *Folder) EndRun(fence uint64) error {
 
 func runName(fence uint64) string { return runs + "/" + strconv.FormatUint(fence, 10) }
 
-// RunBegan is when BeginRun noted a run, by the clock of the file system.
+// RunBegan returns when BeginRun recorded a run, by the file system's clock.
 func (f *Folder) RunBegan(fence uint64) (time.Time, error) {
 	info, err := f.root.Lstat(runName(fence))
 	if err != nil {
@@ -52,7 +52,7 @@ func (f *Folder) RunBegan(fence uint64) (time.Time, error) {
 	return info.ModTime(), nil
 }
 
-// BegunRuns are the patterns of runs that did not end, by fence.
+// BegunRuns returns the patterns of all unfinished runs, by fence.
 func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	all, err := fs.ReadDir(f.root.FS(), runs)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -61,7 +61,7 @@ func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	out := map[uint64][]string{}
 	for _, e := range all {
 		fence, no := strconv.ParseUint(e.Name(), 10, 64)
-		if no != nil { // one that was not written whole: its run did not begin
+		if no != nil { // A temporary file of BeginRun, whose run never started.
 			continue
 		}
 		var patterns []string
@@ -84,7 +84,7 @@ func (f *Folder) ModifiedDuring(fence uint64, name string) bool {
 	return err != nil || statErr != nil || !info.ModTime().Before(began)
 }
 
-// Untouched are those of some paths at which there is what was put there last, or nothing where nothing should be.
+// Untouched returns the paths that still match the index: the installed file is unchanged, or the deleted file is still absent.
 func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,8 +98,8 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	return out, err
 }
 
-// KeepPast copies versions that are in place to past, so that they stay when somebody writes over them. It returns all that
-// fit, and those of them which others have changed already: their bytes are not here.
+// KeepPast copies the installed versions whose paths satisfy fits to past, so that they survive being overwritten. It returns all
+// matching versions, and those that it could not copy because another program had already changed them.
 func (f *Folder) KeepPast(fits func(path string) bool) (all, changed []File, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -116,7 +116,7 @@ func (f *Folder) KeepPast(fits func(path string) bool) (all, changed []File, err
 	return all, changed, err
 }
 
-// hold copies versions that are in place to past. It returns those that others have changed already.
+// hold copies installed versions to past. It returns those that another program has already changed.
 func (f *Folder) hold(all []File) (changed []File, err error) {
 	if err := f.syncArrived(); err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (f *Folder) hold(all []File) (changed []File, err error) {
 		if err == nil {
 			continue
 		}
-		temp := swap + "/" + file.Content.String() + copying // removed at the next start, if it comes to that
+		temp := swap + "/" + file.Content.String() + copying // After a crash, the next start removes it.
 		err = f.copyContent(file.Content, temp)
 		switch {
 		case errors.Is(err, ErrDamaged), errors.Is(err, fs.ErrNotExist):
@@ -152,8 +152,9 @@ func (f *Folder) hold(all []File) (changed []File, err error) {
 	return changed, errors.Join(f.syncFiles(small), f.syncDir(past))
 }
 
-// Take copies a file that others have written to incoming, from where other nodes get it. keep is told the name of its bytes
-// before they are there. Take fails with content.ErrChanged if the file changes meanwhile, unless it is a log that grows.
+// Take copies a file that another program wrote to incoming, where other nodes can fetch it. It calls keep with the content ID
+// before it stores the copy under that ID. Take fails with content.ErrChanged if the file changes during the copy, unless it is a
+// growing log.
 func (f *Folder) Take(ctx context.Context, name string, keep func(content.ID)) (File, error) {
 	if IsDirEntry(name) {
 		return File{Path: name, Content: content.New().ID(), Changed: f.cfg.Now(), Taken: dirStat()}, nil
@@ -193,7 +194,7 @@ func (f *Folder) Take(ctx context.Context, name string, keep func(content.ID)) (
 	return File{Path: name, Content: id, Size: size, Changed: time.Unix(0, before.Changed), Executable: before.Executable, Taken: before}, nil
 }
 
-// readerUntil reads until ctx ends.
+// readerUntil is an io.Reader that fails once ctx is canceled.
 type readerUntil struct {
 	ctx context.Context
 	r   io.Reader
@@ -206,8 +207,8 @@ func (r readerUntil) Read(p []byte) (int, error) {
 	return r.r.Read(p)
 }
 
-// Note records what a run has left at some paths as if it had been put there: Put keeps what it replaces in past, from where
-// Sweep removes it, and not aside. known are files whose bytes have been named already.
+// Note records the files that a run wrote as if they were installed versions. When Put replaces them, they go to past, where Sweep
+// removes them, instead of being set aside. known holds the files that have already been hashed.
 func (f *Folder) Note(paths []string, known map[string]File) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -228,7 +229,7 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 			r = recordOf(r.File, r.Taken)
 		default:
 			if r, err = f.look(name); errors.Is(err, content.ErrChanged) {
-				continue // somebody still writes it: it goes aside
+				continue // It is still being written, so it will be set aside.
 			} else if err != nil {
 				return err
 			}
@@ -239,7 +240,7 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 	return f.idx.end(nil, now)
 }
 
-// DropSpare removes what KeepPast and Take copied of versions that are in place.
+// DropSpare removes the extra copies that KeepPast and Take made of versions that are now installed.
 func (f *Folder) DropSpare(files []File) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -255,7 +256,7 @@ func (f *Folder) DropSpare(files []File) error {
 		if had[i].Content != file.Content || had[i].Deleted || !f.untouched(had[i]) {
 			continue
 		}
-		if err := f.syncFile(file.Path); err != nil { // then the copy stays
+		if err := f.syncFile(file.Path); err != nil { // Keep the copy if the installed file may not be durable.
 			continue
 		}
 		f.moving.Lock()
@@ -277,7 +278,7 @@ func (f *Folder) syncFile(name string) error {
 	return errors.Join(file.Sync(), file.Close())
 }
 
-// IsGone reports whether there is nothing at a path.
+// IsGone reports whether a path does not exist.
 func (f *Folder) IsGone(name string) bool {
 	_, err := f.root.Lstat(name)
 	return errors.Is(err, fs.ErrNotExist) || notADirectory(err)

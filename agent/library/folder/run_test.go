@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// stored are the names below .usher/incoming and past, as texts.
+// stored lists the files below .usher/incoming and .usher/past, identified by their texts.
 func (b *bench) stored(texts ...string) []string {
 	b.t.Helper()
 	out := []string{}
@@ -35,7 +35,7 @@ func (b *bench) stored(texts ...string) []string {
 	return out
 }
 
-// TestRun writes over files as an engine does, and then either takes that for new versions or puts the old ones back.
+// TestRun overwrites files as an engine would, and then either accepts them as new versions or restores the old ones.
 func TestRun(t *testing.T) {
 	for _, published := range []bool{true, false} {
 		b := open(t, t.TempDir())
@@ -87,7 +87,7 @@ func TestRun(t *testing.T) {
 		} else {
 			b.want("sales.qvw", "old", "same.qvw", "same", "other.qvw", "other")
 			for _, s := range stored {
-				if !strings.HasSuffix(s, " new") && !strings.HasSuffix(s, " data") { // which goes with the next sweep
+				if !strings.HasSuffix(s, " new") && !strings.HasSuffix(s, " data") { // The next sweep removes these.
 					t.Errorf("stored besides: %s", s)
 				}
 			}
@@ -101,7 +101,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestRunThatDidNotEnd is known after a crash.
+// TestRunThatDidNotEnd checks that the record of an unfinished run survives a crash.
 func TestRunThatDidNotEnd(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -117,7 +117,7 @@ func TestRunThatDidNotEnd(t *testing.T) {
 	}
 }
 
-// TestKeepPastOfAFileThatOthersChanged names it: its bytes are not here.
+// TestKeepPastOfAFileThatOthersChanged checks that KeepPast reports a file whose content has already been overwritten.
 func TestKeepPastOfAFileThatOthersChanged(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "cluster's", "b", "b")

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskSpace is what a user may still write to the disk of dir, and its size.
+// diskSpace returns the bytes available to an ordinary user on the file system of dir, and its total size.
 func diskSpace(dir string) (free, total int64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
@@ -18,8 +18,8 @@ func diskSpace(dir string) (free, total int64, err error) {
 	return int64(s.Bavail) * int64(s.Bsize), int64(s.Blocks) * int64(s.Bsize), nil //nolint:unconvert // not the same types everywhere
 }
 
-// notADirectory reports whether something on the way to a file is no folder.
+// notADirectory reports whether err means that a parent in the path is not a directory.
 func notADirectory(err error) bool { return errors.Is(err, syscall.ENOTDIR) }
 
-// isFull reports whether something could not be written for want of room.
+// isFull reports whether err means that the disk is full.
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// diskSpace is what a user may still write to the disk of dir, and its size.
+// diskSpace returns the bytes available to an ordinary user on the file system of dir, and its total size.
 func diskSpace(dir string) (free, total int64, err error) {
 	name, err := windows.UTF16PtrFromString(dir)
 	if err != nil {
@@ -19,9 +19,9 @@ func diskSpace(dir string) (free, total int64, err error) {
 	return int64(available), int64(all), nil
 }
 
-func notADirectory(error) bool { return false } // it is "not found" there
+func notADirectory(error) bool { return false } // Windows reports "not found" instead.
 
-// isFull reports whether something could not be written for want of room.
+// isFull reports whether err means that the disk is full.
 func isFull(err error) bool {
 	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL)
 }

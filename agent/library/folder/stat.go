@@ -102,7 +102,7 @@ type scan struct {
 }
 
 // NotRegular is the reason that Odd gives for a link, pipe, socket or device.
-const NotRegular = "only ordinary files are carried, and no links"
+const NotRegular = "only regular files are replicated, not links or special files"
 
 // walk scans a directory. Unlike fs.WalkDir it enters directories whose names are not UTF-8: files that were moved there
 // must not look deleted.
@@ -141,7 +141,7 @@ func (s *scan) walk(ctx context.Context, parent *os.Root, at string) error {
 	return context.Cause(ctx)
 }
 
-// reason is what a system error says, without the path.
+// reason returns the text of a system error without its path.
 func reason(err error) string {
 	var at *fs.PathError
 	if errors.As(err, &at) {

@@ -12,17 +12,18 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// Complete is the revision up to which every version is in place.
+// Complete returns the revision up to which all versions are installed.
 func (f *Folder) Complete() uint64 { return f.idx.revision(complete) }
 
-// SetComplete notes it.
+// SetComplete stores the revision that Complete returns.
 func (f *Folder) SetComplete(rev uint64) error { return f.idx.setRevision(complete, rev) }
 
-// Unknown reports whether there may be files of which the index knows nothing: it was lost, or the folder was taken over.
+// Unknown reports whether the folder may contain files that are not in the index, because the index was lost or the folder was
+// adopted.
 func (f *Folder) Unknown() bool { return f.idx.revision(unknown) != 0 }
 
-// Files are up to n versions that were put in place or found there, deleted ones included, sorted by path from the one
-// behind after on. What was found has no revision.
+// Files returns up to n indexed versions whose paths sort later than after, in order, including deletions. Files that were
+// discovered rather than installed have no revision.
 func (f *Folder) Files(after string, n int) (out []File, err error) {
 	err = f.idx.each(after, func(r record) bool {
 		out = append(out, r.File)
@@ -31,11 +32,11 @@ func (f *Folder) Files(after string, n int) (out []File, err error) {
 	return out, err
 }
 
-// Given reports whether the unknown files are new ones that an operator gives to the library: else they may have been deleted
-// long ago.
+// Given reports whether the unindexed files are new files that an operator is adding to the library. Otherwise they may be files
+// that the library deleted long ago.
 func (f *Folder) Given() bool { return f.idx.revision(unknown) == isGiven }
 
-// Forget drops what is known of paths.
+// Forget removes paths from the index.
 func (f *Folder) Forget(paths []string) error {
 	if len(paths) == 0 {
 		return nil
@@ -43,7 +44,7 @@ func (f *Folder) Forget(paths []string) error {
 	return f.idx.forget(paths)
 }
 
-// Disown makes files strangers that no version replaces or deletes silently: they go aside then.
+// Disown marks files as not belonging to the library, so that they are set aside when a version replaces or deletes them.
 func (f *Folder) Disown(paths []string) error {
 	if len(paths) == 0 {
 		return nil
@@ -53,10 +54,10 @@ func (f *Folder) Disown(paths []string) error {
 	return f.idx.disown(paths)
 }
 
-// surveySize is how many files Survey notes at once.
+// surveySize is the number of files that Survey records per transaction.
 const surveySize = 500
 
-// Survey finds the files of which the index knows nothing, names their bytes, and notes those that fit.
+// Survey finds and hashes the files that are not in the index, and records those that satisfy fits.
 func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 	var found []record
 	note := func() error {
@@ -72,7 +73,7 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 			return context.Cause(ctx)
 		case d.IsDir() && (name == own || name == "lost+found"):
 			return fs.SkipDir
-		case d.IsDir() && !utf8.ValidString(name): // it cannot be listed, and no library has such a path
+		case d.IsDir() && !utf8.ValidString(name): // fs.WalkDir cannot list it, and libraries do not allow such paths.
 			return fs.SkipDir
 		case !d.Type().IsRegular():
 			return nil
@@ -80,7 +81,7 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 		r, err := f.look(name)
 		switch {
 		case errors.Is(err, content.ErrChanged), errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist):
-			f.cfg.Log.Warn().Err(err).Msg("a file in a library's folder cannot be looked at: when a version replaces it, it is set aside")
+			f.cfg.Log.Warn().Err(err).Msg("cannot read a file in the library's folder; it will be set aside if a version replaces it")
 			return nil
 		case err != nil:
 			return err
@@ -104,7 +105,7 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 	})
 }
 
-// look is a file as it is on the disk; with the revision that it has if it is as it was put there.
+// look returns a record for the file on disk. The record has a revision only if the file is unchanged since it was installed.
 func (f *Folder) look(name string) (record, error) {
 	had, err := f.idx.look([]string{name})
 	if err != nil {
@@ -116,7 +117,7 @@ func (f *Folder) look(name string) (record, error) {
 	return f.read(name)
 }
 
-// Lost returns the paths of files that were put in place and no longer exist.
+// Lost returns the paths of installed files that no longer exist.
 func (f *Folder) Lost(ctx context.Context) (lost []string, err error) {
 	err = f.idx.each("", func(r record) bool {
 		if !r.Deleted && !IsDirEntry(r.Path) && f.IsGone(r.Path) {

@@ -6,14 +6,14 @@ import (
 	"path"
 )
 
-// swapIn lets the file at name, below swap, change places with what is at path. Nothing is ever overwritten: whoever puts
-// something there in between finds it at name, or in the end in aside.
+// swapIn exchanges the file at name, below swap, with the file at to. It never overwrites anything: a file that another program
+// creates at the same moment ends up at name, and is eventually set aside.
 func (f *Folder) swapIn(name, to string) error {
 	if f.cfg.steps {
 		return f.swapInSteps(name, to)
 	}
 	from := f.root.kept[path.Dir(name)].file
-	dir, err := f.root.Open(path.Dir(to)) // os.Root sees to it that no link leads out
+	dir, err := f.root.Open(path.Dir(to)) // os.Root keeps symbolic links from escaping the folder.
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func (f *Folder) swapIn(name, to string) error {
 		}
 		f.cfg.step()
 		err = exchangeFiles(from, path.Base(name), dir, path.Base(to))
-		if !errors.Is(err, fs.ErrNotExist) { // else it went between the two
+		if !errors.Is(err, fs.ErrNotExist) { // Retry if the target was deleted between the two calls.
 			break
 		}
 	}
@@ -36,7 +36,7 @@ func (f *Folder) swapIn(name, to string) error {
 	return err
 }
 
-// swapInSteps is for systems that cannot exchange files: for a moment there is none.
+// swapInSteps is the fallback for systems without an atomic exchange. The target path is briefly missing.
 func (f *Folder) swapInSteps(name, to string) error {
 	old := name + replaced
 	if err := f.rename(to, old); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -51,11 +51,11 @@ func (f *Folder) swapInSteps(name, to string) error {
 	return nil
 }
 
-// linkIn moves a file to where there is none. What others put there in that moment is set aside.
+// linkIn moves a file to a path that should be free. If another program has just created a file there, that file is set aside.
 func (f *Folder) linkIn(name, to string) error {
 	for range 100 {
 		f.cfg.step()
-		err := f.root.Link(name, to) // unlike a rename it replaces nothing
+		err := f.root.Link(name, to) // Unlike a rename, this never replaces a file.
 		switch {
 		case err == nil:
 			return f.remove(name)
@@ -65,14 +65,14 @@ func (f *Folder) linkIn(name, to string) error {
 			}
 		case errors.Is(err, fs.ErrNotExist):
 			return err
-		default: // a file system without links
+		default: // The file system has no hard links.
 			return f.rename(name, to)
 		}
 	}
 	return fs.ErrExist
 }
 
-// replaced ends the name of what came out of place before the new file was there.
+// replaced is the suffix that swapInSteps gives the old file until the new one is installed.
 const replaced = ".old"
 
 func (f *Folder) restoreOld(old, to string) error {

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// Sweep removes past versions and promised bytes that nobody needs any more. needed is asked about all contents at once
-// and deletes those that are. A past version that somebody went on writing to is set aside.
+// Sweep removes past versions and received content that are no longer needed. It calls needed once with all stored content IDs, and
+// needed must delete from the map those that have to stay. A past version that a program has modified is set aside.
 func (f *Folder) Sweep(needed func(map[content.ID]bool)) (removed int, err error) {
 	f.sweeping.Lock()
 	defer f.sweeping.Unlock()
@@ -29,7 +29,7 @@ func (f *Folder) Sweep(needed func(map[content.ID]bool)) (removed int, err error
 		}
 		for _, e := range all {
 			id, err := content.Parse(strings.TrimSuffix(e.Name(), partial))
-			if err != nil { // an upload
+			if err != nil { // an upload in progress
 				continue
 			}
 			if dir == past {
@@ -69,23 +69,23 @@ func (f *Folder) isReceiving(id content.ID) bool {
 	return f.writing[id] != nil
 }
 
-// Aside is something that others had put where a version belonged.
+// Aside describes a file that another program wrote and that was moved out of the way of a version.
 type Aside struct {
-	Path string // in the library
+	Path string // path within the library
 	At   time.Time
-	Kept string // where it is now, below the folder
+	Kept string // current location, relative to the folder
 	Size int64
 }
 
-// maxAside bounds what is listed.
+// maxAside limits how many files Aside returns.
 const maxAside = 1_000
 
-// Aside lists what was set aside, the latest first.
+// Aside returns the files that were set aside, newest first.
 func (f *Folder) Aside() ([]Aside, error) {
 	var out []Aside
 	times, err := fs.ReadDir(f.root.FS(), aside)
 	if err != nil {
-		return nil, ignore(err, fs.ErrNotExist) // Operators delete it.
+		return nil, ignore(err, fs.ErrNotExist) // An operator may have deleted the directory.
 	}
 	for _, t := range slices.Backward(times) {
 		stamp, _, _ := strings.Cut(t.Name(), "Z")
@@ -112,7 +112,7 @@ func (f *Folder) Aside() ([]Aside, error) {
 	return out, nil
 }
 
-// asideTime is the form of times in names below aside: Windows allows no colons.
+// asideTime is the time layout for directory names below aside. It avoids colons, which Windows does not allow.
 const asideTime = "2006-01-02T15.04.05"
 
 func asideName(now time.Time, as string) string {

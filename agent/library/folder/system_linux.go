@@ -8,24 +8,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// exchangeFiles lets two files change places, in one step.
+// exchangeFiles swaps two files atomically.
 func exchangeFiles(a *os.File, nameA string, b *os.File, nameB string) error {
 	return renameat2(a, nameA, b, nameB, unix.RENAME_EXCHANGE)
 }
 
-// moveNew moves a file to where there is none.
+// moveNew renames a file, and fails if the target exists.
 func moveNew(from *os.File, name string, to *os.File, newName string) error {
 	return renameat2(from, name, to, newName, unix.RENAME_NOREPLACE)
 }
 
-// moveFile moves a file, and replaces what is there.
+// moveFile renames a file, replacing any existing target.
 func moveFile(from *os.File, name string, to *os.File, newName string) error {
 	return renameat2(from, name, to, newName, 0)
 }
 
 func renameat2(from *os.File, name string, to *os.File, newName string, flags uint) error {
 	err := unix.Renameat2(int(from.Fd()), name, int(to.Fd()), newName, flags)
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) { // the file system, or the kernel, has no such call
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) { // The file system or the kernel does not support the call.
 		return fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	}
 	if err != nil {
@@ -34,8 +34,8 @@ func renameat2(from *os.File, name string, to *os.File, newName string, flags ui
 	return nil
 }
 
-// writersOf asks the system for a lease for reading, which goes back at once: it gives none while somebody has the file open for
-// writing. For other users' files that takes CAP_LEASE.
+// writersOf takes a read lease and releases it at once. The kernel refuses the lease while any process has the file open for
+// writing. Leasing another user's file requires CAP_LEASE.
 func writersOf(file *os.File) Writers {
 	_, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_RDLCK)
 	switch {
@@ -50,7 +50,7 @@ func writersOf(file *os.File) Writers {
 	return NoWriters
 }
 
-// syncSystem writes everything of a file system to the disk.
+// syncSystem syncs the whole file system that contains dir.
 func syncSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

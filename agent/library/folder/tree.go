@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// tree is the folder. os.Root opens every folder on the way to a file anew; those in which each file of a library changes its
-// name several times are kept open. They are usher's own: nobody puts a link in their place.
+// tree is an os.Root that keeps frequently used directories open, because os.Root reopens every parent directory on each call. Only
+// usher's own directories are kept open, so no user will replace them with symbolic links.
 type tree struct {
 	*os.Root
 	kept map[string]keptDir // by path
@@ -17,10 +17,10 @@ type tree struct {
 
 type keptDir struct {
 	root *os.Root
-	file *os.File // the same
+	file *os.File // the same directory as root
 }
 
-// keep opens folders until Close.
+// keep opens directories and keeps them open until Close.
 func (t *tree) keep(dirs ...string) error {
 	t.kept = map[string]keptDir{}
 	for _, dir := range dirs {
@@ -37,7 +37,7 @@ func (t *tree) keep(dirs ...string) error {
 	return nil
 }
 
-// Close closes all of it.
+// Close closes the root and the directories that were kept open.
 func (t *tree) Close() error {
 	err := t.Root.Close()
 	for _, dir := range t.kept {
@@ -46,7 +46,7 @@ func (t *tree) Close() error {
 	return err
 }
 
-// at is the nearest open folder, and the file's path in it.
+// at returns the closest open directory and the file's path relative to it.
 func (t *tree) at(name string) (*os.Root, string) {
 	if dir, base := t.split(name); dir.root != nil {
 		return dir.root, base
@@ -59,7 +59,7 @@ func (t *tree) split(name string) (keptDir, string) {
 	return t.kept[name[:max(i, 0)]], name[i+1:]
 }
 
-// OpenFile is that of os.Root, and so are the others.
+// OpenFile behaves like os.Root.OpenFile.
 func (t *tree) OpenFile(name string, flag int, mode fs.FileMode) (*os.File, error) {
 	root, base := t.at(name)
 	file, err := root.OpenFile(base, flag, mode)
@@ -69,7 +69,7 @@ func (t *tree) OpenFile(name string, flag int, mode fs.FileMode) (*os.File, erro
 // Open opens a file for reading.
 func (t *tree) Open(name string) (*os.File, error) { return t.OpenFile(name, os.O_RDONLY, 0) }
 
-// Lstat looks at a file.
+// Lstat returns a file's metadata without following a symbolic link.
 func (t *tree) Lstat(name string) (fs.FileInfo, error) {
 	root, base := t.at(name)
 	info, err := root.Lstat(base)
@@ -82,7 +82,7 @@ func (t *tree) Chtimes(name string, accessed, changed time.Time) error {
 	return about(name, root.Chtimes(base, accessed, changed))
 }
 
-// Chmod sets a file's rights.
+// Chmod sets a file's mode.
 func (t *tree) Chmod(name string, mode fs.FileMode) error {
 	root, base := t.at(name)
 	return about(name, root.Chmod(base, mode))
@@ -94,7 +94,7 @@ func (t *tree) Remove(name string) error {
 	return about(name, root.Remove(base))
 }
 
-// Rename moves a file, and replaces what is there.
+// Rename renames a file, replacing any existing target.
 func (t *tree) Rename(from, to string) error {
 	a, name := t.split(from)
 	b, newName := t.split(to)
@@ -106,7 +106,7 @@ func (t *tree) Rename(from, to string) error {
 	return t.Root.Rename(from, to)
 }
 
-// about gives an error the whole path.
+// about replaces the path in a *fs.PathError with name, which is relative to the folder.
 func about(name string, err error) error {
 	var at *fs.PathError
 	if errors.As(err, &at) {

@@ -14,20 +14,20 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// People may write to the folder of some libraries. What they do is found by looking at it, because events get lost, and
-// compared with what the disk and the cluster last agreed on:
+// Users may write directly to a shared folder. Because file system events can be lost, their changes are found by scanning the
+// folder and comparing each file with the last version on which the disk and the cluster agreed:
 //
-//	Watcher.Look -> Take -> Propose -> (published, or Withdraw) -> PutShared
+//	Watcher.Scan -> Take -> Propose -> (published, or Withdraw) -> PutShared
 //
-// Whoever writes to a file writes over its bytes, so Watcher.Hold keeps a second copy of each.
+// Writing to a file destroys its previous content, so Watcher.Hold keeps a second copy of every file.
 
-// Change is what others have done to a file since the last agreement.
+// Change describes how a file differs from the last version on which the disk and the cluster agreed.
 type Change struct {
 	Path string
-	Gone bool // there is nothing any more
-	Stat Stat // of what is there
-	Base File // what was agreed on; without a path: nothing
-	Was  Stat // of the file when Base was agreed on
+	Gone bool // the file was deleted
+	Stat Stat // current metadata
+	Base File // the agreed version; its Path is empty if there is none
+	Was  Stat // metadata when Base was recorded
 }
 
 // Doubtful reports whether only the file's bytes can tell if it has changed, for example after chown or a new hard link.
@@ -38,26 +38,26 @@ func (c Change) alike() bool {
 	return !c.Gone && c.Base.Path != "" && !c.Base.Deleted && c.Stat.Size == c.Base.Size && c.Stat.Executable == c.Base.Executable
 }
 
-// Same reports whether two looks found the same.
+// Same reports whether two scans found the same change.
 func (c Change) Same(d Change) bool {
 	return c.Path == d.Path && c.Gone == d.Gone && c.Stat == d.Stat && c.Base.Revision == d.Base.Revision
 }
 
-// Watcher finds changes. It is for one goroutine; a folder has one at a time.
+// Watcher finds local changes. It is not safe for concurrent use, and a folder can have only one at a time.
 type Watcher struct {
 	f      *Folder
-	agreed map[string]Stat // files as they were when they were in place last
-	placed []File          // that have no second copy yet, as far as is known
+	agreed map[string]Stat // metadata of each file when it last matched the index
+	placed []File          // installed files that may still need a second copy
 	events notifier
 }
 
-// Notified reports whether the system has announced a change since the last call or Look.
+// Notified reports whether the system has announced a change since the last call of Notified or Scan.
 func (w *Watcher) Notified() bool { return w.events.drain() }
 
 // Close releases the system's notifications.
 func (w *Watcher) Close() { w.events.close() }
 
-// Watch begins to look for changes, those included that were made before. The caller closes the Watcher.
+// Watch returns a Watcher, which also finds changes that were made before the call. The caller must close it.
 func (f *Folder) Watch() (*Watcher, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,17 +77,17 @@ func (f *Folder) Watch() (*Watcher, error) {
 	return w, nil
 }
 
-// Look is what a folder was like.
+// Look is the result of scanning a folder.
 type Look struct {
 	Changes []Change // sorted by path
-	Rest    int      // files that are as they should be
+	Rest    int      // number of unchanged files
 	Odd     Odd
 
-	Took     time.Duration // by the scan itself, without waiting for locks
+	Took     time.Duration // duration of the scan, excluding waits for locks
 	Notifies bool          // the system announces changes in every directory
 }
 
-// Look looks twice only at files that are not as they were the last time.
+// Look scans the folder for changes. It consults the index only for files that have changed since the previous scan.
 func (w *Watcher) Look(ctx context.Context) (Look, error) {
 	out, began := Look{Odd: Odd{}, Notifies: true}, time.Now()
 	there := make(map[string]Stat, len(w.agreed))
@@ -105,7 +105,7 @@ func (w *Watcher) Look(ctx context.Context) (Look, error) {
 		}
 	}
 	out.Took = time.Since(began)
-	w.f.mu.Lock() // nothing is half in place
+	w.f.mu.Lock() // Wait for any Put in progress.
 	defer w.f.mu.Unlock()
 	doubtful := w.f.placed
 	w.f.placed = map[string]bool{}
@@ -121,7 +121,7 @@ func (w *Watcher) Look(ctx context.Context) (Look, error) {
 	}
 	paths := make([]string, 0, len(doubtful))
 	for path := range doubtful {
-		if !out.Odd.Hides(path) { // nothing is known of it
+		if !out.Odd.Hides(path) { // Skip paths that could not be examined.
 			paths = append(paths, path)
 		}
 	}
@@ -132,11 +132,12 @@ func (w *Watcher) Look(ctx context.Context) (Look, error) {
 	}
 	for i, path := range paths {
 		switch c, changed := w.f.compare(path, had[i]); {
-		case changed && IsDirEntry(path) && !c.Gone && !s.dirs[strings.TrimSuffix(path, "/"+dirEntry)]: // Its entry was deleted, and files keep it here.
+		// The directory's entry was deleted, but it still contains files.
+		case changed && IsDirEntry(path) && !c.Gone && !s.dirs[strings.TrimSuffix(path, "/"+dirEntry)]:
 			delete(w.agreed, path)
 		case changed && (c.Gone || c.Base.Path != ""):
 			out.Changes = append(out.Changes, c)
-			w.agreed[path] = Stat{} // so that it is looked at again, also when it goes
+			w.agreed[path] = Stat{} // Compare it again in the next scan, even if it is deleted by then.
 		case changed:
 			out.Changes = append(out.Changes, c)
 		case c.Gone:
@@ -154,7 +155,7 @@ func (w *Watcher) Look(ctx context.Context) (Look, error) {
 	return out, nil
 }
 
-// compare looks at one path. What cannot be looked at counts as unchanged. The folder is locked.
+// compare compares a path with its record. A path that cannot be examined counts as unchanged. The caller holds f.mu.
 func (f *Folder) compare(name string, had record) (c Change, changed bool) {
 	c = Change{Path: name, Base: had.File, Was: had.stat()}
 	if IsDirEntry(name) {
@@ -175,10 +176,11 @@ func (f *Folder) compare(name string, had record) (c Change, changed bool) {
 	return c, had.Path == "" || had.Deleted || !had.describes(info)
 }
 
-// Odd are places in a folder that a library cannot have, and why: nothing is known of the files there.
+// Odd maps the paths that a scan had to skip, such as links and unreadable directories, to the reason. The state of the files below
+// them is unknown.
 type Odd map[string]string
 
-// Hides reports whether a path is at or below such a place.
+// Hides reports whether name is a skipped path or lies below one.
 func (o Odd) Hides(name string) bool {
 	if len(o) == 0 {
 		return false
@@ -191,17 +193,17 @@ func (o Odd) Hides(name string) bool {
 	return false
 }
 
-// Writers says whether somebody has a file open to write to it.
+// Writers says whether any process has a file open for writing.
 type Writers int
 
-// What the system says of writers.
+// Values of Writers.
 const (
-	UnknownWriters Writers = iota // the system does not tell
+	UnknownWriters Writers = iota // the system does not provide this information
 	NoWriters
 	SomeWriters
 )
 
-// Writers looks for those of a file.
+// Writers checks whether any process has a file open for writing.
 func (f *Folder) Writers(path string) Writers {
 	file, _ := f.openRegular(path)
 	if file == nil {
@@ -211,8 +213,8 @@ func (f *Folder) Writers(path string) Writers {
 	return writersOf(file)
 }
 
-// Propose notes what is about to be published of what others have written, before the cluster hears of it, and sees to it that a
-// power cut does not take it away. When that version comes, PutShared knows that the disk has had it.
+// Propose syncs locally changed files and records that they are about to be published. Call it before sending them to the cluster.
+// When the published version comes back, PutShared recognizes that it originated on this disk.
 func (f *Folder) Propose(files []File) error {
 	all := make([]record, len(files))
 	var names []string
@@ -237,19 +239,19 @@ func (f *Folder) syncOthers(names []string) error {
 	}
 	for _, name := range names {
 		file, _ := f.openRegular(name)
-		if file == nil { // it has gone: that is a change of its own
+		if file == nil { // It was deleted, which is a separate change.
 			continue
 		}
 		err := file.Sync()
 		file.Close()
-		if err != nil && !errors.Is(err, fs.ErrPermission) { // Windows syncs only what one may write
-			return fmt.Errorf("write %s to the disk: %w", name, err)
+		if err != nil && !errors.Is(err, fs.ErrPermission) { // Windows requires write access for a sync.
+			return fmt.Errorf("sync %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// Withdraw forgets what Propose noted, because it will never be published.
+// Withdraw undoes Propose for files that will never be published.
 func (f *Folder) Withdraw(files []File) error { return f.idx.withdraw(files) }
 
 // Verify hashes the changed files that may still be the agreed versions. It records those that are, and returns their paths.
@@ -267,19 +269,19 @@ func (f *Folder) Verify(changes []Change) (map[string]bool, error) {
 	return same, f.idx.agree(records)
 }
 
-// PutShared is Put in a folder that people write to. A version that the disk has had before stays as it is by now: what has
-// become of it since is a change that is still to be published. A file that a local program has open for writing
-// stays too: its version is returned with Waits set. disk is the number of this folder's disk.
+// PutShared is Put for a folder that users write to. If the disk has already held a version, the file is left alone, because any
+// difference is a newer local change that has yet to be published. A file that a local program has open for writing is also left
+// alone, and its version is returned with Waits set. disk is this folder's disk number.
 func (f *Folder) PutShared(files []File, disk uint64) (left []File, err error) {
 	return f.put(files, disk)
 }
 
-// Hold keeps second copies of some files that are in place, below past. It reports whether there are more. Others use the
-// folder meanwhile.
+// Hold makes second copies, below past, of one batch of installed files, and reports whether more remain. It does not block other
+// use of the folder.
 func (w *Watcher) Hold() (more bool, err error) {
 	f, held, bytes := w.f, []string(nil), int64(0)
 	if len(w.placed) == 0 {
-		w.placed = nil // The array once held every file.
+		w.placed = nil // Free the array, which once held every file.
 		return false, nil
 	}
 	if err := f.syncArrived(); err != nil {
@@ -296,13 +298,13 @@ func (w *Watcher) Hold() (more bool, err error) {
 		if _, err := f.root.Lstat(name); err == nil {
 			continue
 		}
-		temp := swap + "/hold-" + file.Content.String() + copying // removed at the next start, if it comes to that
+		temp := swap + "/hold-" + file.Content.String() + copying // After a crash, the next start removes it.
 		err := f.copyContent(file.Content, temp)
-		if errors.Is(err, ErrDamaged) || errors.Is(err, fs.ErrNotExist) { // somebody has written to it
+		if errors.Is(err, ErrDamaged) || errors.Is(err, fs.ErrNotExist) { // A user has changed the file.
 			continue
 		}
 		if err != nil {
-			w.placed = append(w.placed, file) // for the next time
+			w.placed = append(w.placed, file) // Retry in the next call.
 			return true, fmt.Errorf("keep a second copy of %s: %w", file.Path, err)
 		}
 		f.moving.Lock()
@@ -335,17 +337,17 @@ func (f *Folder) holdArrived(id content.ID) bool {
 	return f.toPast(name, id) == nil
 }
 
-// How much Hold copies at once.
+// Limits for one call of Hold.
 const (
 	holdFiles = 100
 	holdBytes = 64 << 20
 )
 
-// Shared reports whether Share was called for this folder.
+// Shared reports whether users may write to the folder, as set by Share.
 func (f *Folder) Shared() bool { return f.idx.revision(shared) != 0 }
 
-// Share notes whether people may write to the folder from now on. What they have done to files before does not count: the
-// index forgets these, so that whoever puts all versions in place after it brings them back.
+// Share records whether users may write to the folder. Changes that they made before sharing was enabled must not be published, so
+// Share drops the changed files from the index, and the next full update restores them.
 func (f *Folder) Share(is bool) error {
 	if !is {
 		return f.idx.setRevision(shared, 0)
@@ -362,7 +364,7 @@ func (f *Folder) Share(is bool) error {
 	if err != nil {
 		return err
 	}
-	if err := f.idx.setRevision(complete, 0); err != nil { // first: else a crash would leave them as they are
+	if err := f.idx.setRevision(complete, 0); err != nil { // Do this first, or a crash would leave the files unrestored.
 		return err
 	}
 	return errors.Join(f.idx.forget(changed), f.idx.setRevision(shared, 1))

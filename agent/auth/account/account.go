@@ -1,4 +1,4 @@
-// Package account is what a provider says of a user who signs in, or why it signs nobody in.
+// Package account defines the result of a sign-in for all kinds of identity provider: the user, or the reason for the failure.
 package account
 
 import (
@@ -8,61 +8,62 @@ import (
 	"time"
 )
 
-// User is whom a provider has signed in, and who may come in.
+// User is a user whom a provider has authenticated and who is allowed to sign in.
 type User struct {
-	Subject string // never changes
-	Name    string // by which sessions, rules and logs know the user
-	Session string // the provider's own with this browser; "": it names none
+	Subject string // the provider's permanent ID for the user
+	Name    string // the name used in sessions, rules and logs
+	Session string // ID of the browser's session at the provider, if it sends one
 	Groups  []string
-	By      string            // the entry of who may come in that lets them in
-	Claims  map[string]string // email, if the provider has checked it, name and preferred_username
+	By      string            // the entry of the allow list that matched
+	Claims  map[string]string // name, preferred_username and, if the provider has verified it, email
 	Until   time.Time         // when the provider wants the sign-in to end; zero if it sets no limit
 }
 
-// Login is what ties a provider's answer to the browser that has asked. All of it is random.
+// Login holds the random values that bind a provider's response to the browser that started the sign-in.
 type Login struct {
-	State           string // comes back with the browser
-	Nonce, Verifier string // of OpenID Connect
-	ID              string // of the request, by SAML
+	State           string // returned through the browser
+	Nonce, Verifier string // for OpenID Connect
+	ID              string // SAML request ID
 }
 
-// Logout is a provider's word that it has signed somebody out: the browser of one session if it names one, else all of a user.
+// Logout is a provider's notification that a user has signed out. It ends one session if Session is set, and otherwise all of the
+// user's sessions.
 type Logout struct{ Subject, Session string }
 
-// Nobody is the subject of an account that does not exist. There are few for all names, so that somebody who counts tries needs little
-// room.
+// Nobody returns a placeholder subject for an account that does not exist. All names map to 65,536 subjects, which bounds the
+// memory needed to count failed attempts.
 func Nobody(name string) string {
 	return fmt.Sprintf(nobody+"%x", sha256.Sum256([]byte(strings.ToLower(name))))[:len(nobody)+4]
 }
 
-// IsNobody reports whether a subject is one of Nobody's.
+// IsNobody reports whether subject is a placeholder returned by Nobody.
 func IsNobody(subject string) bool { return strings.HasPrefix(subject, nobody) }
 
 const nobody = "none:"
 
-// Kind says what a user is told of an Error.
+// Kind classifies an Error, and determines which message the user sees.
 type Kind uint8
 
-// The kinds.
+// Values of Kind.
 const (
-	Unreachable Kind = iota // the provider, or an answer of it that makes sense
-	Refused                 // the provider has not signed the user in
-	Unbelieved              // what has come is not the answer to this login
-	NotAllowed              // the user is somebody who may not come in
+	Unreachable Kind = iota // the provider is unreachable, or its response is unusable
+	Refused                 // the provider refused to authenticate the user
+	Unbelieved              // the response is not valid for this sign-in
+	NotAllowed              // the user is authenticated but not allowed to sign in
 
-	// Of passwords alone.
+	// These apply to sign-ins with a password.
 
-	Wrong       // name or password
-	Locked      // the provider takes no password for this account now
-	Disabled    // the account may not be used, or no longer
-	OldPassword // it is the right one, and has to be changed first
+	Wrong       // wrong name or password
+	Locked      // the account is temporarily locked
+	Disabled    // the account is disabled or has expired
+	OldPassword // the password is correct but must be changed first
 )
 
-// Error is a login that came to nothing. Its text is for whoever runs the cluster.
+// Error describes a failed sign-in. Its text is meant for operators, not for users.
 type Error struct {
 	Kind Kind
 	Text string
-	User string // with NotAllowed: the name, if it is known
+	User string // for NotAllowed, the user's name if it is known
 
 	// Reason says what is wrong with the provider, as a clause that anonymous users may read. It may be empty.
 	Reason string
@@ -70,19 +71,19 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
-// Fail makes an Error.
+// Fail returns an *Error with a formatted text.
 func Fail(kind Kind, format string, args ...any) error {
 	return &Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// Everybody is an entry of who may come in. It lets in whoever has an account at the provider.
+// Everybody is the allow list entry that admits every user with an account at the provider.
 const Everybody = "everybody"
 
-// CheckAllow checks who may come in: everybody, domain:corp.example or group:NAME.
+// CheckAllow validates an entry of the allow list: everybody, domain:corp.example or group:NAME.
 func CheckAllow(text string) error {
 	kind, value, _ := strings.Cut(text, ":")
 	if text == Everybody || (kind == "domain" || kind == "group") && value != "" {
 		return nil
 	}
-	return fmt.Errorf("%.128q lets nobody in: write domain:corp.example, group:NAME, or everybody for all who have an account at the provider", text)
+	return fmt.Errorf("%.128q is not a valid allow entry: use domain:corp.example, group:NAME, or everybody to allow all accounts at the provider", text)
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// What engines are told by: the values of the setting engine.identity.
+// Values of the setting engine.identity that do not name a product.
 const (
 	none       = "none"
 	ownHeaders = "headers"
 )
 
-// product is what an application that people run reads.
+// product describes how one kind of application expects to receive the user's identity.
 type product struct {
 	headers []string
-	naming  string                                    // unless the settings say otherwise
-	write   func(name string, groups []string) string // nil: the name itself
-	token   func(name string, groups []string) claims // in place of write: a signed token
-	groups  bool                                      // it reads them
+	naming  string                                    // default name template
+	write   func(name string, groups []string) string // formats the header; nil sends the plain name
+	token   func(name string, groups []string) claims // if set, a signed token is sent instead
+	groups  bool                                      // the product reads the user's groups
 	bearer  bool
-	holds   bool // it holds the certificate of the key, and does not read keys
+	holds   bool // the product is configured with a certificate instead of fetching public keys
 }
 
 func products() map[string]product {
@@ -43,15 +43,15 @@ func qlikClaims(name string, _ []string) claims {
 	return claims{UserID: user, UserDirectory: directory}
 }
 
-// shinyCredentials is what session$user and session$groups are read from. Python takes a header for Latin-1, and R for
-// whatever the machine speaks, so it is ASCII.
+// shinyCredentials returns the JSON from which Shiny reads session$user and session$groups. It is pure ASCII, because Python
+// decodes headers as Latin-1 and R uses the machine's locale.
 func shinyCredentials(name string, groups []string) string {
 	b, err := json.Marshal(struct {
 		User   string   `json:"user"`
 		Groups []string `json:"groups"`
 	}{name, groups})
 	if err != nil {
-		return "" // strings cannot fail
+		return "" // Encoding strings cannot fail.
 	}
 	var out strings.Builder
 	for _, r := range string(b) {
@@ -66,9 +66,9 @@ func shinyCredentials(name string, groups []string) string {
 	return out.String()
 }
 
-// Config says how the engines of an application learn who a user is.
+// Config says how the user's identity is passed to the engines of an application.
 type Config struct {
-	Headers []string // that tell it; none: usher tells nothing
+	Headers []string // headers that carry the identity; empty if none is passed
 
 	product     product
 	naming      Naming
@@ -76,8 +76,8 @@ type Config struct {
 	certificate uint64
 }
 
-// In is the Config of an application, whose settings v has: see fsm.View.For. With an error there are Headers all the same,
-// so that users cannot write them, and engines are told of nobody.
+// In returns the Config of an application, whose settings v must contain (see fsm.View.For). On error no identity is passed, but
+// Headers is still set so that users cannot forge those headers.
 func In(v fsm.View, application string) (Config, error) {
 	kind := v.Text("engine.identity")
 	p, ok := products()[kind]
@@ -87,7 +87,7 @@ func In(v fsm.View, application string) (Config, error) {
 	c := Config{Headers: p.headers, product: p, audience: application, certificate: uint64(v.Int("engine.identity_certificate"))}
 	if kind == ownHeaders {
 		if c.Headers = v.List("engine.identity_headers"); len(c.Headers) == 0 {
-			return c, errors.New("engine.identity is headers, and engine.identity_headers names none")
+			return c, errors.New("engine.identity is set to headers, but engine.identity_headers is empty")
 		}
 	}
 	template := v.Text("engine.identity_name")
@@ -95,29 +95,29 @@ func In(v fsm.View, application string) (Config, error) {
 		template = p.naming
 	}
 	if p.holds && !strings.Contains(template, `\`) {
-		return c, fmt.Errorf(`engine.identity_name %q names no directory, which %s asks for: write it like CORP\{name}`, template, kind)
+		return c, fmt.Errorf(`engine.identity_name %q has no user directory, which %s requires: use a template such as CORP\{name}`, template, kind)
 	}
 	naming, err := ParseNaming(template, v.List("engine.identity_domains"))
 	if err != nil {
-		return c, fmt.Errorf("name of users at engines: %w", err)
+		return c, fmt.Errorf("user name for engines: %w", err)
 	}
 	c.naming = naming
 	return c, nil
 }
 
-// TellsGroups reports whether engines hear of a user's groups.
+// TellsGroups reports whether the user's groups are passed to engines.
 func (c Config) TellsGroups() bool { return c.product.groups }
 
-// Name is what engines call a user; "" when they are not told of this one.
+// Name returns the name that engines receive for a user, or "" if they receive none.
 func (c Config) Name(user string) string { return c.naming.Name(user) }
 
-// Needs are the keys that a cluster signs with.
+// Needs lists the signing keys that a cluster needs.
 type Needs struct {
-	Ring         bool     // those that engines read
-	Certificates []uint64 // the numbers of those whose certificate engines hold
+	Ring         bool     // the rotating keys that engines fetch
+	Certificates []uint64 // numbers of the certificates that engines are configured with
 }
 
-// NeedsOf are those of all applications.
+// NeedsOf returns the signing keys that all applications need together.
 func NeedsOf(v fsm.View) Needs {
 	var n Needs
 	add := func(v fsm.View) {

@@ -1,12 +1,12 @@
-// Package assertion tells engines who a user is, by the header that each product reads.
+// Package assertion passes a user's identity to engines, in the header that each product expects.
 //
 //	name at the door ──naming──► name at the engine ──product──► header
 //	ada@corp.example             CORP\ada                        X-WEBAUTH-USER: CORP\ada
 //
-// A header proves nothing: engines that others than doors can reach need a product that takes a signed token (RFC 7519,
-// RS256). One signature serves a user for five minutes. Its key is checked in one of two ways:
+// A plain header can be forged, so an engine that is reachable without going through a door needs a product that accepts a signed
+// token (RFC 7519, RS256). A user's token is reused for five minutes. The engine verifies it in one of two ways:
 //
-//   - The engine reads the public keys at a door. These keys are replaced by themselves, as those of cookies are.
-//   - The engine holds a certificate that somebody gave it, and knows one at a time. These have numbers, and an operator
-//     says which one signs. The next one is there already, so that the engine can have it in time.
+//   - It fetches the public keys from a door. These keys rotate automatically, like the keys for cookies.
+//   - It is configured with one certificate at a time. Certificates are numbered, and an operator selects the one whose key
+//     signs. The next certificate always exists, so that it can be installed in the engine in advance.
 package assertion

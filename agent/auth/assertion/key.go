@@ -23,25 +23,25 @@ const keyBits = 2048 // RFC 7518 3.3
 type Key struct {
 	private     *rsa.PrivateKey
 	id          string // kid
-	certificate []byte // PEM; of keys whose certificate engines hold
+	certificate []byte // in PEM; set only by ParseCertified
 }
 
-// Keys are those that this node can use. They are immutable.
+// Keys holds the signing keys available on this node. It is immutable.
 type Keys struct {
-	Ring         []*Key          // engines read them at a door; the first signs
-	Certificates map[uint64]*Key // engines hold their certificate
+	Ring         []*Key          // keys that engines fetch from a door; the first one signs
+	Certificates map[uint64]*Key // keys for engines that are configured with a certificate, by number
 }
 
-// NewKey makes a key, as ParseKey reads it.
+// NewKey generates a key in the format that ParseKey accepts.
 func NewKey() ([]byte, error) {
 	k, err := rsa.GenerateKey(rand.Reader, keyBits)
 	if err != nil {
-		return nil, fmt.Errorf("make a key that signs for engines: %w", err)
+		return nil, fmt.Errorf("generate a signing key for engine tokens: %w", err)
 	}
 	return x509.MarshalPKCS8PrivateKey(k)
 }
 
-// ParseKey reads a key.
+// ParseKey parses an RSA key in PKCS #8 form.
 func ParseKey(der []byte) (*Key, error) {
 	parsed, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
@@ -49,14 +49,14 @@ func ParseKey(der []byte) (*Key, error) {
 	}
 	private, ok := parsed.(*rsa.PrivateKey)
 	if !ok {
-		return nil, errors.New("it is no key for RS256")
+		return nil, errors.New("the key is not an RSA key, which RS256 requires")
 	}
 	sum := sha256.Sum256(x509.MarshalPKCS1PublicKey(&private.PublicKey))
 	return &Key{private: private, id: hex.EncodeToString(sum[:8])}, nil
 }
 
-// ParseCertified reads a key whose certificate engines hold. Every node makes the same one: its signature has nothing
-// random in it, and it has no end, because engines look at the key alone.
+// ParseCertified parses a key and creates a self-signed certificate for it. Every node creates the same certificate, because the
+// signature is deterministic. The certificate never expires, because engines use only its key.
 func ParseCertified(der []byte, number uint64) (*Key, error) {
 	k, err := ParseKey(der)
 	if err != nil {
@@ -75,7 +75,7 @@ func ParseCertified(der []byte, number uint64) (*Key, error) {
 	return k, nil
 }
 
-// claims are what tokens say (RFC 7519 4.1), and what Qlik Sense reads.
+// claims holds the standard claims of a token (RFC 7519 4.1) and those that Qlik Sense reads.
 type claims struct {
 	Issuer        string   `json:"iss"`
 	Audience      string   `json:"aud"`
@@ -87,7 +87,7 @@ type claims struct {
 	Expiry        int64    `json:"exp"`
 }
 
-// sign makes a token (RFC 7515 3.1).
+// sign returns a signed token (RFC 7515 3.1).
 func (k *Key) sign(c claims) (string, error) {
 	head, err := json.Marshal(map[string]string{"alg": "RS256", "typ": "JWT", "kid": k.id})
 	if err != nil {
@@ -108,7 +108,7 @@ func (k *Key) sign(c claims) (string, error) {
 
 func encode(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 
-// keySet is the public part of keys, as a JWK set (RFC 7517).
+// keySet returns the public keys as a JWK set (RFC 7517).
 func keySet(keys []*Key) ([]byte, error) {
 	type jwk struct {
 		Type      string `json:"kty"`

@@ -10,21 +10,21 @@ import (
 	"unicode/utf8"
 )
 
-// Naming makes the name by which engines know a user from the one by which the door does. The zero Naming knows nobody.
+// Naming maps a user's name at the door to the name that engines receive. The zero Naming maps every name to "".
 type Naming struct {
 	template string
-	domains  map[string]string // what a domain, in lower case, is called at the engine
+	domains  map[string]string // the engine's name for each domain, by lowercase domain
 }
 
-// ParseNaming reads a template and the names of domains, such as corp.example=CORP. In the template {user} is the name as
-// the door has it, and {domain} and {name} are its parts: of CORP\ada and ada@CORP alike.
+// ParseNaming parses a name template and domain mappings such as corp.example=CORP. In the template, {user} is the full name at the
+// door, and {domain} and {name} are the parts of a name such as CORP\ada or ada@CORP.
 func ParseNaming(template string, domains []string) (Naming, error) {
 	rest := strings.NewReplacer("{user}", "", "{name}", "", "{domain}", "").Replace(template)
 	switch {
 	case strings.ContainsAny(rest, "{}"):
-		return Naming{}, fmt.Errorf("%.64q: between braces is user, name or domain", template)
+		return Naming{}, fmt.Errorf("%.64q has an invalid placeholder: use {user}, {name} or {domain}", template)
 	case !strings.Contains(template, "{user}") && !strings.Contains(template, "{name}"):
-		return Naming{}, fmt.Errorf("%.64q would give all users one name: write {user} or {name}", template)
+		return Naming{}, fmt.Errorf("%.64q would give all users the same name: include {user} or {name}", template)
 	case !printable(template):
 		return Naming{}, errors.New("the template has control characters")
 	}
@@ -33,10 +33,10 @@ func ParseNaming(template string, domains []string) (Naming, error) {
 		domain, as, ok := strings.Cut(text, "=")
 		domain, as = strings.ToLower(strings.TrimSpace(domain)), strings.TrimSpace(as)
 		if !ok || domain == "" || as == "" || !printable(as) {
-			return Naming{}, fmt.Errorf("%.64q says no name of a domain: write it like corp.example=CORP", text)
+			return Naming{}, fmt.Errorf("%.64q is not a valid domain mapping: use the form corp.example=CORP", text)
 		}
 		if _, twice := n.domains[domain]; twice {
-			return Naming{}, fmt.Errorf("domain %.64q has two names", domain)
+			return Naming{}, fmt.Errorf("domain %.64q is mapped twice", domain)
 		}
 		n.domains[domain] = as
 	}
@@ -47,8 +47,8 @@ func printable(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
-// Name is what engines call a user; "" for one who lacks a part that the template has. Half a name could be somebody
-// else's.
+// Name returns the name that engines receive for a user. It returns "" if the user's name lacks a part that the template needs,
+// because an incomplete name could belong to another user.
 func (n Naming) Name(user string) string {
 	domain, name := splitName(user)
 	if as, ok := n.domains[strings.ToLower(domain)]; ok {
@@ -62,10 +62,10 @@ func (n Naming) Name(user string) string {
 		}
 		replace = append(replace, field, parts[field])
 	}
-	return strings.NewReplacer(replace...).Replace(n.template) // in one pass: what stands in a name is no field
+	return strings.NewReplacer(replace...).Replace(n.template) // A single pass, so that placeholders inside a name are not expanded.
 }
 
-// splitName divides CORP\ada, or ada@corp.example. Without a domain it is "".
+// splitName splits CORP\ada or ada@corp.example into its parts. The domain is "" if there is none.
 func splitName(user string) (domain, name string) {
 	if before, after, ok := strings.Cut(user, `\`); ok {
 		return before, after

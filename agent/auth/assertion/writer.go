@@ -10,14 +10,14 @@ import (
 
 const (
 	issuer = "usher"
-	// renewAfter is for how long one token serves a user. It holds for a minute more, for the way and other clocks.
+	// renewAfter is how long a user's token is reused. It stays valid for one more minute, to allow for latency and clock skew.
 	renewAfter = 5 * time.Minute
 	tokenLife  = renewAfter + time.Minute
-	// maxUsers bounds what is remembered of an application's users.
+	// maxUsers limits the number of cached values per application.
 	maxUsers = 10_000
 )
 
-// Writer writes the value of an application's headers. It is safe for concurrent use.
+// Writer produces the value of an application's identity headers. It is safe for concurrent use.
 type Writer struct {
 	cfg  Config
 	keys func() *Keys
@@ -30,24 +30,24 @@ type Writer struct {
 // member is a user's name at the door, and their groups.
 type member struct{ user, groups string }
 
-// value is what a user's headers say.
+// value is the cached header value for one user.
 type value struct {
 	make  sync.Once
 	text  []byte
-	renew time.Time // zero: never
-	key   *Key      // that signs it; engines reject the token once that key is withdrawn
+	renew time.Time // zero if the value never expires
+	key   *Key      // the signing key; engines reject the token once it is withdrawn
 }
 
-// NewWriter makes a Writer; keys are asked for each new token.
+// NewWriter returns a Writer that calls keys to get the current signing keys.
 func NewWriter(c Config, keys func() *Keys, now func() time.Time) *Writer {
 	return &Writer{cfg: c, keys: keys, now: now, written: map[member]*value{}}
 }
 
-// Signs reports whether values are signed tokens. Others never change.
+// Signs reports whether the values are signed tokens. If they are not, a user's value never changes.
 func (w *Writer) Signs() bool { return w.cfg.product.token != nil }
 
-// Value is what the headers say of a user, who is known; empty when engines are not to hear of this one, or there is no
-// key yet. Each of the groups is followed by a line end. The value must not be changed. Only what is not remembered costs an allocation.
+// Value returns the header value for an identified user. It is empty if the user has no name for engines or there is no signing key
+// yet. In groups, each name ends with a newline. The caller must not modify the result. Cached values cost no allocation.
 func (w *Writer) Value(user []byte, groups string) []byte {
 	var now time.Time
 	var k *Key
@@ -69,7 +69,7 @@ func (w *Writer) Value(user []byte, groups string) []byte {
 		w.written[member{string(user), groups}] = v
 	}
 	w.mu.Unlock()
-	v.make.Do(func() { v.text = w.write(member{string(user), groups}, k, now) }) // others need not wait for a signature
+	v.make.Do(func() { v.text = w.write(member{string(user), groups}, k, now) }) // Sign outside the lock, so that other users do not wait.
 	return v.text
 }
 
@@ -88,7 +88,7 @@ func (w *Writer) write(m member, k *Key, now time.Time) []byte {
 		c.Issuer, c.Audience, c.IssuedAt, c.Expiry = issuer, w.cfg.audience, now.Unix(), now.Add(tokenLife).Unix()
 		token, err := k.sign(c)
 		if err != nil {
-			return nil // no key of ours fails
+			return nil // Signing does not fail with keys from NewKey.
 		}
 		if p.bearer {
 			token = "Bearer " + token
@@ -97,7 +97,7 @@ func (w *Writer) write(m member, k *Key, now time.Time) []byte {
 	}
 }
 
-// key is the one that signs now; nil when there is none yet.
+// key returns the current signing key, or nil if there is none yet.
 func (w *Writer) key() *Key {
 	keys := w.keys()
 	switch {
@@ -111,7 +111,7 @@ func (w *Writer) key() *Key {
 	return keys.Ring[0]
 }
 
-// PublicKeys are what engines check tokens by, with their media type; nil when there are none.
+// PublicKeys returns the media type and text of the keys with which engines verify tokens. The text is nil if there are none.
 func (w *Writer) PublicKeys() (kind string, text []byte) {
 	if w.cfg.product.token == nil || w.key() == nil {
 		return "", nil
@@ -120,7 +120,7 @@ func (w *Writer) PublicKeys() (kind string, text []byte) {
 	if !w.cfg.product.holds {
 		set, err := keySet(keys.Ring)
 		if err != nil {
-			return "", nil // strings cannot fail
+			return "", nil // Encoding strings cannot fail.
 		}
 		return "application/json", set
 	}

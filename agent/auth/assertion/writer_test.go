@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// testKeys are two that engines read, and the certificates 1 and 2.
+// testKeys returns two rotating keys, and certificates 1 and 2.
 var testKeys = sync.OnceValue(func() *Keys {
 	k := &Keys{Certificates: map[uint64]*Key{}}
 	for n := uint64(1); n <= 2; n++ {
@@ -40,7 +40,7 @@ var testKeys = sync.OnceValue(func() *Keys {
 	return k
 })
 
-// writer is for a product whose settings are its own.
+// writer returns a Writer for a product, optionally with a custom name template.
 func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 	t.Helper()
 	p := products()[kind]
@@ -54,7 +54,7 @@ func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 	return NewWriter(Config{Headers: p.headers, product: p, naming: naming, audience: "bi", certificate: 1}, testKeys, now)
 }
 
-// TestGroups: the same user may come with other groups, by another browser or a program.
+// TestGroups checks that the same user can have different groups in different browsers or programs.
 func TestGroups(t *testing.T) {
 	now := func() time.Time { return time.Unix(1_800_000_000, 0) }
 	shiny := writer(t, "shiny", "", now)
@@ -68,7 +68,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestProducts has the very bytes that each product reads, but for signatures.
+// TestProducts checks the exact header that each product receives, except for signatures.
 func TestProducts(t *testing.T) {
 	at := time.Unix(1_800_000_000, 0)
 	for _, c := range []struct{ kind, template, user, header, want string }{
@@ -101,7 +101,7 @@ func TestProducts(t *testing.T) {
 	}
 }
 
-// claimsOf are those of a token, sorted.
+// claimsOf returns the sorted claims of a token.
 func claimsOf(t *testing.T, token string) string {
 	t.Helper()
 	parts := strings.Split(token, ".")
@@ -124,7 +124,7 @@ func claimsOf(t *testing.T, token string) string {
 	return string(b)
 }
 
-// TestTokens checks them as engines do, with the keys that they can have; one serves for five minutes and then ends.
+// TestTokens verifies tokens with the published keys, as engines do, and checks that a token is renewed after five minutes.
 func TestTokens(t *testing.T) {
 	for _, kind := range []string{"grafana-jwt", "qliksense"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,7 +167,7 @@ func decode(t *testing.T, s string) []byte {
 	return b
 }
 
-// publicKeys are what engines make of what they are given.
+// publicKeys parses the published keys as an engine would.
 func publicKeys(t *testing.T, kind string, text []byte) []*rsa.PublicKey {
 	t.Helper()
 	var keys []*rsa.PublicKey
@@ -220,7 +220,7 @@ func TestNoKeyYet(t *testing.T) {
 	}
 }
 
-// TestEveryNodeHasTheSameCertificate: an engine gets it from any door.
+// TestEveryNodeHasTheSameCertificate checks that certificates are deterministic, so that they can be fetched from any door.
 func TestEveryNodeHasTheSameCertificate(t *testing.T) {
 	der, err := NewKey()
 	if err != nil {

@@ -7,17 +7,17 @@ import (
 	"os"
 )
 
-// block is how much is read at a time. Lines are shorter by far.
+// block is the size of each read. It is far larger than any record.
 const block = 64 << 10
 
 // backward reads the lines of a file from the last to the first.
 type backward struct {
 	r    io.ReaderAt
-	from int64  // where rest begins
-	rest []byte // what was read and not given yet
+	from int64  // file offset of rest
+	rest []byte // bytes that have been read but not returned yet
 }
 
-// next is the line before, with its end; io.EOF before the first.
+// next returns the previous line, including its newline, or io.EOF at the start of the file.
 func (l *backward) next() ([]byte, error) {
 	for {
 		if n := len(l.rest); n > 0 {
@@ -29,7 +29,7 @@ func (l *backward) next() ([]byte, error) {
 		} else if l.from == 0 {
 			return nil, io.EOF
 		}
-		if len(l.rest) >= block { // no line of ours
+		if len(l.rest) >= block { // Too long to be a record.
 			l.rest = nil
 		}
 		n := int(min(l.from, block))
@@ -41,10 +41,10 @@ func (l *backward) next() ([]byte, error) {
 	}
 }
 
-// end is where the lines that next has not given yet end.
+// end returns the offset at which the unread part of the file ends.
 func (l *backward) end() int64 { return l.from + int64(len(l.rest)) }
 
-// lastWhole finds the last record in a file: where its line ends, and its time.
+// lastWhole returns the end offset and the time of the last complete record in a file.
 func lastWhole(f *os.File) (end int64, at string, err error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -64,7 +64,7 @@ func lastWhole(f *os.File) (end int64, at string, err error) {
 	}
 }
 
-// endBefore is the end of a part of a file that has all lines before a time, and few others.
+// endBefore uses binary search to find an offset that lies after all lines older than before, but not far after them.
 func endBefore(r io.ReaderAt, size int64, before string) int64 {
 	low, high := int64(0), size
 	for b := make([]byte, block); high-low > 4*block; {
@@ -75,7 +75,7 @@ func endBefore(r io.ReaderAt, size int64, before string) int64 {
 		}
 		begin := bytes.IndexByte(b[:n], '\n') + 1
 		switch at := timeIn(b[begin:n]); {
-		case at == "": // no line of ours
+		case at == "": // not a record
 			return high
 		case at >= before:
 			high = mid + int64(begin)

@@ -1,15 +1,14 @@
-// Package audit keeps who signed in at this node, opened documents and was refused, in a file a day.
+// Package audit records the sign-ins, opened documents and denied requests on this node, in one file per day.
 //
-//	door ── Add ──► queue ── once a second at most ──► 2030-01-02.jsonl ──► Find ──► admin API of any node
+//	door ── Add ──► queue ── at most once a second ──► 2030-01-02.jsonl ──► Find ──► admin API of any node
 //
-// Add only notes a record: whoever serves a user waits for no disk. Run appends what has come together, in one write that it
-// syncs. So a power cut costs the last second at most, and the file of the day ends in half a line, which is cut off before
-// the next one is written.
+// Add only queues a record, so requests never wait for the disk. Run appends the queued records in one write and syncs it. A power
+// failure therefore loses at most the last second. It may leave a partial line, which is truncated before the next write.
 //
-// A line is one JSON object. Its time is the first thing in it, always as long, and later than that of the line before: when
-// the clock was set back, records take the last time until it is reached again. So Find needs to read only the part of a file
-// that it was asked for, and a time says how far a reader has come.
+// Each line is a JSON object that starts with a fixed-width timestamp. Timestamps increase strictly: if the clock is set back,
+// records get times just after the previous one until the clock catches up. Find can therefore seek to the requested period, and a
+// timestamp can serve as a cursor.
 //
-// Nobody can push out what others did: a day may fill an eighth of the space, and what comes then is only counted. A record
-// of kind Lost says how much is missing.
+// A flood of requests cannot push out older records. One day may use an eighth of the space, and further records are only counted.
+// A record of kind Lost says how many are missing.
 package audit

@@ -12,27 +12,27 @@ import (
 	"time"
 )
 
-// maxScan bounds what one search reads.
+// maxScan limits the number of bytes that one search reads.
 const maxScan = 32 << 20
 
-// Query says which records are wanted. Empty fields match all.
+// Query selects records. An empty field matches all records.
 type Query struct {
-	Since    time.Time // from this time on
-	Before   time.Time // older than that
+	Since    time.Time // inclusive
+	Before   time.Time // exclusive
 	Kind     Kind
 	User     string
-	Document string // with a * at its end, all that begin so
-	Most     int    // records; needed
+	Document string // a trailing * makes it a prefix
+	Most     int    // maximum number of records; required
 }
 
-// Found is an answer to a Query.
+// Found is the result of a Query.
 type Found struct {
 	Records []Record // the newest first
-	// Reached says how far it came: all that is wanted from then on is here. The zero time: all is.
+	// Reached is how far back the search went: Records holds every match from that time on. It is zero if the search is complete.
 	Reached time.Time
 }
 
-// Find looks for records, the newest first, until it has enough of them or has read enough.
+// Find returns matching records, newest first. It stops after q.Most records or maxScan bytes.
 func (l *Log) Find(q Query) (Found, error) {
 	all, err := l.files()
 	if err != nil {
@@ -53,7 +53,7 @@ func (l *Log) Find(q Query) (Found, error) {
 			break
 		}
 		over, err := s.in(filepath.Join(l.cfg.Dir, f.day+ending))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // it was too old
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // The file may just have expired.
 			return Found{}, err
 		}
 		if over {
@@ -65,13 +65,13 @@ func (l *Log) Find(q Query) (Found, error) {
 
 type search struct {
 	Query
-	since, before string // as lines have them; "": no limit
+	since, before string // formatted with timeForm; "" means no limit
 	parts         [][]byte
 	left          int // bytes that may still be read
 	found         Found
 }
 
-// parts are texts that a line holds if it is wanted: most others need not be parsed.
+// parts returns substrings that every matching line contains, so that most other lines need not be parsed.
 func (q *Query) parts() (out [][]byte) {
 	add := func(name, value string) {
 		if value == "" {
@@ -80,7 +80,7 @@ func (q *Query) parts() (out [][]byte) {
 		var b bytes.Buffer
 		enc := json.NewEncoder(&b)
 		enc.SetEscapeHTML(false)
-		_ = enc.Encode(strings.TrimSuffix(value, "*")) // a string, to memory
+		_ = enc.Encode(strings.TrimSuffix(value, "*")) // Encoding a string into a buffer cannot fail.
 		text := strings.TrimSuffix(strings.TrimSpace(b.String()), `"`)
 		out = append(out, []byte(`"`+name+`":`+text))
 	}
@@ -96,7 +96,7 @@ func (q *Query) wants(r *Record) bool {
 		(q.Document == "" || r.Document == q.Document || any && strings.HasPrefix(r.Document, begin))
 }
 
-// in searches a file; over says that the search has come to its end.
+// in searches one file. over reports that no further files need to be searched.
 func (s *search) in(path string) (over bool, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -137,7 +137,7 @@ func (s *search) in(path string) (over bool, err error) {
 	}
 }
 
-// parse reads a line if it is wanted.
+// parse decodes a line and reports whether it matches the query.
 func (s *search) parse(b []byte) (Record, bool) {
 	for _, part := range s.parts {
 		if !bytes.Contains(b, part) {

@@ -20,53 +20,53 @@ import (
 )
 
 const (
-	// writeEvery is how long records gather for one write.
+	// writeEvery is the minimum interval between writes.
 	writeEvery = time.Second
-	// lookEvery is how often old files are looked for when nothing happens.
+	// lookEvery is the interval between checks for expired files.
 	lookEvery = time.Hour
-	// maxQueue bounds records that wait for the disk.
+	// maxQueue limits the number of records waiting to be written.
 	maxQueue = 10_000
-	// shareOfDay is the part of the space that one day may fill.
+	// One day's file may use 1/shareOfDay of the total space.
 	shareOfDay = 8
 )
 
-// Limits say how much is kept.
+// Limits are the retention limits.
 type Limits struct {
-	Keep time.Duration // how long; 0: nothing is
-	Size int64         // bytes of all files
+	Keep time.Duration // how long records are kept; 0 disables the log
+	Size int64         // total size of all files in bytes
 }
 
-// Config is what a Log is made of. All is needed.
+// Config configures a Log. All fields are required.
 type Config struct {
-	Dir    string        // made when it is first needed, readable by this user alone
-	Limits func() Limits // asked before each write
+	Dir    string        // created on first use, and readable only by its owner
+	Limits func() Limits // called before each write
 	Now    func() time.Time
 	Log    zerolog.Logger
-	Notice func(text string) // tells operators what is wrong; "": nothing is
+	Notice func(text string) // shows a problem to operators; "" clears it
 }
 
-// Log is what a node keeps. Add and Find are safe for concurrent use.
+// Log is one node's access audit log. Add and Find are safe for concurrent use.
 type Log struct {
 	cfg  Config
 	wake chan struct{}
 
 	mu    sync.Mutex
 	queue []Record
-	lost  int // records that were not kept, since the last one that says so
+	lost  int // records dropped since the last Lost record
 
-	// Run's own.
+	// Only Run uses the fields below.
 	names cleaner
-	day   string // of the present file; "" before the first write
-	size  int64  // of that file
+	day   string // date of the current file; "" before the first write
+	size  int64  // size of that file
 	last  string // time of its last line
 }
 
-// New makes a log. It touches no disk.
+// New returns a Log. It does not access the disk.
 func New(cfg Config) *Log {
 	return &Log{cfg: cfg, wake: make(chan struct{}, 1), names: cleaner{scrubber: scrub.New()}}
 }
 
-// Add notes what has happened now. It does not block.
+// Add queues a record with the current time. It does not block.
 func (l *Log) Add(r Record) {
 	r.At = l.cfg.Now()
 	l.mu.Lock()
@@ -82,7 +82,7 @@ func (l *Log) Add(r Record) {
 	}
 }
 
-// Run writes what is added until ctx ends, and the rest then. What goes wrong with the disk is told, and no reason to end.
+// Run writes queued records until ctx is canceled, and then flushes the queue. It reports disk errors and continues.
 func (l *Log) Run(ctx context.Context) error {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
@@ -96,7 +96,7 @@ func (l *Log) Run(ctx context.Context) error {
 			case <-ctx.Done():
 			}
 		case <-look.C:
-			l.flush() // what was lost is told at last
+			l.flush() // Write any pending count of lost records.
 			l.removeOld()
 		case <-ctx.Done():
 			l.flush()
@@ -105,7 +105,7 @@ func (l *Log) Run(ctx context.Context) error {
 	}
 }
 
-// flush writes what is queued.
+// flush writes the queued records.
 func (l *Log) flush() {
 	l.mu.Lock()
 	rows, lost := l.queue, l.lost
@@ -130,16 +130,16 @@ func (l *Log) flush() {
 	}
 	switch {
 	case err != nil:
-		l.cfg.Log.Warn().Err(err).Int("records", left).Msg("who opened what cannot be kept")
-		l.cfg.Notice("who opens what cannot be kept: " + err.Error())
+		l.cfg.Log.Warn().Err(err).Int("records", left).Msg("cannot write the access audit log")
+		l.cfg.Notice("cannot write the access audit log: " + err.Error())
 	case left > 0:
-		l.cfg.Notice("more happens today than audit.access_size has room for: until midnight (UTC) it is only counted who opens what")
+		l.cfg.Notice("today's access audit log has used its share of audit.access_size: until midnight (UTC), further records are only counted")
 	default:
 		l.cfg.Notice("")
 	}
 }
 
-// write appends records to the files of their days, and returns how many were not kept.
+// write appends records to the files for their days, and returns the number that were dropped.
 func (l *Log) write(rows []Record, most int64) (left int, err error) {
 	for len(rows) > 0 {
 		day := dayOf(rows[0].At)
@@ -157,17 +157,17 @@ func (l *Log) write(rows []Record, most int64) (left int, err error) {
 	return left, nil
 }
 
-// count is how many things happened.
+// count returns the number of events that rows represent, including those counted in a leading Lost record.
 func count(rows []Record) int {
 	n := len(rows)
 	if n > 0 && rows[0].Kind == Lost {
-		lost, _ := strconv.Atoi(rows[0].Reason) // of our own making
+		lost, _ := strconv.Atoi(rows[0].Reason) // flush wrote this number.
 		n += lost - 1
 	}
 	return n
 }
 
-// append adds records to the file of their day, as far as there is room for them.
+// append appends records to one day's file, without letting it grow beyond most bytes.
 func (l *Log) append(day string, rows []Record, most int64) (written int, err error) {
 	f, err := l.open(day)
 	if err != nil {
@@ -201,7 +201,7 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 	if _, err = f.WriteAt(b, l.size); err == nil {
 		err = f.Sync()
 	}
-	if err != nil { // a part may stand there
+	if err != nil { // Remove a partial write.
 		l.day = ""
 		return 0, errors.Join(err, f.Truncate(l.size))
 	}
@@ -209,12 +209,12 @@ func (l *Log) append(day string, rows []Record, most int64) (written int, err er
 	return written, nil
 }
 
-// open opens the file of a day behind its last whole line.
+// open opens a day's file. When it switches files, it truncates anything after the last complete record.
 func (l *Log) open(day string) (*os.File, error) {
 	path := filepath.Join(l.cfg.Dir, day+ending)
 	if l.day == day {
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
-		if !errors.Is(err, fs.ErrNotExist) { // somebody has removed it
+		if !errors.Is(err, fs.ErrNotExist) { // If the file was removed, it is created again below.
 			return f, err
 		}
 	}
@@ -244,13 +244,13 @@ const ending = ".jsonl"
 
 func dayOf(t time.Time) string { return t.UTC().Format(time.DateOnly) }
 
-// file is that of a day.
+// file is one day's log file.
 type file struct {
 	day  string
 	size int64
 }
 
-// files are those in the directory, the newest first.
+// files lists the log files, newest first.
 func (l *Log) files() ([]file, error) {
 	entries, err := os.ReadDir(l.cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -260,7 +260,7 @@ func (l *Log) files() ([]file, error) {
 		return nil, err
 	}
 	var out []file
-	for _, e := range slices.Backward(entries) { // they are sorted
+	for _, e := range slices.Backward(entries) { // ReadDir sorts by name.
 		day, ok := strings.CutSuffix(e.Name(), ending)
 		if _, err := time.Parse(time.DateOnly, day); !ok || err != nil || !e.Type().IsRegular() {
 			continue
@@ -277,32 +277,32 @@ func (l *Log) files() ([]file, error) {
 	return out, nil
 }
 
-// removeOld removes the files that are too old, and the oldest ones while all are too large. The present day has room then.
+// removeOld removes expired files, and then the oldest files until today's share of the space is free.
 func (l *Log) removeOld() {
 	all, err := l.files()
 	if err == nil {
 		limits, today := l.cfg.Limits(), dayOf(l.cfg.Now())
 		for _, f := range tooMany(all, today, limits) {
 			if err = errors.Join(err, durable.Remove(filepath.Join(l.cfg.Dir, f.day+ending))); f.day >= oldest(today, limits) {
-				l.cfg.Log.Warn().Str("day", f.day).Msg("who opened what on this day is removed before its time: audit.access_size has no room for it")
+				l.cfg.Log.Warn().Str("day", f.day).Msg("removed a day of the access audit log early because audit.access_size is too small")
 			}
 		}
 	}
 	if err != nil {
-		l.cfg.Log.Warn().Err(err).Msg("old records of who opened what cannot be removed")
+		l.cfg.Log.Warn().Err(err).Msg("cannot remove old access audit log files")
 	}
 }
 
-// oldest is the first day that is kept.
+// oldest returns the date of the oldest file to keep.
 func oldest(today string, limits Limits) string {
 	now, err := time.Parse(time.DateOnly, today)
 	if err != nil || limits.Keep <= 0 {
-		return today + "~" // none is
+		return today + "~" // This sorts after today, so no file is kept.
 	}
 	return dayOf(now.Add(-limits.Keep))
 }
 
-// tooMany are the files to remove, of all, the newest first.
+// tooMany returns the files to remove. all must be sorted newest first.
 func tooMany(all []file, today string, limits Limits) []file {
 	first, room := oldest(today, limits), limits.Size-limits.Size/shareOfDay
 	for i, f := range all {
@@ -316,10 +316,10 @@ func tooMany(all []file, today string, limits Limits) []file {
 	return nil
 }
 
-// CheckKind takes a kind from people; "" stands for all.
+// CheckKind validates a kind entered by a user. "" means all kinds.
 func CheckKind(text string) (Kind, error) {
 	if k := Kind(text); text == "" || slices.Contains(Kinds(), k) {
 		return k, nil
 	}
-	return "", fmt.Errorf("%.64q is none of opened, signed-in, refused and lost", text)
+	return "", fmt.Errorf("%.64q is not a kind of record: use opened, signed-in, refused or lost", text)
 }

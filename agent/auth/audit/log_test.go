@@ -17,7 +17,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// lab is a log that runs in a bubble.
+// lab is a Log that runs in a synctest bubble.
 type lab struct {
 	*Log
 	t      *testing.T
@@ -52,7 +52,7 @@ func (l *lab) limit(days int, size int64) {
 	l.limits.Store(&Limits{Keep: time.Duration(days) * 24 * time.Hour, Size: size})
 }
 
-// open adds openings, and waits until they are written.
+// open adds an Opened record for each document and waits until they are written.
 func (l *lab) open(user string, documents ...string) {
 	for _, d := range documents {
 		l.Add(Record{Kind: Opened, User: user, Document: d})
@@ -60,7 +60,7 @@ func (l *lab) open(user string, documents ...string) {
 	time.Sleep(2 * writeEvery)
 }
 
-// found are users and documents, the newest first.
+// found returns the user and document of each matching record, newest first.
 func (l *lab) found(q Query) []string {
 	l.t.Helper()
 	q.Most = max(q.Most, 1)
@@ -113,7 +113,7 @@ func TestFind(t *testing.T) {
 	})
 }
 
-// TestFindInLargeFile: pages of a file that is larger than what is read at a time, each from where the last one ended.
+// TestFindInLargeFile pages through a file that is larger than one read, starting each page where the last one ended.
 func TestFindInLargeFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := start(t, t.TempDir())
@@ -136,7 +136,7 @@ func TestFindInLargeFile(t *testing.T) {
 	})
 }
 
-// TestPowerCut: what stands behind the last whole line goes, and the records before it stay.
+// TestPowerCut checks that garbage after the last complete line is removed and that earlier records survive.
 func TestPowerCut(t *testing.T) {
 	for name, torn := range map[string]string{
 		"whole": "", "half a line": `{"at":"2030-01-02T00:00:00.0000`, "zeros": strings.Repeat("\x00", 200_000), "a broken line": "{\"at\":\n",
@@ -169,7 +169,7 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
-// TestClockSetBack: the order stays, and nothing is missed by who reads page by page.
+// TestClockSetBack checks that records stay in order, and that paging misses none, after the clock is set back.
 func TestClockSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := start(t, t.TempDir())
@@ -201,7 +201,7 @@ func TestLimits(t *testing.T) {
 		if n := len(l.found(Query{User: "eve"})); n < 3 || n > 10 {
 			t.Errorf("%d records in 1000 bytes", n)
 		}
-		l.wants([]string{"ada sales"}, Query{User: "ada"}) // is not pushed out
+		l.wants([]string{"ada sales"}, Query{User: "ada"}) // The flood has not pushed this out.
 		kept := len(l.found(Query{User: "eve"}))
 		time.Sleep(24 * time.Hour)
 		l.wants([]string{fmt.Sprint(" ", len(flood)-kept)[1:]}, Query{Kind: Lost})
@@ -230,7 +230,7 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// TestNobodyElseReads: neither other users of the machine, nor secrets in names.
+// TestNobodyElseReads checks that the files are private and that secrets are scrubbed from names.
 func TestNobodyElseReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "access")
@@ -247,11 +247,11 @@ func TestNobodyElseReads(t *testing.T) {
 	})
 }
 
-// TestDiskRefuses: the node goes on, tells it, and says later how much is missing.
+// TestDiskRefuses checks that the log survives disk errors, reports them, and later records how many entries were lost.
 func TestDiskRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "access")
-		if err := os.WriteFile(dir, nil, 0o600); err != nil { // in place of the directory
+		if err := os.WriteFile(dir, nil, 0o600); err != nil { // A file blocks the directory's path.
 			t.Fatal(err)
 		}
 		l := start(t, dir)

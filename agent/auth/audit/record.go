@@ -13,39 +13,39 @@ import (
 // Kind says what happened.
 type Kind string
 
-// The kinds.
+// Values of Kind.
 const (
-	Opened   Kind = "opened"    // a document, for the first time in a session
-	SignedIn Kind = "signed-in" // by a provider
-	Refused  Kind = "refused"   // a document, an application or a sign-in
-	Lost     Kind = "lost"      // records that could not be kept; Reason says how many
+	Opened   Kind = "opened"    // a session opened a document for the first time
+	SignedIn Kind = "signed-in" // a user signed in through a provider
+	Refused  Kind = "refused"   // a sign-in, or access to a document or application, was denied
+	Lost     Kind = "lost"      // records were dropped; Reason holds their number
 )
 
-// Kinds are all of them.
+// Kinds returns all kinds.
 func Kinds() []Kind { return []Kind{Opened, SignedIn, Refused, Lost} }
 
-// Record is one thing that happened at this node.
+// Record is one event on this node.
 type Record struct {
 	At          time.Time `json:"-"` // see line
 	Kind        Kind      `json:"kind"`
-	User        string    `json:"user,omitempty"`     // "": nobody is known
-	Document    string    `json:"document,omitempty"` // its key; "": none was named
+	User        string    `json:"user,omitempty"`     // "" for an anonymous user
+	Document    string    `json:"document,omitempty"` // the document's key, if the request named one
 	Application string    `json:"application,omitempty"`
 	Client      string    `json:"client,omitempty"`  // the user's address
-	Session     string    `json:"session,omitempty"` // the short form of its ID
-	Reason      string    `json:"reason,omitempty"`  // why it was refused, or what let the user sign in
+	Session     string    `json:"session,omitempty"` // short form of the session ID
+	Reason      string    `json:"reason,omitempty"`  // why access was denied, or what allowed the sign-in
 }
 
-// maxText bounds what others choose of a record.
+// maxText limits the length in bytes of the fields that clients control.
 const maxText = 256
 
-// cleaner takes secrets out of names, and what is no text. It remembers names: to look for secrets takes long.
+// cleaner removes secrets and invalid UTF-8 from a record's fields. It caches the results, because searching for secrets is slow.
 type cleaner struct {
 	scrubber *scrub.Scrubber
 	known    map[string]string
 }
 
-// maxKnown bounds those that a cleaner remembers.
+// maxKnown limits the size of a cleaner's cache.
 const maxKnown = 4096
 
 func (c *cleaner) clean(r *Record) {
@@ -68,12 +68,12 @@ func (c *cleaner) text(name string) string {
 	return out
 }
 
-// timeForm is RFC 3339 in UTC with nine digits, so that times compare as texts do.
+// timeForm is RFC 3339 in UTC with nine fractional digits, so that timestamps can be compared as strings.
 const timeForm = "2006-01-02T15:04:05.000000000Z"
 
 const beginning = `{"at":"`
 
-// line is a record as files have it.
+// line is the stored form of a Record.
 type line struct {
 	At string `json:"at"`
 	Record
@@ -87,7 +87,7 @@ func (r *Record) append(b []byte) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// timeIn is the time of a line, as text; "" when it is none of ours.
+// timeIn returns the timestamp at the start of a line, or "" if the line is not a record.
 func timeIn(b []byte) string {
 	rest, ok := bytes.CutPrefix(b, []byte(beginning))
 	if !ok || len(rest) <= len(timeForm) || rest[len(timeForm)] != '"' || rest[len(timeForm)-1] != 'Z' {

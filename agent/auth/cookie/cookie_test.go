@@ -17,7 +17,7 @@ import (
 
 const name = "usher"
 
-// testSealer is that of a door in a cluster of that level.
+// testSealer returns a Sealer for a cluster at the given feature level.
 func testSealer(level uint32, keys ...Key) *Sealer {
 	return New(func() []Key { return keys }, func() uint32 { return level }, rand.NewChaCha8([32]byte{1}))
 }
@@ -95,8 +95,8 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// released is testToken as version 2 has it, sealed by the release that introduced it: doors of
-// older releases, and the cookies that browsers keep, depend on each byte.
+// released is testToken in version 2, as sealed by the release that introduced that version. Older doors and existing cookies
+// depend on every byte of this format.
 const released = "AgAAAAAAAAABdHdlbHZlIGJ5dGVzIUHpoaaGoECbR8TIwidhFH6sOxK1LZQKqyTVzOvESID_Bolu9ZbSEFV_8OspD6ETgj20lyDUau861F5sZWAf0w"
 
 func TestReleasedFormat(t *testing.T) {
@@ -107,7 +107,7 @@ func TestReleasedFormat(t *testing.T) {
 	}
 }
 
-// nextFormat is what a later release might add to the newest format: a byte in front of version 2.
+// nextFormat returns a hypothetical future format, which adds one byte in front of version 2.
 func nextFormat(newest format) format {
 	return format{
 		version: newest.version + 1, level: newest.level + 1,
@@ -121,9 +121,8 @@ func nextFormat(newest format) format {
 	}
 }
 
-// TestRollingUpgrade: doors of two releases serve the same browsers, and nobody loses a session:
-// the newer one opens what the older sealed, and seals what that one cannot open only when there is
-// none any more.
+// TestRollingUpgrade checks that no session is lost while doors of two releases serve the same browsers. The newer door must open
+// the old format, and must not issue the new one until all old doors are gone.
 func TestRollingUpgrade(t *testing.T) {
 	newest := formats()[len(formats())-1]
 	next := nextFormat(newest)
@@ -137,7 +136,7 @@ func TestRollingUpgrade(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		level       uint32
-		from, to    bool // the doors are of the newer release
+		from, to    bool // whether each door runs the newer release
 		wantVersion byte
 		want        error
 	}{
@@ -187,7 +186,7 @@ func FuzzToken(f *testing.F) {
 	})
 }
 
-// FuzzDecode: what is behind the seal is our own, and yet nothing in it breaks a door.
+// FuzzDecode checks that decoding survives any payload, although only authenticated payloads ever reach it.
 func FuzzDecode(f *testing.F) {
 	f.Add(encode2(testToken()))
 	f.Add(binary.BigEndian.AppendUint64(nil, 1))

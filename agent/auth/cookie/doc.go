@@ -1,19 +1,17 @@
-// Package cookie seals what a session cookie says, and opens it at whichever door the browser
-// comes to next.
+// Package cookie seals session cookies so that any door of the cluster can open them.
 //
-//	version | key ID | nonce | AES-256-GCM( what the version says ) | tag
-//	   1        8       12                                             16
+//	version | key ID | nonce | AES-256-GCM( payload ) | tag
+//	   1        8       12                               16
 //
-//	version 2:  session | issued | moves | engine ID
-//	               16        8       4      18..80
+//	payload of version 2:  session | issued | moves | engine ID
+//	                          16       8        4       18..80
 //
-// The text is base64url. The cookie's name is authenticated with it, so that the cookie of one
-// document does not pass for that of another. A cookie routes; it never says who somebody is.
+// The value is encoded as base64url. The cookie's name is authenticated too, so one document's cookie cannot be used for another
+// document. A session cookie only routes requests and never identifies a user.
 //
 // # Changing the format
 //
-// Doors of two releases serve one cluster while it is upgraded, and a browser keeps its cookie
-// for as long as its session lasts. So every version in formats is opened at all times, and a
-// version is sealed only from the feature level on that says that each server knows it. To change
-// what a cookie says, add a version to formats with that level, and leave the old one there.
+// During an upgrade, doors of two releases serve the same cluster, and a browser keeps its cookie for the whole session. Every
+// version in formats is therefore always accepted, but a version is issued only from the feature level at which all doors
+// understand it. To change the payload, add a version with that level to formats, and keep the old one.
 package cookie

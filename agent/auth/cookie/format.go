@@ -7,48 +7,48 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Console is the name of the cookie by which a browser is signed in to the console; over TLS with __Host- in front. It
-// looks like one of a document, so that doors hide it from their engines: browsers send cookies to every port of a host.
+// Console is the name of the console's sign-in cookie. Over TLS it gets the prefix __Host-. Browsers send cookies to every port of
+// a host, so the name looks like that of a document's cookie, which doors do not forward to engines.
 const Console = Reserved + "00"
 
-// Reserved begins the names of cookies that say who somebody is. No document has one of them. Package agent/admin has one
-// more, with 03.
+// Reserved is the prefix of the names of cookies that identify users. No document's cookie gets one of these names. Package
+// agent/admin defines one more, ending in 03.
 const Reserved = "usher-c0501e"
 
-// Pass is the name of the cookie by which a user is signed in at the door.
+// Pass is the name of the door's sign-in cookie.
 const Pass = Reserved + "01"
 
-// Asked is the name of the cookie by which a browser has another host asked who its user is.
+// Asked is the name of the cookie that a browser holds while it fetches its user's identity from the sign-in host.
 const Asked = Reserved + "02"
 
-// Login is the name of the cookie of one of the logins that a browser has begun, of 0 to 4.
+// Login returns the name of the cookie for a sign-in in progress. A browser has five slots, 0 to 4.
 func Login(slot int) string { return logins[slot] }
 
 var logins = [...]string{Reserved + "10", Reserved + "11", Reserved + "12", Reserved + "13", Reserved + "14"}
 
-// Token is what a session cookie says.
+// Token is the payload of a session cookie.
 type Token struct {
 	Session [16]byte
 	Engine  peer.EngineID
 	Issued  time.Time // whole seconds
-	Moves   uint32    // how often the session has moved: puts its cookies into order
+	Moves   uint32    // how often the session has moved; the newest cookie has the highest count
 }
 
-// format is a version of what is sealed.
+// format is one version of the payload encoding.
 type format struct {
 	version byte
-	level   uint32 // the cluster's feature level from which on it is sealed
+	level   uint32 // lowest feature level at which this version is issued
 	encode  func(t Token) []byte
 	decode  func(plain []byte) (Token, bool)
 }
 
-// formats are all versions that cookies may have, the oldest first.
+// formats returns all supported versions, oldest first.
 func formats() []format {
 	return []format{{version: 2, encode: encode2, decode: decode2}}
 }
 
-// additionalData (RFC 5116) is what is authenticated beside the token: the cookie's name and, but for version 2, which
-// came first, the version. No name begins with that byte, so no version passes for another.
+// additionalData returns the data that is authenticated along with the token (RFC 5116): the version byte and the cookie's name.
+// Version 2, the first one, omits the version byte. No name starts with such a byte, so versions cannot be confused.
 func (f *format) additionalData(name string) []byte {
 	if f.version == 2 {
 		return []byte(name)

@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestNoChangedCookieIsGood changes a good cookie many times, in its text and in its bytes, and
-// hands it to the sealer. None may open, nor the good one under another name.
+// TestNoChangedCookieIsGood applies many random mutations to a valid cookie. None may open, and neither may the valid cookie under
+// another name.
 func TestNoChangedCookieIsGood(t *testing.T) {
 	tries := testtier.Size(20_000, 1_000_000)
 	s := testSealer(0, Key{ID: 7, Key: [32]byte{1}}, Key{ID: 6, Key: [32]byte{2}})
@@ -30,21 +30,21 @@ func TestNoChangedCookieIsGood(t *testing.T) {
 	for range tries {
 		b := []byte(good)
 		switch r.IntN(5) {
-		case 0, 1: // some letters
+		case 0, 1: // Replace some characters.
 			for range 1 + r.IntN(3) {
 				b[r.IntN(len(b))] = letters[r.IntN(len(letters))]
 			}
-		case 2: // one bit, anywhere
-			raw, _ := base64.RawURLEncoding.DecodeString(good) // it is good
+		case 2: // Flip one bit.
+			raw, _ := base64.RawURLEncoding.DecodeString(good) // The cookie is valid.
 			raw[r.IntN(len(raw))] ^= 1 << r.IntN(8)
 			b = []byte(base64.RawURLEncoding.EncodeToString(raw))
-		case 3: // cut, or longer
+		case 3: // Truncate or extend.
 			if at := r.IntN(2 * len(b)); at < len(b) {
 				b = b[:at]
 			} else {
 				b = append(b, b[at-len(b):]...)
 			}
-		case 4: // two letters change places
+		case 4: // Swap two characters.
 			i, j := r.IntN(len(b)), r.IntN(len(b))
 			b[i], b[j] = b[j], b[i]
 		}

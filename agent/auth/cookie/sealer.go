@@ -22,14 +22,14 @@ const (
 	headLen  = 1 + 8 // version and key ID
 	nonceLen = 12
 	tagLen   = 16
-	maxText  = 512 // of any version, with room for what is yet to come
+	maxText  = 512 // maximum length of a cookie value, with headroom for future versions
 )
 
-// Why a cookie is not taken. Users are told nothing of it.
+// Errors of Seal and Open. They are not shown to users.
 var (
 	errForm   = errors.New("token is malformed")
 	errKey    = errors.New("token is sealed with an unknown key")
-	errSeal   = errors.New("token's seal is broken")
+	errSeal   = errors.New("token failed authentication")
 	errNoKeys = errors.New("no key to seal tokens with")
 )
 
@@ -41,12 +41,12 @@ type Sealer struct {
 	formats []format
 
 	mu   sync.Mutex
-	ring []Key         // what aead was made from
+	ring []Key         // the keys from which aead was built
 	aead []cipher.AEAD // one per key
 }
 
-// New returns a Sealer. Of keys the first seals, and all open. level is the cluster's feature
-// level; both are asked each time and must be cheap.
+// New returns a Sealer. The first of keys is used for sealing, and all are accepted for opening. level returns the cluster's
+// feature level. Both functions are called on every use and must be cheap.
 func New(keys func() []Key, level func() uint32, random io.Reader) *Sealer {
 	return &Sealer{keys: keys, level: level, random: random, formats: formats()}
 }
@@ -65,17 +65,17 @@ func (s *Sealer) current() ([]Key, []cipher.AEAD, error) {
 	for i := range ring {
 		block, err := aes.NewCipher(ring[i].Key[:])
 		if err != nil {
-			return nil, nil, fmt.Errorf("make cipher of key %d: %w", ring[i].ID, err)
+			return nil, nil, fmt.Errorf("create cipher for key %d: %w", ring[i].ID, err)
 		}
 		if aeads[i], err = cipher.NewGCM(block); err != nil {
-			return nil, nil, fmt.Errorf("make cipher of key %d: %w", ring[i].ID, err)
+			return nil, nil, fmt.Errorf("create cipher for key %d: %w", ring[i].ID, err)
 		}
 	}
 	s.ring, s.aead = slices.Clone(ring), aeads
 	return s.ring, s.aead, nil
 }
 
-// newest is the newest format that every server of the cluster can open.
+// newest returns the newest format that the cluster's feature level allows.
 func (s *Sealer) newest() *format {
 	f, level := &s.formats[0], s.level()
 	for i := range s.formats {
@@ -86,7 +86,7 @@ func (s *Sealer) newest() *format {
 	return f
 }
 
-// Seal returns the value of t for the cookie of that name.
+// Seal encrypts t and returns the value for the cookie with the given name.
 func (s *Sealer) Seal(name string, t Token) (string, error) {
 	ring, aeads, err := s.current()
 	if err != nil {
@@ -100,13 +100,13 @@ func (s *Sealer) Seal(name string, t Token) (string, error) {
 	b[0] = f.version
 	binary.BigEndian.PutUint64(b[1:], ring[0].ID)
 	if _, err := io.ReadFull(s.random, b[headLen:]); err != nil {
-		return "", fmt.Errorf("draw nonce: %w", err)
+		return "", fmt.Errorf("generate nonce: %w", err)
 	}
 	b = aeads[0].Seal(b, b[headLen:], f.encode(t), f.additionalData(name))
 	return base64.RawURLEncoding.EncodeToString(b), nil
 }
 
-// Open reads the value of a cookie of that name, whichever door sealed it.
+// Open decrypts the value of the cookie with the given name. Any door may have sealed it.
 func (s *Sealer) Open(name, text string) (Token, error) {
 	if len(text) > maxText {
 		return Token{}, errForm

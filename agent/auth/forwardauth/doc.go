@@ -1,10 +1,10 @@
-// Package forwardauth asks a service such as Authelia, Authentik or oauth2-proxy whether a request may come in.
+// Package forwardauth asks an external service such as Authelia, Authentik or oauth2-proxy to authorize each request.
 //
-//	browser ── request ──► door ── GET, with cookies and X-Forwarded-* ──► service
-//	                            ◄── 2xx: come in; the fields name user and groups
-//	        ◄──────────────────────  3xx, 4xx: for the user, with its cookies
-//	        ◄── 503 ──          ◄── anything else, or nothing in time
+//	browser ── request ──► door ── GET with cookies and X-Forwarded-* ──► service
+//	                            ◄── 2xx: allowed; headers name the user and groups
+//	        ◄────────────────────── 3xx, 4xx: passed to the browser, with cookies
+//	        ◄── 503 ──          ◄── any other status, or a timeout
 //
-// Only listed fields go either way. Services read many more, such as X-Original-URI and X-Auth-Request-Redirect, and take them
-// for the proxy's word: no list of those that must not pass would ever be complete.
+// Only headers on an allow list are passed in either direction. Services trust many other headers as coming from the proxy, such as
+// X-Original-URI and X-Auth-Request-Redirect, so a deny list could never be complete.
 package forwardauth

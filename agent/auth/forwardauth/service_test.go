@@ -23,7 +23,7 @@ func config(address string) Config {
 	}
 }
 
-// ask asks a server that answers so.
+// ask sends q to a test server with the given handler.
 func ask(t *testing.T, q *Question, answer http.HandlerFunc) (*Answer, error) {
 	t.Helper()
 	server, by := httptest.NewServer(answer), Tune(&http.Transport{})
@@ -63,7 +63,7 @@ func TestAnswers(t *testing.T) {
 		status int
 		header http.Header
 		body   string
-		want   *Answer // nil: an error
+		want   *Answer // nil if an error is expected
 	}{
 		"a user": {
 			202, http.Header{"Remote-User": {"Ada"}, "Remote-Groups": {"a, b,,", "c|d"}, "Remote-Email": {"a@x"}, "Remote-Name": {"A"}, "Set-Cookie": {"s=1"}}, "ok",

@@ -7,8 +7,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Closed are the documents that nobody can open any more once the first grant of an application is for a pattern: all that it
-// does not fit. keys are those of all documents, and applications the names of those beside the default one.
+// Closed returns the documents that would become inaccessible if an application's first grant had the given pattern, namely all
+// that it does not match. keys lists the keys of all documents, and applications the names of all applications except the default
+// one.
 func Closed(application, pattern string, keys, applications []string) []string {
 	var out []string
 	for _, key := range keys {

@@ -1,15 +1,16 @@
-// Package grant decides who may open what of an application, as operators granted it.
+// Package grant decides which documents and paths of an application a user may open, based on the grants that operators have
+// defined.
 //
-// Any grant that fits admits, and there is no deny. A request needs
+// Any matching grant allows access, and there are no deny rules. A request needs:
 //
-//	for each document that it names    a grant of that document
-//	for a path that any grant names    a grant of that path, too
-//	where it is neither                any grant of the application, but one of a path to anyone
+//   - for each document that it names, a grant for that document;
+//   - if any grant covers its path, also a grant for that path;
+//   - if neither applies, any grant of the application, except a path grant to "anyone".
 //
-// It is pure: it reads what it is given and asks nobody. Whoever asks has to read documents and paths from requests as
-// engines do.
+// The package does no I/O. Callers must extract documents and paths from requests in the same way as the engines do.
 //
-// Widened compares two states, to find changes that admit more users. Lockouts and NeverMatches find mistakes in one state.
+// Widened compares two states to find changes that admit more users. Lockouts and NeverMatches find mistakes in one state.
 //
-// Operators reads sign_in.roles, which gives groups and users a role in the cluster, too: groups are spelled alike in both.
+// Operators parses sign_in.roles, which gives groups and users a role in the cluster. It is in this package because it normalizes
+// group names in the same way as grants.
 package grant

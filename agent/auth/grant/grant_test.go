@@ -97,7 +97,7 @@ func TestJudge(t *testing.T) {
 		case got == "" && a.Document != nil:
 			got = string(a.Document)
 		}
-		if c.want == "finance?" { // refused, for a document whose name is that of a grant
+		if c.want == "finance?" { // Expect a denial for a document that has the same name as a grant.
 			if a.By != "" || string(a.Document) != "finance" {
 				t.Errorf("%s: %+v", c.name, a)
 			}
@@ -135,7 +135,7 @@ func TestGroup(t *testing.T) {
 	}
 }
 
-// TestGroupsAreAskedOnce: each costs a hash.
+// TestGroupsAreAskedOnce checks that membership in each group is tested only once, because each test costs a hash.
 func TestGroupsAreAskedOnce(t *testing.T) {
 	n := 0
 	New(grantsOf("a a group:x group:y", "b b group:y", "c c group:X"), fsm.DefaultApplication, names(false)).Holder("ada", func(string) bool { n++; return false })
@@ -158,7 +158,7 @@ func FuzzFits(f *testing.F) {
 	})
 }
 
-// TestIndex: by how they begin, the same patterns are found as by trying each.
+// TestIndex checks that the prefix index finds the same matches as trying every pattern.
 func TestIndex(t *testing.T) {
 	var patterns, names []string
 	for _, a := range []string{"", "a", "Ü", "/", "*", "?"} {
@@ -207,7 +207,7 @@ func TestClosed(t *testing.T) {
 	}
 }
 
-// TestManyGrants: it does not matter how many others there are.
+// TestManyGrants checks that a grant works regardless of how many others there are.
 func TestManyGrants(t *testing.T) {
 	var lines []string
 	for i := range 200 {

@@ -5,21 +5,21 @@ import (
 	"unicode/utf8"
 )
 
-// Request is what somebody asks for: UTF-8, in the form of Key.
+// Request holds what a user wants to access, as UTF-8 normalized with Key.
 type Request struct {
-	Documents [][]byte // all that it names
+	Documents [][]byte // all documents that the request names
 	Path      []byte   // decoded
 }
 
-// Answer says who was right.
+// Answer is the decision on a Request.
 type Answer struct {
-	By       string // the grant that admits the request; "": it is refused
-	Document []byte // if refused: the document that was not granted
-	Path     bool   // or it was the path
+	By       string // the grant that allows the request; "" if it is denied
+	Document []byte // if denied, the document for which the user has no grant
+	Path     bool   // denied because of the path
 }
 
-// Judge decides on a request. It allocates nothing. Slashes around a document's name and at the end of a path do not count: most
-// engines pass over them.
+// Judge authorizes a request without allocating. It ignores slashes around a document's name and at the end of a path, as most
+// engines do.
 func (h *Holder) Judge(q *Request) Answer {
 	by := ""
 	for _, document := range q.Documents {
@@ -62,8 +62,8 @@ func (h *Holder) path(path []byte) string {
 	return ""
 }
 
-// namesPath reports whether a grant is of that path. Here the case of letters never counts: engines that ignore it must not open
-// under another spelling what is granted to few.
+// namesPath reports whether any grant covers path. It always ignores case, so that on a case-insensitive engine a restricted path
+// cannot be reached with a different spelling.
 func (h *Holder) namesPath(path []byte) bool {
 	switch {
 	case !h.set.paths:
@@ -79,7 +79,8 @@ func (h *Holder) namesPath(path []byte) bool {
 	return false
 }
 
-// fitsDocument compares the beginning at once: most patterns are a name, or one with * behind it.
+// fitsDocument reports whether the grant matches a document. It compares the literal prefix first, because most patterns are a
+// plain name, optionally followed by *.
 func (g *grant) fitsDocument(name []byte) bool {
 	n := g.literal
 	if g.document == "" || len(name) < n || string(name[:n]) != g.document[:n] {
@@ -88,12 +89,12 @@ func (g *grant) fitsDocument(name []byte) bool {
 	return g.document[n:] == "*" || fits(g.document[n:], name[n:], false)
 }
 
-// fitsPath takes /reports for /reports/*, too: it is where that folder begins.
+// fitsPath reports whether the grant matches a path. The pattern /reports/* also matches /reports itself.
 func (g *grant) fitsPath(path []byte, anyCase bool) bool {
 	return g.path != "" && fits(g.path, path, anyCase) || g.folder != "" && fits(g.folder, path, anyCase)
 }
 
-// trimSlashes is bytes.Trim, which costs more than what comes after it.
+// trimSlashes removes leading and trailing slashes. bytes.Trim would cost more than the matching that follows.
 func trimSlashes(name []byte) []byte {
 	for len(name) > 0 && name[0] == '/' {
 		name = name[1:]
@@ -104,7 +105,7 @@ func trimSlashes(name []byte) []byte {
 	return name
 }
 
-// withoutSlash is a path without the slash at its end.
+// withoutSlash removes a trailing slash from any path but "/".
 func withoutSlash[T string | []byte](path T) T {
 	if n := len(path); n > 1 && path[n-1] == '/' {
 		return path[:n-1]
@@ -112,9 +113,9 @@ func withoutSlash[T string | []byte](path T) T {
 	return path
 }
 
-// fits is rules.Matches for UTF-8 in bytes, without an allocation: * stands for any characters, and ? for one.
+// fits is an allocation-free version of rules.Matches for UTF-8 bytes. * matches any number of characters, and ? matches one.
 func fits(pattern string, name []byte, anyCase bool) bool {
-	i, j, star, taken := 0, 0, -1, 0 // where the last * stands, and how far it reached
+	i, j, star, taken := 0, 0, -1, 0 // star is the position of the last *, and taken the end of its match in name.
 	for j < len(name) {
 		if i < len(pattern) && pattern[i] == '*' {
 			if i == len(pattern)-1 {
@@ -140,7 +141,7 @@ func fits(pattern string, name []byte, anyCase bool) bool {
 	return i == len(pattern)
 }
 
-// fitsOne compares what both begin with, and returns how many bytes of each that takes; 0 when it differs.
+// fitsOne matches the start of pattern against the start of name. It returns the bytes consumed from each, or zeros on a mismatch.
 func fitsOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) {
 	switch {
 	case pattern == "":
@@ -160,7 +161,7 @@ func fitsOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) 
 	return ofPattern, ofName
 }
 
-// next is where the character behind that at i begins.
+// next returns the offset of the character that follows the one at i.
 func next(b []byte, i int) int {
 	for i++; i < len(b) && !utf8.RuneStart(b[i]); i++ {
 	}

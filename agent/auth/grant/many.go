@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// many finds grants for thousands of names: it looks at those alone that begin as a name does.
+// many indexes grants for checking thousands of names. Only patterns whose literal prefix matches a name are tried.
 type many struct {
-	documents, paths index // of the holder's own grants
-	named            index // paths of all grants, without the case of letters
+	documents, paths index // patterns of the holder's own grants
+	named            index // path patterns of all grants, case-insensitive
 }
 
-// ForMany is the same holder for judging thousands of documents. To make it costs as much as to judge some of them.
+// ForMany returns a copy of h that is indexed for authorizing thousands of documents. Building it costs as much as authorizing a
+// few.
 func (h *Holder) ForMany() *Holder {
 	out := *h
 	out.many = &many{named: index{anyCase: true}}
@@ -27,16 +28,16 @@ func (h *Holder) ForMany() *Holder {
 	return &out
 }
 
-// index has patterns by how they begin, up to the first * or ?.
+// index holds patterns by their literal prefix, which ends at the first * or ?.
 type index struct {
 	anyCase bool
-	lengths []int // of these beginnings, each once
+	lengths []int // distinct prefix lengths
 	begins  map[string][]indexed
 }
 
 type indexed struct {
 	pattern string
-	grant   string // its name
+	grant   string // the grant's name
 }
 
 func (x *index) addPath(g *grant) {
@@ -44,7 +45,7 @@ func (x *index) addPath(g *grant) {
 	x.add(g.folder, g)
 }
 
-// add takes a pattern of a grant; "" is none.
+// add adds a pattern of grant g. It ignores an empty pattern.
 func (x *index) add(pattern string, g *grant) {
 	if pattern == "" {
 		return
@@ -65,7 +66,7 @@ func (x *index) add(pattern string, g *grant) {
 	x.begins[begin] = append(x.begins[begin], indexed{pattern, g.name})
 }
 
-// find is a grant of which a pattern fits; "" for none.
+// find returns the name of a grant that matches name, or "" if there is none.
 func (x *index) find(name []byte) string {
 	folded := name
 	if x.anyCase && len(x.lengths) > 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// SettingRoles says which users of the company's provider may operate the cluster, and how far.
+// SettingRoles is the setting that gives cluster roles to the users and groups of an identity provider.
 const SettingRoles = "sign_in.roles"
 
 // Operator is an entry of SettingRoles:
@@ -16,14 +16,14 @@ const SettingRoles = "sign_in.roles"
 //	[PROVIDER/]group:NAME=ROLE
 //	[PROVIDER/]user:NAME=ROLE
 type Operator struct {
-	Text     string // as it is written
-	Provider string // "": whichever signs the user in
-	IsGroup  bool   // Name is a group's, in the form of Group, not a user's
+	Text     string // the original entry
+	Provider string // "" matches any provider
+	IsGroup  bool   // Name is a group's name, normalized with Group
 	Name     string
 	Role     fsm.Role
 }
 
-// Operators reads a canonical value of SettingRoles. It leaves out what the error is about.
+// Operators parses a canonical value of SettingRoles. It returns the valid entries, and an error that describes the invalid ones.
 func Operators(value string) ([]Operator, error) {
 	var out []Operator
 	var errs []error
@@ -42,7 +42,7 @@ func Operators(value string) ([]Operator, error) {
 }
 
 func parseOperator(text string) (Operator, error) {
-	at := max(strings.LastIndexByte(text, '='), 0) // names may have one, too
+	at := max(strings.LastIndexByte(text, '='), 0) // Names may also contain "=".
 	kind, name, _ := strings.Cut(text[:at], ":")
 	provider, of, named := strings.Cut(kind, "/")
 	if !named {
@@ -51,7 +51,7 @@ func parseOperator(text string) (Operator, error) {
 	o := Operator{Text: text, Provider: provider, IsGroup: of == "group", Name: name, Role: fsm.Role(strings.TrimPrefix(text[at:], "="))}
 	switch {
 	case !o.IsGroup && of != "user", name == "", named && provider == "":
-		return o, fmt.Errorf("%s: %.128q gives nobody a role: write group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin", SettingRoles, text)
+		return o, fmt.Errorf("%s: %.128q is not a valid entry: use group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin", SettingRoles, text)
 	case !o.Role.Valid():
 		return o, fmt.Errorf("%s: %.128q: there is no role %.32q: use one of %s", SettingRoles, text, o.Role, roleNames())
 	}

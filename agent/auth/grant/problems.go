@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Engines returns the names of all nodes' engines, sorted and each once.
+// Engines returns the sorted, distinct names of the engines on all nodes.
 func Engines(v fsm.View) []string {
 	var out []string
 	for _, n := range v.Nodes() {
@@ -31,17 +31,17 @@ func served(v fsm.View) map[string]bool {
 	return out
 }
 
-// NobodyGranted explains why grants admit nobody to an application, which is nil for the default one. It returns "" if they
-// admit somebody, or do not apply.
+// NobodyGranted explains why the grants of application a admit no user. A nil a means the default application. It returns "" if the
+// grants admit some user or do not apply.
 func NobodyGranted(v fsm.View, a *fsm.Application) string {
 	if v.Access(a) != fsm.AccessGranted {
 		return ""
 	}
 	switch p := policyOf(v, a); {
 	case len(p.grants) == 0:
-		return fmt.Sprintf("nobody gets into application %s: its %s is %s, and it has no grant", p.name, settingAccess, fsm.AccessGranted)
+		return fmt.Sprintf("no user can access application %s: its %s is %s, but it has no grant", p.name, settingAccess, fsm.AccessGranted)
 	case p.Text(settingSource) == "none" && !slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return slices.Contains(g.To, fsm.ToAnyone) }):
-		return fmt.Sprintf("nobody gets into application %s: its grants name users, but its %s is none", p.name, settingSource)
+		return fmt.Sprintf("no user can access application %s: its grants name users, but its %s is none", p.name, settingSource)
 	}
 	return ""
 }
@@ -49,11 +49,11 @@ func NobodyGranted(v fsm.View, a *fsm.Application) string {
 // Lockout is an application whose configuration refuses every user.
 type Lockout struct {
 	Application *fsm.Application // nil for the default one
-	NoEngine    bool             // otherwise its grants admit nobody
+	NoEngine    bool             // if false, the cause is that its grants admit no user
 	Text        string
 }
 
-// Lockouts lists such applications. It omits those in maintenance, and the default one if it has no engines.
+// Lockouts lists the applications that refuse every user. It omits those in maintenance, and the default one if it has no engines.
 func Lockouts(v fsm.View) []Lockout {
 	var out []Lockout
 	has := served(v)
@@ -103,7 +103,8 @@ func NeverMatches(v fsm.View, g *fsm.Grant) string {
 	case len(patterns) == 0:
 		return fmt.Sprintf("grant %s can never match, and admits its users to all of application %s, whose %s is empty", g.Name, g.Application, settingPatterns)
 	case strings.Contains(strings.Trim(g.Document, "/"), "/") && !slices.ContainsFunc(patterns, takesFolders):
-		return fmt.Sprintf("grant %s can never match: %s of application %s takes one path segment for a name; end a pattern with {document}... to include folders", g.Name, settingPatterns, g.Application)
+		return fmt.Sprintf("grant %s can never match: %s of application %s uses a single path segment as the document name; end a "+
+			"pattern with {document}... to include folders", g.Name, settingPatterns, g.Application)
 	}
 	return ""
 }

@@ -10,28 +10,28 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Names give the names in grants the one spelling in which they are compared.
+// Names holds the functions that normalize names before they are compared.
 type Names struct {
-	Document func(string) string // of documents and paths
+	Document func(string) string // for documents and paths
 	User     func(string) string
 }
 
-// Set are the grants of one application. It is immutable.
+// Set holds the grants of one application. It is immutable.
 type Set struct {
 	all    []grant
-	paths  bool // some are of paths
+	paths  bool // at least one grant is for a path
 	nobody *Holder
 }
 
 type grant struct {
 	name           string
-	literal        int    // so many bytes of document are no wildcards
-	document, path string // pattern; one of them is ""
-	folder         string // the path that ends before /*; "" for none
+	literal        int    // length of the prefix of document that has no wildcards
+	document, path string // patterns; one of them is empty
+	folder         string // path without its trailing /*; "" if it has none
 	to             []string
 }
 
-// New makes the grants of an application ready to be asked.
+// New compiles the grants of one application.
 func New(rows []*fsm.Grant, application string, names Names) *Set {
 	s := &Set{}
 	for _, row := range rows {
@@ -58,13 +58,14 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 	return s
 }
 
-// Key is the spelling in which names and patterns of documents and paths are compared.
+// Key normalizes a document name, path or pattern for comparison.
 func Key(names Names, name string) string {
 	return strings.ReplaceAll(names.Document(norm.NFC.String(name)), `\`, "/")
 }
 
-// Group is the spelling in which groups are compared: in lower case, without the slash that some providers put before it. A
-// distinguished name stays whole, for other folders may have a group of the same name; spaces around its parts do not count.
+// Group normalizes a group name for comparison: lowercase, and without the leading slash that some providers add. A distinguished
+// name keeps all its components, because other organizational units may have a group of the same name, but loses the spaces around
+// them.
 func Group(name string) string {
 	name = strings.TrimPrefix(strings.ToLower(norm.NFC.String(strings.TrimSpace(name))), "/")
 	if first, _, _ := strings.Cut(name, ","); !strings.Contains(first, "=") {
@@ -78,7 +79,7 @@ func Group(name string) string {
 	return strings.Join(parts, ",")
 }
 
-// Groups are those that grants name, in the form of Group.
+// Groups returns the groups that any grant names, normalized with Group.
 func Groups(rows []*fsm.Grant) map[string]bool {
 	out := map[string]bool{}
 	for _, row := range rows {
@@ -91,21 +92,21 @@ func Groups(rows []*fsm.Grant) map[string]bool {
 	return out
 }
 
-// Holder is somebody with what was granted to them. It is immutable. There is one for each connection, so that most requests
-// find it far from the processor: what they ask for lies together, and the grants are everybody's.
+// Holder is a user together with the grants that apply to them. It is immutable. Each connection has its own Holder, which is
+// usually not in the CPU cache, so the fields that requests read are adjacent and the grants themselves are shared.
 type Holder struct {
 	set  *Set
-	many *many  // nil: see ForMany
-	own  uint64 // which of the set's first grants are theirs
-	more []bool // likewise of the others
-	any  string // the first grant that opens what no grant names; "" for none
+	many *many  // set only by ForMany
+	own  uint64 // bit i is set if grant i applies to the user
+	more []bool // the same for the grants after the first ownBits
+	any  string // the first grant that admits the user to paths that no grant covers, if any
 
 	user string
 	in   func(group string) bool
 }
 
-// Holder finds what was granted to a user, "" for nobody that is known. in reports whether they are in a group, which it gets
-// in the form of Group; nil: they are in none.
+// Holder determines the grants that apply to a user, who is anonymous if user is "". in reports whether the user belongs to a
+// group, whose name is normalized with Group. A nil in means no groups.
 func (s *Set) Holder(user string, in func(group string) bool) *Holder {
 	h := &Holder{set: s, user: user, in: in}
 	if n := len(s.all); n > ownBits {
@@ -143,7 +144,7 @@ func (s *Set) Holder(user string, in func(group string) bool) *Holder {
 
 const ownBits = 64
 
-// next is the first grant at or behind the i-th that is theirs; behind the last of all when there is none.
+// next returns the index of the user's first grant at or after i, or an index past the end if there is none.
 func (h *Holder) next(i int) int {
 	if i < ownBits {
 		if own := h.own >> i; own != 0 {
@@ -157,14 +158,14 @@ func (h *Holder) next(i int) int {
 	return i
 }
 
-// Nobody is whoever is not known.
+// Nobody returns the Holder for anonymous users.
 func (s *Set) Nobody() *Holder { return s.nobody }
 
-// Of is the set that it was made from.
+// Of returns the Set from which h was created.
 func (h *Holder) Of() *Set { return h.set }
 
-// User is "" for nobody that is known.
+// User returns the user's name, or "" for an anonymous user.
 func (h *Holder) User() string { return h.user }
 
-// Under is the same user with what another set grants.
+// Under returns the Holder for the same user in another Set.
 func (h *Holder) Under(s *Set) *Holder { return s.Holder(h.user, h.in) }

@@ -18,7 +18,7 @@ const (
 	settingPatterns = "door.document_patterns"
 )
 
-// policy is what decides who reaches the engines of one application in one state.
+// policy holds the settings and grants that control access to one application in one state.
 type policy struct {
 	fsm.View                  // with the application's settings
 	app      *fsm.Application // nil for the default one
@@ -35,7 +35,7 @@ func policyOf(v fsm.View, a *fsm.Application) policy {
 	return p
 }
 
-// granted reports whether grants decide.
+// granted reports whether access requires a grant.
 func (p policy) granted() bool { return p.Access(p.app) == fsm.AccessGranted }
 
 // needsUser reports whether requests without a known user are refused.
@@ -51,7 +51,7 @@ type limit struct {
 	applies func(policy) bool // to the state before the change; nil means always
 }
 
-// clusterLimits are the same for all applications.
+// clusterLimits returns the limits that apply to the whole cluster.
 func clusterLimits() []limit {
 	return []limit{
 		{"api.allow_networks", moreNetworks, nil}, {"cluster.allow_networks", moreNetworks, nil}, {SettingRoles, gains, nil},
@@ -59,8 +59,8 @@ func clusterLimits() []limit {
 	}
 }
 
-// applicationLimits include the settings that decide whose word is taken for a user's name. Nobody can tell whether another
-// value admits more users, so every change of those counts.
+// applicationLimits returns the limits of an application. They include the settings that decide which source is trusted for user
+// names. There is no way to tell whether another source admits more users, so every change to those counts as widening.
 func applicationLimits() []limit {
 	source := func(names ...string) func(policy) bool {
 		return func(p policy) bool {
@@ -93,7 +93,7 @@ func applicationLimits() []limit {
 	}
 }
 
-// Restricts reports whether Widened looks at a setting.
+// Restricts reports whether Widened checks a setting.
 func Restricts(key string) bool {
 	return slices.Contains([]string{settingAccess, settingSource, settingPatterns, "door.strip_prefix", fsm.SettingClosed}, key) ||
 		slices.ContainsFunc(slices.Concat(clusterLimits(), applicationLimits()), func(l limit) bool { return l.key == key })
@@ -162,7 +162,7 @@ func changed(key, before, after, effect string) api.Widening {
 // widenedBy compares two policies for the same engines.
 func (p policy) widenedBy(next policy) []api.Widening {
 	if next.granted() && len(next.grants) == 0 && p.name != next.name {
-		return nil // nobody gets in there
+		return nil // The new application admits no one.
 	}
 	out := loosened(applicationLimits(), p, next)
 	source, nextSource := p.Text(settingSource), next.Text(settingSource)
@@ -175,7 +175,7 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	case !p.granted() && !next.needsUser():
 		out = append(out, changed(settingAccess, p.Access(p.app), next.Access(next.app), "admits users who are not signed in"))
 	case source == "forward-auth" && p.name != next.name:
-		out = append(out, api.Widening{Text: "the service of forward-auth applies the rules of another host"})
+		out = append(out, api.Widening{Text: "the forward-auth service applies the rules of another host"})
 	}
 	switch {
 	case p.granted() && !next.granted():
@@ -247,9 +247,9 @@ func (p policy) unseenDocuments(next policy) []api.Widening {
 	return out
 }
 
-// unfencedPaths finds paths that no grant would name any more. Every holder of any grant can open such a path.
+// unfencedPaths finds paths that would no longer be covered by a grant. A user with any grant could then open them.
 func (p policy) unfencedPaths(next policy) []api.Widening {
-	kept := map[string]bool{} // nearly all are, which saves comparing each grant with all others
+	kept := map[string]bool{} // Nearly all paths are kept, so this avoids comparing every pair of grants.
 	for _, g := range next.grants {
 		kept[g.Path] = true
 	}
@@ -275,7 +275,7 @@ func covers(pattern, other string) bool {
 	return fits(pattern, []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257))), false)
 }
 
-// handedOver reports whether an engine goes to an application that admits more than its former one.
+// handedOver reports whether an engine moves to an application that admits more users than its previous one.
 func handedOver(before, after fsm.View, engine string) (api.Widening, bool) {
 	from, to := policyOf(before, fsm.OwnerOf(before.Owners(), engine)), policyOf(after, fsm.OwnerOf(after.Owners(), engine))
 	switch {

@@ -29,7 +29,7 @@ func keysOf(t *testing.T, version uint8) kerberos.Keys {
 	return keys
 }
 
-// TestOpen: a ticket says who its owner is, if everything about it is right.
+// TestOpen checks that a valid ticket identifies its owner and that invalid tickets are rejected.
 func TestOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := kerberos.NewService(keysOf(t, 3), time.Now)
@@ -41,7 +41,7 @@ func TestOpen(t *testing.T) {
 			name  string
 			token []byte
 			kind  account.Kind
-			want  string // in the error; "" for none
+			want  string // expected in the error; "" for success
 		}{
 			{"right", good.Token(t), 0, ""},
 			{"without SPNEGO", with(func(k *kerberostest.Ticket) { k.Bare = true }), 0, ""},
@@ -85,11 +85,11 @@ func TestOpen(t *testing.T) {
 	})
 }
 
-// TestNewKeytab: for a day both keys count, because users have tickets by the old one.
+// TestNewKeytab checks that the old key stays valid for a day, because users still have tickets for it.
 func TestNewKeytab(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keys := keysOf(t, 4).After(keysOf(t, 3), time.Now()).After(nil, time.Now())
-		keys = keys.After(keys, time.Now()) // the same once more changes nothing
+		keys = keys.After(keys, time.Now()) // Installing the same keys again changes nothing.
 		text, err := keys.Encode()
 		if err != nil {
 			t.Fatal(err)
@@ -115,7 +115,7 @@ func TestNewKeytab(t *testing.T) {
 	})
 }
 
-// TestReadKeytab: each file that does not help has its words, which hold no key.
+// TestReadKeytab checks that each kind of unusable keytab gets its own error, which reveals no key.
 func TestReadKeytab(t *testing.T) {
 	good, rc4 := kerberostest.Keytab(t, site, realm, 3, kerberostest.AES256), kerberostest.Keytab(t, site, realm, 3, kerberostest.RC4)
 	join := func(files ...[]byte) []byte {

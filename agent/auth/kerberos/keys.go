@@ -15,18 +15,19 @@ const (
 	maxFile = 64 << 10
 	maxKeys = 64
 
-	// formerLife is how long the keys before a new keytab count on: domains give tickets for ten hours, others mostly for a day.
+	// formerLife is how long old keys stay valid after the keytab is replaced. Tickets last ten hours in Windows domains, and
+	// usually a day elsewhere.
 	formerLife = 24 * time.Hour
 )
 
-// Key seals the tickets for a service.
+// Key is a key with which the tickets for a service are encrypted.
 type Key struct {
 	Service string `json:"service"` // HTTP/bi.example.com
 	Realm   string `json:"realm"`   // CORP.EXAMPLE
-	Version uint32 `json:"version"` // counts up whenever the service's account gets another password
-	Type    int32  `json:"type"`    // of encryption, by its number (RFC 3961 8)
+	Version uint32 `json:"version"` // increases whenever the service account's password changes
+	Type    int32  `json:"type"`    // encryption type (RFC 3961 8)
 	Secret  secret `json:"secret"`
-	Until   int64  `json:"until,omitempty"` // Unix seconds; 0: it does not end
+	Until   int64  `json:"until,omitempty"` // expiry in Unix seconds; 0 means never
 }
 
 // secret keeps keys out of logs and errors.
@@ -39,7 +40,7 @@ func (k *Key) String() string {
 	return fmt.Sprintf("%s@%s, key %d, %s", k.Service, k.Realm, k.Version, typeName(k.Type))
 }
 
-// Types of encryption.
+// Encryption types.
 const (
 	aes128SHA1   = 17
 	aes256SHA1   = 18
@@ -70,16 +71,16 @@ func typeName(t int32) string {
 
 func isAES(t int32) bool { return t >= aes128SHA1 && t <= aes256SHA384 }
 
-// Keys are those of one service, which may have several names.
+// Keys holds the keys of one service, which may have several names.
 type Keys []Key
 
-var errKeytab = errors.New("this is no keytab, or only a part of one")
+var errKeytab = errors.New("the file is not a keytab, or is truncated")
 
-// ReadKeytab takes the keys of web services from a keytab file. It passes over weak ones, of RC4 unless allowRC4. Errors hold nothing
-// secret.
+// ReadKeytab returns the keys for HTTP services in a keytab file. It skips weak keys, including RC4 keys unless allowRC4 is set.
+// Its errors contain no secrets.
 func ReadKeytab(file []byte, allowRC4 bool) (Keys, error) {
 	if len(file) > maxFile {
-		return nil, fmt.Errorf("a keytab has at most %d KiB", maxFile>>10)
+		return nil, fmt.Errorf("a keytab must not be larger than %d KiB", maxFile>>10)
 	}
 	s := cryptobyte.String(file)
 	var format uint16
@@ -93,7 +94,7 @@ func ReadKeytab(file []byte, allowRC4 bool) (Keys, error) {
 		if !s.ReadUint32(&size) {
 			return nil, errKeytab
 		}
-		if size == 0 { // filled up
+		if size == 0 { // The rest is padding.
 			break
 		}
 		if left := int32(size); left < 0 { //nolint:gosec // a key that was deleted left a gap, whose size is written as a negative number
@@ -128,18 +129,18 @@ func (all Keys) check(others, weak []string) error {
 	}
 	switch {
 	case len(all) > maxKeys:
-		return fmt.Errorf("the keytab has %d keys of web services, and %d is the limit", len(all), maxKeys)
+		return fmt.Errorf("the keytab has %d keys for web services, but the limit is %d", len(all), maxKeys)
 	case len(all) > 0:
 		for _, k := range all {
 			if k.Realm != all[0].Realm {
-				return fmt.Errorf("the keytab has keys of two domains, %.128q and %.128q: choose one", all[0].Realm, k.Realm)
+				return fmt.Errorf("the keytab has keys for two domains, %.128q and %.128q: use a keytab for only one", all[0].Realm, k.Realm)
 			}
 		}
 		return nil
 	case len(weak) > 0:
-		return fmt.Errorf("the keytab has weak keys alone (%s): have it made with AES, as ktpass does with /crypto AES256-SHA1", some(weak))
+		return fmt.Errorf("the keytab has only weak keys (%s): create it with AES, for example with ktpass /crypto AES256-SHA1", some(weak))
 	case len(others) > 0:
-		return fmt.Errorf("the keytab has no key of a web service, such as HTTP/bi.example.com, but of %s", some(others))
+		return fmt.Errorf("the keytab has no key for a web service such as HTTP/bi.example.com, only for %s", some(others))
 	}
 	return errors.New("the keytab is empty")
 }
@@ -160,7 +161,8 @@ func readEntry(b cryptobyte.String) (k Key, ok bool) {
 		names = append(names, string(part))
 	}
 	var short uint8
-	if !b.Skip(4+4) || !b.ReadUint8(&short) || !b.ReadUint16(&kind) || !b.ReadUint16LengthPrefixed(&key) { // kind of name, time
+	// The skipped bytes are the name type and the timestamp.
+	if !b.Skip(4+4) || !b.ReadUint8(&short) || !b.ReadUint16(&kind) || !b.ReadUint16LengthPrefixed(&key) {
 		return k, false
 	}
 	k = Key{Service: strings.Join(names, "/"), Realm: string(realm), Version: uint32(short), Type: int32(kind), Secret: secret(key)}
@@ -171,18 +173,18 @@ func readEntry(b cryptobyte.String) (k Key, ok bool) {
 	return k, true
 }
 
-// isWeb reports whether tickets for a service are for browsers. Windows does not tell upper from lower case.
+// isWeb reports whether a service name has the form HTTP/host. It ignores case, as Windows does.
 func isWeb(service string) bool {
 	kind, host, ok := strings.Cut(service, "/")
 	return ok && strings.EqualFold(kind, "http") && host != "" && !strings.Contains(host, "/")
 }
 
-// Have reports whether there is a key of a service.
+// Have reports whether there is a key for a service.
 func (all Keys) Have(service string) bool {
 	return slices.ContainsFunc(all, func(k Key) bool { return strings.EqualFold(k.Service, service) })
 }
 
-// HaveVersion reports whether there is a key of that number. Some files hold its last eight bits alone.
+// HaveVersion reports whether there is a key with the given version. Some keytabs store only its low eight bits.
 func (all Keys) HaveVersion(version int) bool {
 	return slices.ContainsFunc(all, func(k Key) bool { return int(k.Version) == version || int(k.Version) == version&0xff })
 }
@@ -192,7 +194,7 @@ func (all Keys) OnlyAES() bool {
 	return !slices.ContainsFunc(all, func(k Key) bool { return !isAES(k.Type) })
 }
 
-// After are the keys with those before them, which count on for a day: users have tickets that these have sealed.
+// After returns the new keys plus the former ones, which stay valid for a day because users still have tickets encrypted with them.
 func (all Keys) After(former Keys, now time.Time) Keys {
 	out := slices.Clone(all)
 	for _, k := range former {
@@ -209,14 +211,14 @@ func (all Keys) After(former Keys, now time.Time) Keys {
 	return out
 }
 
-// Encode writes the keys as DecodeKeys reads them.
+// Encode serializes the keys for DecodeKeys.
 func (all Keys) Encode() ([]byte, error) { return json.Marshal(all) }
 
-// DecodeKeys reads what Encode has written.
+// DecodeKeys parses the output of Encode.
 func DecodeKeys(b []byte) (Keys, error) {
 	var all Keys
 	if err := json.Unmarshal(b, &all); err != nil {
-		return nil, errors.New("the keys of Kerberos cannot be read") // not by its words, which may hold some of them
+		return nil, errors.New("cannot decode the stored Kerberos keys") // err is omitted because it may contain key material.
 	}
 	return all, nil
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// What browsers offer, by its number.
+// Identifiers of the mechanisms and tokens that browsers send.
 var (
 	spnego       = asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 2}
 	kerberos5    = asn1.ObjectIdentifier{1, 2, 840, 113554, 1, 2, 2}
-	kerberosOld  = asn1.ObjectIdentifier{1, 2, 840, 48018, 1, 2, 2} // the same by a slip, for ever since: [MS-SPNG] 3.1.5.2
+	kerberosOld  = asn1.ObjectIdentifier{1, 2, 840, 48018, 1, 2, 2} // Windows' truncated OID for kerberos5: [MS-SPNG] 3.1.5.2
 	isRequest    = []byte{1, 0}                                     // RFC 4121 4.1
 	isNTLM       = []byte("NTLMSSP\x00")
 	application0 = tag.Tag(0x60)
@@ -23,7 +23,7 @@ var (
 
 func inTag(n uint8) tag.Tag { return tag.Tag(n).Constructed().ContextSpecific() }
 
-// request finds the Kerberos request (AP-REQ) in what a browser sends after "Negotiate".
+// request extracts the Kerberos request (AP-REQ) from a Negotiate token.
 func request(token []byte) ([]byte, error) {
 	if bytes.HasPrefix(token, isNTLM) {
 		return nil, errNTLM()
@@ -34,7 +34,7 @@ func request(token []byte) ([]byte, error) {
 		if methods, token, ok = offered(rest); !ok {
 			return nil, errGarbage()
 		}
-		if len(token) == 0 || !slices.ContainsFunc(methods[:1], isKerberos) { // the token is for the first one
+		if len(token) == 0 || !slices.ContainsFunc(methods[:1], isKerberos) { // The token belongs to the first mechanism.
 			return nil, errNTLM()
 		}
 		method, rest, ok = unwrap(token)
@@ -50,21 +50,23 @@ func isKerberos(method asn1.ObjectIdentifier) bool {
 }
 
 func errNTLM() error {
-	return account.Fail(account.Refused, "the browser has no Kerberos ticket for this site, and offers NTLM or the like: its machine is outside of the domain, or no account there has the service's name")
+	return account.Fail(account.Refused, "the browser has no Kerberos ticket for this site and offered NTLM or another mechanism: "+
+		"its machine is outside the domain, or no account has the service principal name")
 }
 
 func errGarbage() error {
-	return account.Fail(account.Unbelieved, "what the browser has sent is no Kerberos ticket")
+	return account.Fail(account.Unbelieved, "the browser's token is not a Kerberos ticket")
 }
 
-// unwrap reads which method a token is for (RFC 2743 3.1).
+// unwrap splits a token into its mechanism and its payload (RFC 2743 3.1).
 func unwrap(token []byte) (method asn1.ObjectIdentifier, rest []byte, ok bool) {
 	s, in := cryptobyte.String(token), cryptobyte.String(nil)
 	ok = s.ReadASN1(&in, application0) && s.Empty() && in.ReadASN1ObjectIdentifier(&method)
 	return method, in, ok
 }
 
-// offered reads a NegTokenInit (RFC 4178 4.2.1): the methods, the browser's favourite first, and a token for that one.
+// offered parses a NegTokenInit (RFC 4178 4.2.1). It returns the mechanisms in the browser's order of preference, and the token for
+// the first.
 func offered(b []byte) (methods []asn1.ObjectIdentifier, token []byte, ok bool) {
 	s := cryptobyte.String(b)
 	var in, list, inner cryptobyte.String

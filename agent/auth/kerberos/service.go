@@ -15,38 +15,38 @@ import (
 )
 
 const (
-	maxToken = 64 << 10 // users in hundreds of groups have long ones
+	maxToken = 64 << 10 // users in hundreds of groups have large tokens
 
-	// Skew is how far the clocks of a user's machine and of this one may differ. For twice that time an authenticator counts.
+	// Skew is the maximum difference between the clocks of a user's machine and this node. An authenticator is therefore valid for
+	// twice this time.
 	Skew = 5 * time.Minute
 )
 
-// Service opens tickets for a web service. It is safe for concurrent use.
+// Service verifies tickets for a web service. It is safe for concurrent use.
 type Service struct {
 	keys Keys
-	now  func() time.Time // of the wall clock
+	now  func() time.Time // wall clock
 }
 
-// NewService makes a Service of at least one key.
+// NewService returns a Service. keys must not be empty.
 func NewService(keys Keys, now func() time.Time) *Service { return &Service{keys, now} }
 
-// Ticket says who a user is.
+// Ticket is the identity in a verified ticket.
 type Ticket struct {
-	User  string // as the domain calls them, such as ada
-	Realm string // of the domain: CORP.EXAMPLE
-	ID    string // of this one login: whoever sends it again has copied it
+	User  string // account name in the domain, such as ada
+	Realm string // such as CORP.EXAMPLE
+	ID    string // unique to this sign-in, so a repeated ID means a replay
 }
 
-// Open reads what a browser has sent after "Negotiate", without base64. Each error says in words what is wrong, for whoever runs the
-// cluster.
+// Open verifies a base64-decoded Negotiate token. Its errors explain the problem to operators.
 func (s *Service) Open(token []byte) (t *Ticket, err error) {
 	defer func() {
-		if recover() != nil { // the library is not made for everything that somebody can write
+		if recover() != nil { // The Kerberos library can panic on malformed input.
 			t, err = nil, errGarbage()
 		}
 	}()
 	if len(token) > maxToken {
-		return nil, account.Fail(account.Unbelieved, "the browser's ticket has more than %d KiB", maxToken>>10)
+		return nil, account.Fail(account.Unbelieved, "the browser's ticket is larger than %d KiB", maxToken>>10)
 	}
 	b, err := request(token)
 	if err != nil {
@@ -66,12 +66,12 @@ func (s *Service) Open(token []byte) (t *Ticket, err error) {
 	return &Ticket{User: r.Authenticator.CName.NameString[0], Realm: r.Authenticator.CRealm, ID: string(id[:])}, nil
 }
 
-// openTicket finds the key. The name of the service stands outside of the seal, so that anybody could write another: what counts is
-// that the key fits, and that nobody sends a ticket for mail or files by mistake.
+// openTicket decrypts a ticket with whichever key works. The service name is not encrypted and could be forged, so only the key
+// proves anything. The name is checked merely to catch a ticket for mail or file services that was sent by mistake.
 func (s *Service) openTicket(t *messages.Ticket) error {
 	name := strings.Join(t.SName.NameString, "/")
 	if !isWeb(name) {
-		return account.Fail(account.Unbelieved, "the browser's ticket is for %.128q, which is no web service", name)
+		return account.Fail(account.Unbelieved, "the browser's ticket is for %.128q, which is not a web service", name)
 	}
 	keys, now := slices.Clone(s.keys), s.now().Unix()
 	slices.SortStableFunc(keys, func(a, b Key) int { return rank(&a, t) - rank(&b, t) })
@@ -83,11 +83,12 @@ func (s *Service) openTicket(t *messages.Ticket) error {
 			return nil
 		}
 	}
-	return account.Fail(account.Unreachable, "the keytab does not fit: the domain %.128q has sealed the ticket for %.128q by key %d with %s, and the keytab has %s",
+	return account.Fail(account.Unreachable, "the keytab does not match: the domain %.128q encrypted the ticket for %.128q using key %d with %s, but the keytab has %s",
 		t.Realm, name, t.EncPart.KVNO, typeName(t.EncPart.EType), s.keys.describe())
 }
 
-// rank brings the key first that a ticket names. Some keytabs have wrong numbers, so that the others are tried, too.
+// rank sorts the key version that a ticket names first. The other keys are tried too, because some keytabs have wrong version
+// numbers.
 func rank(k *Key, t *messages.Ticket) int {
 	if k.Version == uint32(t.EncPart.KVNO) { //nolint:gosec // a number that fits no key is as good as none
 		return 0
@@ -103,7 +104,7 @@ func (all Keys) describe() string {
 	return fmt.Sprintf("%.512s", strings.Join(out, "; "))
 }
 
-// checkTicket finds out whether the ticket counts now, and whether its owner has sent it (RFC 4120 3.2.3).
+// checkTicket checks that the ticket is currently valid and was sent by its owner (RFC 4120 3.2.3).
 func (s *Service) checkTicket(r *messages.APReq) error {
 	in, now := &r.Ticket.DecryptedEncPart, s.now()
 	begin := in.StartTime
@@ -114,9 +115,9 @@ func (s *Service) checkTicket(r *messages.APReq) error {
 	case begin.Sub(now) > Skew:
 		return clocks(begin.Sub(now))
 	case types.IsFlagSet(&in.Flags, flags.Invalid):
-		return account.Fail(account.Refused, "the ticket does not count yet")
+		return account.Fail(account.Refused, "the ticket is not valid yet")
 	case now.Sub(in.EndTime) > Skew:
-		return account.Fail(account.Refused, "the ticket has ended at %s, and it is %s here", in.EndTime.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
+		return account.Fail(account.Refused, "the ticket expired at %s; this node's time is %s", in.EndTime.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 	}
 	if r.DecryptAuthenticator(in.Key) != nil {
 		return account.Fail(account.Unbelieved, "the ticket was not sent by its owner")
@@ -125,13 +126,13 @@ func (s *Service) checkTicket(r *messages.APReq) error {
 	sent := a.CTime.Add(time.Duration(a.Cusec) * time.Microsecond)
 	switch {
 	case !a.CName.Equal(in.CName) || a.CRealm != in.CRealm || len(a.CName.NameString) == 0:
-		return account.Fail(account.Unbelieved, "the ticket is somebody else's than the one who sends it")
+		return account.Fail(account.Unbelieved, "the ticket belongs to a different user than the one who sent it")
 	case sent.Sub(now).Abs() > Skew:
 		return clocks(sent.Sub(now))
 	case a.CRealm != s.keys[0].Realm:
-		return account.Fail(account.NotAllowed, "the user is of the domain %.128q, and the keytab of %.128q: the directory knows nobody there", a.CRealm, s.keys[0].Realm)
+		return account.Fail(account.NotAllowed, "the user belongs to the domain %.128q, but the keytab is for %.128q: the directory has no users from other domains", a.CRealm, s.keys[0].Realm)
 	case len(a.CName.NameString) != 1:
-		return account.Fail(account.NotAllowed, "the ticket is that of the service %.128q, and not of a user", a.CName.PrincipalNameString())
+		return account.Fail(account.NotAllowed, "the ticket belongs to the service %.128q, not to a user", a.CName.PrincipalNameString())
 	}
 	return nil
 }
@@ -141,5 +142,5 @@ func clocks(ahead time.Duration) error {
 	if ahead < 0 {
 		way = "behind"
 	}
-	return account.Fail(account.Refused, "the clock of the user's machine is %s %s this node's, and Kerberos allows %s: have both set by the domain's time", ahead.Abs().Round(time.Second), way, Skew)
+	return account.Fail(account.Refused, "the clock of the user's machine is %s %s this node's, but Kerberos allows only %s: synchronize both clocks with the domain", ahead.Abs().Round(time.Second), way, Skew)
 }

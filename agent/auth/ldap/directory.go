@@ -29,13 +29,13 @@ const (
 // Config describes a directory.
 type Config struct {
 	URLs         []string // ldaps://dc1.corp.example, or ldap:// with StartTLS; tried in this order
-	BindName     string   // of the service account, as the directory takes it; "" searches without one
+	BindName     string   // the service account's bind name; "" searches anonymously
 	BindPassword string
-	Base         string   // where users and groups are; "": the directory says so itself
-	Filter       string   // finds a user, with {name} for what they typed; "": by the usual attributes
-	NameClaim    string   // the attribute that names users; "": sAMAccountName or uid
+	Base         string   // base DN for searches; "" uses the directory's default
+	Filter       string   // user filter, with {name} for the entered name; "" uses the usual attributes
+	NameClaim    string   // attribute with the user's name; "" means sAMAccountName or uid
 	Allow        []string // see CheckAllow
-	CA           string   // PEM of who signs the servers' certificates; "": whom this machine trusts
+	CA           string   // CA certificates for the LDAP servers, in PEM; "" uses the system's roots
 	Dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	Now          func() time.Time
 }
@@ -47,11 +47,11 @@ type Directory struct {
 
 	first   atomic.Int32 // index of the URL that is tried first
 	failing atomic.Bool  // the last lookup has failed
-	down    atomic.Bool  // Watch has confirmed that
+	down    atomic.Bool  // Watch has confirmed the failure
 	service serviceAccount
 }
 
-// New makes a Directory. It asks nobody yet.
+// New returns a Directory. It does not connect yet.
 func New(cfg Config) (*Directory, error) {
 	d := &Directory{cfg: cfg}
 	for range cfg.URLs {
@@ -60,13 +60,13 @@ func New(cfg Config) (*Directory, error) {
 	if cfg.CA != "" {
 		d.roots = x509.NewCertPool()
 		if !d.roots.AppendCertsFromPEM([]byte(cfg.CA)) {
-			return nil, errors.New("the directory's CA is no certificate in PEM")
+			return nil, errors.New("the directory's CA is not a PEM certificate")
 		}
 	}
 	return d, Check(cfg)
 }
 
-// Check checks what a directory is described by.
+// Check validates a directory's configuration.
 func Check(cfg Config) error {
 	var errs []error
 	if len(cfg.URLs) == 0 {
@@ -78,16 +78,16 @@ func Check(cfg Config) error {
 		}
 	}
 	if cfg.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(cfg.CA)) {
-		errs = append(errs, errors.New("the CA of a directory is a file of certificates in PEM"))
+		errs = append(errs, errors.New("the directory's CA must be a file of PEM certificates"))
 	}
 	if cfg.Base != "" {
 		if _, err := wire.ParseDN(cfg.Base); err != nil {
-			errs = append(errs, fmt.Errorf("%.128q is no distinguished name: write the base as the directory does, such as dc=corp,dc=example", cfg.Base))
+			errs = append(errs, fmt.Errorf("%.128q is not a distinguished name: use a base DN such as dc=corp,dc=example", cfg.Base))
 		}
 	}
 	if cfg.Filter != "" {
 		if _, err := wire.CompileFilter(insert(cfg.Filter, "a")); err != nil || !strings.Contains(cfg.Filter, nameMark) {
-			errs = append(errs, fmt.Errorf("%.128q finds nobody: a filter is such as (mail=%s), where %[2]s is what the user types", cfg.Filter, nameMark))
+			errs = append(errs, fmt.Errorf("%.128q is not a valid user filter: use one such as (mail=%s), where %[2]s stands for the name that the user enters", cfg.Filter, nameMark))
 		}
 	}
 	for _, allow := range cfg.Allow {
@@ -96,24 +96,25 @@ func Check(cfg Config) error {
 	return errors.Join(errs...)
 }
 
-// CheckAllow checks who may come in: everybody or group:NAME. A directory has one domain, so that there is nothing to choose.
+// CheckAllow validates an entry of the allow list: everybody or group:NAME. It rejects domain: entries, because a directory has
+// only one domain.
 func CheckAllow(text string) error {
 	if strings.HasPrefix(text, "domain:") {
-		return fmt.Errorf("%.128q: of a directory let in group:NAME, or everybody who has an account there", text)
+		return fmt.Errorf("%.128q is not supported for a directory: use group:NAME, or everybody to allow all accounts", text)
 	}
 	return account.CheckAllow(text)
 }
 
-// server is one address.
+// server is the parsed URL of an LDAP server.
 type server struct {
 	text, host, address string
-	tls, clear          bool // from the first byte; never
+	tls, clear          bool // TLS from the start, or no TLS at all; neither means StartTLS
 }
 
 func parse(text string) (server, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "ldaps" && u.Scheme != "ldap" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
-		return server{}, fmt.Errorf("%.128q is no address of a directory: write ldaps://dc1.corp.example, or ldap:// for a server that knows StartTLS", text)
+		return server{}, fmt.Errorf("%.128q is not a valid LDAP URL: use ldaps://dc1.corp.example, or ldap:// for a server that supports StartTLS", text)
 	}
 	a, err := netip.ParseAddr(u.Hostname())
 	loopback := u.Hostname() == "localhost" || err == nil && a.IsLoopback()
@@ -124,7 +125,7 @@ func parse(text string) (server, error) {
 	return server{text, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)), u.Scheme == "ldaps", u.Scheme == "ldap" && loopback}, nil
 }
 
-// look runs f in a session with the first server that answers. tell receives each step.
+// look runs f in a session with the first server that responds. It describes each step to trace.
 func (d *Directory) look(ctx context.Context, tell func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
 	ctx, cancel := context.WithTimeout(ctx, totalTime)
 	defer cancel()
@@ -143,7 +144,7 @@ func (d *Directory) Watch(ctx context.Context) {
 	}
 }
 
-// Fault says why nobody can sign in, as a clause that anonymous users may read. It returns "" if no such fault is known.
+// Fault says why users cannot sign in, as a clause that anonymous users may read. It returns "" if no such fault is known.
 func (d *Directory) Fault() string {
 	if !d.down.Load() {
 		return ""
@@ -156,8 +157,8 @@ func isUnreachable(err error) bool {
 	return errors.As(err, &e) && e.Kind == account.Unreachable
 }
 
-// askServers starts f again with the next server whenever one fails, at any step. A server that has failed goes to the end of the
-// line even if no time is left for the next one, so that the next lookup gets past it.
+// askServers runs f, and restarts it on the next server whenever one fails at any step. A failed server moves to the end of the
+// order even if there is no time left to try another, so that the next lookup skips it.
 func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
 	if err := d.service.refusal(d.cfg.Now()); err != nil {
 		return nil, err
@@ -177,7 +178,7 @@ func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f
 				return u, err
 			}
 		}
-		if refused := d.service.refusal(d.cfg.Now()); refused != nil { // the other servers know the same password
+		if refused := d.service.refusal(d.cfg.Now()); refused != nil { // The other servers would reject the password too.
 			return nil, refused
 		}
 		if !errors.Is(ctx.Err(), context.Canceled) {
@@ -186,17 +187,17 @@ func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f
 		tell("%s: %s", d.cfg.URLs[at], explain(err))
 		failed = append(failed, d.cfg.URLs[at]+": "+explain(err))
 	}
-	return nil, account.Fail(account.Unreachable, "no server of the directory can be used: %.1024s", strings.Join(failed, "; "))
+	return nil, account.Fail(account.Unreachable, "none of the directory's servers can be used: %.1024s", strings.Join(failed, "; "))
 }
 
-// connect opens a session with one server, and binds as the service account. patience limits each step.
+// connect opens a session with one server and binds as the service account. timeout limits each step.
 func (d *Directory) connect(ctx context.Context, at int, patience time.Duration, tell func(string, ...any)) (*session, error) {
 	s, err := d.open(ctx, d.cfg.URLs[at], patience)
 	if err != nil {
 		return nil, err
 	}
 	s.tell = tell
-	tell("%s answers%s", d.cfg.URLs[at], s.secured)
+	tell("%s responds%s", d.cfg.URLs[at], s.secured)
 	if err = s.firstBind(ctx, at, patience); err == nil {
 		err = s.begin()
 	}
@@ -232,18 +233,18 @@ func (d *Directory) open(ctx context.Context, address string, patience time.Dura
 		}
 		nc = c
 	}
-	s := &session{d: d, raw: raw, conn: wire.NewConn(nc, to.tls), secured: ", by TLS"}
+	s := &session{d: d, raw: raw, conn: wire.NewConn(nc, to.tls), secured: " over TLS"}
 	s.stop = context.AfterFunc(ctx, func() { _ = raw.Close() })
 	s.conn.Start()
 	switch {
 	case to.clear:
-		s.secured = " in the clear, on this machine"
+		s.secured = " without TLS, on this machine"
 	case !to.tls:
 		if err := s.conn.StartTLS(config); err != nil {
 			s.close()
-			return nil, fmt.Errorf("no StartTLS, and passwords do not go in the clear: %w", err)
+			return nil, fmt.Errorf("StartTLS failed, and passwords are never sent unencrypted: %w", err)
 		}
-		s.secured = ", by StartTLS"
+		s.secured = " over StartTLS"
 	}
 	return s, nil
 }
@@ -256,15 +257,15 @@ type limited struct {
 }
 
 func (l *limited) Write(p []byte) (int, error) {
-	_ = l.SetDeadline(time.Now().Add(time.Duration(l.patience.Load()))) // a connection that takes none ends with the context
+	_ = l.SetDeadline(time.Now().Add(time.Duration(l.patience.Load()))) // Without deadlines, the context still ends the connection.
 	return l.Conn.Write(p)
 }
 
-var errTooMuch = errors.New("the directory sends more than 8 MiB")
+var errTooMuch = errors.New("the directory sent more than 8 MiB")
 
 func (l *limited) Read(p []byte) (int, error) {
 	if l.left <= 0 {
-		_ = l.Close() // or TLS would take its time to say goodbye
+		_ = l.Close() // Close now, because a TLS shutdown could block.
 		return 0, errTooMuch
 	}
 	n, err := l.Conn.Read(p[:min(len(p), l.left)])

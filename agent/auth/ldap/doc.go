@@ -1,10 +1,9 @@
-// Package ldap signs users in with a directory: by LDAP (RFC 4511), also Active Directory.
+// Package ldap authenticates users against an LDAP directory (RFC 4511), including Active Directory.
 //
-//	connect, with TLS ── bind as the service account ── search for the name: exactly one hit
-//	                                                              │
-//	     who it is, and whether they may come in ── groups ── bind as the user, with the password
+//	connect with TLS ──► bind as the service account ──► search for the name (exactly one match)
+//	                                                                  │
+//	      check the allow list ◄── read groups ◄── bind as the user, with the password
 //
-// A name never becomes part of a filter as it is, and a password never part of an error. Referrals are not followed: whoever
-// they lead to would get the passwords. Each error says in words what is wrong, for whoever runs the cluster; its Kind says what
-// to tell the user.
+// Names are always escaped in filters, and passwords never appear in errors. Referrals are not followed, because their target would
+// receive the passwords. The text of each error explains the problem to operators, and its Kind determines what the user sees.
 package ldap

@@ -6,7 +6,7 @@ import (
 	wire "github.com/go-ldap/ldap/v3"
 )
 
-// FuzzInsert: whatever somebody types is compared as it is, and the filter around it stays what it was.
+// FuzzInsert checks that any entered name is matched literally and cannot change the surrounding filter.
 func FuzzInsert(f *testing.F) {
 	for _, s := range []string{"ada", "*", "a)(uid=*", `\2a`, "(", "\x00", "ä", "\xff", "{name}", "", `a\`} {
 		f.Add(s)

@@ -30,7 +30,7 @@ func failures() map[string]func(*server) {
 	return all
 }
 
-// TestFailover: however the first server fails, the second signs the user in, and is asked first from then on.
+// TestFailover checks that however the first server fails, the second signs the user in and is preferred from then on.
 func TestFailover(t *testing.T) {
 	for name, fail := range failures() {
 		t.Run(name, func(t *testing.T) {
@@ -56,7 +56,8 @@ func TestFailover(t *testing.T) {
 	}
 }
 
-// TestFailoverOfARecheck: two seconds are enough to get past a dead server. One that hangs later costs a single recheck.
+// TestFailoverOfARecheck checks that a recheck gets past a dead server within two seconds, and that a server that hangs at a later
+// step fails only one recheck.
 func TestFailoverOfARecheck(t *testing.T) {
 	for name, fail := range failures() {
 		t.Run(name, func(t *testing.T) {
@@ -82,7 +83,7 @@ func TestFailoverOfARecheck(t *testing.T) {
 	}
 }
 
-// TestServiceAccountInARush: sign-ins that arrive together send a wrong password of the service account only once.
+// TestServiceAccountInARush checks that concurrent sign-ins send a wrong service account password only once.
 func TestServiceAccountInARush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
@@ -111,7 +112,7 @@ func slowly[Conn any](dial func(context.Context, string, string) (Conn, error)) 
 	}
 }
 
-// TestWatch: failures are reported, and so is the recovery, although nobody signs in.
+// TestWatch checks that an outage and its end are reported without any further sign-ins.
 func TestWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)
@@ -132,7 +133,7 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// TestOneLookupIsNoFault: a lookup that fails is not the directory's fault as long as the directory works without that user.
+// TestOneLookupIsNoFault checks that one user's failed lookup is not reported as a fault if the directory otherwise works.
 func TestOneLookupIsNoFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openDirectory(t)

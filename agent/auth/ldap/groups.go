@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	maxGroups = 1000 // of a user
-	maxDepth  = 10   // of groups in groups
-	together  = 50   // groups in one question
+	maxGroups = 1000 // per user
+	maxDepth  = 10   // levels of nested groups
+	together  = 50   // filters per search
 )
 
-// group is one that a user is in, also by way of another one.
+// group is a group that a user belongs to, directly or through another group.
 type group struct{ name, dn string }
 
-// is compares as directories do. A whole distinguished name tells groups apart that have one name in two folders.
+// is reports whether name is the group's short or distinguished name, ignoring case. A distinguished name tells apart groups with
+// the same name in different organizational units.
 func (g group) is(name string) bool {
 	if strings.EqualFold(name, g.name) {
 		return true
@@ -110,7 +111,7 @@ func (s *session) findGroups(filters []string) ([]group, error) {
 	return all, nil
 }
 
-// climb adds the groups that groups are in.
+// climb returns the given groups together with all groups that contain them, directly or indirectly.
 func (s *session) climb(next []group) ([]group, error) {
 	var all []group
 	known := map[string]bool{}
@@ -130,12 +131,12 @@ func (s *session) climb(next []group) ([]group, error) {
 	return all, nil
 }
 
-// membersOf finds groups with a member (RFC 4519 2.17, 2.40).
+// membersOf returns filters for the groups that have dn as a member (RFC 4519 2.17, 2.40).
 func membersOf(dn string) string {
 	return "(member=" + escape(dn) + ")(uniqueMember=" + escape(dn) + ")"
 }
 
-// groupsIn names the entries of a search. It leaves out Active Directory's distribution lists.
+// groupsIn converts search results to groups. It leaves out Active Directory's distribution lists.
 func (s *session) groupsIn(found []*wire.Entry) []group {
 	const securityEnabled = 1 << 31 // in groupType
 	var out []group
@@ -145,7 +146,7 @@ func (s *session) groupsIn(found []*wire.Entry) []group {
 			continue
 		}
 		g := groupAt(e.DN)
-		if name := e.GetEqualFoldAttributeValue("sAMAccountName"); s.active && name != "" { // which is unique in a domain
+		if name := e.GetEqualFoldAttributeValue("sAMAccountName"); s.active && name != "" { // This name is unique within a domain.
 			g.name = name
 		}
 		out = append(out, g)
@@ -153,7 +154,7 @@ func (s *session) groupsIn(found []*wire.Entry) []group {
 	return out
 }
 
-// groupAt is named by the first part of its distinguished name.
+// groupAt returns the group at dn, named after the first component of dn.
 func groupAt(dn string) group {
 	g := group{dn, dn}
 	if parsed, err := wire.ParseDN(dn); err == nil && len(parsed.RDNs) > 0 {

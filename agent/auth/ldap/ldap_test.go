@@ -21,7 +21,7 @@ const (
 	groups = ",ou=groups,dc=corp,dc=example"
 )
 
-// server is a directory on connections in memory.
+// server is an in-memory LDAP server.
 type server struct {
 	*ldaptest.Server
 	t *testing.T
@@ -43,7 +43,7 @@ func groupOf(name string, members ...string) *ldaptest.Entry {
 	return &ldaptest.Entry{DN: "cn=" + name + groups, Attrs: map[string][]string{"cn": {name}, "member": members}}
 }
 
-// openDirectory has the usual attributes (RFC 4519), and groups in a group.
+// openDirectory returns a server with the standard attributes (RFC 4519) and nested groups.
 func openDirectory(t *testing.T) *server {
 	return newServer(t,
 		&ldaptest.Entry{Attrs: map[string][]string{"namingContexts": {"dc=corp,dc=example"}}},
@@ -53,7 +53,7 @@ func openDirectory(t *testing.T) *server {
 	)
 }
 
-// activeDirectory is one of Windows.
+// activeDirectory returns a server that behaves like Active Directory.
 func activeDirectory(t *testing.T) *server {
 	user := func(name, control string, more map[string][]string) *ldaptest.Entry {
 		e := person(name, map[string][]string{
@@ -106,7 +106,7 @@ func kindOf(t *testing.T, err error) account.Kind {
 	return e.Kind
 }
 
-// TestSignIn: who it is, with groups in groups, from directories that are told apart by what they say of themselves.
+// TestSignIn checks the user and their nested groups for each kind of directory, which must be detected automatically.
 func TestSignIn(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -159,7 +159,7 @@ func TestSignIn(t *testing.T) {
 	}
 }
 
-// TestRefused: each reason has its words, and no error tells a password.
+// TestRefused checks that each reason for a refusal has its own message and that no error reveals a password.
 func TestRefused(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -204,7 +204,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestAllow: groups are compared as directories do.
+// TestAllow checks that group names in the allow list are compared by LDAP's rules.
 func TestAllow(t *testing.T) { synctest.Test(t, testAllow) }
 
 func testAllow(t *testing.T) {
@@ -218,7 +218,7 @@ func testAllow(t *testing.T) {
 	}
 }
 
-// TestAgain: who may no longer come in is found out without a password.
+// TestAgain checks that a recheck without a password detects users who are no longer allowed to sign in.
 func TestAgain(t *testing.T) { synctest.Test(t, testAgain) }
 
 func testAgain(t *testing.T) {
@@ -241,8 +241,8 @@ func testAgain(t *testing.T) {
 	}
 }
 
-// TestServers: the next server is asked where one is away, and first from then on; only the service account's wrong password
-// is not tried anywhere else.
+// TestServers checks that the next server takes over from an unreachable one and is preferred from then on. A wrong service account
+// password must not be retried on other servers.
 func TestServers(t *testing.T) { synctest.Test(t, testServers) }
 
 func testServers(t *testing.T) {
@@ -273,7 +273,7 @@ usher calls the user ada, who may come in by everybody
 	}
 }
 
-// TestServiceAccountIsNotLocked: its wrong password is tried once, however many users want to sign in.
+// TestServiceAccountIsNotLocked checks that a wrong service account password is sent only once, however many users sign in.
 func TestServiceAccountIsNotLocked(t *testing.T) { synctest.Test(t, testServiceAccountIsNotLocked) }
 
 func testServiceAccountIsNotLocked(t *testing.T) {
@@ -299,14 +299,14 @@ func testServiceAccountIsNotLocked(t *testing.T) {
 	}
 }
 
-// TestNeverInTheClear: a password goes by TLS, or to this machine.
+// TestNeverInTheClear checks that passwords are sent only over TLS or to this machine.
 func TestNeverInTheClear(t *testing.T) { synctest.Test(t, testNeverInTheClear) }
 
 func testNeverInTheClear(t *testing.T) {
 	for _, c := range []struct {
 		url    string
 		change func(*server)
-		own    string // of the CA
+		own    string // which CA is configured
 		want   string
 		clear  int
 	}{
@@ -339,7 +339,7 @@ func testNeverInTheClear(t *testing.T) {
 	}
 }
 
-// TestOddServers: one that refers elsewhere, says nothing or too much does no harm.
+// TestOddServers checks the handling of servers that return referrals, never respond, or send too much.
 func TestOddServers(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
@@ -363,7 +363,8 @@ func TestOddServers(t *testing.T) {
 	}
 }
 
-// TestTryFirst: who counts guesses can keep a password from being tried, and does not learn who has an account.
+// TestTryFirst checks that the try callback can prevent a password check, and that it is also called for accounts that do not
+// exist.
 func TestTryFirst(t *testing.T) { synctest.Test(t, testTryFirst) }
 
 func testTryFirst(t *testing.T) {

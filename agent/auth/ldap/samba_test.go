@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestSamba: what the tests above say of Active Directory is so at a domain controller of Samba's. scripts/samba.sh makes one with
+// TestSamba checks the assumptions about Active Directory against a real Samba domain controller. scripts/samba.sh creates one with
 // these users, which locks accounts after ten wrong passwords.
 func TestSamba(t *testing.T) {
 	testtier.E2E(t, "needs the domain controller that scripts/samba.sh starts")
@@ -68,7 +68,7 @@ func TestSamba(t *testing.T) {
 		{"off", password, account.Disabled}, {"gone", password, account.Disabled}, {"new", password, account.OldPassword}, {"ada", "", account.Wrong},
 		{`CORP\ada`, password, account.Wrong}, {`OTHER\ada`, password, account.Wrong}, // the domain's short name is ACME
 	}
-	for range 9 { // more than doors let through
+	for range 9 { // more attempts than doors allow
 		tries = append(tries, try{"ben", "wrong", account.Wrong})
 	}
 	tries = append(tries, try{"ben", password, account.NotAllowed})
@@ -109,7 +109,7 @@ func survivesAnOldPassword(t *testing.T, cfg ldap.Config) {
 	}
 }
 
-// knowsTickets has curl sign ada in by Kerberos.
+// knowsTickets uses curl to sign ada in with Kerberos.
 func knowsTickets(t *testing.T, d *ldap.Directory) {
 	t.Helper()
 	const service = "HTTP/bi.corp.example"

@@ -25,7 +25,7 @@ type serviceAccount struct {
 	turns []chan struct{} // one lock per server, so that a server that hangs does not block the others
 
 	mu      sync.Mutex
-	at      time.Time // of the directory's last verdict
+	at      time.Time // when the directory last accepted or refused the password
 	refused error     // nil if it accepted the password
 }
 
@@ -78,7 +78,8 @@ func (s *session) firstBind(ctx context.Context, server int, patience time.Durat
 		a.note(cfg.Now(), nil)
 	case wire.IsErrorWithCode(err, wire.LDAPResultInvalidCredentials):
 		a.note(cfg.Now(), account.Fail(account.Unreachable,
-			"the directory does not take the name or password of the service account %.256q: %s; correct it with usher provider set, or wait for the hourly retry",
+			"the directory rejects the name or password of the service account %.256q: %s; correct it with usher provider set, or "+
+				"wait for the hourly retry",
 			cfg.BindName, explain(err)))
 	}
 	return err

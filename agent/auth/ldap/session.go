@@ -14,38 +14,38 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// activeDirectory is a capability that every domain controller names (MS-ADTS 3.1.1.3.4.3).
+// activeDirectory is a capability that every domain controller advertises (MS-ADTS 3.1.1.3.4.3).
 const activeDirectory = "1.2.840.113556.1.4.800"
 
-// session is one connection.
+// session is one connection to an LDAP server.
 type session struct {
 	d       *Directory
 	raw     *limited
 	conn    *wire.Conn
-	stop    func() bool // it no longer ends with its context
-	secured string      // in words
+	stop    func() bool // detaches the connection from its context
+	secured string      // describes the encryption, for the trace
 	tell    func(format string, args ...any)
 
-	active bool   // it is Active Directory
-	root   string // what the server has below it
-	base   string // where users are
+	active bool   // the server is Active Directory
+	root   string // the server's naming context
+	base   string // base DN for user searches
 	config string // Active Directory's configuration partition
 }
 
 func (s *session) close() {
 	s.stop()
-	_ = s.raw.Close() // first: the library has no limit for its goodbye
+	_ = s.raw.Close() // Close this first, because the library's Close has no timeout.
 	_ = s.conn.Close()
 }
 
-// begin finds out what the directory is. The session is bound as the service account.
+// begin detects the kind of directory and its base DN. The session must be bound as the service account.
 func (s *session) begin() error {
 	if s.d.cfg.BindName != "" {
-		s.tell("it takes the service account %s", s.d.cfg.BindName)
+		s.tell("it accepts the service account %s", s.d.cfg.BindName)
 	}
 	about, err := s.conn.Search(wire.NewSearchRequest("", wire.ScopeBaseObject, wire.NeverDerefAliases, 1, 5, false, "(objectClass=*)",
 		[]string{"defaultNamingContext", "namingContexts", "supportedCapabilities", "configurationNamingContext"}, nil))
-	if isServerFailure(err) { // Active Directory must not be mistaken for a directory that hides what it is
+	if isServerFailure(err) { // A failed request must not make Active Directory look like a server that hides its root entry.
 		return err
 	}
 	s.base = s.d.cfg.Base
@@ -67,7 +67,7 @@ func (s *session) begin() error {
 		s.root = s.base
 	}
 	if s.base == "" {
-		return errors.New("it does not say where its users are: give the base DN, such as dc=corp,dc=example")
+		return errors.New("the directory has no default base DN: specify one, such as dc=corp,dc=example")
 	}
 	kind := "a directory"
 	if s.active {
@@ -84,7 +84,7 @@ func isServerFailure(err error) bool {
 		wire.IsErrorAnyOf(err, wire.ErrorNetwork, wire.LDAPResultBusy, wire.LDAPResultUnavailable, wire.LDAPResultTimeLimitExceeded))
 }
 
-// contains reports whether a distinguished name is another one, or below it.
+// contains reports whether dn equals root or lies below it.
 func contains(root, dn string) bool {
 	a, err := wire.ParseDN(root)
 	b, bad := wire.ParseDN(dn)
@@ -98,13 +98,13 @@ func (s *session) bindService() error {
 	return s.conn.Bind(s.d.cfg.BindName, s.d.cfg.BindPassword)
 }
 
-// subcode is how Active Directory says why it refuses a password.
+// subcode matches the code with which Active Directory explains a failed bind.
 var subcode = regexp.MustCompile(`data ([0-9a-fA-F]+)`)
 
 // checkPassword binds as a user, and then as the service account again.
 func (s *session) checkPassword(dn, password string) error {
-	if password == "" { // the directory would take it for nobody, and say yes (RFC 4513 5.1.2)
-		return account.Fail(account.Wrong, "there is no password")
+	if password == "" { // The directory would accept this as an anonymous bind (RFC 4513 5.1.2).
+		return account.Fail(account.Wrong, "the password is empty")
 	}
 	r, err := s.conn.SimpleBind(wire.NewSimpleBindRequest(dn, password, []wire.Control{wire.NewControlBeheraPasswordPolicy()}))
 	kind, why := refusal(r, err)
@@ -112,12 +112,12 @@ func (s *session) checkPassword(dn, password string) error {
 		return account.Fail(kind, "%.256q: %s", dn, why)
 	}
 	if err := s.bindService(); err != nil {
-		return account.Fail(account.Unreachable, "the directory does not take the service account a second time: %s", explain(err))
+		return account.Fail(account.Unreachable, "cannot bind as the service account again after checking the password: %s", explain(err))
 	}
 	return nil
 }
 
-// refusal says why a password does not count; "" when it does.
+// refusal explains why a user's bind was rejected. The text is "" if the bind succeeded.
 func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 	if r != nil {
 		for _, c := range r.Controls {
@@ -154,7 +154,7 @@ func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 	return account.Unreachable, explain(err)
 }
 
-// activeRefusal reads an error code of Windows (winerror.h).
+// activeRefusal translates a Windows error code (winerror.h).
 func activeRefusal(code string) (account.Kind, string) {
 	switch code {
 	case "530":
@@ -175,22 +175,22 @@ func activeRefusal(code string) (account.Kind, string) {
 	return account.Wrong, "the password is wrong"
 }
 
-// explain is an error in words that help. It holds nothing that was sent.
+// explain describes an error for operators. The result contains nothing that was sent to the server.
 func explain(err error) string {
 	var unknown x509.UnknownAuthorityError
 	var said *wire.Error
 	text := err.Error()
 	switch {
-	case errors.As(err, &unknown), strings.Contains(text, "unknown authority"): // StartTLS tells it by words alone
-		return "its certificate is signed by somebody whom this machine does not know: give the directory's CA"
+	case errors.As(err, &unknown), strings.Contains(text, "unknown authority"): // StartTLS returns only the error's text.
+		return "its certificate is signed by an authority that this machine does not trust: specify the directory's CA"
 	case errors.Is(err, context.DeadlineExceeded), strings.Contains(text, "i/o timeout"):
-		return "it takes too long"
+		return "it did not respond in time"
 	case strings.Contains(text, "response channel closed"), strings.Contains(text, "connection closed"):
 		return "it has closed the connection"
 	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultReferral:
-		return "it sends to another server, which is not asked: give the address of the one that has the users, or another base DN"
+		return "it returned a referral, which usher does not follow: specify the server that holds the users, or another base DN"
 	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultStrongAuthRequired:
-		return "it wants TLS"
+		return "it requires TLS"
 	}
 	return fmt.Sprintf("%.512s", text)
 }

@@ -54,7 +54,7 @@ func startSlapd(t *testing.T) (*server, func(context.Context, string, string) (n
 	testtier.E2E(t, "needs the OpenLDAP server")
 	program, err := exec.LookPath("slapd")
 	if err != nil {
-		program = "/usr/sbin/slapd" // which is on few people's PATH
+		program = "/usr/sbin/slapd" // /usr/sbin is often not in PATH.
 	}
 	if _, err := os.Stat(program); err != nil {
 		t.Skip("NOT TESTED: there is no slapd on PATH; Debian has it in the package slapd")
@@ -115,7 +115,7 @@ func addEntries(t *testing.T, c *wire.Conn, entries ...[]string) {
 	}
 }
 
-// TestSlapd: what the tests above say of a directory is so at OpenLDAP's.
+// TestSlapd checks the assumptions about directories against a real OpenLDAP server.
 func TestSlapd(t *testing.T) {
 	s, dial := startSlapd(t)
 	raw, err := dial(t.Context(), "", "")

@@ -17,12 +17,12 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// nameMark stands in a filter for what a user has typed.
+// nameMark is the placeholder in a filter for the name that the user entered.
 const nameMark = "{name}"
 
 const maxName = 256
 
-// insert puts a name into a filter, each byte escaped (RFC 4515 3), so that none of it is read as a part of the filter.
+// insert substitutes a name into a filter. It escapes every byte (RFC 4515 3), so that none is interpreted as filter syntax.
 func insert(filter, name string) string {
 	return strings.ReplaceAll(filter, nameMark, escape(name))
 }
@@ -36,7 +36,7 @@ func escape(value string) string {
 	return string(b)
 }
 
-// filter finds users, with nameMark for the name.
+// filter returns the user search filter, with nameMark in place of the name.
 func (s *session) filter() string {
 	switch {
 	case s.d.cfg.Filter != "":
@@ -57,11 +57,12 @@ func (s *session) nameClaim() string {
 	return "uid"
 }
 
-// SignIn signs a user in by name and password. Before the password is tried, try hears of the account, also of one that is not
-// there: an error of it ends the login. It is called again if a server fails and the password is sent to the next one.
+// SignIn authenticates a user by name and password. Before it checks the password, it calls try with the account's subject, even if
+// the account does not exist. An error from try aborts the sign-in. try is called again if a server fails and the password is sent
+// to the next one.
 func (d *Directory) SignIn(ctx context.Context, name, password string, try func(subject string) error) (*account.User, error) {
 	if password == "" {
-		return nil, account.Fail(account.Wrong, "there is no password")
+		return nil, account.Fail(account.Wrong, "the password is empty")
 	}
 	return d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.find(name)
@@ -76,7 +77,7 @@ func (d *Directory) SignIn(ctx context.Context, name, password string, try func(
 			return nil, err
 		}
 		if e == nil {
-			return nil, account.Fail(account.Wrong, "there is no such user") // some type their password there
+			return nil, account.Fail(account.Wrong, "there is no such user") // The name is omitted, because it may be a mistyped password.
 		}
 		if err := s.checkPassword(e.DN, password); err != nil {
 			return nil, err
@@ -85,7 +86,7 @@ func (d *Directory) SignIn(ctx context.Context, name, password string, try func(
 	})
 }
 
-// Again looks up a user who has signed in before, without a password: the groups may be others now, and the account closed.
+// Again looks up a signed-in user without a password, because the groups may have changed or the account may have been disabled.
 func (d *Directory) Again(ctx context.Context, subject string) (*account.User, error) {
 	return d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.bySubject(subject)
@@ -93,17 +94,17 @@ func (d *Directory) Again(ctx context.Context, subject string) (*account.User, e
 			return nil, err
 		}
 		if e == nil {
-			return nil, account.Fail(account.NotAllowed, "the directory has the user %.256q no longer", subject)
+			return nil, account.Fail(account.NotAllowed, "the user %.256q is no longer in the directory", subject)
 		}
 		return s.admit(e)
 	})
 }
 
-// Known finds a user whom the domain itself has named, by a Kerberos ticket. It admits nobody whom a password would not.
+// Known looks up a user who was authenticated by a Kerberos ticket. It admits only users who could also sign in with a password.
 func (d *Directory) Known(ctx context.Context, name, realm string) (*account.User, error) {
 	return d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		if own := realmOf(s.root); s.active && !strings.EqualFold(own, realm) {
-			return nil, account.Fail(account.NotAllowed, "the ticket is of the domain %.128q, and the directory has the users of %.128q", realm, own)
+			return nil, account.Fail(account.NotAllowed, "the ticket is from the domain %.128q, but the directory holds the users of %.128q", realm, own)
 		}
 		attribute := "uid"
 		if s.active {
@@ -114,7 +115,7 @@ func (d *Directory) Known(ctx context.Context, name, realm string) (*account.Use
 		case err != nil:
 			return nil, err
 		case e == nil:
-			return nil, account.Fail(account.NotAllowed, "the domain has a user %.256q, whom the directory does not find", name)
+			return nil, account.Fail(account.NotAllowed, "the ticket's user %.256q was not found in the directory", name)
 		case locked(e):
 			return nil, account.Fail(account.Locked, "%.256q is locked", e.DN)
 		}
@@ -122,7 +123,7 @@ func (d *Directory) Known(ctx context.Context, name, realm string) (*account.Use
 	})
 }
 
-// realmOf is how Kerberos calls the domain dc=corp,dc=example: CORP.EXAMPLE.
+// realmOf converts a name such as dc=corp,dc=example to its Kerberos realm, CORP.EXAMPLE.
 func realmOf(dn string) string {
 	var parts []string
 	parsed, err := wire.ParseDN(dn)
@@ -137,17 +138,18 @@ func realmOf(dn string) string {
 	return strings.Join(parts, ".")
 }
 
-// ServiceAccount is to whom tickets for a service are sealed.
+// ServiceAccount is the account whose key encrypts the tickets for a service.
 type ServiceAccount struct {
 	DN      string
-	Version int // of its key; 0: the directory does not say
-	Types   int // of encryption, as msDS-SupportedEncryptionTypes has them; 0: it does not say
+	Version int // key version; 0 if unknown
+	Types   int // value of msDS-SupportedEncryptionTypes; 0 if unknown
 }
 
-// AES are the bits of ServiceAccount.Types that stand for it ([MS-KILE] 2.2.7).
+// AES is the mask of the AES bits in ServiceAccount.Types ([MS-KILE] 2.2.7).
 const AES = 8 + 16
 
-// Service finds the account of a service such as HTTP/bi.corp.example; nil for none. Only Active Directory knows them: known tells.
+// Service returns the account for a service such as HTTP/bi.corp.example, or nil if there is none. known is false unless the
+// directory is Active Directory, because no other directory has this information.
 func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount, known bool, err error) {
 	_, err = d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		if known = s.active; !known {
@@ -156,9 +158,9 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 		found, err := s.search(s.root, wire.ScopeWholeSubtree, 2, "(servicePrincipalName="+escape(name)+")", []string{"msDS-KeyVersionNumber", "msDS-SupportedEncryptionTypes"})
 		switch {
 		case wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded), err == nil && len(found) > 1:
-			return nil, account.Fail(account.Unreachable, "several accounts have the service name %.256q, so that the domain gives no tickets for it: setspn -X lists them", name)
+			return nil, account.Fail(account.Unreachable, "several accounts have the service name %.256q, so the domain issues no tickets for it: list them with setspn -X", name)
 		case err != nil:
-			return nil, account.Fail(account.Unreachable, "the directory does not search below %.256q: %s", s.root, explain(err))
+			return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", s.root, explain(err))
 		case len(found) == 1:
 			version, _ := strconv.Atoi(found[0].GetEqualFoldAttributeValue("msDS-KeyVersionNumber"))
 			types, _ := strconv.Atoi(found[0].GetEqualFoldAttributeValue("msDS-SupportedEncryptionTypes"))
@@ -169,12 +171,13 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 	return a, known, err
 }
 
-// Try tells step by step what it finds. name may be "", and without a password none is tried.
+// Try tests the directory and describes each step to trace. It looks up a user if name is set, and checks the password if that is
+// set too.
 func (d *Directory) Try(ctx context.Context, name, password string, tell func(format string, args ...any)) error {
 	_, err := d.look(ctx, tell, func(s *session) (*account.User, error) {
 		if name == "" {
 			if _, err := s.search(s.base, wire.ScopeBaseObject, 1, "(objectClass=*)", nil); err != nil {
-				return nil, account.Fail(account.Unreachable, "the directory does not search below %.256q: %s", s.base, explain(err))
+				return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", s.base, explain(err))
 			}
 			return nil, nil
 		}
@@ -183,25 +186,25 @@ func (d *Directory) Try(ctx context.Context, name, password string, tell func(fo
 			return nil, err
 		}
 		if e == nil {
-			return nil, account.Fail(account.Wrong, "no user fits %s", strings.ReplaceAll(s.filter(), nameMark, fmt.Sprintf("%.256s", name)))
+			return nil, account.Fail(account.Wrong, "no user matches %s", strings.ReplaceAll(s.filter(), nameMark, fmt.Sprintf("%.256s", name)))
 		}
 		tell("%s is %s", name, e.DN)
 		if password != "" {
 			if err := s.checkPassword(e.DN, password); err != nil {
 				return nil, err
 			}
-			tell("the password is right")
+			tell("the password is correct")
 		}
 		u, err := s.admit(e)
 		if err == nil {
-			tell("usher calls the user %s, who may come in by %s", u.Name, u.By)
+			tell("the user's name in usher is %s, and sign-in is allowed by %s", u.Name, u.By)
 		}
 		return u, err
 	})
 	return err
 }
 
-// find is the one user who fits what somebody has typed; nil for none.
+// find returns the one user who matches the entered name, or nil if there is none.
 func (s *session) find(name string) (*wire.Entry, error) {
 	name = strings.TrimSpace(name)
 	domain, user, hasDomain := strings.Cut(name, `\`) // CORP\ada
@@ -239,7 +242,8 @@ func (s *session) netBIOSName(realm string) (string, error) {
 	return label, nil
 }
 
-// Subjects name an account for good. Directories without such a number have only its distinguished name.
+// Prefixes of subjects, which identify an account permanently. The distinguished name is used only if the directory has no unique
+// ID.
 const (
 	byGUID = "guid:"
 	byUUID = "uuid:"
@@ -256,7 +260,7 @@ func subjectOf(e *wire.Entry) string {
 	return byDN + e.DN
 }
 
-// bySubject is the user whom subjectOf has named, if the filter still finds them.
+// bySubject returns the user with the given subject, provided that the user filter still matches them.
 func (s *session) bySubject(subject string) (*wire.Entry, error) {
 	still := strings.ReplaceAll(s.filter(), nameMark, "*")
 	if guid, ok := strings.CutPrefix(subject, byGUID); ok {
@@ -284,9 +288,9 @@ func (s *session) one(base string, scope int, filter string) (*wire.Entry, error
 	case wire.IsErrorWithCode(err, wire.LDAPResultNoSuchObject) && scope == wire.ScopeBaseObject:
 		return nil, nil
 	case wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded), err == nil && len(found) > 1:
-		return nil, account.Fail(account.NotAllowed, "more than one account fits the name, and nobody can tell who is meant: name one attribute in the filter that each has alone")
+		return nil, account.Fail(account.NotAllowed, "more than one account matches the name: use a filter on an attribute that is unique")
 	case err != nil:
-		return nil, account.Fail(account.Unreachable, "the directory does not search below %.256q: %s", base, explain(err))
+		return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", base, explain(err))
 	case len(found) == 0:
 		return nil, nil
 	}
@@ -303,16 +307,17 @@ func (s *session) search(base string, scope, limit int, filter string, attribute
 	return r.Entries, err
 }
 
-// admit names a user, and checks that they may come in.
+// admit builds the User for an entry and checks that they are allowed to sign in.
 func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	names := e.GetEqualFoldAttributeValues(s.nameClaim())
 	if len(names) == 0 {
-		return nil, account.Fail(account.NotAllowed, "%.256q has no attribute %s, which is to name the user, or the service account may not read it", e.DN, s.nameClaim())
+		return nil, account.Fail(account.NotAllowed, "%.256q has no attribute %s for the user name, or the service account may not read it", e.DN, s.nameClaim())
 	}
 	if why := closed(e, s.d.cfg.Now()); why != "" {
 		return nil, account.Fail(account.Disabled, "%.256q %s", e.DN, why)
 	}
-	u := &account.User{Subject: subjectOf(e), Name: slices.Min(names), Claims: map[string]string{}} // of several always the same
+	// Min makes the choice among several names stable.
+	u := &account.User{Subject: subjectOf(e), Name: slices.Min(names), Claims: map[string]string{}}
 	groups, err := s.groupsOf(e)
 	if err != nil {
 		return nil, account.Fail(account.Unreachable, "the groups of %.256q cannot be read: %s", e.DN, explain(err))
@@ -338,19 +343,19 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	}
 	return nil, &account.Error{
 		Kind: account.NotAllowed, User: u.Name,
-		Text: fmt.Sprintf("%.256q may not come in: the provider allows %s; the user is in %s", u.Name, strings.Join(s.d.cfg.Allow, ", "), describe(groups)),
+		Text: fmt.Sprintf("%.256q is not allowed to sign in: the provider allows %s; the user is in %s", u.Name, strings.Join(s.d.cfg.Allow, ", "), describe(groups)),
 	}
 }
 
-// closed says why an account may not be used, whatever its password; "" when it may. A lock after wrong passwords is no reason:
-// anybody could sign a user out by it.
+// closed explains why an account is disabled or expired, or returns "". It ignores lockouts caused by wrong passwords, because
+// anyone could use those to sign a user out.
 func closed(e *wire.Entry, now time.Time) string {
 	const disabled, never = 2, math.MaxInt64 // ADS_UF_ACCOUNTDISABLE
 	control, _ := strconv.ParseInt(e.GetEqualFoldAttributeValue("userAccountControl"), 10, 64)
 	expires, _ := strconv.ParseInt(e.GetEqualFoldAttributeValue("accountExpires"), 10, 64)
 	switch {
 	case control&disabled != 0, strings.EqualFold(e.GetEqualFoldAttributeValue("nsAccountLock"), "true"),
-		e.GetEqualFoldAttributeValue("pwdAccountLockedTime") == "000001010000Z": // for good
+		e.GetEqualFoldAttributeValue("pwdAccountLockedTime") == "000001010000Z": // This value means permanently locked.
 		return "is disabled"
 	case expires > 0 && expires != never && !now.Before(fileTime(expires)):
 		return "has expired"
@@ -358,15 +363,15 @@ func closed(e *wire.Entry, now time.Time) string {
 	return ""
 }
 
-// computedControl has the bits of userAccountControl that change by themselves.
+// computedControl is the attribute with the bits of userAccountControl that the server computes.
 const computedControl = "msDS-User-Account-Control-Computed"
 
-// locked reports whether the directory takes no password for an account now, because of wrong ones.
+// locked reports whether an account is currently locked because of wrong passwords.
 func locked(e *wire.Entry) bool {
 	const lockout = 16 // UF_LOCKOUT
 	control, _ := strconv.ParseInt(e.GetEqualFoldAttributeValue(computedControl), 10, 64)
 	return control&lockout != 0 || e.GetEqualFoldAttributeValue("pwdAccountLockedTime") != ""
 }
 
-// fileTime reads a time of Windows: 100 ns since 1601.
+// fileTime converts a Windows timestamp, which counts units of 100 ns since 1601.
 func fileTime(t int64) time.Time { return time.Unix(t/1e7-11_644_473_600, 0) }

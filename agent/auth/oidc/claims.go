@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// claims are those of a user, by name.
+// claims holds a user's claims by name.
 type claims map[string]json.RawMessage
 
 // get returns a claim, or nil if it is missing or null. A name with dots that no claim has is a path into nested objects, such as
@@ -29,7 +29,7 @@ func (c claims) get(name string) json.RawMessage {
 	return nil
 }
 
-// text is a claim that is a string, else "".
+// text returns a string claim, or "" if it is missing or has another type.
 func (c claims) text(name string) string {
 	var s string
 	if json.Unmarshal(c.get(name), &s) != nil {

@@ -1,9 +1,10 @@
-// Package oidc signs users in by an OpenID Connect provider (OpenID Connect Core 1.0): authorization code with PKCE (RFC 7636).
+// Package oidc authenticates users with an OpenID Connect provider (OpenID Connect Core 1.0), using the authorization code flow
+// with PKCE (RFC 7636).
 //
-//	browser ── Address ──► provider ── code ──► browser ── Finish ──► who it is, and whether they may come in
+//	browser ── Address ──► provider ── code ──► browser ── Finish ──► the user, if allowed to sign in
 //	                          ▲                              │
 //	                          └───────── code, secret ───────┘
 //
-// It keeps nothing for a login: the caller brings the same Login to both ends. Each error says in words what is wrong, for
-// whoever runs the cluster; its Kind says what to tell the user.
+// It stores no state for a sign-in: the caller passes the same Login to Address and Finish. The text of each error explains the
+// problem to operators, and its Kind determines what the user sees.
 package oidc

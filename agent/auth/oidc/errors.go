@@ -43,7 +43,7 @@ func tokenError(token string, err error) error {
 	return fault(Unbelieved, "the provider's "+token+" "+reason, err)
 }
 
-// exchangeError says why the provider gives no tokens for a code.
+// exchangeError explains why exchanging an authorization code for tokens failed.
 func (p *Provider) exchangeError(err error) error {
 	var said *oauth2.RetrieveError
 	if !errors.As(err, &said) {
@@ -53,13 +53,13 @@ func (p *Provider) exchangeError(err error) error {
 	details := fmt.Sprintf("%s %.64q %.256q", said.Response.Status, said.ErrorCode, description)
 	switch {
 	case said.ErrorCode == "invalid_grant":
-		return fail(Unbelieved, "the provider does not take the code: %.256q", description)
+		return fail(Unbelieved, "the provider rejected the authorization code: %.256q", description)
 	case said.ErrorCode == "invalid_client" || said.ErrorCode == "unauthorized_client" || said.Response.StatusCode == http.StatusUnauthorized:
 		return p.unknownClient(said.ErrorDescription)
 	case said.Response.StatusCode > http.StatusInternalServerError: // some providers answer a made-up code with 400 or 500
 		return fault(Unreachable, "the provider's token endpoint is unavailable", details)
 	}
-	return fail(Unreachable, "the provider gives no tokens: %s", details)
+	return fail(Unreachable, "the provider issued no tokens: %s", details)
 }
 
 const clientRefused = "the provider does not accept this site's client ID and secret"

@@ -30,20 +30,20 @@ func (t *attempt) note(format string, args ...any) {
 func (p *Provider) record(t *attempt, u *User, err error) {
 	switch e := asError(err); {
 	case err == nil:
-		t.note("it named %.128q, in %d groups (%.512s), who may come in by %s", u.Name, len(u.Groups), strings.Join(u.Groups, ", "), u.By)
-		// Only sub has to stay, and to be one user's (OpenID Connect Core 5.7).
+		t.note("it identified the user %.128q, in %d groups (%.512s), whose sign-in is allowed by %s", u.Name, len(u.Groups), strings.Join(u.Groups, ", "), u.By)
+		// Only sub is guaranteed to be stable and unique (OpenID Connect Core 5.7).
 		if slices.Contains([]string{"preferred_username", "nickname", "name", "email"}, p.cfg.NameClaim) {
-			t.note("make sure that users cannot change %s at the provider: whoever takes another's name gets what was granted to it", p.cfg.NameClaim)
+			t.note("make sure that users cannot change %s at the provider: a user who takes another user's name also gets their grants", p.cfg.NameClaim)
 		}
 	case t.normal:
-		t.note("it signed nobody in: %s", err)
+		t.note("no user was signed in: %s", err)
 	default:
 		t.problem, t.fault = err.Error(), e.Reason
 	}
 	t.at = p.cfg.Now()
 	p.last.Store(t)
-	// What follows a valid ID token may concern only one account, so it takes a second account to show that the provider is at fault.
-	// Other failures leave the fault as it is, because any visitor can cause them.
+	// A failure after the ID token was verified may affect only one account, so the provider is blamed only once a second account
+	// fails. Failures without a fault change nothing, because any visitor can cause them.
 	switch {
 	case t.fault != "":
 		if before := p.suspect.Swap(t); t.subject == "" || before != nil && before.subject != t.subject {

@@ -9,11 +9,11 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// logoutAge is how long a logout token counts, whatever it says itself: whoever has one can sign its user out again.
+// logoutAge is how long a logout token is accepted, regardless of its own expiry. Anyone who has the token can replay it to sign
+// the user out again.
 const logoutAge = 10 * time.Minute
 
-// ReadLogout checks the token by which the provider tells that it has signed somebody out (OpenID Connect Back-Channel Logout
-// 1.0, 2.6).
+// ReadLogout verifies the token with which the provider announces a sign-out (OpenID Connect Back-Channel Logout 1.0, 2.6).
 func (p *Provider) ReadLogout(ctx context.Context, token string) (account.Logout, error) {
 	a, err := p.about.Answer(ctx)
 	if err != nil {
@@ -24,7 +24,7 @@ func (p *Provider) ReadLogout(ctx context.Context, token string) (account.Logout
 		return account.Logout{}, tokenError("logout token", err)
 	}
 	if p.cfg.Now().Sub(t.IssuedAt).Abs() > logoutAge {
-		return account.Logout{}, fail(Unbelieved, "the logout token was made at %s: it is old, or a clock is wrong", t.IssuedAt.UTC().Format(time.RFC3339))
+		return account.Logout{}, fail(Unbelieved, "the logout token was issued at %s: it is too old, or a clock is wrong", t.IssuedAt.UTC().Format(time.RFC3339))
 	}
 	return account.Logout{Subject: t.Subject, Session: t.SessionID}, nil
 }

@@ -92,7 +92,7 @@ func TestSignIn(t *testing.T) {
 	}
 }
 
-// TestWhoMayComeIn: an account at the provider is not enough.
+// TestWhoMayComeIn checks the allow list: having an account at the provider is not enough.
 func TestWhoMayComeIn(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -126,7 +126,7 @@ func TestWhoMayComeIn(t *testing.T) {
 	}
 }
 
-// TestUserInfo: some ID tokens hold nothing but the subject.
+// TestUserInfo covers providers whose ID tokens contain only the subject.
 func TestUserInfo(t *testing.T) {
 	at, p := open(t, nil)
 	at.User, at.Info = map[string]any{"sub": "u1"}, map[string]any{"preferred_username": "ada", "groups": "finance"}
@@ -139,13 +139,14 @@ func TestUserInfo(t *testing.T) {
 	}
 }
 
-// TestCheckedAddress: that an e-mail address is checked may stand in userinfo alone. It counts for the address there.
+// TestCheckedAddress checks that email_verified may come from the userinfo endpoint, and then applies only to the address given
+// there.
 func TestCheckedAddress(t *testing.T) {
 	type all = map[string]any
 	for _, c := range []struct {
 		name        string
 		token, info all
-		want        string // the address that counts
+		want        string // the verified address
 	}{
 		{"told by userinfo", all{"email": "ada@corp.example"}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
 		{"both in userinfo", all{}, all{"email": "ada@corp.example", "email_verified": true}, "ada@corp.example"},
@@ -169,7 +170,7 @@ func TestCheckedAddress(t *testing.T) {
 	}
 }
 
-// TestNotBelieved: each of these is taken for a login by a door that leaves out one check.
+// TestNotBelieved sends invalid responses, each of which would be accepted if one check were missing.
 func TestNotBelieved(t *testing.T) {
 	token := func(header, claim string, value any) func(*oidctest.Provider) {
 		return func(p *oidctest.Provider) {
@@ -233,7 +234,7 @@ func TestNotBelieved(t *testing.T) {
 	}
 }
 
-// TestDiscovery: what is wrong with a provider's address is said in words.
+// TestDiscovery checks that problems with a provider's URL or discovery document produce helpful errors.
 func TestDiscovery(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -261,7 +262,7 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestProviderThatHangs: nobody waits longer than they want to, and who is signed in hardly at all.
+// TestProviderThatHangs checks that callers wait no longer than their deadline, and signed-in users hardly at all.
 func TestProviderThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := oidctest.New("https://corp.example", "usher", "secret", redirect)
@@ -300,7 +301,7 @@ func TestProviderThatHangs(t *testing.T) {
 	})
 }
 
-// TestTry: a wrong secret shows, also at providers that look at the code before the client.
+// TestTry checks that a wrong secret is detected, even at providers that check the code before the client.
 func TestTry(t *testing.T) {
 	codeFirst := func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != "/token" {
@@ -308,7 +309,7 @@ func TestTry(t *testing.T) {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusBadRequest)
-		_, _ = io.WriteString(w, `{"error": "invalid_grant"}`) // a client that has gone is no fault of the test's
+		_, _ = io.WriteString(w, `{"error": "invalid_grant"}`) // A disconnected client is not a test failure.
 		return true
 	}
 	for _, c := range []struct {

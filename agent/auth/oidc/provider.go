@@ -18,16 +18,16 @@ import (
 	"github.com/ushercluster/usher/agent/auth/internal/discovery"
 )
 
-// User is who signs in, or may not, in the words of all providers.
+// User is an authenticated user.
 type User = account.User
 
-// Login is what the caller brings to both ends.
+// Login holds the values that the caller passes to both Address and Finish.
 type Login = account.Login
 
-// Error is why nobody does.
+// Error describes a failed sign-in.
 type Error = account.Error
 
-// Kind is that of an Error.
+// Kind classifies an Error.
 type Kind = account.Kind
 
 // See package account.
@@ -42,20 +42,20 @@ const (
 
 func fail(kind Kind, format string, args ...any) error { return account.Fail(kind, format, args...) }
 
-// Config describes a provider as it knows this cluster.
+// Config describes a provider and this cluster's registration with it.
 type Config struct {
-	Issuer      string // its URL, as its tokens name it
+	Issuer      string // the provider's URL, exactly as in its tokens
 	ClientID    string
 	Secret      string   // "" for a public client
-	Scopes      []string // beside openid
+	Scopes      []string // in addition to openid
 	NameClaim   string   // the claim that names the user
-	GroupsClaim string   // and their groups; "" for none
+	GroupsClaim string   // where to find the user's groups; "" for none
 	Allow       []string // see account.CheckAllow
 	Client      *http.Client
 	Now         func() time.Time
 }
 
-// Provider is one provider. It is safe for concurrent use.
+// Provider is a client for one identity provider. It is safe for concurrent use.
 type Provider struct {
 	cfg    Config
 	client *http.Client
@@ -64,13 +64,13 @@ type Provider struct {
 	last  atomic.Pointer[attempt]
 	down  atomic.Pointer[attempt] // the last failure to begin a sign-in; nil once one has begun
 
-	suspect atomic.Pointer[attempt] // the last one with a fault; nil after a successful one
+	suspect atomic.Pointer[attempt] // the last attempt with a fault; nil after a success
 	failed  atomic.Pointer[attempt] // the same, if the fault concerns all users
 
 	userInfoHasGroups atomic.Bool // the userinfo endpoint has supplied groups that an ID token lacked
 }
 
-// about is what a provider says of itself (OpenID Connect Discovery 1.0, RFC 9207).
+// about is a provider's discovery document (OpenID Connect Discovery 1.0, RFC 9207).
 type about struct {
 	provider    *oidc.Provider
 	raw         string
@@ -81,23 +81,23 @@ type about struct {
 	Revocation  string   `json:"revocation_endpoint"`
 }
 
-// New makes a Provider. It asks nobody yet.
+// New returns a Provider. It sends no requests yet.
 func New(cfg Config) *Provider {
 	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client)}
 	p.about = discovery.New("the provider at "+cfg.Issuer, cfg.Now, p.ask)
 	return p
 }
 
-// CheckIssuer checks the address of a provider: whoever answers there can sign in as anybody.
+// CheckIssuer validates a provider's URL. The connection must be secure, because an impostor could sign in as any user.
 func CheckIssuer(issuer string) error {
 	u, err := url.Parse(issuer)
 	switch {
 	case err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("%.128q is no address of a provider: write it as its tokens do, such as https://login.example.com", issuer)
+		return fmt.Errorf("%.128q is not a valid issuer URL: use the issuer from the provider's tokens, such as https://login.example.com", issuer)
 	case strings.Contains(issuer, anyTenant):
 		return errors.New(tenantAdvice(issuer))
 	case !discovery.IsSafe(u):
-		return fmt.Errorf("%.128q: whoever answers there can sign in as anybody, so it must be https, or on this machine", issuer)
+		return fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", issuer)
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func tenantAdvice(issuer string) string {
 		issuer, strings.ReplaceAll(issuer, anyTenant, "TENANT-ID"))
 }
 
-// ask is what the provider says of itself. The former answer stays if it is the same, because it has read the keys.
+// ask fetches the discovery document. If it is unchanged, former is returned, because that has the signing keys cached.
 func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
 	found, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer)
 	var other *oidc.IssuerMismatchError
@@ -118,15 +118,15 @@ func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
 		if strings.Contains(other.Discovered, anyTenant) {
 			return nil, fail(Unreachable, "%s", tenantAdvice(other.Discovered))
 		}
-		return nil, fail(Unreachable, "the provider at %s calls itself %.128q: use that as the issuer, to the last letter", p.cfg.Issuer, other.Discovered)
+		return nil, fail(Unreachable, "the provider at %s calls itself %.128q: use exactly that as the issuer", p.cfg.Issuer, other.Discovered)
 	}
 	if err != nil {
-		return nil, fail(Unreachable, "the provider at %s says nothing of itself (/.well-known/openid-configuration): %.512s", p.cfg.Issuer, err)
+		return nil, fail(Unreachable, "cannot load the configuration of the provider at %s (/.well-known/openid-configuration): %.512s", p.cfg.Issuer, err)
 	}
 	a := &about{provider: found}
 	var raw rawJSON
 	if err := errors.Join(found.Claims(a), found.Claims(&raw)); err != nil {
-		return nil, fail(Unreachable, "what the provider at %s says of itself cannot be read: %.512s", p.cfg.Issuer, err)
+		return nil, fail(Unreachable, "cannot parse the configuration of the provider at %s: %.512s", p.cfg.Issuer, err)
 	}
 	if a.raw = string(raw); former != nil && former.raw == a.raw {
 		return former, nil
@@ -144,19 +144,19 @@ func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
 	return a, nil
 }
 
-// rawJSON is a document as it came.
+// rawJSON is an unparsed JSON document.
 type rawJSON []byte
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (r *rawJSON) UnmarshalJSON(b []byte) error { *r = slices.Clone(b); return nil }
 
-// client is this cluster as the provider knows it. redirect is where it sends browsers back to.
+// oauth returns this cluster's OAuth client configuration with the given redirect URI.
 func (p *Provider) oauth(a *about, redirect string) *oauth2.Config {
 	c := &oauth2.Config{
 		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.Secret, Endpoint: a.provider.Endpoint(), RedirectURL: redirect,
 		Scopes: append([]string{oidc.ScopeOpenID}, p.cfg.Scopes...),
 	}
-	// To find out by trying would spend the code.
+	// Set the style explicitly, because detecting it by trial could use up the authorization code.
 	c.Endpoint.AuthStyle = oauth2.AuthStyleInHeader
 	if p.cfg.Secret == "" || len(a.AuthMethods) > 0 && !slices.Contains(a.AuthMethods, "client_secret_basic") {
 		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
@@ -164,18 +164,19 @@ func (p *Provider) oauth(a *about, redirect string) *oauth2.Config {
 	return c
 }
 
-// Address is where the browser goes to sign in.
+// Address returns the URL to which the browser is redirected to sign in.
 func (p *Provider) Address(ctx context.Context, redirect string, l Login) (string, error) {
 	a, err := p.about.Answer(ctx)
 	if err == nil {
 		p.down.Store(nil)
-	} else if !errors.Is(ctx.Err(), context.Canceled) { // otherwise the browser has left
+	} else if !errors.Is(ctx.Err(), context.Canceled) { // Ignore the failure if the browser has disconnected.
 		p.down.Store(&attempt{at: p.cfg.Now(), fault: "the provider's configuration cannot be loaded"})
 	}
 	return p.address(a, err, redirect, l)
 }
 
-// AddressSoon is Address for a user who is signed in still, and can go on without it.
+// AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the
+// provider.
 func (p *Provider) AddressSoon(ctx context.Context, redirect string, l Login) (string, error) {
 	a, err := p.about.Soon(ctx)
 	return p.address(a, err, redirect, l)
@@ -188,7 +189,7 @@ func (p *Provider) address(a *about, err error, redirect string, l Login) (strin
 	return p.oauth(a, redirect).AuthCodeURL(l.State, oidc.Nonce(l.Nonce), oauth2.S256ChallengeOption(l.Verifier)), nil
 }
 
-// SignOutAddress is where a user signs out of the provider, too; "" when it has no such page, or is not to be reached.
+// SignOutAddress returns the URL of the provider's sign-out page, or "" if it has none or is unreachable.
 func (p *Provider) SignOutAddress(ctx context.Context) string {
 	a, err := p.about.Answer(ctx)
 	if err != nil {

@@ -17,12 +17,12 @@ import (
 	"github.com/ushercluster/usher/agent/auth/internal/discovery"
 )
 
-// Finish takes the browser's return: answer is what the provider has added to redirect. The caller has found the login by its
-// state, in the browser's own cookie.
+// Finish completes a sign-in when the browser returns. response holds the parameters that the provider added to the redirect URI.
+// The caller must have matched the state parameter to l, using the browser's own cookie.
 func (p *Provider) Finish(ctx context.Context, redirect string, answer url.Values, l Login) (*User, error) {
 	t := &attempt{}
 	u, err := p.finish(ctx, redirect, answer, l, t)
-	if !errors.Is(ctx.Err(), context.Canceled) { // otherwise the browser has left, which says nothing about the provider
+	if !errors.Is(ctx.Err(), context.Canceled) { // A browser that disconnects says nothing about the provider.
 		p.record(t, u, err)
 	}
 	return u, err
@@ -34,7 +34,7 @@ func (p *Provider) finish(ctx context.Context, redirect string, answer url.Value
 		return nil, err
 	}
 	if iss := answer.Get("iss"); iss != p.cfg.Issuer && (iss != "" || a.NamesIssuer) { // RFC 9207
-		return nil, fail(Unbelieved, "the answer is from %.128q, and the login was sent to %s", iss, p.cfg.Issuer)
+		return nil, fail(Unbelieved, "the response is from %.128q, but the sign-in request was sent to %s", iss, p.cfg.Issuer)
 	}
 	if code := answer.Get("error"); code != "" {
 		t.normal = code == "access_denied"
@@ -47,14 +47,14 @@ func (p *Provider) finish(ctx context.Context, redirect string, answer url.Value
 	}
 	text, _ := token.Extra("id_token").(string)
 	if text == "" {
-		return nil, fault(Unreachable, "the provider sends no ID token", "is the client one of OpenID Connect there?")
+		return nil, fault(Unreachable, "the provider sends no ID token", "is the client registered for OpenID Connect?")
 	}
 	id, err := p.verifier(a).Verify(ctx, text)
 	if err != nil {
 		return nil, tokenError("ID token", err)
 	}
 	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(l.Nonce)) != 1 {
-		return nil, fail(Unbelieved, "the ID token is for another login: its nonce is not the one that was sent")
+		return nil, fail(Unbelieved, "the ID token is for another sign-in: its nonce does not match")
 	}
 	var c claims
 	if err := id.Claims(&c); err != nil {
@@ -119,7 +119,7 @@ const (
 		`in Microsoft Entra ID choose "Groups assigned to the application" for the groups claim, or use app roles with --groups-claim roles`
 )
 
-// admit names the user, and checks that they may come in.
+// admit builds the User and checks that they are allowed to sign in.
 func (p *Provider) admit(subject string, c claims, t *attempt) (*User, error) {
 	u := &User{Subject: subject, Name: c.text(p.cfg.NameClaim), Session: c.text("sid"), Claims: map[string]string{}}
 	email, overage := c.verifiedEmail(), c.hasOverage(p.cfg.GroupsClaim)
@@ -127,7 +127,7 @@ func (p *Provider) admit(subject string, c claims, t *attempt) (*User, error) {
 	case p.cfg.NameClaim == "email" && email == "":
 		return nil, fail(NotAllowed, "the user %.128q cannot be named by e-mail address, because %s; or use another claim for the name", subject, unverifiedAdvice)
 	case u.Name == "":
-		return nil, fail(NotAllowed, "the provider sends no claim %q, which is to name the user; it sends %s", p.cfg.NameClaim, c.names())
+		return nil, fail(NotAllowed, "the provider sends no claim %q for the user name; it sends %s", p.cfg.NameClaim, c.names())
 	}
 	if p.cfg.GroupsClaim != "" {
 		u.Groups = c.list(p.cfg.GroupsClaim)
@@ -147,7 +147,7 @@ func (p *Provider) admit(subject string, c claims, t *attempt) (*User, error) {
 		}
 	}
 	t.normal = !overage || !p.cfg.allows("group:")
-	return nil, &Error{Kind: NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q may not come in: the provider allows %s; %s",
+	return nil, &Error{Kind: NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q is not allowed to sign in: the provider allows %s; %s",
 		u.Name, strings.Join(p.cfg.Allow, ", "), p.whyNotAllowed(u, c))}
 }
 
@@ -185,7 +185,7 @@ func (p *Provider) inDomain(domain string, c claims) bool {
 	return strings.EqualFold(c.text("hd"), domain) || p.cfg.Issuer != googleIssuer && at > 0 && strings.EqualFold(email[at+1:], domain)
 }
 
-// Try asks the provider whether it knows this cluster, without a user. redirect is where it would send browsers back to.
+// Try checks, without involving a user, that the provider accepts this cluster's client credentials. redirect is the redirect URI.
 func (p *Provider) Try(ctx context.Context, redirect string) error {
 	a, err := p.about.Answer(ctx)
 	if err != nil {
@@ -219,11 +219,11 @@ func (p *Provider) blame(ctx context.Context, a *about, redirect string, err err
 	return e
 }
 
-// notOurs stands for a code, and for a token.
+// notOurs is the made-up authorization code and token that Try sends.
 const notOurs = "usher-provider-test"
 
-// tryToRevoke shows whether the secret is right where the provider has looked at the code first: before it revokes a token it
-// has to know who asks (RFC 7009 2.1).
+// tryToRevoke tests the client secret at providers that reject a wrong code before they check the client. A provider must
+// authenticate the client before it revokes a token (RFC 7009 2.1).
 func (p *Provider) tryToRevoke(ctx context.Context, a *about) error {
 	if u, err := url.Parse(a.Revocation); err != nil || !discovery.IsSafe(u) || p.cfg.Secret == "" {
 		return nil
@@ -251,7 +251,7 @@ func (p *Provider) tryToRevoke(ctx context.Context, a *about) error {
 		Error       string `json:"error"`
 		Description string `json:"error_description"`
 	}
-	_ = json.NewDecoder(resp.Body).Decode(&said) // what is no JSON says nothing
+	_ = json.NewDecoder(resp.Body).Decode(&said) // A body that is not JSON is ignored.
 	if resp.StatusCode == http.StatusUnauthorized || said.Error == "invalid_client" {
 		return p.unknownClient(said.Description)
 	}

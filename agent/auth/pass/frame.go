@@ -5,24 +5,25 @@ import (
 	"time"
 )
 
-// A frame in another site's page gets its pass from a window, by way of scripts. So both its answer and its pass are of kinds of their
-// own: who gets hold of them has no pass for a window, from which those of other hosts and of consoles are made.
+// A frame embedded in another site's page gets its sign-in cookie from a top-level window, through scripts. Its Answer and its
+// cookie therefore have their own kinds. An attacker who obtains them does not have a top-level sign-in cookie, from which the
+// cookies for other hosts and for consoles are derived.
 
 // SealFrameAnswer is SealAnswer for a frame.
 func (s *Sealer) SealFrameAnswer(a *Answer) (string, error) { return s.sealAnswer(FrameAnswered, a) }
 
-// OpenFrameAnswer reads one. Whether it is for who brings it, For says.
+// OpenFrameAnswer opens the result of SealFrameAnswer. The caller must then check it with Answer.For.
 func (s *Sealer) OpenFrameAnswer(text string) (*Answer, error) {
 	return s.openAnswer(FrameAnswered, text)
 }
 
-// EncodeFramed is the pass as it is sealed for a frame that gets it at that time.
+// EncodeFramed serializes the Pass for a frame, together with the time at which the frame receives it.
 func (p *Pass) EncodeFramed(handed time.Time) ([]byte, error) {
 	b, err := p.Encode()
 	return append(binary.BigEndian.AppendUint64(nil, uint64(handed.Unix())), b...), err //nolint:gosec // read back as it was
 }
 
-// OpenFramed reads what was sealed of that: the pass for Decode, and the time.
+// OpenFramed opens a frame's sign-in cookie. It returns the encoded Pass, for Decode, and the time at which the frame received it.
 func (s *Sealer) OpenFramed(text string) (plain []byte, handed time.Time, err error) {
 	b, err := s.Open(Framed, text)
 	if err != nil {

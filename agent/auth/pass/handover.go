@@ -9,48 +9,49 @@ import (
 	"time"
 )
 
-// Users sign in at one host, to which the provider sends them back. Every other one, and the administrators' console, asks it by
-// way of the browser who that is:
+// Users sign in at a single host, to which the provider redirects them. Every other host, and the console, gets the user's identity
+// from that host through browser redirects:
 //
-//	the host that was asked for             the host where users sign in
+//	requesting host                                 sign-in host
 //
-//	a secret in a cookie, 10 minutes
-//	Ask: its hash, address, path     ────►  asks the provider, unless it knows
-//	takes it with the secret alone   ◄────  Answer: the same, and the pass; 60 seconds
+//	stores a secret in a cookie for 10 minutes
+//	Ask: hash of the secret, address, path    ────► signs the user in, if necessary
+//	accepts the Answer only with the secret   ◄──── Answer: the Ask and a Pass, valid for 60 seconds
 //
-// So an answer is of no use to whoever finds it, or has made somebody else ask for it.
+// An Answer is therefore useless to an attacker who intercepts it or tricks another browser into requesting it.
 
-// Where the browser goes with it: below door.own_path, and at consoles below their address.
+// Paths to which the browser is redirected with an Ask or Answer. They are relative to door.own_path, or to the console's address.
 const (
 	AskPath           = "sign-in?ask="
 	AnswerPath        = "sign-in/finish?answer="
 	ConsoleAnswerPath = "/console/sign-in/finish?answer="
 )
 
-// MaxPath bounds the path in an Ask: some providers refuse long addresses, and it passes by them.
+// MaxPath limits the length of the path in an Ask, because it travels through the provider and some providers reject long URLs.
 const MaxPath = 1 << 10
 
-// answerLife is how long an Answer holds, and how far the clocks of two servers may be apart.
+// answerLife is how long an Answer is valid, and also the allowed clock skew between nodes.
 const answerLife = time.Minute
 
-// Ask is the question of a host who its browser's user is.
+// Ask is a host's request for the identity of a browser's user.
 type Ask struct {
-	Secret  [32]byte // the hash of what the browser keeps for that host: see HashSecret
-	Address string   // of the host that asks, as https://wiki.example or https://bi1.example:14748
-	Path    string   // with the query, where the user wants to go there
-	Tries   byte     // how often it was asked for nothing: for the host that asks
+	Secret  [32]byte // hash of the secret in the browser's cookie: see HashSecret
+	Address string   // origin of the requesting host, such as https://wiki.example or https://bi1.example:14748
+	Path    string   // path and query that the user wants to open there
+	Tries   byte     // number of unsuccessful attempts, as counted by the requesting host
 
 	pass, user uint64 // see Remember
 	name       string
 }
 
-// Remember notes the pass that the browser has at the host that asks, so that the next one has its ID: whoever signs out ends all.
+// Remember records the browser's current Pass at the requesting host, so that its successor gets the same ID and one sign-out ends
+// both.
 func (a *Ask) Remember(p *Pass) { a.pass, a.user, a.name = p.ID, p.whose(p.ID), p.Name }
 
-// Remembered is the ID of that pass, and its user's name; 0 when there is none.
+// Remembered returns the ID and user name that Remember recorded. The ID is 0 if there is none.
 func (a *Ask) Remembered() (id uint64, name string) { return a.pass, a.name }
 
-// Former is the ID of the pass that was remembered, if its user is that of p; else 0.
+// Former returns the ID of the remembered Pass if it belongs to the same user as p, and otherwise 0.
 func (a *Ask) Former(p *Pass) uint64 {
 	if a.pass == 0 || a.user != p.whose(a.pass) {
 		return 0
@@ -58,35 +59,35 @@ func (a *Ask) Former(p *Pass) uint64 {
 	return a.pass
 }
 
-// whose stands for the user in 8 bytes, in a pass with that ID.
+// whose returns an 8-byte hash of the user's identity, salted with id.
 func (p *Pass) whose(id uint64) uint64 {
 	return (&Pass{ID: id}).mark(p.Provider + "\x00" + p.Subject + "\x00" + p.Name)
 }
 
-// Answer says who it is.
+// Answer is the sign-in host's response to an Ask.
 type Answer struct {
 	Ask  Ask
 	At   time.Time // in whole seconds
-	Pass *Pass     // for the host that has asked
+	Pass *Pass     // for the requesting host
 }
 
-// HashSecret is what an Ask says of a secret.
+// HashSecret returns the value of Ask.Secret for a secret.
 func HashSecret(secret []byte) [32]byte {
 	return sha256.Sum256(append([]byte("usher sign-in: "), secret...))
 }
 
-// For reports whether an answer is for a browser that holds this secret, at this address, and still holds.
+// For reports whether the Answer is still valid and was issued for this address and for the browser that holds secret.
 func (a *Answer) For(secret []byte, address string, now time.Time) bool {
 	hash, age := HashSecret(secret), now.Sub(a.At)
 	return hmac.Equal(hash[:], a.Ask.Secret[:]) && a.Ask.Address == address && age <= answerLife && age >= -answerLife
 }
 
-// handoverForm is the first byte of both: see the package's comment.
+// handoverForm is the version byte of an encoded Ask or Answer. See the package documentation.
 const handoverForm = 1
 
-var errHandover = errors.New("it holds no question or answer of another host")
+var errHandover = errors.New("it is not a valid sign-in request or response from another host")
 
-// SealAsk seals a question for the host where users sign in.
+// SealAsk seals an Ask for the sign-in host.
 func (s *Sealer) SealAsk(a *Ask) (string, error) {
 	b, err := a.Encode()
 	if err != nil {
@@ -95,7 +96,7 @@ func (s *Sealer) SealAsk(a *Ask) (string, error) {
 	return s.Seal(Asked, b)
 }
 
-// OpenAsk reads one.
+// OpenAsk opens the result of SealAsk.
 func (s *Sealer) OpenAsk(text string) (*Ask, error) {
 	b, err := s.Open(Asked, text)
 	if err != nil {
@@ -104,7 +105,7 @@ func (s *Sealer) OpenAsk(text string) (*Ask, error) {
 	return DecodeAsk(b)
 }
 
-// SealAnswer seals an answer for the host that has asked. ErrTooLong means that the pass has to become shorter.
+// SealAnswer seals an Answer for the requesting host. ErrTooLong means that the caller must shrink the Pass.
 func (s *Sealer) SealAnswer(a *Answer) (string, error) { return s.sealAnswer(Answered, a) }
 
 func (s *Sealer) sealAnswer(kind Kind, a *Answer) (string, error) {
@@ -119,7 +120,7 @@ func (s *Sealer) sealAnswer(kind Kind, a *Answer) (string, error) {
 	return s.Seal(kind, append(binary.BigEndian.AppendUint64(b, uint64(a.At.Unix())), p...)) //nolint:gosec // read back as it was
 }
 
-// OpenAnswer reads one. Whether it is for who brings it, For says.
+// OpenAnswer opens the result of SealAnswer. The caller must then check it with Answer.For.
 func (s *Sealer) OpenAnswer(text string) (*Answer, error) { return s.openAnswer(Answered, text) }
 
 func (s *Sealer) openAnswer(kind Kind, text string) (*Answer, error) {
@@ -136,10 +137,10 @@ func (s *Sealer) openAnswer(kind Kind, text string) (*Answer, error) {
 	return a, err
 }
 
-// Encode is the question as it is sealed. It does not begin with a slash, as paths do.
+// Encode serializes the Ask. The result never starts with a slash, so it can be distinguished from a path.
 func (a *Ask) Encode() ([]byte, error) {
 	if len(a.Address) > MaxField || len(a.Path) > MaxPath || len(a.Path) == 0 || a.Path[0] != '/' {
-		return nil, errors.New("the address or path of a host that asks who its user is has another form, or is too long")
+		return nil, errors.New("the address or path in another host's sign-in request is malformed or too long")
 	}
 	b := append([]byte{handoverForm}, a.Secret[:]...)
 	b = binary.BigEndian.AppendUint64(append(b, a.Tries), a.pass)
@@ -150,7 +151,7 @@ func (a *Ask) Encode() ([]byte, error) {
 	return b, nil
 }
 
-// DecodeAsk reads what Encode wrote.
+// DecodeAsk parses the output of Ask.Encode.
 func DecodeAsk(b []byte) (*Ask, error) {
 	a, rest, ok := readAsk(b)
 	if !ok || len(rest) > 0 {
@@ -159,7 +160,7 @@ func DecodeAsk(b []byte) (*Ask, error) {
 	return a, nil
 }
 
-// readAsk returns what follows, too.
+// readAsk parses an Ask at the start of b, and also returns the remaining bytes.
 func readAsk(b []byte) (a *Ask, rest []byte, ok bool) {
 	b, ok = bytes.CutPrefix(b, []byte{handoverForm})
 	a = &Ask{}

@@ -79,7 +79,7 @@ func TestHandOverOfAnotherForm(t *testing.T) {
 	}
 }
 
-// TestFormerPass: the next pass of a user has the ID of the one before, and that of somebody else has not.
+// TestFormerPass checks that a new Pass inherits the previous ID only if it belongs to the same user.
 func TestFormerPass(t *testing.T) {
 	var ask Ask
 	if got := ask.Former(ada()); got != 0 {
@@ -93,7 +93,7 @@ func TestFormerPass(t *testing.T) {
 	}
 }
 
-// TestLongestAnswer: the longest pass that a cookie holds comes to its host with the longest path.
+// TestLongestAnswer checks that the largest Pass can be handed to another host together with the longest path.
 func TestLongestAnswer(t *testing.T) {
 	s, p := sealer(key(1)), ada()
 	p.Groups = make([]uint64, MaxGroups)
@@ -102,7 +102,7 @@ func TestLongestAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.OpenAnswer(text); err != nil || len(text) > 7<<10 { // with the rest of the line, what proxies take
+	if _, err := s.OpenAnswer(text); err != nil || len(text) > 7<<10 { // The whole request line must stay within the limits of proxies.
 		t.Errorf("%d bytes, %v", len(text), err)
 	}
 }

@@ -9,31 +9,31 @@ import (
 	"time"
 )
 
-// Bounds of a pass, so that its cookie is one that browsers keep.
+// Limits that keep the sign-in cookie small enough for browsers.
 const (
 	MaxGroups = 300
-	MaxField  = 256 // bytes of a text
+	MaxField  = 256 // bytes per string
 	maxClaims = 8
 )
 
-// Pass says who is signed in.
+// Pass is the content of a sign-in cookie, which identifies a signed-in user.
 type Pass struct {
 	ID       uint64    // the same for as long as the browser stays signed in
-	Host     string    // where it counts, in lower case, without a port
-	Provider string    // name of the one that said so
-	Subject  string    // whom the provider means: names may change, this does not
-	Name     string    // by which sessions, rules and logs know the user
-	At       time.Time // when the provider said so, in whole seconds
-	Revision uint64    // of the state by then: later sign-outs end it
-	Groups   []uint64  // marks of the groups: see In
-	Claims   []Claim   // that engines may be told, sorted by name
-	Salt     uint64    // of the groups' marks, if they were made before the ID; else 0
-	Session  uint64    // SessionMark of the provider's own session with this browser; 0: it has named none
-	Password time.Time // when the user has typed it, if the provider has looked again since without one; else zero
+	Host     string    // the host for which it is valid, in lowercase and without a port
+	Provider string    // name of the provider that authenticated the user
+	Subject  string    // the provider's ID for the user, which unlike the name never changes
+	Name     string    // the name used in sessions, rules and logs
+	At       time.Time // when the provider last confirmed the user, in whole seconds
+	Revision uint64    // state revision at that time; only later sign-outs apply
+	Groups   []uint64  // hashes of the user's groups: see In
+	Claims   []Claim   // claims that may be passed to engines, sorted by name
+	Salt     uint64    // salt of the group hashes if they were computed before ID was known; otherwise 0
+	Session  uint64    // SessionMark of the browser's session at the provider; 0 if unknown
+	Password time.Time // when the user entered the password, if At is a later recheck; otherwise zero
 	Until    time.Time // when the provider wants the sign-in to end, in whole seconds; zero if it sets no limit
 }
 
-// End returns when the pass ends if sign-ins last for life.
+// End returns when the sign-in expires, given the configured lifetime of sign-ins.
 func (p *Pass) End(life time.Duration) time.Time {
 	end := p.Began().Add(life)
 	if !p.Until.IsZero() && p.Until.Before(end) {
@@ -42,7 +42,7 @@ func (p *Pass) End(life time.Duration) time.Time {
 	return end
 }
 
-// Began is when the user has signed in, as opposed to when the provider was asked last without them.
+// Began returns when the user actually signed in, ignoring later rechecks without a password.
 func (p *Pass) Began() time.Time {
 	if p.Password.IsZero() {
 		return p.At
@@ -50,21 +50,21 @@ func (p *Pass) Began() time.Time {
 	return p.Password
 }
 
-// Origin is what a provider names when it signs somebody out: the user, or its session with one browser.
+// Origin holds the hashes of the user and of the provider's session. A provider's sign-out notification names one of them.
 type Origin struct{ Subject, Session uint64 }
 
-// Origin is that of the pass.
+// Origin returns the hashes by which the provider can end this sign-in.
 func (p *Pass) Origin() Origin {
 	return Origin{SubjectMark(p.Subject), cmp.Or(p.Session, UnknownSessionMark(p.Subject))}
 }
 
-// UnknownSessionMark stands for all sign-ins of a user for which the provider has named no session.
+// UnknownSessionMark returns the session hash shared by all sign-ins of a user for which the provider sent no session ID.
 func UnknownSessionMark(subject string) uint64 { return originMark("unknown session\x00", subject) }
 
-// SubjectMark stands for a provider's name of a user in 8 bytes.
+// SubjectMark returns an 8-byte hash of a provider's user ID.
 func SubjectMark(subject string) uint64 { return originMark("subject\x00", subject) }
 
-// SessionMark is the same for its name of a session; 0 for none.
+// SessionMark returns an 8-byte hash of a provider's session ID, or 0 if that is empty.
 func SessionMark(session string) uint64 { return originMark("session\x00", session) }
 
 func originMark(kind, name string) uint64 {
@@ -75,10 +75,10 @@ func originMark(kind, name string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Claim is something else that the provider says of the user.
+// Claim is an additional attribute of the user, supplied by the provider.
 type Claim struct{ Name, Value string }
 
-// NameGroups notes the groups that the user is in, the first MaxGroups of them. It returns how many were left out.
+// NameGroups stores the first MaxGroups of the user's groups, and returns how many it left out.
 func (p *Pass) NameGroups(groups []string) (left int) {
 	p.Groups = nil
 	for _, g := range groups[:min(len(groups), MaxGroups)] {
@@ -90,14 +90,14 @@ func (p *Pass) NameGroups(groups []string) (left int) {
 // In reports whether the user is in a group.
 func (p *Pass) In(group string) bool { return slices.Contains(p.Groups, p.mark(group)) }
 
-// mark stands for a group in 8 bytes. The pass is sealed, so it need not hide the name; with the pass's ID or salt in it, nobody
-// can look for a group of their own that has the same.
+// mark returns an 8-byte hash of a group name. The hash need not hide the name, because the cookie is encrypted. It is salted with
+// the ID or Salt, so that an attacker cannot search for a group name that collides with another.
 func (p *Pass) mark(group string) uint64 {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, cmp.Or(p.Salt, p.ID)), group...))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// The first byte of a pass: see the package's comment. One with Password, Salt or Session has them before the rest.
+// Tag bytes of an encoded Pass (see the package documentation). The optional fields come first, each with its own tag.
 const (
 	form         = 1
 	formPassword = 2
@@ -106,12 +106,12 @@ const (
 	formUntil    = 5 // from feature level 10 on
 )
 
-var errPass = errors.New("it holds no pass")
+var errPass = errors.New("it is not a valid sign-in cookie")
 
-// Encode is the pass as it is sealed. Texts that are too long are an error.
+// Encode serializes the Pass for sealing. It fails if a field exceeds its limit.
 func (p *Pass) Encode() ([]byte, error) {
 	if len(p.Groups) > MaxGroups || len(p.Claims) > maxClaims {
-		return nil, errors.New("too many groups or claims for a pass")
+		return nil, errors.New("too many groups or claims for a sign-in cookie")
 	}
 	var b []byte
 	if !p.Password.IsZero() {
@@ -137,7 +137,7 @@ func (p *Pass) Encode() ([]byte, error) {
 	b = append(b, byte(len(p.Claims)))
 	for _, s := range texts {
 		if len(s) > MaxField {
-			return nil, errors.New("a name or claim of more than 256 bytes is too long for a pass")
+			return nil, errors.New("a name or claim of more than 256 bytes is too long for a sign-in cookie")
 		}
 		b = binary.BigEndian.AppendUint16(b, uint16(len(s))) //nolint:gosec // at most MaxField
 		b = append(b, s...)
@@ -148,10 +148,11 @@ func (p *Pass) Encode() ([]byte, error) {
 	return b, nil
 }
 
-// Decode reads what Encode wrote.
+// Decode parses the output of Pass.Encode.
 func Decode(b []byte) (*Pass, error) {
 	const fixed = 1 + 3*8 + 1
-	// optional reads a field that Encode omits if it has the value none. Such a field is left in b, which makes the pass invalid.
+	// optional reads a field that Encode omits if it equals none. If such a field is present anyway, it stays in b and decoding
+	// fails.
 	optional := func(form byte, none uint64) uint64 {
 		value := none
 		if len(b) > 9 && b[0] == form && binary.BigEndian.Uint64(b[1:]) != none {
@@ -198,21 +199,21 @@ func Decode(b []byte) (*Pass, error) {
 	return p, nil
 }
 
-// SignOuts are the sign-outs of the cluster. They are immutable.
+// SignOuts holds the cluster's sign-outs. It is immutable.
 type SignOuts struct {
-	All    uint64            // passes from before this revision have ended
-	Passes map[uint64]bool   // by ID
-	Users  map[string]uint64 // likewise for users, by name
+	All    uint64            // all sign-ins from before this revision have ended
+	Passes map[uint64]bool   // ended sign-ins, by Pass.ID
+	Users  map[string]uint64 // like All, by user name
 
-	Logouts map[uint64]uint64 // likewise for those whom the provider has signed out, by a mark of their Origin
+	Logouts map[uint64]uint64 // like All, for sign-outs by the provider, by a hash in Origin
 }
 
-// Ended reports whether a pass was signed out. A nil SignOuts has ended none.
+// Ended reports whether a sign-in has been signed out. It returns false if s is nil.
 func (s *SignOuts) Ended(id uint64, user string, revision uint64) bool {
 	return s != nil && (revision < s.All || s.Passes[id] || revision < s.Users[user])
 }
 
-// LoggedOut reports whether the provider has signed out whom a pass of that revision is from.
+// LoggedOut reports whether the provider has signed out the user or session in o after the given revision.
 func (s *SignOuts) LoggedOut(o Origin, revision uint64) bool {
 	return s != nil && (revision < s.Logouts[o.Subject] || revision < s.Logouts[o.Session])
 }

@@ -59,7 +59,7 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// TestPassword: a pass that was renewed without a password says when there was one.
+// TestPassword checks that a Pass renewed without a password keeps the time at which the password was entered.
 func TestPassword(t *testing.T) {
 	want := ada()
 	want.Password = now.Add(-time.Hour)
@@ -81,7 +81,7 @@ func TestPassword(t *testing.T) {
 	}
 }
 
-// TestLargestPass: browsers keep a cookie with as many groups as a pass may name.
+// TestLargestPass checks that a cookie with the maximum number of groups is small enough for browsers.
 func TestLargestPass(t *testing.T) {
 	p := ada()
 	var groups []string
@@ -102,7 +102,7 @@ func TestLargestPass(t *testing.T) {
 	t.Logf("%d bytes", len(text))
 }
 
-// TestKinds: no kind passes for another, nor a session cookie for any, even with the same keys.
+// TestKinds checks that no kind is accepted as another, and a session cookie as none, even with the same keys.
 func TestKinds(t *testing.T) {
 	s := sealer(key(1))
 	kinds := []Kind{SignedIn, Begun, State, Asked, Answered}

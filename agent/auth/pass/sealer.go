@@ -18,25 +18,25 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 )
 
-// Kind is what a sealed text is for.
+// Kind is the purpose of a sealed value. Its text is part of the key derivation and must never change.
 type Kind string
 
-// The kinds.
+// Values of Kind.
 const (
 	SignedIn Kind = "pass"  // a Pass, in a cookie
-	Begun    Kind = "login" // the secret of a login, in a cookie
-	State    Kind = "state" // a login's place in the browser, in the address of the provider
+	Begun    Kind = "login" // the secret of a sign-in in progress, in a cookie
+	State    Kind = "state" // identifies the browser's sign-in in progress, in the provider's URL
 
-	Posted Kind = "posted answer" // a provider's that came in a form, in an address
+	Posted Kind = "posted answer" // a provider's response that arrived as a form, in a URL
 
-	Asked    Kind = "question" // an Ask, in an address
-	Answered Kind = "answer"   // an Answer, in an address
+	Asked    Kind = "question" // an Ask, in a URL
+	Answered Kind = "answer"   // an Answer, in a URL
 
 	FrameAnswered Kind = "answer to a frame" // an Answer, in a page
 	Framed        Kind = "pass of a frame"   // a Pass and when the frame got it, in a cookie
 
 	Console  Kind = "console"  // a Pass at the admin API, for package admin
-	Terminal Kind = "terminal" // likewise, for who works at one
+	Terminal Kind = "terminal" // like Console, for the command line
 )
 
 const (
@@ -45,9 +45,10 @@ const (
 	nonceLen = 12
 	tagLen   = 16
 
-	// MaxText is the longest that is sealed: browsers keep cookies of 4 KiB, with name and attributes.
+	// MaxText is the maximum length of a sealed cookie value. Browsers allow 4 KiB, including the name and attributes.
 	MaxText = 3800
-	// maxAnswer is the longest Answer, or Posted: a pass, and a path beside it. Proxies take addresses of nearly 8 KiB.
+	// maxAnswer is the maximum length of a sealed Answer or Posted value, which holds a Pass and a path. Proxies accept URLs of
+	// nearly 8 KiB.
 	maxAnswer = 6 << 10
 )
 
@@ -58,30 +59,30 @@ func (k Kind) maxText() int {
 	return MaxText
 }
 
-// keyTravels is how long a new key may take to all doors.
+// keyTravels is how long a new key may take to reach all doors.
 const keyTravels = time.Minute
 
 var (
 	errForm   = errors.New("it is malformed")
-	errSeal   = errors.New("its seal is broken")
+	errSeal   = errors.New("it failed the integrity check")
 	errKey    = errors.New("it is sealed with a key that is no longer valid")
 	errNoKeys = errors.New("this node has no key for sign-ins yet")
 
-	// ErrTooLong means that browsers would not keep it.
+	// ErrTooLong means that the sealed value would be too long for browsers.
 	ErrTooLong = errors.New("it is too long for browsers")
 
-	// ErrNewKey means that another door has sealed it a moment ago, with a key that has not arrived here.
+	// ErrNewKey means that another door has just sealed the value with a key that has not reached this node yet.
 	ErrNewKey = errors.New("it is sealed with a key that this node does not have yet")
 )
 
-// Sealer seals and opens. It is safe for concurrent use; make one with NewSealer.
+// Sealer encrypts and authenticates values. It is safe for concurrent use. Create one with NewSealer.
 type Sealer struct {
 	keys   func() []cookie.Key
 	now    func() time.Time
 	random io.Reader
 
 	mu   sync.Mutex
-	ring []cookie.Key // what aead was made from
+	ring []cookie.Key // the keys from which aead was built
 	aead map[aeadID]cipher.AEAD
 }
 
@@ -90,8 +91,8 @@ type aeadID struct {
 	kind Kind
 }
 
-// NewSealer returns a Sealer. Of keys the first seals, and all open; they are asked each time and must be cheap. They must
-// not be those of session cookies.
+// NewSealer returns a Sealer. The first of keys is used for sealing, and all are accepted for opening. keys is called on every use
+// and must be cheap. It must not return the keys used for session cookies.
 func NewSealer(keys func() []cookie.Key, now func() time.Time, random io.Reader) *Sealer {
 	return &Sealer{keys: keys, now: now, random: random}
 }
@@ -99,7 +100,7 @@ func NewSealer(keys func() []cookie.Key, now func() time.Time, random io.Reader)
 // Ready reports whether there is a key.
 func (s *Sealer) Ready() bool { return len(s.keys()) > 0 }
 
-// cipher is that of a key and kind; nil when there is no such key.
+// cipher returns the cipher for a key ID and kind, or nil if the key is unknown.
 func (s *Sealer) cipher(key uint64, kind Kind) (cipher.AEAD, error) {
 	ring := s.keys()
 	s.mu.Lock()
@@ -117,21 +118,21 @@ func (s *Sealer) cipher(key uint64, kind Kind) (cipher.AEAD, error) {
 	}
 	derived, err := hkdf.Key(sha256.New, ring[at].Key[:], nil, "usher sign-in: "+string(kind), 32)
 	if err != nil {
-		return nil, fmt.Errorf("derive key of a %s: %w", kind, err)
+		return nil, fmt.Errorf("derive the key for kind %s: %w", kind, err)
 	}
 	block, err := aes.NewCipher(derived)
 	if err != nil {
-		return nil, fmt.Errorf("derive key of a %s: %w", kind, err)
+		return nil, fmt.Errorf("derive the key for kind %s: %w", kind, err)
 	}
 	a, err := cipher.NewGCM(block)
 	if err != nil {
-		return nil, fmt.Errorf("derive key of a %s: %w", kind, err)
+		return nil, fmt.Errorf("derive the key for kind %s: %w", kind, err)
 	}
 	s.aead[id] = a
 	return a, nil
 }
 
-// Seal seals what a kind says.
+// Seal encrypts plain as a value of the given kind.
 func (s *Sealer) Seal(kind Kind, plain []byte) (string, error) {
 	ring := s.keys()
 	if len(ring) == 0 {
@@ -141,7 +142,7 @@ func (s *Sealer) Seal(kind Kind, plain []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if a == nil { // the ring has changed just now
+	if a == nil { // The keys have just been rotated.
 		return "", errNoKeys
 	}
 	b := make([]byte, headLen+nonceLen, headLen+nonceLen+len(plain)+tagLen)
@@ -149,7 +150,7 @@ func (s *Sealer) Seal(kind Kind, plain []byte) (string, error) {
 	binary.BigEndian.PutUint64(b[1:], ring[0].ID)
 	binary.BigEndian.PutUint32(b[9:], uint32(s.now().Unix())) //nolint:gosec // good until 2106
 	if _, err := io.ReadFull(s.random, b[headLen:]); err != nil {
-		return "", fmt.Errorf("draw a nonce: %w", err)
+		return "", fmt.Errorf("generate nonce: %w", err)
 	}
 	b = a.Seal(b, b[headLen:], plain, b[:headLen])
 	if text := base64.RawURLEncoding.EncodeToString(b); len(text) <= kind.maxText() {
@@ -158,9 +159,10 @@ func (s *Sealer) Seal(kind Kind, plain []byte) (string, error) {
 	return "", ErrTooLong
 }
 
-// Open returns what was sealed as that kind, or an error that says why it does not count.
+// Open decrypts a value of the given kind, or returns an error that says why it is invalid.
 func (s *Sealer) Open(kind Kind, text string) ([]byte, error) {
-	if len(text) > kind.maxText() || strings.ContainsAny(text, "\r\n") { // base64 passes over line ends: a text has one spelling
+	// The base64 decoder skips line breaks, but each value must have only one encoding.
+	if len(text) > kind.maxText() || strings.ContainsAny(text, "\r\n") {
 		return nil, errForm
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
@@ -182,8 +184,9 @@ func (s *Sealer) Open(kind Kind, text string) ([]byte, error) {
 	return plain, nil
 }
 
-// unknown is the error for a key that is not here. Anybody can write such a number; it gets them an answer that asks for
-// patience, and for a minute only, because a cookie of a cluster that was set up anew must not do so for ever.
+// unknown returns the error for an unknown key ID. The ID is not authenticated, but forging it only earns a response that says to
+// retry. ErrNewKey is limited to values sealed within a minute, so that a cookie from before the cluster was reinstalled does not
+// cause retries forever.
 func (s *Sealer) unknown(key uint64, sealed time.Time) error {
 	for _, k := range s.keys() {
 		if k.ID >= key {

@@ -1,5 +1,4 @@
-// Package password keeps passwords as hashes that take time to guess: Argon2id (RFC 9106), in the form of its reference
-// implementation.
+// Package password hashes passwords with Argon2id (RFC 9106), in the format of its reference implementation:
 //
 //	$argon2id$v=19$m=65536,t=3,p=1$SALT$HASH
 package password
@@ -16,7 +15,8 @@ import (
 	"golang.org/x/crypto/argon2"
 )
 
-// What a new hash costs: about 0.2 s of one core, and so much memory. It is the second choice of RFC 9106 4, on one core.
+// Parameters for new hashes, which take about 0.2 s on one core. They are the second recommended option in RFC 9106 4, with a
+// single lane.
 const (
 	memory = 64 << 10 // KiB
 	rounds = 3
@@ -24,38 +24,39 @@ const (
 	saltLen = 16
 	hashLen = 32
 
-	maxMemory = 1 << 20 // KiB, of hashes that were made with other costs
+	maxMemory = 1 << 20 // KiB; limit for hashes created with other parameters
 	maxRounds = 64
 )
 
-// nobody is a hash of no password, for names that do not exist: an answer that comes sooner would tell who does.
+// nobody is a hash that no password matches. It is checked for unknown names, because a faster response would reveal which users
+// exist.
 var nobody = format(memory, rounds, make([]byte, saltLen), make([]byte, hashLen))
 
-var errHash = errors.New("it is no hash of a password")
+var errHash = errors.New("not a valid password hash")
 
-// Hasher hashes, one password at a time for each core that it may use, one at least, so that whoever guesses cannot take the machine's memory and
-// time. It is safe for concurrent use.
+// Hasher hashes and checks passwords. It limits concurrency to one hash per allowed core, so that password guessing cannot exhaust
+// the machine's memory and CPU. It is safe for concurrent use.
 type Hasher struct {
 	cores  chan struct{}
 	random io.Reader
 }
 
-// New makes a Hasher.
+// New returns a Hasher that uses the given number of cores, and at least one.
 func New(cores int, random io.Reader) *Hasher {
 	return &Hasher{make(chan struct{}, max(cores, 1)), random}
 }
 
-// Hash makes one of a new password.
+// Hash hashes a password with a new salt.
 func (h *Hasher) Hash(ctx context.Context, password string) (string, error) {
 	salt := make([]byte, saltLen)
 	if _, err := io.ReadFull(h.random, salt); err != nil {
-		return "", fmt.Errorf("draw a salt: %w", err)
+		return "", fmt.Errorf("generate salt: %w", err)
 	}
 	sum, err := h.sum(ctx, password, salt, memory, rounds, hashLen)
 	return format(memory, rounds, salt, sum), err
 }
 
-// Check reports whether a hash is of that password. With "" it takes as long, and the password is wrong.
+// Check reports whether a password matches a hash. An empty hash never matches, but takes just as long.
 func (h *Hasher) Check(ctx context.Context, hash, password string) (bool, error) {
 	known := hash != ""
 	if !known {

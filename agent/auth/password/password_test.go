@@ -28,8 +28,9 @@ func TestHasher(t *testing.T) {
 	}
 }
 
-// TestReference: hashes are those of argon2, the reference implementation's command:
-// printf password | argon2 somesalt -id -t 2 -k 256 -p 1 -e.
+// TestReference checks a hash from the reference implementation:
+//
+//	printf password | argon2 somesalt -id -t 2 -k 256 -p 1 -e
 func TestReference(t *testing.T) {
 	const hash = "$argon2id$v=19$m=256,t=2,p=1$c29tZXNhbHQ$nf65EOgLrQMR/uIPnA4rEsF5h7TKyQwu9U1bMCHGi/4"
 	if got, err := New(1, rand.Reader).Check(t.Context(), hash, "password"); !got || err != nil {
@@ -37,7 +38,7 @@ func TestReference(t *testing.T) {
 	}
 }
 
-// TestOneAtATime: who comes while all cores are at work waits, for as long as there is time.
+// TestOneAtATime checks that while all cores are busy, a caller waits until its context ends.
 func TestOneAtATime(t *testing.T) {
 	h := New(1, rand.Reader)
 	h.cores <- struct{}{}

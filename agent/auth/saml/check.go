@@ -8,18 +8,18 @@ import (
 	"io"
 )
 
-// Bounds of a document, which whoever reaches the door can send.
+// Limits for a SAML response, which any client of the door can send.
 const (
 	maxResponse = 256 << 10 // some 5,000 groups
 	maxElements = 20_000
 	maxDepth    = 32
 )
 
-// check refuses what no provider sends, and what could mean one thing to who signs and another to who reads: a DTD with its
-// entities, comments that cut a name in two, a second assertion beside the signed one.
+// check rejects XML features that no provider uses and that could make the signed content differ from the parsed content: a DTD
+// with entities, comments that split a name, or a second assertion next to the signed one.
 func check(response []byte) error {
 	if len(response) > maxResponse {
-		return fmt.Errorf("it has more than %d KiB", maxResponse>>10)
+		return fmt.Errorf("it is larger than %d KiB", maxResponse>>10)
 	}
 	d := xml.NewDecoder(bytes.NewReader(response))
 	elements, depth, once := 0, 0, map[string]bool{}
@@ -35,7 +35,7 @@ func check(response []byte) error {
 		case xml.StartElement:
 			depth++
 			if elements++; elements > maxElements || depth > maxDepth {
-				return fmt.Errorf("it has more than %d elements, or more than %d in each other", maxElements, maxDepth)
+				return fmt.Errorf("it has more than %d elements, or more than %d levels of nesting", maxElements, maxDepth)
 			}
 			name := t.Name.Local
 			if name == "EncryptedAssertion" {

@@ -8,10 +8,10 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// maxTold bounds the values of an attribute that are told.
+// maxTold limits how many values of an attribute are shown.
 const maxTold = 10
 
-// Describe tells what the provider says of itself.
+// Describe summarizes the provider's metadata for operators, calling trace for each line.
 func (p *Provider) Describe(ctx context.Context, tell func(format string, args ...any)) error {
 	m, err := p.about.Answer(ctx)
 	if err != nil {
@@ -20,14 +20,14 @@ func (p *Provider) Describe(ctx context.Context, tell func(format string, args .
 	tell("the provider is %s, and signs users in at %s", m.EntityID, m.at)
 	now := p.cfg.Now()
 	for _, c := range m.certificates {
-		ends := "ends"
+		ends := "expires"
 		if now.After(c.NotAfter) {
-			ends = "counts still, though it ended"
+			ends = "is still accepted, although it expired"
 		}
 		tell("its certificate %.128q %s on %s", c.Subject, ends, c.NotAfter.UTC().Format("2006-01-02"))
 	}
 	if m.Role.WantsSigned {
-		tell("it wants requests to be signed, and they are")
+		tell("it requires signed requests, so usher signs them")
 	}
 	if _, err := p.reach.probes.Answer(ctx); err != nil {
 		tell("this node cannot tell whether it is up, so rechecks may send signed-in users there while it is down (%s)", err)
@@ -46,7 +46,7 @@ func (p *Provider) LastAttempt() *account.Attempt {
 	return t
 }
 
-// Describe tells what it says of the user.
+// Describe lists the subject and attributes of the response, calling trace for each line.
 func (a *Answer) Describe(tell func(format string, args ...any)) {
 	if a.Subject != "" {
 		tell("NameID: %.512s", a.Subject)

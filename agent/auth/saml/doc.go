@@ -1,10 +1,11 @@
-// Package saml signs users in by SAML 2.0 (Web Browser SSO Profile, saml-profiles-2.0-os 4.1), as a service provider.
+// Package saml authenticates users as a SAML 2.0 service provider (Web Browser SSO Profile, saml-profiles-2.0-os 4.1).
 //
-//	browser ── Address ──► provider ── its form ──► browser ── Read ──► who it is, and whether they may come in
+//	browser ── Address ──► provider ── form ──► browser ── Read ──► the user, if allowed to sign in
 //
-// The request goes in an address, the answer comes in a form. Only answers to a request of ours count, signed with a key that the
-// provider's metadata names. It keeps nothing of a login but the IDs of answers that were taken.
+// The request is sent in a redirect URL, and the response arrives as a posted form. A response is accepted only if it refers to one
+// of usher's requests and is signed with a key from the provider's metadata. The only state kept for a sign-in is the ID of its
+// assertion, to prevent replays.
 //
-// The library can do a lot more than that, and its signatures cover parts of a document. So a document that could be read in two ways
-// does not reach it: see check.
+// The SAML library supports far more than this, and XML signatures cover only parts of a document. Ambiguous documents are
+// therefore rejected before they reach the library: see check.
 package saml

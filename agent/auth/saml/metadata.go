@@ -18,16 +18,16 @@ import (
 	"github.com/ushercluster/usher/agent/auth/internal/discovery"
 )
 
-// MaxMetadata bounds what a provider says of itself, as it comes: that of AD FS has some 100 KiB.
+// MaxMetadata limits the size of a provider's original metadata. That of AD FS is about 100 KiB.
 const MaxMetadata = 1 << 20
 
-// metadata is what a provider says of itself (saml-metadata-2.0-os), as far as it matters to sign users in.
+// metadata is the part of a provider's metadata (saml-metadata-2.0-os) that is needed to sign users in.
 type metadata struct {
 	XMLName      xml.Name `xml:"urn:oasis:names:tc:SAML:2.0:metadata EntityDescriptor"`
 	EntityID     string   `xml:"entityID,attr"`
 	Role         *role    `xml:"urn:oasis:names:tc:SAML:2.0:metadata IDPSSODescriptor"`
 	certificates []*x509.Certificate
-	at           string // where browsers go to sign in
+	at           string // URL of the sign-in page
 }
 
 type role struct {
@@ -51,10 +51,10 @@ type endpoint struct {
 	Location string `xml:"Location,attr"`
 }
 
-// readMetadata takes the one provider in a document, or that with an entity ID.
+// readMetadata parses a document and returns the provider with the given entity ID, or the only provider if entityID is empty.
 func readMetadata(document []byte, entityID string) (*metadata, error) {
 	if len(document) > MaxMetadata {
-		return nil, fmt.Errorf("it has more than %d KiB", MaxMetadata>>10)
+		return nil, fmt.Errorf("it is larger than %d KiB", MaxMetadata>>10)
 	}
 	var found []*metadata
 	d := xml.NewDecoder(bytes.NewReader(document))
@@ -64,7 +64,7 @@ func readMetadata(document []byte, entityID string) (*metadata, error) {
 			break
 		}
 		if err != nil {
-			return nil, fmt.Errorf("it is no XML: %w", err)
+			return nil, fmt.Errorf("it is not valid XML: %w", err)
 		}
 		switch t := token.(type) {
 		case xml.Directive:
@@ -74,7 +74,7 @@ func readMetadata(document []byte, entityID string) (*metadata, error) {
 		case xml.StartElement:
 			if t.Name.Local != "EntityDescriptor" {
 				if depth++; depth > maxDepth {
-					return nil, fmt.Errorf("it has more than %d elements in each other", maxDepth)
+					return nil, fmt.Errorf("it has more than %d levels of nesting", maxDepth)
 				}
 				continue
 			}
@@ -89,16 +89,16 @@ func readMetadata(document []byte, entityID string) (*metadata, error) {
 	}
 	switch {
 	case len(found) == 0 && entityID != "":
-		return nil, fmt.Errorf("it names no provider %.256q that signs users in", entityID)
+		return nil, fmt.Errorf("it contains no identity provider with the entity ID %.256q", entityID)
 	case len(found) == 0:
-		return nil, errors.New("it names no provider that signs users in (IDPSSODescriptor): is it that of an application?")
+		return nil, errors.New("it contains no identity provider (IDPSSODescriptor): is it an application's metadata?")
 	case len(found) > 1:
-		return nil, fmt.Errorf("it names %d providers: say which one, by its entity ID", len(found))
+		return nil, fmt.Errorf("it contains %d providers: choose one by its entity ID", len(found))
 	}
 	return found[0], found[0].complete()
 }
 
-// complete finds what has to be there.
+// complete validates the metadata and extracts the sign-in URL and the signing certificates.
 func (m *metadata) complete() error {
 	if m.EntityID = strings.TrimSpace(m.EntityID); m.EntityID == "" {
 		return errors.New("its provider has no entityID")
@@ -129,12 +129,12 @@ func (m *metadata) complete() error {
 		}
 	}
 	if len(m.certificates) == 0 {
-		return fmt.Errorf("its provider names no certificate for signatures that can be read: %w", cmp.Or(bad, errors.New("there is none")))
+		return fmt.Errorf("its provider has no readable signing certificate: %w", cmp.Or(bad, errors.New("there is none")))
 	}
 	return nil
 }
 
-// short is the same without what nobody needs, to be kept.
+// short returns the metadata as XML for storage, without the parts that usher does not need.
 func (m *metadata) short() string {
 	out := metadata{EntityID: m.EntityID, Role: &role{
 		WantsSigned: m.Role.WantsSigned, Protocols: protocol, SignOn: []endpoint{{wire.HTTPRedirectBinding, m.at}}, Keys: []key{{Use: "signing"}},
@@ -145,14 +145,14 @@ func (m *metadata) short() string {
 	}
 	b, err := xml.MarshalIndent(out, "", " ")
 	if err != nil {
-		panic(err) // it is made of texts alone
+		panic(err) // Marshaling these fields cannot fail.
 	}
 	return string(b)
 }
 
 const protocol = "urn:oasis:names:tc:SAML:2.0:protocol"
 
-// forLibrary is the same as the library has it.
+// forLibrary converts the metadata to the SAML library's type.
 func (m *metadata) forLibrary() *wire.EntityDescriptor {
 	signing := wire.KeyDescriptor{Use: "signing"}
 	for _, c := range m.certificates {
@@ -164,7 +164,7 @@ func (m *metadata) forLibrary() *wire.EntityDescriptor {
 	}}}
 }
 
-// Shorten checks the metadata in a file, and returns it without what nobody needs, with the entity ID of its provider.
+// Shorten validates a metadata document. It returns the parts that usher needs, and the provider's entity ID.
 func Shorten(document, entityID string) (short, id string, err error) {
 	m, err := readMetadata([]byte(document), entityID)
 	if err != nil {

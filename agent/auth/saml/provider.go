@@ -19,21 +19,21 @@ import (
 	"github.com/ushercluster/usher/agent/auth/internal/discovery"
 )
 
-// Config describes a provider as it knows this cluster.
+// Config describes a provider and this cluster's registration with it.
 type Config struct {
-	MetadataURL string   // where the provider says what it is
-	Metadata    string   // or what it says: see Shorten
-	EntityID    string   // by which it is meant, where its metadata names several; or ""
-	ClientID    string   // our entity ID; "": the address of our metadata
-	NameClaim   string   // the attribute that names the user; "": the subject's NameID
-	GroupsClaim string   // and their groups; "" for none
+	MetadataURL string   // where to fetch the provider's metadata
+	Metadata    string   // the metadata itself, instead of a URL: see Shorten
+	EntityID    string   // selects the provider if the metadata lists several
+	ClientID    string   // this cluster's entity ID; "" means the URL of its metadata
+	NameClaim   string   // attribute with the user's name; "" means the subject's NameID
+	GroupsClaim string   // where to find the user's groups; "" for none
 	Allow       []string // see CheckAllow
 	Key         []byte   // see NewKey
 	Client      *http.Client
 	Now         func() time.Time
 }
 
-// Provider is one provider. It is safe for concurrent use.
+// Provider is a client for one identity provider. It is safe for concurrent use.
 type Provider struct {
 	cfg    Config
 	client *http.Client
@@ -41,11 +41,11 @@ type Provider struct {
 	reach  reachability
 
 	mu    sync.Mutex
-	taken map[string]time.Time // IDs of answers, and how long each would hold
-	last  *Answer              // for whoever sets it up
+	taken map[string]time.Time // expiry times of used assertions, by ID
+	last  *Answer              // the last response, for troubleshooting
 }
 
-// New makes a Provider. It asks nobody yet.
+// New returns a Provider. It sends no requests yet.
 func New(cfg Config) *Provider {
 	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client), taken: map[string]time.Time{}}
 	p.about = discovery.New(p.name(), cfg.Now, p.ask)
@@ -53,23 +53,24 @@ func New(cfg Config) *Provider {
 	return p
 }
 
-// Check checks what an operator says of a provider.
+// Check validates a provider's configuration.
 func Check(cfg Config) error {
 	var errs []error
 	switch u, err := url.Parse(cfg.MetadataURL); {
 	case (cfg.MetadataURL == "") == (cfg.Metadata == ""):
-		errs = append(errs, errors.New("a provider by SAML has a file or an address with its metadata"))
+		errs = append(errs, errors.New("a SAML provider needs either a metadata file or a metadata URL"))
 	case cfg.MetadataURL == "":
 		_, _, err := Shorten(cfg.Metadata, cfg.EntityID)
 		errs = append(errs, err)
 	case err != nil || u.Host == "" || u.User != nil || u.Fragment != "":
-		errs = append(errs, fmt.Errorf("%.128q is no address of metadata, such as https://login.example.com/metadata.xml", cfg.MetadataURL))
+		errs = append(errs, fmt.Errorf("%.128q is not a valid metadata URL: use one such as https://login.example.com/metadata.xml", cfg.MetadataURL))
 	case !discovery.IsSafe(u):
-		errs = append(errs, fmt.Errorf("%.128q: whoever answers there can sign in as anybody, so it must be https, or on this machine", cfg.MetadataURL))
+		errs = append(errs, fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", cfg.MetadataURL))
 	}
 	for _, allow := range cfg.Allow {
 		if strings.HasPrefix(allow, "domain:") {
-			errs = append(errs, fmt.Errorf("%.128q: SAML does not tell whether an e-mail address was checked: let in group:NAME, or everybody who has an account there", allow))
+			errs = append(errs, fmt.Errorf("%.128q is not supported, because SAML does not say whether an e-mail address is "+
+				"verified: use group:NAME, or everybody to allow all accounts", allow))
 			continue
 		}
 		errs = append(errs, account.CheckAllow(allow))
@@ -84,18 +85,18 @@ func (p *Provider) name() string {
 	return "the provider with metadata at " + p.cfg.MetadataURL
 }
 
-// ask reads what the provider says of itself.
+// ask loads and parses the provider's metadata.
 func (p *Provider) ask(ctx context.Context, _ *metadata) (*metadata, error) {
 	text := []byte(p.cfg.Metadata)
 	if p.cfg.MetadataURL != "" {
 		var err error
 		if text, err = p.fetch(ctx); err != nil {
-			return nil, account.Fail(account.Unreachable, "%s does not say what it is: %.512s", p.name(), err)
+			return nil, account.Fail(account.Unreachable, "%s did not return its metadata: %.512s", p.name(), err)
 		}
 	}
 	m, err := readMetadata(text, p.cfg.EntityID)
 	if err != nil {
-		return nil, account.Fail(account.Unreachable, "%s says something of itself that is of no use: %.512s", p.name(), err)
+		return nil, account.Fail(account.Unreachable, "%s has unusable metadata: %.512s", p.name(), err)
 	}
 	return m, nil
 }
@@ -109,14 +110,14 @@ func (p *Provider) fetch(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = resp.Body.Close() }() // it was read
+	defer func() { _ = resp.Body.Close() }() // The body has been read.
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answers %s", resp.Status)
+		return nil, fmt.Errorf("the response status is %s", resp.Status)
 	}
 	return io.ReadAll(resp.Body)
 }
 
-// known is the newest metadata that there is. Browsers reach a provider that this node does not.
+// known returns the latest metadata even if refreshing it fails, because browsers may still reach a provider that this node cannot.
 func (p *Provider) known(ctx context.Context) (*metadata, error) {
 	m, err := p.about.Answer(ctx)
 	if m != nil {
@@ -125,7 +126,8 @@ func (p *Provider) known(ctx context.Context) (*metadata, error) {
 	return nil, err
 }
 
-// client is this cluster as the library has it. redirect is where browsers are sent back to. The clock is the machine's.
+// service returns the SAML library's configuration for this cluster. redirect is the URL to which browsers return. The library uses
+// the system clock, not Config.Now.
 func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider, error) {
 	acs, err := url.Parse(redirect)
 	if err != nil {
@@ -134,7 +136,7 @@ func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider,
 	s := &wire.ServiceProvider{
 		EntityID: p.EntityID(redirect), AcsURL: *acs, AssertionConsumerServiceBindings: []string{wire.HTTPPostBinding}, AuthnNameIDFormat: wire.UnspecifiedNameIDFormat,
 		MetadataOmitValidUntil: true, RejectSHA1Signatures: true, RejectUnknownConditions: true, ReplayCache: p,
-		IgnoreCertificateExpiry: true, // metadata names keys, and a certificate is how it writes one (Metadata Interoperability Profile 2.5)
+		IgnoreCertificateExpiry: true, // In metadata, a certificate is only a container for a key (Metadata Interoperability Profile 2.5).
 	}
 	if len(p.cfg.Key) > 0 {
 		cert, key, err := readKey(p.cfg.Key)
@@ -151,7 +153,7 @@ func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider,
 	return s, nil
 }
 
-// EntityID is the name by which the provider has to know this cluster.
+// EntityID returns the entity ID under which this cluster must be registered at the provider.
 func (p *Provider) EntityID(redirect string) string {
 	if p.cfg.ClientID != "" {
 		return p.cfg.ClientID
@@ -159,9 +161,9 @@ func (p *Provider) EntityID(redirect string) string {
 	return redirect[:strings.LastIndexByte(redirect, '/')+1] + "metadata"
 }
 
-// OwnMetadata is what the provider has to know of this cluster.
+// OwnMetadata returns this cluster's metadata, for import at the provider.
 func (p *Provider) OwnMetadata(ctx context.Context, redirect string) ([]byte, error) {
-	m, _ := p.known(ctx) // without it nobody knows whether requests are to be signed
+	m, _ := p.known(ctx) // The provider's metadata is optional here. It only says whether requests must be signed.
 	s, err := p.service(m, redirect)
 	if err != nil {
 		return nil, err
@@ -173,7 +175,7 @@ func (p *Provider) OwnMetadata(ctx context.Context, redirect string) ([]byte, er
 	return append(append([]byte(xml.Header), b...), '\n'), nil
 }
 
-// Address is where the browser goes to sign in.
+// Address returns the URL to which the browser is redirected to sign in.
 func (p *Provider) Address(ctx context.Context, redirect string, l account.Login) (string, error) {
 	m, err := p.known(ctx)
 	if err != nil {
@@ -182,7 +184,8 @@ func (p *Provider) Address(ctx context.Context, redirect string, l account.Login
 	return p.address(m, redirect, l)
 }
 
-// AddressSoon is Address for a user who is signed in still, and can go on without it.
+// AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the
+// provider.
 func (p *Provider) AddressSoon(ctx context.Context, redirect string, l account.Login) (string, error) {
 	m, err := p.about.Soon(ctx)
 	if err == nil {
@@ -201,20 +204,20 @@ func (p *Provider) address(m *metadata, redirect string, l account.Login) (strin
 	}
 	r, err := s.MakeAuthenticationRequest(m.at, wire.HTTPRedirectBinding, wire.HTTPPostBinding)
 	if err != nil {
-		return "", fmt.Errorf("make a request to sign in: %w", err)
+		return "", fmt.Errorf("create a sign-in request: %w", err)
 	}
-	r.ID, r.NameIDPolicy = l.ID, nil // which name it sends, the provider's settings say
+	r.ID, r.NameIDPolicy = l.ID, nil // Leave the NameID format to the provider's settings.
 	to, err := r.Redirect(l.State, s)
 	if err != nil {
-		return "", fmt.Errorf("make a request to sign in: %w", err)
+		return "", fmt.Errorf("create a sign-in request: %w", err)
 	}
 	return to.String(), nil
 }
 
-// SignOutAddress is "": nobody can sign out there without a request that names the session.
+// SignOutAddress returns "", because a SAML sign-out needs a request that names the session.
 func (p *Provider) SignOutAddress(context.Context) string { return "" }
 
-// maxTaken bounds the answers that are remembered. Each was signed by the provider.
+// maxTaken limits the size of the replay cache. Only assertions that the provider has signed enter it.
 const maxTaken = 100_000
 
 // Consume implements wire.AssertionReplayCache.
@@ -232,7 +235,7 @@ func (p *Provider) Consume(id string, until time.Time) error {
 			}
 		}
 		if len(p.taken) >= maxTaken {
-			return errors.New("too many answers of the provider within two minutes")
+			return errors.New("too many responses from the provider within two minutes")
 		}
 	}
 	p.taken[id] = until

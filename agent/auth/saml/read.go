@@ -14,28 +14,28 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// Answer is what a provider has said of a user, or why that does not count, for whoever sets it up.
+// Answer records the content of a SAML response, or why it was rejected, for troubleshooting.
 type Answer struct {
 	At         time.Time
 	Problem    string // "" for none
-	Subject    string // and the format of it, if there is one
+	Subject    string // the NameID, followed by its format if it has one
 	Attributes []Attribute
 }
 
-// Attribute is one of a user.
+// Attribute is an attribute of a user.
 type Attribute struct {
 	Name   string
 	Values []string
 }
 
-// LastAnswer is the last that came; nil for none.
+// LastAnswer returns the last response that this node received, or nil.
 func (p *Provider) LastAnswer() *Answer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.last
 }
 
-// Read takes what the provider's form has sent to redirect, as an answer to l.
+// Read verifies the SAML response that was posted to redirect for the sign-in l, and returns the user.
 func (p *Provider) Read(ctx context.Context, redirect, response string, l account.Login) (*account.User, error) {
 	m, err := p.known(ctx)
 	if err != nil {
@@ -58,7 +58,7 @@ func (p *Provider) read(ctx context.Context, m *metadata, redirect, response str
 		err = check(text)
 	}
 	if err != nil {
-		return nil, account.Fail(account.Unreachable, "the provider's answer cannot be read: %.256s", err)
+		return nil, account.Fail(account.Unreachable, "the provider's response cannot be read: %.256s", err)
 	}
 	s, err := p.service(m, redirect)
 	if err != nil {
@@ -89,7 +89,7 @@ func sessionEnd(found *wire.Assertion) (end time.Time) {
 	return end
 }
 
-// explain says what is wrong in words that help whoever runs the cluster.
+// explain turns an error of the SAML library into one that tells operators what to fix.
 func (p *Provider) explain(err error, redirect string) error {
 	var invalid *wire.InvalidResponseError
 	if errors.As(err, &invalid) {
@@ -97,34 +97,35 @@ func (p *Provider) explain(err error, redirect string) error {
 	}
 	var status wire.ErrBadStatus
 	if errors.As(err, &status) {
-		return account.Fail(account.Refused, "the provider has signed nobody in: %.256s", status.Status)
+		return account.Fail(account.Refused, "the provider did not sign the user in: %.256s", status.Status)
 	}
 	for _, is := range []struct {
 		error
 		kind account.Kind
 		text string
 	}{
-		{wire.ErrAssertionReplayed, account.Unbelieved, "the provider's answer was taken before"},
-		{wire.ErrRequestIDMismatch, account.Unbelieved, "the provider's answer is to another request"},
-		{wire.ErrExpired, account.Unbelieved, "the provider's answer is too old, or one of the two clocks is wrong"},
-		{wire.ErrNotYetValid, account.Unbelieved, "the provider's answer is from the future: one of the two clocks is wrong"},
-		{wire.ErrAudienceMismatch, account.Unreachable, "the provider's answer is for another application: it has to know this cluster as " + p.EntityID(redirect)},
-		{wire.ErrDestinationMismatch, account.Unreachable, "the provider's answer is for another address: it has to send users back to " + redirect},
-		{wire.ErrUntrustedCertificate, account.Unreachable, "the provider's answer is signed with a certificate that its metadata does not name"},
-		{wire.ErrDecryptionFailed, account.Unreachable, "the provider has encrypted its answer for another key, or by a method that is not known: give it this cluster's metadata again"},
-		{wire.ErrUnsupported, account.Unreachable, "the provider's answer uses what is not taken here, such as a signature by SHA-1"},
-		{wire.ErrInvalidSignature, account.Unreachable, "the provider's answer is not signed as it should be"},
+		{wire.ErrAssertionReplayed, account.Unbelieved, "the provider's response has already been used"},
+		{wire.ErrRequestIDMismatch, account.Unbelieved, "the provider's response belongs to another request"},
+		{wire.ErrExpired, account.Unbelieved, "the provider's response is too old, or the clock of the provider or of this site is wrong"},
+		{wire.ErrNotYetValid, account.Unbelieved, "the provider's response is dated in the future: the clock of the provider or of this site is wrong"},
+		{wire.ErrAudienceMismatch, account.Unreachable, "the provider's response is for another application: this cluster must be registered there as " + p.EntityID(redirect)},
+		{wire.ErrDestinationMismatch, account.Unreachable, "the provider's response is for another address: it must send users back to " + redirect},
+		{wire.ErrUntrustedCertificate, account.Unreachable, "the provider's response is signed with a certificate that is not in its metadata"},
+		{wire.ErrDecryptionFailed, account.Unreachable, "the provider's response is encrypted for another key or with an unsupported " +
+			"method: import this cluster's metadata there again"},
+		{wire.ErrUnsupported, account.Unreachable, "the provider's response uses an unsupported feature, such as a SHA-1 signature"},
+		{wire.ErrInvalidSignature, account.Unreachable, "the provider's response is not signed correctly"},
 	} {
 		if errors.Is(err, is.error) {
 			return &account.Error{Kind: is.kind, Reason: is.text, Text: fmt.Sprintf("%s (%.256s)", is.text, err)}
 		}
 	}
-	return account.Fail(account.Unreachable, "the provider's answer does not count: %.256s", err)
+	return account.Fail(account.Unreachable, "the provider's response is invalid: %.256s", err)
 }
 
 const transient = string(wire.TransientNameIDFormat)
 
-// admit names the user, and checks that they may come in.
+// admit builds the User and checks that they are allowed to sign in.
 func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error) {
 	id := found.Subject.NameID
 	subject := strings.TrimSpace(id.Value)
@@ -132,7 +133,7 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 	for _, s := range found.AttributeStatements {
 		for _, attribute := range s.Attributes {
 			at := slices.IndexFunc(a.Attributes, func(is Attribute) bool { return is.Name == attribute.Name })
-			if at < 0 { // else it is one with a part of the values, as Keycloak sends them
+			if at < 0 { // Keycloak repeats an attribute for each value, so repetitions are merged.
 				at, a.Attributes = len(a.Attributes), append(a.Attributes, Attribute{Name: attribute.Name})
 			}
 			for _, v := range attribute.Values {
@@ -145,17 +146,18 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 	u := &account.User{Subject: subject, Name: subject, Claims: map[string]string{}}
 	if p.cfg.NameClaim != "" {
 		if u.Name = a.one(p.cfg.NameClaim); u.Name == "" {
-			return nil, account.Fail(account.NotAllowed, "the provider sends no attribute %q with one value, which is to name the user; it sends %s", p.cfg.NameClaim, a.names())
+			return nil, account.Fail(account.NotAllowed, "the provider sends no attribute %q with a single value for the user name; it sends %s", p.cfg.NameClaim, a.names())
 		}
 	}
 	if id.Format == transient {
 		if p.cfg.NameClaim == "" {
-			return nil, account.Fail(account.NotAllowed, "the provider gives the user another name each time: have it send a lasting NameID, or an attribute that names them (--name-claim); it sends %s", a.names())
+			return nil, account.Fail(account.NotAllowed, "the provider sends a transient NameID, which changes each time: configure "+
+				"a persistent NameID, or use an attribute as the name (--name-claim); it sends %s", a.names())
 		}
 		u.Subject = u.Name
 	}
 	if u.Subject == "" || u.Name == "" {
-		return nil, account.Fail(account.NotAllowed, "the provider's answer names nobody")
+		return nil, account.Fail(account.NotAllowed, "the provider's response names no user")
 	}
 	if p.cfg.GroupsClaim != "" {
 		u.Groups = a.all(p.cfg.GroupsClaim)
@@ -177,11 +179,12 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 			return u, nil
 		}
 	}
-	return nil, &account.Error{Kind: account.NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q may not come in: the provider allows %s; the user is in %d groups: %.512s",
+	return nil, &account.Error{Kind: account.NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q is not allowed to sign in: the provider allows %s; the user is in %d groups: %.512s",
 		u.Name, strings.Join(p.cfg.Allow, ", "), len(u.Groups), strings.Join(u.Groups, ", "))}
 }
 
-// all are the values of an attribute. Names are mostly addresses, of which the last part will do where no other ends so.
+// all returns the values of an attribute. Attribute names are usually URLs, so name may also be just the last path segment if that
+// is unambiguous.
 func (a *Answer) all(name string) []string {
 	var short []Attribute
 	for _, is := range a.Attributes {
@@ -198,7 +201,7 @@ func (a *Answer) all(name string) []string {
 	return nil
 }
 
-// one is the value of an attribute that has one, else "".
+// one returns the value of an attribute, or "" unless it has exactly one.
 func (a *Answer) one(name string) string {
 	if all := a.all(name); len(all) == 1 {
 		return all[0]

@@ -23,7 +23,7 @@ import (
 
 const callback = "https://bi.example.com/usher/sign-in/callback"
 
-// ours is the key of a cluster. To make one takes a while.
+// ours is the cluster's key. The tests share it because generating one is slow.
 var ours = func() []byte {
 	key, err := NewKey(time.Now())
 	if err != nil {
@@ -40,7 +40,7 @@ type site struct {
 	down  bool
 }
 
-// RoundTrip has the provider answer.
+// RoundTrip passes the request to the fake provider.
 func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 	if s.down {
 		return nil, errors.New("connection refused")
@@ -65,7 +65,7 @@ func bubble(t *testing.T, change func(*Config), f func(*site)) {
 	})
 }
 
-// signIn is one login; answer may change what the provider says.
+// signIn performs one sign-in. answer may modify the provider's response.
 func (s *site) signIn(answer func(*samltest.Answer)) (*account.User, error) {
 	s.Helper()
 	return s.send("id-1", s.answer("id-1", answer))
@@ -126,7 +126,7 @@ func TestSignIn(t *testing.T) {
 	}
 }
 
-// TestRefused: what does not count signs nobody in, and the log says why.
+// TestRefused checks that invalid responses are rejected with an explanation.
 func TestRefused(t *testing.T) {
 	other := samltest.New("https://other.example.com")
 	change := func(old, now string) func(*samltest.Answer) {
@@ -189,7 +189,7 @@ func TestRefused(t *testing.T) {
 	})
 }
 
-// TestTakenOnce: an answer counts once.
+// TestTakenOnce checks that a response cannot be replayed.
 func TestTakenOnce(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		text := s.answer("id-1", nil)
@@ -208,8 +208,8 @@ var (
 	ids        = regexp.MustCompile(` ID="([^"]*)"`)
 )
 
-// wrapped are the known forms of a signed part that is moved to where nobody reads it, beside one of somebody else's (Somorovsky et al.,
-// On Breaking SAML, 2012; CVE-2022-41912).
+// wrapped returns the known signature wrapping attacks, which hide the signed element and add a forged one (Somorovsky et al., On
+// Breaking SAML, 2012; CVE-2022-41912).
 func wrapped() map[string]func(xml string) string {
 	parts := func(xml string) (good, evil string) {
 		good = assertions.FindString(xml)
@@ -258,7 +258,7 @@ func wrapped() map[string]func(xml string) string {
 	}
 }
 
-// TestWrappedSignatures: who is read is who was signed, by our own check and by the library's.
+// TestWrappedSignatures checks that both check and the SAML library accept only the user in the signed assertion.
 func TestWrappedSignatures(t *testing.T) {
 	for name, wrap := range wrapped() {
 		for _, whole := range []bool{false, true} {
@@ -287,7 +287,7 @@ func TestWrappedSignatures(t *testing.T) {
 	}
 }
 
-// TestWrappedAndEncrypted: anybody can encrypt for this cluster, and check does not see what is inside.
+// TestWrappedAndEncrypted repeats the attacks inside an encrypted assertion, which anyone can create and check cannot inspect.
 func TestWrappedAndEncrypted(t *testing.T) {
 	cert, _, err := readKey(ours)
 	if err != nil {
@@ -307,7 +307,7 @@ func TestWrappedAndEncrypted(t *testing.T) {
 	}
 }
 
-// TestNames: by attributes of the operator's choice, spelled whole or by their last part.
+// TestNames checks that the configured attributes are found by their full name or its last segment.
 func TestNames(t *testing.T) {
 	const claims = "http://schemas.microsoft.com/ws/2008/06/identity/claims/"
 	answer := func(a *samltest.Answer) {
@@ -341,7 +341,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestKeysOfTheProvider: a new one counts a minute after the metadata names it, and what was known holds while that is away.
+// TestKeysOfTheProvider checks that a new key is accepted a minute after it appears in the metadata, and that known keys stay valid
+// while the metadata is unreachable.
 func TestKeysOfTheProvider(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		if _, err := s.signIn(nil); err != nil {
@@ -366,7 +367,7 @@ func TestKeysOfTheProvider(t *testing.T) {
 	})
 }
 
-// TestSignedRequests: where the provider asks for it, by the key in our metadata.
+// TestSignedRequests checks that if the provider requires it, requests are signed with the key in the cluster's metadata.
 func TestSignedRequests(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		own := func() string {
@@ -441,7 +442,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// FuzzRead: whatever is sent, nobody is signed in whom the provider has not signed.
+// FuzzRead checks that no input signs in a user for whom the provider has not signed an assertion.
 func FuzzRead(f *testing.F) {
 	p := New(Config{Metadata: there.Metadata(), Allow: []string{account.Everybody}, Key: ours, Client: &http.Client{Transport: &site{down: true}}, Now: time.Now})
 	for _, whole := range []bool{false, true} {

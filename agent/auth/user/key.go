@@ -42,9 +42,9 @@ type Key struct {
 	verifier  any // for jose.JSONWebSignature.Verify
 }
 
-// ParseKeys reads a JWK set, one JWK, or PEM blocks (PUBLIC KEY, CERTIFICATE). Of a set it takes the keys that can be
-// used (RFC 7517 5): issuers add keys for others, and one of them must not lock everybody out. If there is none the
-// error says why. Shared secrets are an error unless secrets is true: who published one has to hear of it.
+// ParseKeys parses a JWK set, a single JWK, or PEM blocks (PUBLIC KEY, CERTIFICATE). It skips unusable keys in a set (RFC 7517 5),
+// because a key that the issuer adds for another client must not lock out all users. If no key is usable, the error says why.
+// Unless secrets is true, a shared secret is an error, so that the operator learns that it has been published.
 func ParseKeys(b []byte, secrets bool) ([]Key, error) {
 	var keys []Key
 	var err error
@@ -57,7 +57,7 @@ func ParseKeys(b []byte, secrets bool) ([]Key, error) {
 	case err != nil:
 		return nil, err
 	case !secrets && slices.ContainsFunc(keys, func(k Key) bool { return k.Algorithm == HS256 }):
-		return nil, errors.New("a shared secret (kty oct) must come from a file, not from an address")
+		return nil, errors.New("a shared secret (kty oct) must come from a file, not from a URL")
 	case len(keys) == 0:
 		return nil, errors.New("there is no key for HS256, RS256, ES256 or EdDSA")
 	case len(keys) > maxKeys:
@@ -85,7 +85,7 @@ func parsePEM(b []byte) ([]Key, error) {
 				public = cert.PublicKey
 			}
 		default:
-			return nil, fmt.Errorf("a PEM block %.32q is no public key: give PUBLIC KEY or CERTIFICATE", block.Type)
+			return nil, fmt.Errorf("a PEM block of type %.32q is not a public key: use PUBLIC KEY or CERTIFICATE", block.Type)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("PEM block %s: %w", block.Type, err)
@@ -103,21 +103,21 @@ func publicKey(id string, public any) (Key, error) {
 	switch p := public.(type) {
 	case *rsa.PublicKey:
 		if n := p.N.BitLen(); n < minModulus || n > maxModulus {
-			return Key{}, fmt.Errorf("an RSA key of %d bits: use %d to %d", n, minModulus, maxModulus)
+			return Key{}, fmt.Errorf("the RSA key has %d bits: use %d to %d", n, minModulus, maxModulus)
 		}
 		if p.E < 3 || p.E > math.MaxInt32 || p.E%2 == 0 {
-			return Key{}, fmt.Errorf("an RSA key with the invalid exponent %d", p.E)
+			return Key{}, fmt.Errorf("the RSA key has the invalid exponent %d", p.E)
 		}
 		return Key{id, RS256, p}, nil
 	case *ecdsa.PublicKey:
 		if p.Curve != elliptic.P256() {
-			return Key{}, errors.New("an elliptic key of another curve than P-256")
+			return Key{}, errors.New("the elliptic curve key does not use P-256")
 		}
 		return Key{id, ES256, p}, nil
 	case ed25519.PublicKey:
 		return Key{id, EdDSA, ed25519Verifier(p)}, nil
 	}
-	return Key{}, fmt.Errorf("a key of type %T is for none of RS256, ES256 and EdDSA", public)
+	return Key{}, fmt.Errorf("a key of type %T cannot be used for RS256, ES256 or EdDSA", public)
 }
 
 // ed25519Verifier verifies signatures under both names of the algorithm, because go-jose knows only EdDSA.
@@ -133,12 +133,12 @@ func (k ed25519Verifier) VerifyPayload(payload, signature []byte, _ jose.Signatu
 
 func secretKey(id string, secret []byte) (Key, error) {
 	if len(secret) < minSecret {
-		return Key{}, fmt.Errorf("a shared secret of %d bytes: use at least %d", len(secret), minSecret)
+		return Key{}, fmt.Errorf("the shared secret has only %d bytes: use at least %d", len(secret), minSecret)
 	}
 	return Key{id, HS256, secret}, nil
 }
 
-// parseSet returns the keys that can be used. The error is that of the first other one, if there is none.
+// parseSet returns the usable keys. If there are none, it returns the error for the first invalid key.
 func parseSet(b []byte) ([]Key, error) {
 	var set struct {
 		Keys *[]json.RawMessage `json:"keys"`
@@ -210,7 +210,7 @@ func verificationMembers(text []byte) ([]byte, error) {
 	return json.Marshal(kept)
 }
 
-// algorithm is the name by which an algorithm is known here: with RFC 9864 EdDSA got a name for each curve.
+// algorithm returns the canonical name of an algorithm. RFC 9864 gave EdDSA an additional name for each curve.
 func algorithm(name string) string {
 	if name == ed25519Name {
 		return EdDSA
@@ -218,4 +218,4 @@ func algorithm(name string) string {
 	return name
 }
 
-var errUnusedKeyType = errors.New("a key of a type that is not used here")
+var errUnusedKeyType = errors.New("unsupported key type")

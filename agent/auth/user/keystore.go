@@ -65,7 +65,7 @@ func CheckSource(source string) error {
 	u, err := url.Parse(source)
 	switch {
 	case err != nil || u.Host == "" || u.User != nil || u.Fragment != "":
-		return fmt.Errorf("%.128q is no address of a JWK set", source)
+		return fmt.Errorf("%.128q is not a valid URL for a JWK set", source)
 	case u.Scheme == "https":
 		return nil
 	case u.Scheme == "http":
@@ -73,7 +73,7 @@ func CheckSource(source string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%.128q: whoever answers there can sign in as anybody, so it must be https, or on this machine", source)
+	return fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", source)
 }
 
 // SetSource changes the source of the keys; "" is none. The keys of the old source are dropped
@@ -114,7 +114,7 @@ func CheckSecret(secret []byte) error {
 	return err
 }
 
-// publish updates all. k is locked.
+// publish updates k.all. The caller holds k.mu.
 func (k *KeyStore) publish() {
 	all := slices.Concat(k.read, k.secret)
 	k.all.Store(&all)
@@ -193,11 +193,11 @@ func (k *KeyStore) load(ctx context.Context, source string) error {
 	}
 	b, err := get(source)
 	if err != nil {
-		return fmt.Errorf("read keys of users: %w", err)
+		return fmt.Errorf("read the keys for user tokens: %w", err)
 	}
 	keys, err := ParseKeys(b, !remote)
 	if err != nil {
-		return fmt.Errorf("read keys of users from %s: %w", source, err)
+		return fmt.Errorf("read the keys for user tokens from %s: %w", source, err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -231,7 +231,7 @@ func (k *KeyStore) fetch(ctx context.Context, source string) ([]byte, error) {
 	}
 	defer func() { _ = resp.Body.Close() }() // the rest is not needed
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", source, resp.Status)
+		return nil, fmt.Errorf("%s responded with %s", source, resp.Status)
 	}
 	return readLimited(resp.Body)
 }
@@ -239,7 +239,7 @@ func (k *KeyStore) fetch(ctx context.Context, source string) ([]byte, error) {
 func readLimited(r io.Reader) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, maxKeyFile+1))
 	if err == nil && len(b) > maxKeyFile {
-		err = errors.New("more than 1 MiB")
+		err = errors.New("the keys take more than 1 MiB")
 	}
 	return b, err
 }

@@ -46,7 +46,7 @@ func TestKeysAreReadAgain(t *testing.T) {
 				return nil, errors.New("connection refused")
 			}
 			w := httptest.NewRecorder()
-			_, _ = w.Write(public) // a recorder takes everything
+			_, _ = w.Write(public) // A recorder never fails.
 			return w.Result(), nil
 		})}
 		k := NewKeyStore(client, time.Now, func(err error) {
@@ -116,7 +116,7 @@ func TestKeysOfAFile(t *testing.T) {
 		{"garbage", "hello", "neither PEM nor a JWK set"},
 		{"private", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", "is no public key"},
 		{"short secret", `{"kty": "oct", "k": "c2hvcnQ"}`, "at least 32"},
-		{"large", strings.Repeat(" ", maxKeyFile+1), "more than 1 MiB"},
+		{"large", strings.Repeat(" ", maxKeyFile+1), "the keys take more than 1 MiB"},
 	} {
 		if c.content != "" {
 			if err := os.WriteFile(path, []byte(c.content), 0o600); err != nil {
@@ -142,7 +142,7 @@ func TestAddressGivesNoSecrets(t *testing.T) {
 	}
 }
 
-// TestBadAnswersChangeNothing has answers that are not a key set, are too large, or redirect.
+// TestBadAnswersChangeNothing covers responses that are not a key set, are too large, or redirect.
 func TestBadAnswersChangeNothing(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

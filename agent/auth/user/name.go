@@ -9,12 +9,11 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// MaxName bounds a name in bytes.
+// MaxName is the maximum length of a name in bytes.
 const MaxName = 256
 
-// Canonical is the one spelling of a user's name, by which sessions, seats and rules know them. It has no
-// spaces around it, accents are part of their letters (Unicode's form NFC), and if case is ignored it is in
-// lower case. Whoever takes a name from outside must use it.
+// Canonical returns the form of a user's name that sessions, seats and rules use: trimmed, in Unicode NFC, and in lowercase if
+// ignoreCase is set. Every name from an external source must go through it.
 func Canonical(name string, ignoreCase bool) string {
 	if ignoreCase {
 		name = strings.ToLower(name)
@@ -22,19 +21,19 @@ func Canonical(name string, ignoreCase bool) string {
 	return norm.NFC.String(strings.TrimSpace(name))
 }
 
-// decodeName is the value of a header as text. IIS and Apache send names of Windows domains in Windows-1252.
+// decodeName converts a header value to UTF-8. IIS and Apache send the names of Windows domain users in Windows-1252.
 func decodeName(value string) string {
 	if utf8.ValidString(value) {
 		return value
 	}
 	text, err := charmap.Windows1252.NewDecoder().String(value)
 	if err != nil || strings.ContainsRune(text, utf8.RuneError) {
-		return value // not that either
+		return value // It is not Windows-1252 either.
 	}
 	return text
 }
 
-// CheckName returns ErrName for what is no name of a user.
+// CheckName returns ErrName if name is not a valid user name.
 func CheckName(name string) error {
 	if !validName(name) {
 		return ErrName

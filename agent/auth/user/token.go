@@ -16,14 +16,14 @@ import (
 
 const (
 	maxToken = 8 << 10
-	leeway   = time.Minute // between the clocks of the issuer and of this machine
+	leeway   = time.Minute // allowed clock skew between the issuer and this machine
 )
 
 // Why a token is refused. Users are not told the reason.
 var (
 	errTokenForm        = errors.New("the token is malformed")
 	errTokenAlgorithm   = errors.New("the token's algorithm is not allowed")
-	errTokenExtension   = errors.New("the token has an extension that is not known here")
+	errTokenExtension   = errors.New("the token has an unsupported extension")
 	errTokenKey         = errors.New("the token is signed with an unknown key")
 	errTokenSignature   = errors.New("the token's signature is wrong")
 	errTokenNoExpiry    = errors.New("the token has no expiry time")

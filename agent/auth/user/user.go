@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// ErrName means that the field or claim has no valid name.
+// ErrName means that the header or claim does not hold a valid name.
 var ErrName = errors.New("the name of the user is empty, too long, or has control characters")
 
 // Config says how users are identified.
 type Config struct {
-	// Token: the field has a token; otherwise it has the name itself.
+	// Token is true if the header holds a token rather than the name itself.
 	Token      bool
 	Algorithms []string // allowed for tokens
 	Claim      string   // the claim with the name, such as sub
@@ -32,9 +32,9 @@ func New(cfg Config, keys *KeyStore, now func() time.Time) *Identifier {
 	return &Identifier{cfg: cfg, keys: keys, now: now}
 }
 
-// Name returns the user's name, and until when that is valid; the zero time means as long as the
-// field has the same value. value is the whole value of the field. Without a token the name is "".
-// An error means that the token or name is invalid.
+// Name returns the user's name from the complete value of a header or cookie, and the time until which the result may be cached.
+// The zero time means that it never expires. The name is "" if the value holds no token. An error means that the token or name is
+// invalid.
 func (i *Identifier) Name(value string) (name string, until time.Time, err error) {
 	if !i.cfg.Token {
 		value = i.canonical(decodeName(value))
@@ -68,7 +68,7 @@ func bearer(value string) (string, bool) {
 func (i *Identifier) verify(token string) (string, time.Time, error) {
 	c, err := verify(token, i.cfg.Algorithms, i.keys.All())
 	if errors.Is(err, errTokenKey) || errors.Is(err, errTokenSignature) {
-		i.keys.KeyNotFound() // it may be a new key, which not all issuers give a new ID
+		i.keys.KeyNotFound() // The issuer may have a new key, possibly with the same ID.
 	}
 	if err != nil {
 		return "", time.Time{}, err

@@ -145,7 +145,7 @@ func TestTokens(t *testing.T) {
 			if name, _, err := id.Name(token); name != "ada" || err != nil {
 				t.Errorf("%v alone: %q, %v", head, name, err)
 			}
-			for n := range len(token) { // not one character may differ
+			for n := range len(token) { // Changing any character must invalidate the token.
 				other := byte('A')
 				if token[n] == 'A' {
 					other = 'B'
@@ -158,7 +158,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestEd25519: RFC 9864 gave the algorithm a name of its own.
+// TestEd25519 checks that the algorithm name from RFC 9864 is accepted.
 func TestEd25519(t *testing.T) {
 	i := newIssuer(t)
 	input := b64([]byte(`{"alg":"Ed25519","kid":"d"}`)) + "." + b64(mustJSON(t, validClaims()))
@@ -171,10 +171,11 @@ func TestEd25519(t *testing.T) {
 	}
 }
 
-// TestUnusableKeys: issuers have keys for others in their set, and some that are broken. The rest counts.
+// TestUnusableKeys checks that unsupported or broken keys in a set are skipped and the others are used.
 func TestUnusableKeys(t *testing.T) {
 	i := newIssuer(t)
-	good := map[string]any{"kty": "RSA", "kid": "r", "n": b64(i.rsa.N.Bytes()) + "==", "e": "AQAB", "Use": "enc"} // padded, and with a member that is not use
+	// It has padding, and "Use" must not be read as "use".
+	good := map[string]any{"kty": "RSA", "kid": "r", "n": b64(i.rsa.N.Bytes()) + "==", "e": "AQAB", "Use": "enc"}
 	for name, bad := range map[string]any{
 		"short RSA": map[string]any{"kty": "RSA", "n": b64(make([]byte, 64)), "e": "AQAB"}, "no n": map[string]any{"kty": "RSA", "e": "AQAB"},
 		"another curve": map[string]any{"kty": "EC", "crv": "P-521", "x": "AQAB", "y": "AQAB"}, "no point": map[string]any{"kty": "EC", "crv": "P-256", "x": b64(make([]byte, 32)), "y": b64(make([]byte, 32))},

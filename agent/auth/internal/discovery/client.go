@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	timeout   = 10 * time.Second // for one answer of a provider
+	timeout   = 10 * time.Second // for one request to a provider
 	maxAnswer = 1 << 20
 )
 
-// Client is one like c that waits for ten seconds, and reads a MiB at most.
+// Client returns a copy of c with a timeout of ten seconds that reads at most 1 MiB of each response.
 func Client(c *http.Client) *http.Client {
 	out := *c
 	if out.Transport == nil {
@@ -36,7 +36,7 @@ func (l limited) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// IsSafe reports whether nobody on the way can read or change what is said at an address.
+// IsSafe reports whether traffic to u is safe from interception: it uses HTTPS or stays on this machine.
 func IsSafe(u *url.URL) bool {
 	if u.Scheme == "https" {
 		return u.Host != ""

@@ -1,4 +1,4 @@
-// Package discovery asks a provider about itself: once for all who want to know, and again when its answer is old.
+// Package discovery fetches and caches an identity provider's metadata. Concurrent callers share one request.
 package discovery
 
 import (
@@ -11,38 +11,39 @@ import (
 )
 
 const (
-	fresh    = time.Minute     // for an answer
-	pause    = 5 * time.Second // after there was none
-	patience = time.Second     // of users who can go on without it
-	rest     = time.Minute     // for them, after it took longer
+	fresh    = time.Minute     // how long a result is cached
+	pause    = 5 * time.Second // how long a failure is cached
+	patience = time.Second     // how long Soon waits
+	rest     = time.Minute     // how long Soon fails at once after a timeout
 )
 
-// Inquiry is safe for concurrent use; make one with New.
+// Inquiry caches the result of one kind of request to a provider. It is safe for concurrent use. Create one with New.
 type Inquiry[T any] struct {
 	who string
 	now func() time.Time
 	ask func(ctx context.Context, former T) (T, error)
 
 	mu   sync.Mutex
-	last *question[T] // nil before the first
-	slow time.Time    // when a user has last gone on without it
+	last *question[T] // nil before the first request
+	slow time.Time    // when Soon last timed out
 }
 
-// question is one to the provider. What follows done is set once that is closed.
+// question is one request to the provider. The fields after done may be read once done is closed.
 type question[T any] struct {
-	former T // answer; zero for none
+	former T // the previous result, if any
 	done   chan struct{}
 	at     time.Time
-	newest T // that there is; zero before the first
+	newest T // the latest successful result, if any
 	err    error
 }
 
-// New asks nobody yet. who is the provider, as errors name it. ask is given the newest answer that there is, which it may return.
+// New returns an empty cache. who names the provider in errors. load receives the previous result, which it may return again.
 func New[T any](who string, now func() time.Time, ask func(ctx context.Context, former T) (T, error)) *Inquiry[T] {
 	return &Inquiry[T]{who: who, now: now, ask: ask}
 }
 
-// Answer is the newest that there is, also beside an error. Then it may be old, or zero.
+// Answer returns the latest result, and refreshes it first if it is stale. If the refresh fails, it returns the error together with
+// the previous result, which may be zero.
 func (i *Inquiry[T]) Answer(ctx context.Context) (T, error) {
 	i.mu.Lock()
 	if i.last == nil || i.last.isOld(i.now()) {
@@ -51,7 +52,7 @@ func (i *Inquiry[T]) Answer(ctx context.Context) (T, error) {
 			next.former, next.newest = i.last.newest, i.last.newest
 		}
 		i.last = next
-		go i.put(context.WithoutCancel(ctx), next) // others wait for it, too
+		go i.put(context.WithoutCancel(ctx), next) // Other callers wait for it too, so this one must not cancel it.
 	}
 	q := i.last
 	i.mu.Unlock()
@@ -59,11 +60,11 @@ func (i *Inquiry[T]) Answer(ctx context.Context) (T, error) {
 	case <-q.done:
 		return q.newest, q.err
 	case <-ctx.Done():
-		return q.former, account.Fail(account.Unreachable, "%s takes too long to say something of itself: %s", i.who, ctx.Err())
+		return q.former, account.Fail(account.Unreachable, "%s did not respond in time: %s", i.who, ctx.Err())
 	}
 }
 
-// isOld reports whether it is time for another one.
+// isOld reports whether the request has finished and its result has expired.
 func (q *question[T]) isOld(now time.Time) bool {
 	select {
 	case <-q.done:
@@ -82,20 +83,20 @@ func (i *Inquiry[T]) put(ctx context.Context, q *question[T]) {
 	}
 }
 
-// Soon is Answer for a user who is signed in still, and can go on without it. A provider that hangs keeps such users waiting for a
-// second once a minute.
+// Soon is like Get, for a user who is still signed in and can continue without the result. A provider that hangs delays such users
+// by one second, once a minute.
 func (i *Inquiry[T]) Soon(ctx context.Context) (T, error) {
 	i.mu.Lock()
 	slow := i.slow
 	i.mu.Unlock()
 	if age := i.now().Sub(slow); age >= 0 && age < rest {
 		var none T
-		return none, account.Fail(account.Unreachable, "%s took too long %s ago, and is not asked again yet", i.who, age.Round(time.Second))
+		return none, account.Fail(account.Unreachable, "%s timed out %s ago and has not been retried yet", i.who, age.Round(time.Second))
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	found, err := i.Answer(ctx)
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) { // not because the user has gone
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) { // A cancellation by the client does not count.
 		i.mu.Lock()
 		i.slow = i.now()
 		i.mu.Unlock()

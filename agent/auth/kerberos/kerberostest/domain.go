@@ -1,4 +1,4 @@
-// Package kerberostest is a domain for tests, which gives out tickets without a network.
+// Package kerberostest issues Kerberos keytabs and tickets for tests, without a network.
 package kerberostest
 
 import (
@@ -13,13 +13,13 @@ import (
 	"github.com/jcmturner/gokrb5/v8/types"
 )
 
-// Types of encryption.
+// Encryption types.
 const (
 	AES256 = 18
 	RC4    = 23
 )
 
-// Keytab is the file with the key of a service. Another version is another key.
+// Keytab returns a keytab file with a service's key. Each version has a different key.
 func Keytab(t *testing.T, service, realm string, version uint8, encryption int32) []byte {
 	t.Helper()
 	b, err := keys(t, service, realm, version, encryption).Marshal()
@@ -38,7 +38,7 @@ func keys(t *testing.T, service, realm string, version uint8, encryption int32) 
 	return k
 }
 
-// Ticket is what a browser sends, with room for what may be wrong with it.
+// Ticket describes a browser's ticket. Its fields can make it invalid in various ways.
 type Ticket struct {
 	User, Service, Realm string
 	Version              uint8 // of the service's key
@@ -46,7 +46,7 @@ type Ticket struct {
 
 	UserRealm string        // Realm by default
 	Sender    string        // User by default
-	Clock     time.Duration // of the user's machine, ahead of this one
+	Clock     time.Duration // how far the user's clock is ahead
 	Begins    time.Duration // from now
 	Ends      time.Duration // from now; ten hours by default
 	Invalid   bool
@@ -61,7 +61,7 @@ var (
 	ntlmMethod = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 311, 2, 2, 10}
 )
 
-// Token seals a ticket and signs it as its sender does.
+// Token returns the encrypted ticket with an authenticator, as a browser would send it.
 func (k Ticket) Token(t *testing.T) []byte {
 	t.Helper()
 	or := func(s, other string) string {
@@ -106,7 +106,7 @@ func (k Ticket) Token(t *testing.T) []byte {
 	return Offer(t, b, ofWindows, kerberos5, ntlmMethod)
 }
 
-// Offer is a token of SPNEGO for the first of several methods.
+// Offer returns a SPNEGO message that offers several mechanisms, with a token for the first.
 func Offer(t *testing.T, token []byte, methods ...asn1.ObjectIdentifier) []byte {
 	t.Helper()
 	inner := marshal(t, struct {
@@ -116,7 +116,7 @@ func Offer(t *testing.T, token []byte, methods ...asn1.ObjectIdentifier) []byte 
 	return wrap(t, spnego, marshal(t, asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 0, IsCompound: true, Bytes: inner}))
 }
 
-// NTLM is what a browser sends that has no ticket.
+// NTLM returns the token that a browser sends if it has no ticket.
 func NTLM(t *testing.T) []byte {
 	t.Helper()
 	return Offer(t, []byte("NTLMSSP\x00\x01\x00\x00\x00"), ntlmMethod)
@@ -136,5 +136,5 @@ func marshal(t *testing.T, v any) []byte {
 	return b
 }
 
-// Field is the value of the field Authorization.
+// Field returns the value of the Authorization header for a token.
 func Field(token []byte) string { return "Negotiate " + base64.StdEncoding.EncodeToString(token) }

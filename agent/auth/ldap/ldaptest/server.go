@@ -1,4 +1,4 @@
-// Package ldaptest is a directory for tests, which answers as OpenLDAP does, or as Active Directory.
+// Package ldaptest provides a fake LDAP server that behaves like OpenLDAP or Active Directory.
 package ldaptest
 
 import (
@@ -24,7 +24,7 @@ import (
 	wire "github.com/go-ldap/ldap/v3"
 )
 
-// The service account, which each directory has.
+// The service account, which every Server has.
 const (
 	ServiceName     = "cn=usher,dc=corp,dc=example"
 	ServicePassword = "service"
@@ -32,34 +32,34 @@ const (
 
 const startTLS = "1.3.6.1.4.1.1466.20037"
 
-// Entry is one of the directory.
+// Entry is a directory entry.
 type Entry struct {
 	DN       string
-	Password string              // that a bind needs
-	Refused  string              // in place of the usual error
-	Attrs    map[string][]string // by names in lower case
+	Password string              // required for a bind
+	Refused  string              // if set, binds fail with this message
+	Attrs    map[string][]string // by lowercase attribute name
 }
 
-// Server is a directory on connections in memory, as far as usher needs one.
+// Server is an in-memory LDAP server with only the features that usher uses.
 type Server struct {
 	CA   string // PEM
 	Cert tls.Certificate
 
 	mu      sync.Mutex // see Lock
 	Entries []*Entry
-	Down    map[string]bool // addresses that do not answer
-	Binds   []string        // names that were bound, with "!" where the password was wrong
+	Down    map[string]bool // addresses that refuse connections
+	Binds   []string        // names used in binds, prefixed with "!" if the password was wrong
 	Clear   int             // binds without TLS
-	NoTLS   bool            // StartTLS is unknown
-	Refer   bool            // searches lead elsewhere
-	Deaf    bool            // it never answers
+	NoTLS   bool            // reject StartTLS
+	Refer   bool            // respond to searches with a referral
+	Deaf    bool            // never respond
 	Dropped map[string]bool // addresses at which a connection attempt gets no response
 	Hangs   map[string]int  // addresses that stop responding at this request of each connection, counted from 1
 	Busy    map[string]bool // addresses that refuse every search as busy
-	Limit   int             // bytes that are sent before each answer
+	Limit   int             // bytes of junk to send before each response
 }
 
-// New makes one with a certificate for dc1 and dc2.corp.example.
+// New returns a Server with a certificate for dc1.corp.example and dc2.corp.example.
 func New(t *testing.T, entries ...*Entry) *Server {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -80,10 +80,10 @@ func New(t *testing.T, entries ...*Entry) *Server {
 	return s
 }
 
-// Lock has f look at the fields, or change them, while the server runs.
+// Lock calls f with the lock held, so that f can access the fields while the server runs.
 func (s *Server) Lock(f func()) { s.mu.Lock(); defer s.mu.Unlock(); f() }
 
-// Dial connects to the server under any address; at port 636 it speaks TLS.
+// Dial connects to the server, whatever the address. Port 636 uses TLS.
 func (s *Server) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 	var down, dropped bool
 	s.Lock(func() { down, dropped = s.Down[address], s.Dropped[address] })
@@ -99,7 +99,7 @@ func (s *Server) Dial(ctx context.Context, _, address string) (net.Conn, error) 
 	return client, nil
 }
 
-// ahead is a connection that takes what comes, as a machine's does, whether or not somebody reads it.
+// ahead is a connection that buffers incoming data even when nothing reads it, as a real socket does.
 type ahead struct {
 	net.Conn
 	in   chan []byte
@@ -134,7 +134,7 @@ func (a *ahead) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Serve answers one connection until it ends.
+// Serve serves one connection until it is closed.
 func (s *Server) Serve(c net.Conn, secure bool) { s.serve(c, secure, "") }
 
 func (s *Server) serve(c net.Conn, secure bool, address string) {
@@ -196,7 +196,7 @@ func (s *Server) bind(name, password string, secure bool) (int, string) {
 	if !secure {
 		s.Clear++
 	}
-	if name == "" || password == "" { // RFC 4513 5.1.2: it is nobody, and that is fine
+	if name == "" || password == "" { // An anonymous bind succeeds (RFC 4513 5.1.2).
 		s.Binds = append(s.Binds, "")
 		return 0, ""
 	}

@@ -1,4 +1,4 @@
-// Package oidctest is an OpenID Connect provider for tests and for the demonstration, whose users are signed in already.
+// Package oidctest provides a fake OpenID Connect provider for tests and the demo. It signs users in without a prompt.
 package oidctest
 
 import (
@@ -14,22 +14,22 @@ import (
 	"time"
 )
 
-// Provider answers as a provider does. Its fields belong to whoever holds the lock.
+// Provider is a fake provider. Hold the lock to access its fields.
 type Provider struct {
 	sync.Mutex
 	Issuer   string
 	ClientID string
 	Secret   string
-	Redirect []string // where browsers may be sent back to
+	Redirect []string // allowed redirect URIs
 	Now      func() time.Time
 
-	User   map[string]any                                // claims of whoever is signed in; nil: they cancel
-	Info   map[string]any                                // claims that userinfo alone tells
-	Change func(header, claims map[string]any)           // of ID tokens; nil leaves them
-	Answer func(q url.Values)                            // of the answer to the browser; nil leaves it
-	About  func(document map[string]any)                 // of what it says of itself; nil leaves it
-	Serve  func(http.ResponseWriter, *http.Request) bool // before anything else; true: it has answered
-	Logins int                                           // browsers that came to sign in
+	User   map[string]any                                // claims of the signed-in user; nil simulates a canceled sign-in
+	Info   map[string]any                                // claims that only the userinfo endpoint returns
+	Change func(header, claims map[string]any)           // if set, modifies ID tokens
+	Answer func(q url.Values)                            // if set, modifies the query of the redirect
+	About  func(document map[string]any)                 // if set, modifies the discovery document
+	Serve  func(http.ResponseWriter, *http.Request) bool // runs first, and returns true if it has handled the request
+	Logins int                                           // number of authorization requests
 
 	key   *ecdsa.PrivateKey
 	codes map[string]login
@@ -40,7 +40,7 @@ type login struct {
 	user                       map[string]any
 }
 
-// New makes a provider at an address, which knows one client.
+// New returns a provider with the given issuer URL and one registered client.
 func New(issuer, clientID, secret string, redirect ...string) *Provider {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -101,7 +101,7 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func reply(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // a client that has gone is no fault of the test's
+	_ = json.NewEncoder(w).Encode(v) // A disconnected client is not a test failure.
 }
 
 // authorize sends the browser back with a code.
@@ -151,7 +151,8 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, map[string]any{"access_token": rand.Text(), "token_type": "Bearer", "expires_in": 60, "id_token": p.sign(claims)})
 }
 
-// LogoutToken tells that somebody was signed out: claims has sub, sid or both, and what else is to be otherwise; nil leaves one out.
+// LogoutToken returns a signed logout token. claims must contain sub, sid or both. Other entries override the defaults, and a nil
+// value removes a claim.
 func (p *Provider) LogoutToken(claims map[string]any) string {
 	p.Lock()
 	defer p.Unlock()

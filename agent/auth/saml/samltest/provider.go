@@ -1,5 +1,5 @@
-// Package samltest is a provider by SAML 2.0 for tests, whose users are signed in already. What it writes is text, so that a test can
-// have it write anything.
+// Package samltest provides a fake SAML 2.0 identity provider that signs users in without a prompt. It builds its responses as
+// strings, so that tests can make them arbitrarily malformed.
 package samltest
 
 import (
@@ -28,54 +28,54 @@ import (
 	dsig "github.com/russellhaering/goxmldsig"
 )
 
-// Answer is what the provider says. All times are those of its clock.
+// Answer describes a SAML response. Its times are by the provider's clock.
 type Answer struct {
 	To          string // the request's ID
 	Callback    string // Destination and Recipient
-	Destination string // "": Callback
+	Destination string // defaults to Callback
 	Audience    string
 	Issuer      string
 	NameID      string // XML
 	Format      string
-	Attributes  [][2]string // name and value; one name may come again
+	Attributes  [][2]string // pairs of name and value; names may repeat
 	Issued      time.Time
 	From, Until time.Time
 	SessionEnd  time.Time // SessionNotOnOrAfter; zero for none
 	Status      string
 
-	SignResponse bool // not the assertion
+	SignResponse bool // sign the response instead of the assertion
 	Unsigned     bool
-	Method       string // of the signature
+	Method       string // signature algorithm
 	Key          *rsa.PrivateKey
 	Certificate  *x509.Certificate
-	EncryptFor   *x509.Certificate       // nil: it is not encrypted
-	Change       func(xml string) string // after it was signed; nil leaves it
-	ChangeInside func(xml string) string // likewise the assertion, before it is encrypted
+	EncryptFor   *x509.Certificate       // nil for no encryption
+	Change       func(xml string) string // if set, modifies the response after signing
+	ChangeInside func(xml string) string // if set, modifies the assertion before encryption
 }
 
-// Provider answers as one does. Its fields belong to whoever holds the lock.
+// Provider is a fake provider. Hold the lock to access its fields.
 type Provider struct {
 	sync.Mutex
 	Address     string // its entity ID is Address/metadata
 	Answer      func(*Answer)
-	Serve       func(http.ResponseWriter, *http.Request) bool // before anything else; true: it has answered
+	Serve       func(http.ResponseWriter, *http.Request) bool // runs first, and returns true if it has handled the request
 	WantsSigned bool
-	Site        *x509.Certificate // by which requests have to be signed; nil: they need not be
-	Request     url.Values        // the last
+	Site        *x509.Certificate // if set, requests must be signed with this certificate's key
+	Request     url.Values        // query of the last request
 	Logins      int
 
 	Key         *rsa.PrivateKey
 	Certificate *x509.Certificate
 }
 
-// New makes a provider at an address.
+// New returns a provider with the given base URL.
 func New(address string) *Provider {
 	p := &Provider{Address: address}
 	p.NewKey()
 	return p
 }
 
-// NewKey has it sign with another key, which its metadata names.
+// NewKey replaces the signing key, also in the metadata.
 func (p *Provider) NewKey() {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -92,7 +92,7 @@ func (p *Provider) NewKey() {
 	}
 }
 
-// Metadata is what the provider says of itself.
+// Metadata returns the provider's metadata.
 func (p *Provider) Metadata() string {
 	return fmt.Sprintf(`<?xml version="1.0"?>
 <!-- for tests -->
@@ -106,7 +106,7 @@ func (p *Provider) Metadata() string {
 </md:IDPSSODescriptor></md:EntityDescriptor>`, p.Address, p.WantsSigned, base64.StdEncoding.EncodeToString(p.Certificate.Raw))
 }
 
-// request is what it needs of an AuthnRequest.
+// request holds the fields of an AuthnRequest that the provider needs.
 type request struct {
 	ID       string `xml:",attr"`
 	Callback string `xml:"AssertionConsumerServiceURL,attr"`
@@ -125,7 +125,7 @@ func readRequest(text string) (r request, err error) {
 	return r, xml.Unmarshal(b, &r)
 }
 
-// Form is what the browser posts, and where, after it has come to an address of the provider.
+// Form handles a sign-in URL and returns the target and content of the form that the browser would post.
 func (p *Provider) Form(address string) (to string, form url.Values, err error) {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -157,7 +157,7 @@ func (p *Provider) Form(address string) (to string, form url.Values, err error) 
 	return r.Callback, url.Values{"RelayState": {p.Request.Get("RelayState")}, "SAMLResponse": {base64.StdEncoding.EncodeToString([]byte(text))}}, err
 }
 
-// checkSignature checks that of a request (saml-bindings-2.0-os 3.4.4.1).
+// checkSignature verifies the signature of a request (saml-bindings-2.0-os 3.4.4.1).
 func checkSignature(query string, by *x509.Certificate) error {
 	signed, rest, ok := strings.Cut(query, "&Signature=")
 	text, err := url.QueryUnescape(rest)
@@ -171,7 +171,7 @@ func checkSignature(query string, by *x509.Certificate) error {
 	return by.CheckSignature(x509.SHA256WithRSA, []byte(signed), signature)
 }
 
-// ServeHTTP serves the metadata, and a page whose form brings the answer.
+// ServeHTTP serves the metadata, and a sign-in page that posts the response.
 func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if p.Serve != nil && p.Serve(w, r) {
 		return
@@ -182,7 +182,7 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, p.Metadata())
 		return
 	}
-	if r.Method == http.MethodHead { // a node checks that the provider is up, which is no login
+	if r.Method == http.MethodHead { // a node's health probe, not a sign-in
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
@@ -207,7 +207,7 @@ func escape(text string) string {
 
 func at(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 
-// XML is the signed answer.
+// XML returns the signed response.
 func (a *Answer) XML() (string, error) {
 	names, values := []string{}, map[string]string{}
 	for _, v := range a.Attributes {
@@ -262,7 +262,7 @@ func (a *Answer) XML() (string, error) {
 	return response, nil
 }
 
-// sign puts a signature where the schema wants it: after the issuer.
+// sign inserts a signature after the issuer, as the schema requires.
 func (a *Answer) sign(text string) (string, error) {
 	doc := etree.NewDocument()
 	if err := doc.ReadFromString(text); err != nil {
@@ -284,7 +284,7 @@ func (a *Answer) sign(text string) (string, error) {
 	return doc.WriteToString()
 }
 
-// encrypt does so by AES-CBC, as AD FS does.
+// encrypt encrypts an assertion with AES-CBC, as AD FS does.
 func encrypt(text string, to *x509.Certificate) (string, error) {
 	el, err := xmlenc.OAEP().Encrypt(to, []byte(text), nil)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/h2"
 )
 
-// What a client sends for a WebSocket that is refused is no request, however early it comes.
+// Data sent for a rejected WebSocket must never be parsed as a request, however early it arrives.
 func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
 	var seen atomic.Int32
 	handler := func(w http.ResponseWriter, r *http.Request) {
@@ -30,7 +30,7 @@ func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
 			fields := u.encode(":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: "+path, "sec-websocket-version: 13")
 			u.must(u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields, EndHeaders: true}))
 			u.must(u.frames.WriteData(1, false, []byte("GET /smuggled HTTP/1.1\r\nHost: b\r\n\r\n")))
-			time.Sleep(6 * time.Second) // less than a Conn rests
+			time.Sleep(6 * time.Second)
 			if a := u.answer(1); a.field(":status") != "403" {
 				t.Errorf("%s: %+v", path, a)
 			}
@@ -43,7 +43,7 @@ func TestRefusedWebSocketSmugglesNothing(t *testing.T) {
 	}
 }
 
-// Who makes us take a request back has taken it back (CVE-2025-8671).
+// A reset that the client provokes counts as a cancellation (CVE-2025-8671).
 func TestForcedResetsCount(t *testing.T) {
 	for name, force := range map[string]func(*user) error{
 		"window by nothing":  func(u *user) error { return u.frames.WriteRawFrame(http2.FrameWindowUpdate, 0, 1, make([]byte, 4)) },
@@ -63,7 +63,7 @@ func TestForcedResetsCount(t *testing.T) {
 	}
 }
 
-// A request that ends its Conn leaves nothing behind that costs memory.
+// A request that closes its Conn must not leave any memory in use.
 func TestLastRequestOfAConnEndsAtOnce(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		for i := range uint32(300) {
@@ -76,7 +76,7 @@ func TestLastRequestOfAConnEndsAtOnce(t *testing.T) {
 	})
 }
 
-// Who takes nothing holds up nobody but himself: not the look at others, nor the good-bye to them.
+// A client that stops reading must delay neither the periodic checks of other clients nor their GOAWAY.
 func TestStuckClient(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		far, near := net.Pipe()
@@ -84,13 +84,13 @@ func TestStuckClient(t *testing.T) {
 		u.server.Serve(far)
 		_, _ = io.WriteString(near, http2.ClientPreface)
 		other := http2.NewFramer(near, near)
-		for range 2 { // ours, and what greets us
+		for range 2 { // Read the server's initial frames.
 			if _, err := other.ReadFrame(); err != nil {
 				t.Fatal(err)
 			}
 		}
 		u.must(other.WriteSettings())
-		if _, err := other.ReadFrame(); err != nil { // from here on it reads nothing
+		if _, err := other.ReadFrame(); err != nil { // This is the client's last read.
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -106,7 +106,7 @@ func TestStuckClient(t *testing.T) {
 	})
 }
 
-// Windows that open byte by byte cost us a frame each.
+// A flood of one-byte window updates, each of which costs the server a frame, ends the connection.
 func TestDribble(t *testing.T) {
 	handler := func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 200<<10)) }
 	with(t, handler, nil, func(u *user) {
@@ -115,7 +115,7 @@ func TestDribble(t *testing.T) {
 		var err error
 		for n := 0; n < 10_000 && err == nil; n++ {
 			err = u.frames.WriteWindowUpdate(0, 1)
-			synctest.Wait() // for the byte: windows that come faster than we write add up, and do no harm
+			synctest.Wait() // Wait for each byte, because updates that outpace the writes add up and are harmless.
 		}
 		if u.endedBy() != int(http2.ErrCodeEnhanceYourCalm) {
 			t.Errorf("ended by %d, %v", u.endedBy(), err)

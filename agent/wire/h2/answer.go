@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// answer reads what is written to a Conn, and makes frames of it.
+// answer parses the HTTP/1.1 response that is written to a Conn and converts it to frames.
 type answer struct {
 	stage    answerStage
 	stream   uint32
@@ -16,11 +16,11 @@ type answer struct {
 	connect  bool
 	head     http1.Response
 	body     http1.Body
-	chunked  bool   // its end is known only behind it
-	call     bool   // it is one of gRPC
-	rest     []byte // what came and makes no sense yet without what follows
+	chunked  bool   // the end of the body is known only after its last data
+	call     bool   // it is a gRPC response
+	rest     []byte // input that cannot be parsed until more arrives
 	out      []byte // frames that were not written yet
-	data     int    // bytes of bodies in them
+	data     int    // body bytes in out
 }
 
 type answerStage uint8
@@ -28,14 +28,14 @@ type answerStage uint8
 const (
 	inHead answerStage = iota
 	inBody
-	inTunnel // behind the head of a WebSocket bytes go as they are
+	inTunnel // after a WebSocket handshake, bytes pass unchanged
 	complete
 )
 
 // Sizes of the buffer for frames.
 const (
-	gather  = 32 << 10 // then it is written
-	maxKept = 64 << 10 // and kept, if it did not grow beyond that
+	gather  = 32 << 10 // the buffer is flushed at this size
+	maxKept = 64 << 10 // a larger buffer is not reused
 )
 
 var limits = http1.Limits{Head: 1<<16 - 1, Fields: 1 << 10, Trailer: 1<<16 - 1}
@@ -49,7 +49,7 @@ func (a *answer) begin(stream uint32, bodiless, connect bool) {
 	}
 }
 
-// Write implements net.Conn: it takes an answer as HTTP/1.1 has it.
+// Write implements net.Conn. It expects an HTTP/1.1 response.
 func (x *Conn) Write(p []byte) (int, error) {
 	a, n := &x.answer, len(p)
 	if len(a.rest) > 0 {
@@ -70,14 +70,14 @@ func (x *Conn) Write(p []byte) (int, error) {
 	return n, x.flush()
 }
 
-// translate makes frames of the next bytes and returns how many it took; 0 when it needs more.
+// translate converts the start of p to frames. It returns the number of bytes consumed, or 0 if it needs more.
 func (x *Conn) translate(p []byte) (int, error) {
 	a := &x.answer
 	switch a.stage {
 	case inHead:
 		n, err := a.head.Parse(p, limits)
 		if err != nil {
-			return 0, fmt.Errorf("answer in HTTP/1.1: %w", err)
+			return 0, fmt.Errorf("parse HTTP/1.1 response: %w", err)
 		}
 		if n == 0 {
 			return 0, nil
@@ -86,7 +86,7 @@ func (x *Conn) translate(p []byte) (int, error) {
 	case inBody:
 		skip, data, err := a.body.Next(p)
 		if err != nil {
-			return 0, fmt.Errorf("answer in HTTP/1.1: %w", err)
+			return 0, fmt.Errorf("parse HTTP/1.1 response: %w", err)
 		}
 		done := a.body.Done()
 		if err := x.writeData(p[skip:][:data], done && !a.chunked); err != nil {
@@ -103,12 +103,12 @@ func (x *Conn) translate(p []byte) (int, error) {
 		return len(p), x.writeData(p, false)
 	}
 	if a.bodiless {
-		return len(p), nil // the page for a head that could not be read: its writer does not know the method
+		return len(p), nil // Discard the error page for a malformed HEAD request, whose writer did not know the method.
 	}
-	return 0, fmt.Errorf("%d bytes behind an answer", len(p))
+	return 0, fmt.Errorf("%d extra bytes after the response", len(p))
 }
 
-// writeHead makes a frame of the head that was parsed.
+// writeHead converts the parsed status line and headers to a HEADERS frame.
 func (x *Conn) writeHead() error {
 	a := &x.answer
 	r, status := &a.head, a.head.Status
@@ -121,7 +121,7 @@ func (x *Conn) writeHead() error {
 		framing = http1.Framing{}
 	}
 	if a.connect && status/100 == 2 {
-		status = 502 // the WebSocket was not opened, and any 2xx would say that it was (RFC 8441 5)
+		status = 502 // The WebSocket was not opened, but any 2xx would say that it was (RFC 8441 5).
 	}
 	flags := byte(flagEndHeaders)
 	switch {
@@ -137,7 +137,7 @@ func (x *Conn) writeHead() error {
 		a.stage, a.chunked = inBody, framing.Kind == http1.Chunked
 		kind, _ := r.Get("content-type")
 		a.call = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc")) &&
-			!bytes.HasPrefix(kind, []byte("application/grpc-web")) // whose clients see no trailers
+			!bytes.HasPrefix(kind, []byte("application/grpc-web")) // gRPC-Web clients cannot see trailers.
 	}
 	begin := len(a.out)
 	a.out = appendStatusField(append(appendHeader(a.out, 0, frameHeaders, flags, 0), noTable), status)
@@ -177,7 +177,8 @@ func (x *Conn) writeTrailers(f *http1.Fields) {
 	x.frameHead(begin)
 }
 
-// frameHead completes the header of the last frame in out, which is a head, and puts what is too long for one into others.
+// frameHead completes the HEADERS frame that starts at begin in out. If the header block is too large, it moves the excess to
+// CONTINUATION frames.
 func (x *Conn) frameHead(begin int) {
 	a := &x.answer
 	block := a.out[begin+headerLen:]
@@ -198,7 +199,7 @@ func (x *Conn) frameHead(begin int) {
 	}
 }
 
-// writeData makes frames of a piece of the body, as the windows allow.
+// writeData converts part of the body to DATA frames, subject to flow control.
 func (x *Conn) writeData(p []byte, last bool) error {
 	a := &x.answer
 	for len(p) > 0 {
@@ -225,8 +226,8 @@ func (x *Conn) writeData(p []byte, last bool) error {
 	return nil
 }
 
-// allow takes up to n bytes of the windows. It waits until they are open, unless something has to be written before: then it
-// returns 0.
+// allow reserves up to n bytes of the stream's and the connection's send windows, and waits if either is exhausted. If noWait is
+// set, it returns 0 instead, so that the caller can flush first.
 func (x *Conn) allow(n int, impatient bool) (int, error) {
 	c := x.c
 	c.mu.Lock()
@@ -235,7 +236,7 @@ func (x *Conn) allow(n int, impatient bool) (int, error) {
 		if m := min(n, x.window, c.window, c.frame); m > 0 && !x.gone && !x.closed {
 			x.window -= m
 			c.window -= m
-			x.charged += m // Close gives back what is never written
+			x.charged += m // Close releases whatever is reserved but never written.
 			return m, nil
 		}
 		switch {
@@ -259,7 +260,7 @@ func (x *Conn) flush() error {
 	}
 	err := errGone
 	c.turn <- struct{}{}
-	if x.departs() { // asked now, so that nothing follows a reset
+	if x.departs() { // Check while holding the token, so that no frame follows a reset.
 		err = c.put(a.out)
 	}
 	<-c.turn
@@ -268,8 +269,9 @@ func (x *Conn) flush() error {
 	return err
 }
 
-// departs notes that the frames go, and with the last ones that the answer has ended: the client may know before put returns. It
-// returns false when nobody wants them any more. The caller has the turn.
+// departs records that the buffered frames are being sent, and ends the stream if they are the last. This must precede the write,
+// because the client may react before the write returns. It returns false if the frames are no longer wanted. The caller holds the
+// write token.
 func (x *Conn) departs() bool {
 	x.c.mu.Lock()
 	defer x.c.mu.Unlock()
@@ -286,7 +288,7 @@ func (x *Conn) departs() bool {
 	return true
 }
 
-// endStream ends the stream of a Conn for a reason of ours.
+// endStream resets the current stream of x on the server's initiative.
 func (c *client) endStream(x *Conn, why code) {
 	c.mu.Lock()
 	stream, open := x.stream, x.stream != 0 && !x.gone

@@ -5,22 +5,22 @@ import (
 	"time"
 )
 
-// backlog is what was written to a client, and may still wait in the buffers of systems on the way, which hold megabytes. Meanwhile
-// the client cannot answer a ping. Nor may the connection be closed, as one of HTTP/1.1 may: the next frame that the client sends,
-// such as a window, would have our system reset the connection and drop the rest.
+// backlog estimates how much written data has not reached the client yet, because network buffers can hold megabytes. Until that
+// data arrives, the client cannot respond to a ping. Unlike with HTTP/1.1, the connection cannot be closed either: the client's
+// next frame, such as a window update, would make the kernel reset the connection and drop the remaining data.
 //
-// Nobody tells how much it is, so it is reckoned with a slow line. Its methods are safe for concurrent use, add and end by one goroutine
-// at a time each.
+// The real amount is unknown, so the estimate assumes a slow link. The methods are safe for concurrent use, except that add and end
+// each allow only one caller at a time.
 type backlog struct {
-	until atomic.Int64  // when a slow line has carried all, Unix nanoseconds
+	until atomic.Int64  // when a slow link would have delivered everything, in Unix nanoseconds
 	asked atomic.Bool   // lastPing was sent
-	taken chan struct{} // closed when that was answered, or the connection has ended
+	taken chan struct{} // closed when lastPing is acknowledged or the connection ends
 }
 
 const (
-	slowLine    = 16 << 10 // bytes a second
+	slowLine    = 16 << 10 // bytes per second
 	longestRead = 2 * time.Minute
-	lastPing    = "good-bye" // behind the last answer
+	lastPing    = "good-bye" // payload of the ping that follows the last response
 )
 
 // add counts n bytes that are written now.
@@ -29,7 +29,7 @@ func (b *backlog) add(n int, now time.Time) {
 	b.until.Store(now.UnixNano() + int64(min(left, longestRead)))
 }
 
-// left is for how long the client may still be reading; not positive if it has all.
+// left returns how much longer the client may be reading. It is not positive once the client has everything.
 func (b *backlog) left(now time.Time) time.Duration {
 	select {
 	case <-b.taken:
@@ -39,7 +39,7 @@ func (b *backlog) left(now time.Time) time.Duration {
 	}
 }
 
-// ask appends the ping whose answer shows that the client has all, unless it was sent before.
+// ask appends lastPing, unless it was sent before. Its acknowledgment proves that the client has received everything.
 func (b *backlog) ask(dst []byte) []byte {
 	if b.asked.Swap(true) {
 		return dst
@@ -47,7 +47,7 @@ func (b *backlog) ask(dst []byte) []byte {
 	return append(appendHeader(dst, len(lastPing), framePing, 0, 0), lastPing...)
 }
 
-// end says that there is nothing to wait for.
+// end records that no more data is in transit.
 func (b *backlog) end() {
 	select {
 	case <-b.taken:

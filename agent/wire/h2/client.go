@@ -15,75 +15,76 @@ import (
 // Limits of a connection.
 const (
 	maxStreams   = 100       // RFC 9113 6.5.2 recommends no fewer
-	streamWindow = 256 << 10 // for what a stream sends and nobody has read
+	streamWindow = 256 << 10 // unread request data per stream
 	connWindow   = 1 << 20   // for all streams that have not been admitted: see Conn.Admit
 
-	decodedHeads = 4 // A head of up to this many times Config.MaxHead is decoded and refused; a longer one ends the connection.
+	decodedHeads = 4 // Headers of up to this many times Config.MaxHead are decoded and refused. Larger ones end the connection.
 
-	maxPieces      = 32   // frames of one head
-	maxIdleFrames  = 1000 // a second, of those that bring nothing
+	maxPieces      = 32   // frames per header block
+	maxIdleFrames  = 1000 // frames per second that carry no request data
 	idleFrameBurst = 5 * maxIdleFrames
-	framesOfAnswer = 2       // more with each write of an answer: clients of gRPC send a ping for each, and many an empty frame as an end
-	smallOpening   = 1 << 10 // of a window that is all but shut brings nothing, either
+	// extra allowance per response write: gRPC clients send a ping for each, and many end a body with an empty frame
+	framesOfAnswer = 2
+	smallOpening   = 1 << 10 // smaller updates to a nearly exhausted window are also rate-limited
 
-	silence      = 30 * time.Second // then a client is asked whether it is there
-	pingTime     = 15 * time.Second // which it has to answer within
-	writeTimeout = 30 * time.Second // for a client to take what is written
-	connRest     = 2 * time.Second  // after which an idle Conn ends
-	lastWords    = time.Second      // for what is told to a client that is cut off
+	silence      = 30 * time.Second // a client that is silent for this long is pinged
+	pingTime     = 15 * time.Second // time to acknowledge a ping
+	writeTimeout = 30 * time.Second // for one write to a client
+	connRest     = 2 * time.Second  // an idle Conn is closed after this time
+	lastWords    = time.Second      // time to deliver the GOAWAY after a connection error
 )
 
-// client is a connection of HTTP/2. The goroutine of run reads from it.
+// client is an HTTP/2 connection. Only the run goroutine reads from it.
 type client struct {
 	s  *Server
 	nc net.Conn
 
-	fields  *hpack.Decoder // run's, as all up to the next gap
+	fields  *hpack.Decoder // only run uses the fields in this group
 	head    head
-	block   []byte // the head so far that CONTINUATION frames go on with
+	block   []byte // the header block so far, awaiting CONTINUATION frames
 	of      frameHeader
-	pieces  int    // of it; 0 outside of a head
-	budget  budget // of frames that bring nothing
-	dribble budget // of windows that open by next to nothing
+	pieces  int    // frames in block; 0 between header blocks
+	budget  budget // limits frames that carry no request data
+	dribble budget // limits tiny window updates
 
-	turn    chan struct{} // a token: whoever holds it writes
-	late    time.Time     // the write deadline; of who holds the turn
+	turn    chan struct{} // held while writing to nc
+	late    time.Time     // guarded by the write token
 	asides  asides
 	backlog backlog
 
-	heard    atomic.Int64 // when something came last, Unix seconds
-	pinged   atomic.Int64 // when we asked; 0: no answer is awaited
-	answered atomic.Int64 // writes of answers that the budget was not told of
+	heard    atomic.Int64 // when the last frame arrived, in Unix seconds
+	pinged   atomic.Int64 // when the last ping was sent; 0 if none
+	answered atomic.Int64 // response writes not yet credited to budget
 
 	idleLimit atomic.Int64 // a time.Duration; see Conn.Admit
-	extraTime atomic.Int64 // a time.Duration that is added to writeTimeout and pingTime; likewise
+	extraTime atomic.Int64 // a time.Duration added to writeTimeout and pingTime; see Conn.Admit
 
 	mu      sync.Mutex
-	room    sync.Cond          // a window has opened, or a stream or the connection has ended
-	streams map[uint32]*Conn   // open ones; nil for one whose request is whole but for the mark of its end
-	resting []*Conn            // that wait for a request, the latest last
-	last    uint32             // the latest stream that the client has begun
-	taken   uint32             // the latest that was not left alone
-	ended   [maxStreams]uint32 // streams that we have ended, whose frames may still be on their way
+	room    sync.Cond          // signaled when a window opens, or a stream or the connection ends
+	streams map[uint32]*Conn   // open streams; nil if only the client's END_STREAM is outstanding
+	resting []*Conn            // Conns that wait for a request, most recently used last
+	last    uint32             // highest stream ID that the client has used
+	taken   uint32             // highest stream ID that was not ignored
+	ended   [maxStreams]uint32 // recently reset streams, whose frames may still arrive
 	endings int
-	window  int    // for what we send
-	first   int    // the window of a new stream
-	frame   int    // the largest that the client takes
-	held    int    // bytes that came, and for which the window was not opened again
-	freed   int    // of these, that take no memory any more
-	news    []byte // asides of who holds mu, who must not write them; see tell
+	window  int    // send window
+	first   int    // send window of a new stream
+	frame   int    // maximum size of a frame to the client
+	held    int    // received bytes not yet returned to the connection's window
+	freed   int    // the part of held that can be returned
+	news    []byte // control frames queued under mu, for flushPending to write
 	leaving leaving
-	idle    time.Time // when a request was over last
+	idle    time.Time // when the last request ended
 	over    bool
 }
 
-// leaving is how far the good-bye to a client is (RFC 9113 6.8).
+// leaving is the state of a graceful shutdown (RFC 9113 6.8).
 type leaving uint8
 
 const (
 	staying   leaving = iota
-	announced         // it is told to take another connection; what it has sent meanwhile is taken
-	left              // nothing new is taken
+	announced         // the first GOAWAY was sent; requests in flight are still accepted
+	left              // the final GOAWAY was sent; new streams are ignored
 )
 
 func newClient(s *Server, nc net.Conn) *client {
@@ -93,7 +94,7 @@ func newClient(s *Server, nc net.Conn) *client {
 	}
 	c.room.L = &c.mu
 	c.backlog.taken = make(chan struct{})
-	c.asides.frames = appendGreeting(nil, s.cfg.MaxHead) // whatever is written first takes it along
+	c.asides.frames = appendGreeting(nil, s.cfg.MaxHead) // The first write sends it.
 	c.head.most = s.cfg.MaxHead
 	c.fields = hpack.NewDecoder(4<<10, func(f hpack.HeaderField) { c.head.field(f) })
 	c.fields.SetMaxStringLength(decodedHeads * s.cfg.MaxHead)
@@ -113,20 +114,21 @@ func (c *client) run() {
 	c.end()
 }
 
-// lastWord says why the connection ends. Nobody writes any more but who has begun to.
+// lastWord sends a GOAWAY with an error code. Only writes in progress continue.
 func (c *client) lastWord(why code) {
 	c.mu.Lock()
 	c.over = true
 	last := c.taken
 	c.room.Broadcast()
 	c.mu.Unlock()
-	_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(lastWords)) // without it the next step fails, or waits for longer
+	_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(lastWords)) // On failure, the write below fails too or takes longer.
 	c.turn <- struct{}{}
-	_, _ = c.nc.Write(appendGoAway(c.asides.take(), last, why)) // a client that does not hear it sees the end
+	_, _ = c.nc.Write(appendGoAway(c.asides.take(), last, why)) // A client that misses it still sees the connection close.
 	<-c.turn
 }
 
-// drain lets the client read our last words: closed with bytes unread, the connection would be reset, and they be lost.
+// drain discards input for a moment so that the client can read the GOAWAY. Closing with unread data would reset the connection and
+// lose that frame.
 func (c *client) drain() {
 	w, ok := c.nc.(interface{ CloseWrite() error })
 	if !ok || w.CloseWrite() != nil || c.nc.SetReadDeadline(c.s.cfg.Now().Add(lastWords)) != nil {
@@ -141,10 +143,10 @@ func (c *client) drain() {
 	}
 }
 
-// cut ends the connection; run ends the rest. It may take seconds where the client takes nothing.
-func (c *client) cut() { _ = c.nc.Close() } // nobody can be told
+// cut closes the connection, after which run cleans up. It can block for seconds if the client is not reading.
+func (c *client) cut() { _ = c.nc.Close() } // There is no one to report an error to.
 
-// end ends all that goes on for the client.
+// end closes the connection and cancels all of its requests.
 func (c *client) end() {
 	c.s.forget(c)
 	c.cut()
@@ -169,10 +171,10 @@ func (c *client) end() {
 	}
 }
 
-// payloads are buffers for what frames hold.
+// payloads is a pool of buffers for frame payloads.
 var payloads = sync.Pool{New: func() any { b := make([]byte, maxFrame); return &b }}
 
-// read takes frames until the connection ends.
+// read processes frames until the connection ends.
 func (c *client) read() error {
 	if err := c.greet(); err != nil {
 		return err
@@ -187,7 +189,7 @@ func (c *client) read() error {
 		case f.length > maxFrame:
 			return connectionFault(frameSizeError, "frame is too large")
 		case first && (f.kind != frameSettings || f.has(flagAck)):
-			return connectionFault(protocolError, "connection does not begin with settings")
+			return connectionFault(protocolError, "first frame is not SETTINGS")
 		}
 		if err := c.readFrame(f); err != nil {
 			return err
@@ -215,14 +217,14 @@ func (c *client) readFrame(f frameHeader) error {
 	return nil
 }
 
-// greet reads the client's preface and says what is expected of it.
+// greet reads the client's preface and sends the server's settings.
 func (c *client) greet() error {
 	b := make([]byte, len(preface))
 	if _, err := io.ReadFull(c.nc, b); err != nil {
 		return err
 	}
 	if string(b) != preface {
-		return connectionFault(protocolError, "no preface of HTTP/2")
+		return connectionFault(protocolError, "missing HTTP/2 preface")
 	}
 	c.writeAsides()
 	return nil
@@ -234,14 +236,14 @@ func appendGreeting(dst []byte, maxHead int) []byte {
 	return appendWindowUpdate(dst, 0, connWindow-firstWindow)
 }
 
-// take does what a frame says.
+// take processes one frame.
 func (c *client) take(f frameHeader, p []byte) *fault {
 	if c.pieces > 0 && (f.kind != frameContinuation || f.stream != c.of.stream) {
-		return connectionFault(protocolError, "a head does not go on")
+		return connectionFault(protocolError, "expected a CONTINUATION frame")
 	}
 	if f.kind != frameHeaders && f.kind != frameData && f.kind != frameContinuation || f.kind == frameData && len(p) == 0 {
 		if f.kind != frameWindowUpdate && !c.budget.take(c.s.cfg.Now(), framesOfAnswer*c.answered.Swap(0)) {
-			return connectionFault(enhanceYourCalm, "too many frames that bring nothing")
+			return connectionFault(enhanceYourCalm, "too many control or empty frames")
 		}
 	}
 	switch f.kind {
@@ -262,22 +264,22 @@ func (c *client) take(f frameHeader, p []byte) *fault {
 	case framePriority:
 		switch {
 		case f.stream == 0:
-			return connectionFault(protocolError, "priority of no stream")
+			return connectionFault(protocolError, "PRIORITY on stream 0")
 		case len(p) != 5:
-			return streamFault(f.stream, frameSizeError, "priority has another length")
+			return streamFault(f.stream, frameSizeError, "PRIORITY has the wrong length")
 		}
 		return c.checkPriority(f.stream, p)
 	case framePushPromise:
-		return connectionFault(protocolError, "only servers push")
+		return connectionFault(protocolError, "PUSH_PROMISE from a client")
 	case frameGoAway:
 		if f.stream != 0 || len(p) < 8 {
-			return connectionFault(protocolError, "malformed good-bye")
+			return connectionFault(protocolError, "malformed GOAWAY")
 		}
 	}
-	return nil // it goes when it is done; what is unknown means nothing (RFC 9113 5.5)
+	return nil // After a GOAWAY the client closes when it is done. Unknown frames are ignored (RFC 9113 5.5).
 }
 
-// checkPriority refuses what was never allowed. Priorities themselves are ignored (RFC 9113 5.3.2).
+// checkPriority rejects a stream that depends on itself. Priorities are otherwise ignored (RFC 9113 5.3.2).
 func (c *client) checkPriority(stream uint32, p []byte) *fault {
 	if binary.BigEndian.Uint32(p)&maxStreamID == stream {
 		return streamFault(stream, protocolError, "stream depends on itself")
@@ -288,9 +290,9 @@ func (c *client) checkPriority(stream uint32, p []byte) *fault {
 func (c *client) takeSettings(f frameHeader, p []byte) *fault {
 	switch {
 	case f.stream != 0:
-		return connectionFault(protocolError, "settings of a stream")
+		return connectionFault(protocolError, "SETTINGS on a stream other than 0")
 	case f.has(flagAck) && len(p) > 0, len(p)%6 != 0:
-		return connectionFault(frameSizeError, "settings have another length")
+		return connectionFault(frameSizeError, "SETTINGS has the wrong length")
 	case f.has(flagAck):
 		return nil
 	}
@@ -313,7 +315,7 @@ func (c *client) setAll(p []byte) *fault {
 	if c.first == first {
 		return nil
 	}
-	for _, x := range c.streams { // once: a frame may have thousands of settings
+	for _, x := range c.streams { // Do this once per frame, which may hold thousands of settings.
 		if x == nil {
 			continue
 		}
@@ -325,12 +327,12 @@ func (c *client) setAll(p []byte) *fault {
 	return nil
 }
 
-// set takes one setting. The caller holds the lock.
+// set applies one setting. The caller holds the lock.
 func (c *client) set(name uint16, value uint32) *fault {
 	switch name {
 	case settingEnablePush:
 		if value > 1 {
-			return connectionFault(protocolError, "setting is neither 0 nor 1")
+			return connectionFault(protocolError, "SETTINGS_ENABLE_PUSH is neither 0 nor 1")
 		}
 	case settingInitialWindow:
 		if value > maxWindow {
@@ -339,9 +341,9 @@ func (c *client) set(name uint16, value uint32) *fault {
 		c.first = int(value)
 	case settingMaxFrame:
 		if value < maxFrame || value >= 1<<24 {
-			return connectionFault(protocolError, "size of frames is out of range")
+			return connectionFault(protocolError, "SETTINGS_MAX_FRAME_SIZE is out of range")
 		}
-		c.frame = min(int(value), maxFrame) // larger ones would keep other streams waiting
+		c.frame = min(int(value), maxFrame) // Larger frames would delay other streams.
 	}
 	return nil
 }
@@ -349,9 +351,9 @@ func (c *client) set(name uint16, value uint32) *fault {
 func (c *client) takePing(f frameHeader, p []byte) *fault {
 	switch {
 	case f.stream != 0:
-		return connectionFault(protocolError, "ping of a stream")
+		return connectionFault(protocolError, "PING on a stream other than 0")
 	case len(p) != 8:
-		return connectionFault(frameSizeError, "ping has another length")
+		return connectionFault(frameSizeError, "PING has the wrong length")
 	case !f.has(flagAck):
 		c.aside(append(appendHeader(nil, 8, framePing, flagAck, 0), p...))
 	case string(p) == lastPing && c.backlog.asked.Load():
@@ -362,11 +364,11 @@ func (c *client) takePing(f frameHeader, p []byte) *fault {
 
 func (c *client) takeWindow(f frameHeader, p []byte) *fault {
 	if len(p) != 4 {
-		return connectionFault(frameSizeError, "window has another length")
+		return connectionFault(frameSizeError, "WINDOW_UPDATE has the wrong length")
 	}
 	n := int(binary.BigEndian.Uint32(p) & maxWindow)
 	if n == 0 {
-		return &fault{protocolError, f.stream, "window opens by nothing"}
+		return &fault{protocolError, f.stream, "WINDOW_UPDATE with an increment of 0"}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -375,26 +377,27 @@ func (c *client) takeWindow(f frameHeader, p []byte) *fault {
 		x, open := c.streams[f.stream]
 		switch {
 		case !open && f.stream > c.last:
-			return connectionFault(protocolError, "window of a stream that was not begun")
+			return connectionFault(protocolError, "WINDOW_UPDATE for a stream that was never opened")
 		case x == nil:
 			return nil
 		}
 		window = &x.window
 	}
-	if *window < smallOpening && n < smallOpening && !c.dribble.take(c.s.cfg.Now(), 0) { // each costs a frame (CVE-2019-9511)
-		return connectionFault(enhanceYourCalm, "windows open by next to nothing")
+	// Each tiny update makes the server send a frame (CVE-2019-9511).
+	if *window < smallOpening && n < smallOpening && !c.dribble.take(c.s.cfg.Now(), 0) {
+		return connectionFault(enhanceYourCalm, "too many tiny window updates")
 	}
 	shut := *window <= 0
 	if *window += n; *window > maxWindow {
-		return &fault{flowControlError, f.stream, "window opens too far"}
+		return &fault{flowControlError, f.stream, "WINDOW_UPDATE overflows the window"}
 	}
-	if shut { // else nobody waits for it, and one small frame would wake a hundred goroutines
+	if shut { // Only then can writers be waiting. Otherwise one small frame could wake a hundred goroutines.
 		c.room.Broadcast()
 	}
 	return nil
 }
 
-// goAway begins the good-bye. look goes on with it.
+// goAway starts a graceful shutdown, which sweep completes.
 func (c *client) goAway() {
 	c.mu.Lock()
 	begin := c.leaving == staying && !c.over
@@ -407,7 +410,7 @@ func (c *client) goAway() {
 	}
 }
 
-// look is what has to be done now and then.
+// look does the periodic work: it closes idle Conns, advances a graceful shutdown, and pings or disconnects a silent client.
 func (c *client) look(now time.Time) {
 	c.mu.Lock()
 	var send []byte
@@ -418,7 +421,7 @@ func (c *client) look(now time.Time) {
 	if !busy && now.Sub(c.idle) > time.Duration(c.idleLimit.Load()) && c.leaving == staying {
 		c.leaving = announced
 	}
-	done := c.leaving == left && !busy && len(c.turn) == 0 // the last answer may be on its way
+	done := c.leaving == left && !busy && len(c.turn) == 0 // The last response may still be being written.
 	if c.leaving == announced {
 		c.leaving = left
 		send = appendGoAway(send, c.taken, noError)
@@ -428,7 +431,7 @@ func (c *client) look(now time.Time) {
 	switch asked := c.pinged.Load(); {
 	case done && reading:
 		send = c.backlog.ask(send)
-	case reading: // a ping would come behind all that
+	case reading: // A ping would queue behind the unread data.
 	case done, asked > c.heard.Load() && now.Unix()-asked > int64((pingTime+time.Duration(c.extraTime.Load()))/time.Second):
 		c.s.beside(c.cut)
 		return
@@ -441,8 +444,8 @@ func (c *client) look(now time.Time) {
 	}
 }
 
-// busy reports whether a request is under way. One whose answer is complete is not, though its client may owe the mark of its end.
-// The caller holds the lock.
+// busy reports whether a request is in progress. A request whose response is complete does not count, even if the client has not
+// sent END_STREAM. The caller holds the lock.
 func (c *client) busy() bool {
 	for _, x := range c.streams {
 		if x != nil {
@@ -452,13 +455,13 @@ func (c *client) busy() bool {
 	return false
 }
 
-// budget is how many frames that bring nothing a client may send: it falls by itself.
+// budget is a leaky bucket that limits the rate of frames that do no useful work.
 type budget struct {
 	spent float64
 	at    time.Time
 }
 
-// take counts a frame, and reports whether it is allowed. The client has earned so many since the last one.
+// take counts a frame and reports whether it is within the limit. earned is the extra allowance gained since the last call.
 func (b *budget) take(now time.Time, earned int64) bool {
 	b.spent = max(0, b.spent-float64(earned))
 	if d := now.Sub(b.at); d > 0 {

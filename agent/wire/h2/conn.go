@@ -11,46 +11,46 @@ import (
 	"github.com/ushercluster/usher/agent/base/deadline"
 )
 
-// Conn is a connection of HTTP/1.1 in memory, by which the requests of one client come, one after the other. It is safe for
-// concurrent use as every net.Conn, but is written to by one goroutine at a time.
+// Conn is an in-memory HTTP/1.1 connection that delivers requests from one HTTP/2 client, one at a time. It is safe for concurrent
+// use, except that only one goroutine may write at a time.
 type Conn struct {
 	c  *client
-	by Exchange // who serves it; set before the next frame is read
+	by Exchange // serves this Conn; set before the next frame is read
 
-	answer answer // of the goroutine that writes
+	answer answer // owned by the writing goroutine
 
-	// All below is guarded by c.mu.
+	// c.mu guards the fields below.
 	readable sync.Cond
-	stream   uint32    // that it serves; 0 once both sides have ended that
-	since    time.Time // when it began to rest
+	stream   uint32    // current stream; 0 once both sides have ended it
+	since    time.Time // when it became idle
 
 	in       []byte // the request, as HTTP/1.1
-	at       int    // how much of it was read
-	head     int    // how much of its head was not
-	chunked  bool   // the body is, in there
-	bodiless bool   // the answer is, whatever its fields say
+	at       int    // read offset in in
+	head     int    // unread bytes of the request line and headers
+	chunked  bool   // the body is chunked in the buffer
+	bodiless bool   // the response has no body, whatever its headers say
 	connect  bool   // an extended CONNECT
-	tunnel   bool   // and there is a WebSocket
-	call     bool   // the head of an answer of gRPC was written
-	left     int64  // of a body with a length; negative without
+	tunnel   bool   // the WebSocket was accepted
+	call     bool   // the headers of a gRPC response were sent
+	left     int64  // body bytes still expected; negative without Content-Length
 
-	received int // bytes of the body, as windows count them
-	freed    int // of these, that the connection's window was told of
-	opened   int // likewise the stream's
-	window   int // for what we send
-	charged  int // bytes that took of the windows, and were not written yet
+	received int // body bytes received, including padding
+	freed    int // the part of received that was returned to the connection's window
+	opened   int // the part of received that was returned to the stream's window
+	window   int // send window
+	charged  int // bytes reserved in the send windows but not written yet
 
-	assigned bool // a request is there, and nobody has asked for it yet
+	assigned bool // a request is waiting for NextRequest
 	admitted bool // see Admit
-	touched  bool // some of it was read: it may have been acted on
+	touched  bool // part of the request was read, so it may have been acted on
 	came     bool // the client has ended the stream
-	sent     bool // we have
+	sent     bool // the server has ended the stream
 	stalled  bool // the client has not opened its window in time
-	gone     bool // the client has taken the request back, or left
+	gone     bool // the client has canceled the request or disconnected
 	closed   bool
 
 	readBy, writeBy deadline.Deadline
-	begins          deadline.Deadline // until then a request waits
+	begins          deadline.Deadline // the request is delayed until then
 }
 
 func newConn(c *client) *Conn {
@@ -60,16 +60,16 @@ func newConn(c *client) *Conn {
 	return x
 }
 
-var errGone = errors.New("the client has taken its request back")
+var errGone = errors.New("the client canceled the request")
 
-// Client is the connection of HTTP/2, as Serve got it.
+// Client returns the HTTP/2 connection that was passed to Serve.
 func (x *Conn) Client() net.Conn { return x.c.nc }
 
-// Admit says that the caller has counted the current request against a limit of its own. From now on its unread body takes nothing
-// of the connection's window, so that an upload that waits for its engine blocks no other stream.
+// Admit declares that the caller has counted the current request against its own limit. From then on, the unread body no longer
+// uses up the connection's window, so an upload that waits for its engine cannot block other streams.
 //
-// idle replaces Config.Idle for the client's connection. stalled is how long the client may stop reading; it applies to all
-// streams, so it only grows, and it is at least writeTimeout.
+// idle replaces Config.Idle for the client's connection. stalled is how long the client may stop reading. It applies to all
+// streams, so it can only grow, and it is at least writeTimeout.
 func (x *Conn) Admit(idle, stalled time.Duration) {
 	x.c.idleLimit.Store(int64(idle))
 	if extra := int64(stalled - writeTimeout); extra > x.c.extraTime.Load() {
@@ -88,8 +88,8 @@ func (x *Conn) LocalAddr() net.Addr { return x.c.nc.LocalAddr() }
 // RemoteAddr implements net.Conn.
 func (x *Conn) RemoteAddr() net.Addr { return x.c.nc.RemoteAddr() }
 
-// NextRequest waits until a request can be read, and returns false when there will be none. Whoever serves the Conn calls it before
-// each request; of the one before, the answer is written and the body read.
+// NextRequest waits until a request can be read, and returns false if there will be no more. The server must call it before each
+// request, after it has read the previous body and written the previous response.
 func (x *Conn) NextRequest() bool {
 	c := x.c
 	defer c.tell()
@@ -111,14 +111,14 @@ func (x *Conn) NextRequest() bool {
 	}
 	for x.assigned = false; x.begins.IsSet() && !x.begins.Passed(c.s.cfg.Now); x.readable.Wait() {
 		if x.gone || x.closed {
-			return false // nothing was done for it
+			return false // It was canceled during the delay, before any work was done.
 		}
 	}
 	x.answer.begin(x.stream, x.bodiless, x.connect)
 	return true
 }
 
-// finish leaves a request that was answered. A client may have sent all of a body and still owe the mark of its end.
+// finish cleans up after a completed request. The stream stays open if the client has sent the whole body but no END_STREAM yet.
 func (x *Conn) finish() {
 	if x.stream != 0 && !x.gone {
 		x.c.streams[x.stream] = nil
@@ -131,7 +131,7 @@ func (x *Conn) finish() {
 	}
 }
 
-// rest ends a Conn that nobody has needed for some time. The caller holds the lock.
+// rest closes a Conn that has been idle for too long. The caller holds the lock.
 func (x *Conn) rest() {
 	x.stopResting()
 	x.closed = true
@@ -169,7 +169,7 @@ func (x *Conn) Read(p []byte) (int, error) {
 			x.head = max(0, x.head-n)
 			if x.at += n; x.at == len(x.in) {
 				if x.in, x.at = x.in[:0], 0; cap(x.in) > maxKept {
-					x.in = nil // a burst, and the stream may last for hours
+					x.in = nil // Free the memory of a burst, because the stream may last for hours.
 				}
 			}
 			x.openWindows()
@@ -181,8 +181,8 @@ func (x *Conn) Read(p []byte) (int, error) {
 	}
 }
 
-// readableNow is what may be read. Behind the head of a WebSocket that is nothing until it was accepted: whoever refuses it would take
-// the bytes for the next request. The caller holds the lock.
+// readableNow returns the bytes that Read may deliver. Data after a WebSocket handshake is withheld until the handshake is
+// accepted, because a server that rejects it would parse that data as the next request. The caller holds the lock.
 func (x *Conn) readableNow() []byte {
 	if x.connect && !x.tunnel {
 		return x.in[x.at:][:x.head]
@@ -190,12 +190,12 @@ func (x *Conn) readableNow() []byte {
 	return x.in[x.at:]
 }
 
-// openWindows lets the client send as much as was read. The caller holds the lock.
+// openWindows returns the bytes that have been read to the client's flow control windows. The caller holds the lock.
 func (x *Conn) openWindows() {
 	if x.received == 0 {
 		return
 	}
-	free := x.received - (len(x.in) - x.at) // a little less while there are chunks
+	free := x.received - (len(x.in) - x.at) // Chunk framing makes this slightly too low.
 	x.freeUpTo(free)
 	if n := free - x.opened; n >= streamWindow/4 && !x.came {
 		x.opened = free
@@ -211,7 +211,7 @@ func (x *Conn) freeUpTo(n int) {
 	}
 }
 
-// tell writes what came up under the lock.
+// tell writes the control frames that were queued while the lock was held.
 func (c *client) tell() {
 	c.mu.Lock()
 	news := c.news
@@ -222,7 +222,8 @@ func (c *client) tell() {
 	}
 }
 
-// CloseWrite ends what is written: of a WebSocket the stream, of an answer that is complete what the client may still send.
+// CloseWrite ends the server's side of a WebSocket stream. After a complete response, it resets the stream so that the client stops
+// sending.
 func (x *Conn) CloseWrite() error {
 	c := x.c
 	c.mu.Lock()
@@ -230,7 +231,7 @@ func (x *Conn) CloseWrite() error {
 	tunnel := x.tunnel && !x.sent
 	switch {
 	case !open:
-		x.gone = true // nothing more can come: who waits for it need not
+		x.gone = true // No more data can arrive, so readers need not wait.
 	case tunnel:
 		x.sent = true
 		x.settle()
@@ -250,14 +251,15 @@ func (x *Conn) CloseWrite() error {
 	return nil
 }
 
-// Close implements net.Conn. A request that was not answered is ended; if nobody has seen it, the client may send it again.
+// Close implements net.Conn. It resets an unfinished request. If none of the request was read, the error code allows the client to
+// retry it.
 func (x *Conn) Close() error {
 	c := x.c
 	defer c.tell()
 	c.mu.Lock()
 	if x.tunnel && !x.sent && !x.gone {
 		c.mu.Unlock()
-		_ = x.CloseWrite() // a connection that is closed ends in order (RFC 8441 5)
+		_ = x.CloseWrite() // An orderly close maps to END_STREAM (RFC 8441 5).
 		c.mu.Lock()
 	}
 	if x.closed {
@@ -287,7 +289,7 @@ func (x *Conn) Close() error {
 		c.forget(stream)
 		c.remember(stream)
 	}
-	if stream != 0 && !(last != nil && x.came) { // else the stream has ended on both sides
+	if stream != 0 && !(last != nil && x.came) { // No reset is needed if both sides have ended the stream.
 		last = appendReset(last, stream, why)
 	}
 	c.free(x.received - x.freed)
@@ -313,7 +315,8 @@ func (x *Conn) SetDeadline(t time.Time) error {
 // SetReadDeadline implements net.Conn.
 func (x *Conn) SetReadDeadline(t time.Time) error { return x.set(&x.readBy, t) }
 
-// SetWriteDeadline implements net.Conn. It ends waits for a window; who takes nothing at all is cut off after writeTimeout.
+// SetWriteDeadline implements net.Conn. The deadline limits waits for flow control. A client that stops reading altogether is
+// disconnected after writeTimeout.
 func (x *Conn) SetWriteDeadline(t time.Time) error { return x.set(&x.writeBy, t) }
 
 func (x *Conn) set(d *deadline.Deadline, t time.Time) error {

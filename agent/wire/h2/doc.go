@@ -1,29 +1,30 @@
-// Package h2 lets a server of HTTP/1.1 speak HTTP/2 (RFC 9113). To that server each stream is a request on a connection in
-// memory, so one set of rules judges both versions, and everything behind it is written once:
+// Package h2 adds HTTP/2 (RFC 9113) to an HTTP/1.1 server. The server sees each stream as a request on an in-memory connection, so
+// both versions are validated by the same rules and handled by the same code.
 //
-//	                 ┌───────────── client (one goroutine reads) ──────────────┐
+//	                 ┌────────────── client (one goroutine reads) ───────────────┐
 //	TLS ──► frames ──┤ HEADERS ─► head ─► GET / HTTP/1.1 ... ─► Conn, a net.Conn ├──► serve.Server
-//	    ◄── frames ◄─┤ HEADERS, DATA ◄─ answer ◄─ HTTP/1.1 200 OK ...            │
-//	                 └─────────────────────────────────────────────────────────┘
+//	    ◄── frames ◄─┤ HEADERS, DATA ◄─ response ◄─ HTTP/1.1 200 OK ...          │
+//	                 └───────────────────────────────────────────────────────────┘
 //
-// A Conn takes one request after the other, from whatever stream is next; as many are made as streams are open at a time. So
-// nothing is begun or made for a request in the steady state, and who serves the Conn may remember things with it.
+// A Conn is reused for one stream after another, and there are as many Conns as concurrent streams. In the steady state, a request
+// therefore needs no new goroutine or Conn, and the server can cache data per Conn.
 //
-// # What is translated
+// # Translation
 //
-// A body without a length is chunked, with its trailers. Interim answers go on as they are. A WebSocket, which in HTTP/2 begins
-// with an extended CONNECT (RFC 8441), becomes an Upgrade. An answer that authenticates its connection has no place here: the
-// client is told to come by HTTP/1.1. What the standard calls malformed ends its stream and never becomes text; names, values,
-// method and path are checked for that first, because a line break in one of them would make two requests of one.
+// A body without a length is chunked, with its trailers. Interim responses pass unchanged. An extended CONNECT for a WebSocket (RFC
+// 8441) becomes an Upgrade request. Connection-based authentication cannot work over HTTP/2, so on such a response the client is
+// told to use HTTP/1.1. A malformed request is reset and never converted to text. Names, values, method and path are validated
+// first, because a line break in any of them could split one request into two.
 //
 // # Limits
 //
-// What a client sends waits in memory until it is read, and its windows (RFC 9113 5.2) open only then: a stream holds
-// streamWindow at most, and those that are not admitted connWindow together. Frames that cost the client less than this side have a budget. Who is silent
-// is asked whether it is there, and who takes nothing for writeTimeout is cut off. Who may still be reading is neither: see backlog.
+// Request data stays in memory until it is read, and only then are the flow control windows (RFC 9113 5.2) replenished. A stream
+// buffers at most streamWindow bytes, and all streams that have not been admitted at most connWindow together. Frames that cost the
+// server more than the client are rate-limited. A silent client is pinged, and one that reads nothing for writeTimeout is
+// disconnected. Neither happens to a client that may still be receiving data: see backlog.
 //
 // # Locks
 //
-// client.mu guards all that streams and connection share. The right to write to the connection is a token (client.turn), taken
-// without mu; nobody waits for it who reads.
+// client.mu guards all state that the streams share with the connection. Writing to the connection requires client.writeToken,
+// which is acquired without holding mu. The read loop never waits for the token.
 package h2

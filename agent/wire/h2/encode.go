@@ -6,13 +6,14 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Fields are written as literals that enter no table (RFC 7541 6.2.2), and without Huffman's code. So heads do not depend on
-// each other, streams need not agree on an order, and nothing is kept for a connection.
+// Headers are encoded as literals without indexing (RFC 7541 6.2.2) and without Huffman coding. Header blocks are therefore
+// independent of each other, streams can encode them in any order, and a connection needs no encoder state.
 
-// noTable says that we use no dynamic table, whatever size the client allows: some insist on an answer when they make it smaller.
+// noTable sets the size of the dynamic table to zero. It is always sent, because some clients require a size update after they
+// lower the limit.
 const noTable = 0x20
 
-// appendStatusField writes :status, which the static table has for the usual ones.
+// appendStatusField appends :status, using the static table for common values.
 func appendStatusField(dst []byte, status int) []byte {
 	switch status {
 	case 200:
@@ -33,18 +34,19 @@ func appendStatusField(dst []byte, status int) []byte {
 	return strconv.AppendInt(append(dst, 0x08, 3), int64(status), 10) // three digits
 }
 
-// appendUnavailable ends an answer of gRPC that breaks off. A reset would be an internal error to its client; after this one many
-// call again by themselves.
+// appendUnavailable ends an interrupted gRPC response with the status UNAVAILABLE, after which many clients retry automatically.
+// They would report a stream reset as an internal error.
 func appendUnavailable(dst []byte, stream uint32) []byte {
 	begin := len(dst)
 	dst = append(appendHeader(dst, 0, frameHeaders, flagEndHeaders|flagEndStream, stream), noTable)
 	dst = appendField(dst, []byte("grpc-status"), []byte("14"))
-	dst = appendField(dst, []byte("grpc-message"), []byte("the engine has gone"))
+	dst = appendField(dst, []byte("grpc-message"), []byte("the connection to the engine was lost"))
 	appendHeader(dst[:begin], len(dst)-begin-headerLen, frameHeaders, flagEndHeaders|flagEndStream, stream)
 	return dst
 }
 
-// appendField writes a field of an answer. Control characters become spaces, since HTTP/2 has no room for them (RFC 9113 8.2.1).
+// appendField appends a response header. It replaces control characters with spaces, because HTTP/2 does not allow them (RFC 9113
+// 8.2.1).
 func appendField(dst, name, value []byte) []byte {
 	if len(name) <= len("strict-transport-security") {
 		var lower [32]byte
@@ -68,7 +70,7 @@ func appendValue(dst, value []byte) []byte {
 	return dst
 }
 
-// appendInt writes a number behind the first bits of a byte (RFC 7541 5.1).
+// appendInt appends an HPACK integer with a prefix of the given number of bits (RFC 7541 5.1).
 func appendInt(dst []byte, first byte, bits, n int) []byte {
 	most := 1<<bits - 1
 	if n < most {
@@ -81,7 +83,7 @@ func appendInt(dst []byte, first byte, bits, n int) []byte {
 	return append(dst, byte(n))
 }
 
-// staticName is the number of a name of answers in the static table (RFC 7541 A), or 0.
+// staticName returns the index of a response header's name in the static table (RFC 7541 A), or 0.
 func staticName(lower []byte) int {
 	switch string(lower) {
 	case "accept-ranges":

@@ -38,13 +38,13 @@ const (
 const (
 	preface     = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	headerLen   = 9
-	maxFrame    = 16 << 10 // that we take, and the least that everybody takes
+	maxFrame    = 16 << 10 // the largest frame that the server accepts, and a size that every peer must accept
 	firstWindow = 1<<16 - 1
 	maxWindow   = 1<<31 - 1
 	maxStreamID = 1<<31 - 1
 )
 
-// code is why a stream or connection ends (RFC 9113 7).
+// code is an HTTP/2 error code (RFC 9113 7).
 type code uint32
 
 const (
@@ -61,10 +61,10 @@ const (
 	http11Required   code = 0xd
 )
 
-// fault is what a client did wrong.
+// fault is a protocol violation by the client.
 type fault struct {
 	code   code
-	stream uint32 // that ends with it; 0: the connection
+	stream uint32 // the stream to reset; 0 for a connection error
 	reason string
 }
 
@@ -119,7 +119,7 @@ func appendSettings(dst []byte, all ...[2]uint32) []byte {
 	return dst
 }
 
-// unpad is what a frame with padding holds beside it (RFC 9113 6.1).
+// unpad returns a frame's payload without its padding (RFC 9113 6.1).
 func unpad(h frameHeader, p []byte) ([]byte, *fault) {
 	if !h.has(flagPadded) {
 		return p, nil

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
-// said is a connection whose client says that and ends. It keeps what the server says.
+// said is a connection that delivers fixed input and then ends. It records the server's output.
 type said struct {
 	net.Conn
 	in     *bytes.Reader
@@ -47,7 +47,7 @@ func (s *said) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 func (s *said) SetReadDeadline(time.Time) error  { return nil }
 func (s *said) SetWriteDeadline(time.Time) error { return nil }
 
-// framesOf makes frames of a fuzzer's bytes: kind, flags, stream and length come before what each holds.
+// framesOf turns fuzzer input into frames. Each payload is preceded by its kind, flags, stream and length.
 func framesOf(b []byte) []byte {
 	var out bytes.Buffer
 	_, _ = io.WriteString(&out, http2.ClientPreface)
@@ -60,7 +60,7 @@ func framesOf(b []byte) []byte {
 	return out.Bytes()
 }
 
-// Whatever a client says, it gets whole frames in a good order, and nothing stays when it has gone.
+// For any input, the server must send complete frames in a valid order, and leak nothing after the client disconnects.
 func FuzzFrames(f *testing.F) {
 	var block bytes.Buffer
 	fields := hpack.NewEncoder(&block)
@@ -90,7 +90,7 @@ func FuzzFrames(f *testing.F) {
 		server := h2.New(h2.Config{MaxHead: maxHead, Start: func(x *h2.Conn) h2.Exchange { return behind.ServeConn(x) }})
 		c := &said{in: bytes.NewReader(framesOf(b)), closed: make(chan struct{})}
 		server.Serve(c)
-		<-c.closed // it has read all
+		<-c.closed // The server has read all input.
 		server.Close()
 		server.Wait()
 		behind.Close()

@@ -51,7 +51,7 @@ func TestRequests(t *testing.T) {
 	})
 }
 
-// The mark of a body's end may come behind its last byte, when the next request is there already.
+// END_STREAM may arrive after the body's last byte, when the next request has already started.
 func TestLateEnd(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 2")
@@ -133,12 +133,12 @@ func TestAnswers(t *testing.T) {
 	})
 }
 
-// What is malformed ends its stream, and what breaks the connection's state ends that.
+// A malformed request resets its stream. An error that corrupts the connection's state closes the connection.
 func TestMalformed(t *testing.T) {
 	plain := []string{":method: GET", ":scheme: https", ":authority: a", ":path: /"}
 	for name, c := range map[string]struct {
 		fields []string
-		status string // of an answer, where http1 judges
+		status string // expected status, if http1 rejects the request
 	}{
 		"line break in a value":  {append(plain[:4:4], "x-a: a\r\ntransfer-encoding: chunked"), ""},
 		"line break in a name":   {append(plain[:4:4], "x-a\r\nx-b: a"), ""},
@@ -161,7 +161,7 @@ func TestMalformed(t *testing.T) {
 		"space in a method":      {[]string{":method: GET /x", ":scheme: https", ":authority: a", ":path: /"}, ""},
 		"no path":                {plain[:3], ""},
 		"two paths":              {append(plain[:4:4], ":path: /b"), ""},
-		"unknown pseudo-field":   {append(plain[:4:4], ":x: /b"), ""},
+		"unknown pseudo-header":  {append(plain[:4:4], ":x: /b"), ""},
 		"pseudo-field at last":   {append(plain[:3:3], "x-a: b", ":path: /"), ""},
 		"protocol without sense": {append(plain[:4:4], ":protocol: websocket"), ""},
 		"CONNECT":                {[]string{":method: CONNECT", ":scheme: https", ":authority: a", ":path: /"}, "405"},
@@ -227,7 +227,7 @@ func TestWebSocket(t *testing.T) {
 	})
 }
 
-// Who does not read gets no more than windows allow, and holds up nobody else.
+// A stream that the client does not read gets no more than its window allows, and blocks no other stream.
 func TestWindows(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/large" {
@@ -250,7 +250,7 @@ func TestWindows(t *testing.T) {
 	})
 }
 
-// What nobody reads holds no more than windows allow; what is read opens them again.
+// An unread upload buffers no more than its window, and reading it reopens the window.
 func TestUploads(t *testing.T) {
 	handler := func(_ http.ResponseWriter, r *http.Request) {
 		time.Sleep(time.Second)
@@ -292,7 +292,7 @@ func TestUploads(t *testing.T) {
 	})
 }
 
-// A request that is taken back ends at once, and is told of; one that was answered is not.
+// A canceled request ends at once and is reported, unless its response was already complete.
 func TestTakenBack(t *testing.T) {
 	var taken atomic.Int32
 	withPausing(t, func(c *h2.Config) { c.TakenBack = func(net.Conn) { taken.Add(1) } }, func(u *user, engine *pausing) {
@@ -316,7 +316,7 @@ func TestTakenBack(t *testing.T) {
 	})
 }
 
-// A request that has to wait costs nothing if it is taken back meanwhile.
+// A delayed request never reaches the handler if it is canceled during the delay.
 func TestDelay(t *testing.T) {
 	var seen atomic.Int32
 	handler := func(http.ResponseWriter, *http.Request) { seen.Add(1) }
@@ -352,7 +352,7 @@ func TestTooManyStreams(t *testing.T) {
 	})
 }
 
-// Who goes says so first. What is under way is finished, and what was sent meanwhile, too.
+// A graceful shutdown starts with a GOAWAY, and completes both running requests and those already in flight.
 func TestGoAway(t *testing.T) {
 	withPausing(t, nil, func(u *user, engine *pausing) {
 		u.head(1, true)
@@ -376,7 +376,7 @@ func TestGoAway(t *testing.T) {
 	})
 }
 
-// Who says nothing is asked. Who answers stays, until it asked for nothing for too long.
+// A silent client is pinged. If it responds, it stays connected until the idle timeout.
 func TestSilence(t *testing.T) {
 	for _, silent := range []bool{false, true} {
 		withPausing(t, nil, func(u *user, engine *pausing) {
@@ -403,7 +403,7 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// Frames that bring nothing have a budget.
+// Frames that do no useful work are rate-limited.
 func TestFloods(t *testing.T) {
 	for name, send := range map[string]func(*user) error{
 		"pings":      func(u *user) error { return u.frames.WritePing(false, [8]byte{}) },
@@ -426,7 +426,7 @@ func TestFloods(t *testing.T) {
 	}
 }
 
-// An answer that authenticates its connection cannot come by one that many requests share.
+// A response with connection-based authentication must not be sent over a multiplexed connection.
 func TestOverHTTP1(t *testing.T) {
 	handler := func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", "NTLM")
@@ -441,7 +441,7 @@ func TestOverHTTP1(t *testing.T) {
 	})
 }
 
-// What was to go to a client that did not want it any more takes nothing of the connection's window.
+// Data that was never sent because of a cancellation must not use up the connection's window.
 func TestWindowOfWhatWasTakenBack(t *testing.T) {
 	handler := func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 200<<10)) }
 	with(t, handler, nil, func(u *user) {
@@ -460,7 +460,7 @@ func TestWindowOfWhatWasTakenBack(t *testing.T) {
 	})
 }
 
-// What is sent before a good-bye was heard is left alone, trailers too: the requests before it go on.
+// Frames sent before the client saw the GOAWAY are ignored, including trailers, and earlier requests continue.
 func TestTrailersBehindGoAway(t *testing.T) {
 	withPausing(t, nil, func(u *user, engine *pausing) {
 		u.head(1, true)
@@ -477,7 +477,7 @@ func TestTrailersBehindGoAway(t *testing.T) {
 	})
 }
 
-// An answered request whose client never says that it has ended keeps no connection open.
+// A completed request for which the client never sends END_STREAM does not keep the connection open.
 func TestIdleWithoutEnds(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		u.head(1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 2")
@@ -492,7 +492,8 @@ func TestIdleWithoutEnds(t *testing.T) {
 	})
 }
 
-// A call of gRPC that breaks off ends with a status after which clients repeat it. One of gRPC-Web is reset: browsers see no trailers.
+// An interrupted gRPC call ends with a status that clients retry. A gRPC-Web call is reset instead, because browsers cannot see
+// trailers.
 func TestCallBreaksOff(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", cmp.Or(r.Header.Get("Content-Type"), "application/grpc"))
@@ -516,7 +517,7 @@ func TestCallBreaksOff(t *testing.T) {
 	})
 }
 
-// To a client every 2xx says that its WebSocket is open (RFC 8441 5): it would take the page for frames.
+// A client takes any 2xx to mean that its WebSocket is open (RFC 8441 5), so it would parse an ordinary page as frames.
 func TestPageIsNoWebSocket(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		u.head(1, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /", "sec-websocket-version: 13")
@@ -526,7 +527,7 @@ func TestPageIsNoWebSocket(t *testing.T) {
 	})
 }
 
-// Uploads that nobody reads leave the rest of the connection's window to others.
+// Stalled uploads leave the rest of the connection's window to other streams.
 func TestUploadBesideStalledOnes(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stalls" {
@@ -539,7 +540,7 @@ func TestUploadBesideStalledOnes(t *testing.T) {
 		piece, sent := make([]byte, 16<<10), 0
 		for stream := uint32(1); stream <= 7; stream += 2 {
 			u.head(stream, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /stalls")
-			for range 14 { // of 16 that a stream may send, and 64 that the connection may
+			for range 14 { // The stream's window holds 16 pieces, and the connection's 64.
 				u.must(u.frames.WriteData(stream, false, piece))
 				sent += len(piece)
 			}
@@ -555,7 +556,8 @@ func TestUploadBesideStalledOnes(t *testing.T) {
 	})
 }
 
-// Clients of gRPC send a ping for each answer, to learn how fast the line is, and many mark the end of a body with a frame of its own.
+// A busy gRPC client is not a flood, although it sends a ping per response to measure bandwidth and may end each body with an empty
+// frame.
 func TestBusyClientIsNoFlood(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		for i := range uint32(3000) {
@@ -569,7 +571,7 @@ func TestBusyClientIsNoFlood(t *testing.T) {
 	})
 }
 
-// A request that is taken back behind its answer does not count among the open ones.
+// A request that is canceled after its response no longer counts as an open stream.
 func TestTakenBackBehindAnswer(t *testing.T) {
 	with(t, echo, func(c *h2.Config) {
 		start := c.Start
@@ -580,7 +582,7 @@ func TestTakenBackBehindAnswer(t *testing.T) {
 			resume := u.pause()
 			u.must(u.frames.WritePing(false, [8]byte{})) // the one frame that it still reads
 			u.head(2*i+1, false, ":method: POST", ":scheme: https", ":authority: a", ":path: /", "content-length: 0")
-			synctest.Wait() // the answer is being written
+			synctest.Wait() // The response is being written.
 			u.must(u.frames.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 			synctest.Wait()
 			resume()
@@ -591,12 +593,12 @@ func TestTakenBackBehindAnswer(t *testing.T) {
 	})
 }
 
-// tooLate hears that a client has gone when the request is over.
+// tooLate ignores cancellations, as if they arrived after the request had finished.
 type tooLate struct{}
 
 func (tooLate) Gone() {}
 
-// Nothing comes before our settings (RFC 9113 3.4), not even a good-bye to a client that has said nothing yet.
+// The server's SETTINGS must come first (RFC 9113 3.4), even before a GOAWAY to a client that has sent nothing.
 func TestSettingsComeFirst(t *testing.T) {
 	with(t, echo, nil, func(u *user) {
 		far, near := net.Pipe()

@@ -27,7 +27,7 @@ type user struct {
 	t       *testing.T
 	nc      net.Conn
 	frames  *http2.Framer
-	greeted chan struct{} // closed once the server may hear more than the first frames
+	greeted chan struct{} // closed once the preface is sent and other frames may follow
 	fields  *hpack.Encoder
 	block   bytes.Buffer
 	server  *h2.Server
@@ -36,14 +36,14 @@ type user struct {
 	mu      sync.Mutex
 	answers map[uint32]*answered
 	goAways []http2.GoAwayFrame
-	windows map[uint32]int // how far they were opened
+	windows map[uint32]int // sum of window updates, by stream
 	pings   int
-	silent  bool // answers no pings
+	silent  bool // ignore pings
 	over    bool
-	paused  chan struct{} // it reads nothing until this is closed; nil: it reads
+	paused  chan struct{} // if not nil, reading pauses until this is closed
 }
 
-// pause has the client read one frame more at most, until what it returns is called.
+// pause stops the client from reading, after at most one more frame, until resume is called.
 func (u *user) pause() (resume func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -51,22 +51,22 @@ func (u *user) pause() (resume func()) {
 	return func() { close(u.paused) }
 }
 
-// answered is what came on a stream.
+// answered holds what the client received on a stream.
 type answered struct {
-	heads   [][]string // "name: value" of each head, trailers too
+	heads   [][]string // "name: value" lines of each header block, including trailers
 	body    []byte
 	ended   bool
 	reset   http2.ErrCode
 	isReset bool
 }
 
-// with runs a test with a client of a server whose requests h answers.
+// with runs a test with a client connected to a server whose handler is h.
 func with(t *testing.T, h http.HandlerFunc, change func(*h2.Config), test func(*user)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { inBubble(t, h, change, test) })
 }
 
-// withPausing is with for an engine that answers when it is let.
+// withPausing is like with, but the engine responds only when the test lets it.
 func withPausing(t *testing.T, change func(*h2.Config), test func(*user, *pausing)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +115,7 @@ func (u *user) must(err error) {
 	}
 }
 
-// read notes what comes.
+// read records the incoming frames.
 func (u *user) read() {
 	fields := hpack.NewDecoder(4096, nil)
 	var head []string
@@ -186,7 +186,7 @@ func (u *user) read() {
 	}
 }
 
-// head sends fields, "name: value" each, after what a GET has if they begin with none of their own.
+// head sends headers given as "name: value". Unless they start with a pseudo-header, those of a GET are added first.
 func (u *user) head(stream uint32, end bool, fields ...string) {
 	u.t.Helper()
 	if len(fields) == 0 || !strings.HasPrefix(fields[0], ":") {
@@ -204,7 +204,7 @@ func (u *user) encode(fields ...string) []byte {
 	return slices.Clone(u.block.Bytes())
 }
 
-// answer is what has come on a stream once nothing happens any more.
+// answer waits until all goroutines are idle and returns what was received on a stream.
 func (u *user) answer(stream uint32) answered {
 	synctest.Wait()
 	u.mu.Lock()
@@ -215,14 +215,14 @@ func (u *user) answer(stream uint32) answered {
 	return answered{}
 }
 
-// window is by how much the server has opened a stream's window, or with 0 the connection's.
+// window returns the sum of the server's window updates for a stream, or for the connection if stream is 0.
 func (u *user) window(stream uint32) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.windows[stream]
 }
 
-// endedBy is the code with which the server ended the connection; -1 while it is there.
+// endedBy returns the error code with which the server closed the connection, or -1 if it is still open.
 func (u *user) endedBy() int {
 	synctest.Wait()
 	u.mu.Lock()
@@ -245,7 +245,7 @@ func (a answered) field(name string) string {
 	return ""
 }
 
-// echo answers with what the request was.
+// echo responds with a description of the request.
 func echo(w http.ResponseWriter, r *http.Request) {
 	b, err := io.ReadAll(r.Body)
 	w.Header().Set("X-Seen", r.Method+" "+r.Host+r.RequestURI)
@@ -257,7 +257,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(b)
 }
 
-// pausing answers when it is let, or never if its client has gone.
+// pausing is a handler that waits until the test releases it or the client cancels.
 type pausing struct {
 	let  chan struct{}
 	gone chan error

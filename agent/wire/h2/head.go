@@ -9,23 +9,23 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// head collects the fields of a request or of its trailers, and writes them as HTTP/1.1 has them. The zero value is ready.
+// head collects the headers or trailers of a request and formats them as HTTP/1.1. The zero value is ready to use.
 type head struct {
 	method, scheme, authority, path, protocol string
 
-	host    string // from the field of that name
-	cookie  []byte // its pieces together (RFC 9113 8.2.3)
-	lines   []byte // the other fields
-	length  int64  // Content-Length; -1 without
-	regular bool   // a field came that is no pseudo-field
-	trailer bool   // of a stream whose head came before
-	most    int    // bytes that are kept: a longer head is refused as one of HTTP/1.1, which takes some more
-	problem string // what makes the request malformed (RFC 9113 8.1.1); the first that was found
+	host    string // the Host header
+	cookie  []byte // all cookie headers, joined (RFC 9113 8.2.3)
+	lines   []byte // the other headers
+	length  int64  // Content-Length; -1 if absent
+	regular bool   // a regular header was seen, so no pseudo-header may follow
+	trailer bool   // this block holds trailers
+	most    int    // size limit; slightly more is kept, so that the HTTP/1.1 parser rejects an oversized request
+	problem string // the first reason why the request is malformed (RFC 9113 8.1.1)
 }
 
 func (h *head) reset(trailer bool) {
 	if cap(h.cookie)+cap(h.lines) > maxFrame {
-		h.cookie, h.lines = nil, nil // most heads are small, and connections stay
+		h.cookie, h.lines = nil, nil // Free large buffers, because connections are long-lived and most requests are small.
 	}
 	*h = head{cookie: h.cookie[:0], lines: h.lines[:0], length: -1, trailer: trailer, most: h.most}
 }
@@ -36,19 +36,19 @@ func (h *head) bad(problem string) {
 	}
 }
 
-// field takes the next one. The decoder has to see all, also of a head that is refused.
+// field adds a decoded header. It cannot abort decoding, because the HPACK state must be updated even for a rejected request.
 func (h *head) field(f hpack.HeaderField) {
 	if len(f.Value) > h.most {
 		f.Value = f.Value[:h.most] + "." // This is still too long, so the request is refused.
 	}
 	switch {
-	case h.problem != "", len(h.lines)+len(h.cookie) > h.most: // one byte can bring a field of 4 KiB (CVE-2016-6581)
+	case h.problem != "", len(h.lines)+len(h.cookie) > h.most: // One encoded byte can expand to 4 KiB (CVE-2016-6581).
 	case strings.HasPrefix(f.Name, ":"):
 		h.pseudo(f)
 	case !isLowerToken(f.Name):
-		h.bad("name of a field is no token in lower case")
+		h.bad("header name is not a lowercase token")
 	case !isValue(f.Value):
-		h.bad("line break, NUL or outer space in the value of a field")
+		h.bad("header value has a line break, NUL, or leading or trailing space")
 	default:
 		h.regular = true
 		h.plain(f)
@@ -71,29 +71,29 @@ func (h *head) pseudo(f hpack.HeaderField) {
 	}
 	switch {
 	case h.trailer:
-		h.bad("pseudo-field in trailers")
+		h.bad("pseudo-header in trailers")
 	case h.regular:
-		h.bad("pseudo-field behind others")
+		h.bad("pseudo-header after a regular header")
 	case to == nil:
-		h.bad("unknown pseudo-field")
+		h.bad("unknown pseudo-header")
 	case *to != "":
-		h.bad("pseudo-field is repeated")
+		h.bad("pseudo-header is repeated")
 	case f.Value == "" || !isVisible(f.Value):
-		h.bad("pseudo-field is empty, or has characters that are not visible")
+		h.bad("pseudo-header is empty or has invisible characters")
 	default:
 		*to = f.Value
 	}
 }
 
-// plain takes a field that is no pseudo-field.
+// plain adds a header that is not a pseudo-header.
 func (h *head) plain(f hpack.HeaderField) {
 	switch f.Name {
 	case "connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade":
-		h.bad("field of a connection")
+		h.bad("connection-specific header")
 		return
 	case "te":
 		if f.Value != "trailers" {
-			h.bad("TE is not trailers")
+			h.bad("TE has a value other than trailers")
 			return
 		}
 	case "host":
@@ -111,7 +111,7 @@ func (h *head) plain(f hpack.HeaderField) {
 	case "content-length":
 		n, err := strconv.ParseUint(f.Value, 10, 63)
 		if err != nil || f.Value[0] == '+' || h.length >= 0 || h.trailer {
-			h.bad("Content-Length is no number, repeated or in trailers")
+			h.bad("Content-Length is not a number, is repeated, or is in the trailers")
 			return
 		}
 		h.length = int64(n) //nolint:gosec // of 63 bits
@@ -126,27 +126,27 @@ func appendLine[T http1.Text](dst []byte, name string, value T) []byte {
 // isConnect reports whether the request opens a WebSocket (RFC 8441 4).
 func (h *head) isConnect() bool { return h.method == "CONNECT" && h.protocol == "websocket" }
 
-// check says what makes the request malformed. ended says that it has no body.
+// check returns the reason why the request is malformed, or "". ended is true if it has no body.
 func (h *head) check(ended bool) string {
 	switch {
 	case h.problem != "":
 	case h.method == "" || h.scheme == "" || h.path == "":
-		return "pseudo-field is missing"
+		return "pseudo-header is missing"
 	case !http1.IsToken(h.method):
-		return "method is no token"
+		return "method is not a token"
 	case h.path[0] != '/' && (h.path != "*" || h.method != "OPTIONS"):
 		return "path does not begin with a slash"
 	case h.authority != "" && h.host != "" && !strings.EqualFold(h.authority, h.host):
-		return "Host is not the authority"
+		return "Host differs from :authority"
 	case h.protocol != "" && h.method != "CONNECT", h.isConnect() && (ended || h.length >= 0):
-		return "CONNECT is not as it should be"
+		return "malformed extended CONNECT"
 	case ended && h.length > 0:
-		return "body is shorter than its length"
+		return "body is shorter than its Content-Length"
 	}
 	return h.problem
 }
 
-// appendRequest writes the request, and whether its body will be chunked.
+// appendRequest appends the HTTP/1.1 request line and headers, and reports whether the body will be chunked.
 func (h *head) appendRequest(dst []byte, ended bool) ([]byte, bool) {
 	method, chunked := h.method, !ended && h.length < 0
 	if h.isConnect() {
@@ -164,7 +164,8 @@ func (h *head) appendRequest(dst []byte, ended bool) ([]byte, bool) {
 		dst = appendLine(dst, "cookie", h.cookie)
 	}
 	if h.isConnect() {
-		// The key only shows that somebody speaks WebSocket, which the frames did; the answer to it goes to nobody.
+		// A constant key is enough. It only proves that the client speaks WebSocket, which the CONNECT has shown, and the engine's
+		// Sec-WebSocket-Accept is dropped.
 		dst = append(dst, "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: dXNoZXIgc2F5cyBoZWxsbw==\r\n"...)
 	}
 	if chunked {
@@ -194,7 +195,8 @@ func isValue(s string) bool {
 
 func isBlank(c byte) bool { return c == ' ' || c == '\t' }
 
-// isVisible lets bytes above ASCII pass, because the server of HTTP/1.1 refuses them with a reason.
+// isVisible reports whether s is free of spaces and control characters. It allows non-ASCII bytes, which the HTTP/1.1 server
+// rejects with an explanation.
 func isVisible(s string) bool {
 	for i := range len(s) {
 		if c := s[i]; c <= ' ' || c == 0x7f {

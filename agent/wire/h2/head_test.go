@@ -10,7 +10,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Whatever fields a client sends, http1 sees those, or refuses the request: none becomes two, and none ends the head.
+// Package http1 must either see exactly the headers that the client sent or reject the request. No header may split in two or end
+// the header section.
 func FuzzHead(f *testing.F) {
 	f.Add("GET", "/", "a", "x-a", "b", "cookie", "c=d", true)
 	f.Add("POST", "/a?b", "a:80", "content-length", "3", "x", "", false)
@@ -59,7 +60,7 @@ func has(f *http1.Fields, name, value string) bool {
 	return false
 }
 
-// Every decoder reads what we write.
+// A standard HPACK decoder must be able to read the encoder's output.
 func TestAppendField(t *testing.T) {
 	long := strings.Repeat("a", 5000)
 	var block []byte

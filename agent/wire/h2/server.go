@@ -14,38 +14,38 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Exchange is what serves a Conn.
+// Exchange is the handler that serves a Conn.
 type Exchange interface {
-	// Gone says that the client has taken its request back. It may be called at any time and must not block.
+	// Gone is called when the client cancels its request. It may be called at any time and must not block.
 	Gone()
 }
 
-// Config is what a Server works with. Start is required.
+// Config configures a Server. Start is required.
 type Config struct {
-	// Start has a Conn served, in a goroutine of its own, until that is closed. nil: it is not, and was closed.
+	// Start must serve the Conn in another goroutine until the Conn is closed. It returns nil if it has closed the Conn instead.
 	Start func(*Conn) Exchange
-	// TakenBack is told of each request that its client took back before it was answered, or whose answer it did not take.
-	// It may close the connection.
+	// TakenBack is called for each request that the client cancels before the response is complete, or whose response it does not
+	// read in time. It may close the connection.
 	TakenBack func(net.Conn)
-	// Delay is for how long the next request of a connection has to wait. nil: none does.
+	// Delay, if set, returns how long to delay the next request on a connection.
 	Delay func(net.Conn) time.Duration
-	// OverHTTP1 reports whether an answer makes sense on a connection of its own only. nil: none does.
+	// OverHTTP1, if set, reports whether a response needs a dedicated connection. The client is then told to retry over HTTP/1.1.
 	OverHTTP1 func(*http1.Response) bool
 
-	MaxHead int           // bytes of a head that are kept; who serves the Conn refuses longer ones
-	Idle    time.Duration // without a request; 0: 75 s
+	MaxHead int           // header bytes that are kept; the HTTP/1.1 server must reject larger requests
+	Idle    time.Duration // how long a connection may go without a request; 0 means 75 s
 	Now     func() time.Time
 	Log     zerolog.Logger
 }
 
-// Server speaks HTTP/2 with clients. Its methods are safe for concurrent use.
+// Server serves HTTP/2 connections. Its methods are safe for concurrent use.
 type Server struct {
 	cfg Config
 
 	mu      sync.Mutex
 	clients map[*client]struct{}
 	closed  bool
-	stop    chan struct{} // ends the sweep; nil while there is none
+	stop    chan struct{} // stops sweepLoop; nil until that starts
 	running sync.WaitGroup
 }
 
@@ -63,7 +63,7 @@ func New(cfg Config) *Server {
 	return &Server{cfg: cfg, clients: map[*client]struct{}{}}
 }
 
-// Serve speaks with a client whose connection has agreed on HTTP/2, and returns at once. It closes nc.
+// Serve starts serving a connection that has negotiated HTTP/2, and returns at once. It takes ownership of nc.
 func (s *Server) Serve(nc net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,15 +80,15 @@ func (s *Server) Serve(nc net.Conn) {
 	s.running.Go(c.run)
 }
 
-// GoAway tells all clients to take another connection for what they ask next. Requests under way are finished.
+// GoAway tells all clients to use a new connection for further requests. Requests in progress are completed.
 func (s *Server) GoAway() {
 	for _, c := range s.all() {
 		c.goAway()
 	}
 }
 
-// AwaitReading returns when all clients have read what was written to them, or have had the time for it, or ctx ends. It is for the
-// time between the last answer and Close.
+// AwaitReading waits until every client has received all written data or has had enough time to do so, or until ctx is canceled.
+// Call it after the last response and before Close.
 func (s *Server) AwaitReading(ctx context.Context) {
 	var reading []*client
 	for _, c := range s.all() {
@@ -107,7 +107,7 @@ func (s *Server) AwaitReading(ctx context.Context) {
 	}
 }
 
-// Close cuts all connections.
+// Close closes all connections immediately.
 func (s *Server) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +123,7 @@ func (s *Server) Close() {
 	}
 }
 
-// beside does what may have to wait for a client, so that no other client waits with it.
+// beside runs do in a new goroutine, so that one slow client cannot delay the others.
 func (s *Server) beside(do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +135,7 @@ func (s *Server) beside(do func()) {
 // Wait returns when all goroutines have ended, after Close.
 func (s *Server) Wait() { s.running.Wait() }
 
-// Clients is the number of connections.
+// Clients returns the number of open connections.
 func (s *Server) Clients() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,7 +154,7 @@ func (s *Server) forget(c *client) {
 	delete(s.clients, c)
 }
 
-// sweepEvery is how often connections are looked at.
+// sweepEvery is the interval between checks of all connections.
 const sweepEvery = time.Second
 
 func (s *Server) sweepLoop() {

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// slowLine is the server's end of a connection whose system takes all that is written, and gives the client 32 KiB a second.
-// What has not arrived when it is closed is lost, as it is when the client's next frame meets a closed socket.
+// slowLine is the server's end of a connection that buffers all writes and delivers 32 KiB per second. Undelivered data is lost on
+// Close, as it would be when the client's next frame hits a closed socket.
 type slowLine struct {
 	net.Conn
 	mu      sync.Mutex
@@ -30,7 +30,7 @@ func (l *slowLine) Write(p []byte) (int, error) {
 
 func (*slowLine) SetWriteDeadline(time.Time) error { return nil }
 
-// carry returns when the connection was closed, or the test is over.
+// carry delivers the buffered data until the connection is closed or the test ends.
 func (l *slowLine) carry(over <-chan struct{}) {
 	for {
 		l.mu.Lock()
@@ -53,7 +53,8 @@ const downloadSize = 2 << 20 // a minute on a slowLine
 
 func download(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, downloadSize)) }
 
-// overSlowLine is another client of the same server, with windows so large that it has nothing to say. It has asked for the download.
+// overSlowLine connects a second client over a slowLine and requests the download. Its windows are so large that it sends no
+// updates.
 func overSlowLine(first *user) (u *user, leave func()) {
 	far, near := net.Pipe()
 	line, over := &slowLine{Conn: far}, make(chan struct{})
@@ -70,7 +71,7 @@ func overSlowLine(first *user) (u *user, leave func()) {
 	return u, func() { close(over); _ = near.Close() }
 }
 
-// Who is still reading cannot answer a ping, which comes behind the rest.
+// A client that is still downloading must not be dropped for missing a ping that is queued behind the data.
 func TestSlowDownload(t *testing.T) {
 	with(t, download, nil, func(first *user) {
 		u, leave := overSlowLine(first)
@@ -82,7 +83,7 @@ func TestSlowDownload(t *testing.T) {
 	})
 }
 
-// An answer is finished when the client has it, not when the system does.
+// A graceful shutdown waits until the client has received the response, not just until the kernel has buffered it.
 func TestGoAwayBehindSlowDownload(t *testing.T) {
 	with(t, download, nil, func(first *user) {
 		u, leave := overSlowLine(first)
@@ -95,7 +96,7 @@ func TestGoAwayBehindSlowDownload(t *testing.T) {
 	})
 }
 
-// A server that stops waits until the client says that it has all, and not for one that has had the time.
+// A stopping server waits until the client confirms that it has everything, or until it has had enough time.
 func TestAwaitReading(t *testing.T) {
 	for silent, want := range map[bool]time.Duration{false: 64 * time.Second, true: 2 * time.Minute} {
 		with(t, download, nil, func(first *user) {

@@ -7,10 +7,10 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// takeHeaders begins a request, or ends the body of one with trailers.
+// takeHeaders handles a HEADERS frame, which starts a request or carries its trailers.
 func (c *client) takeHeaders(f frameHeader, p []byte) *fault {
 	if f.stream%2 == 0 {
-		return connectionFault(protocolError, "stream is not the client's")
+		return connectionFault(protocolError, "client used an even stream ID")
 	}
 	p, bad := unpad(f, p)
 	if bad != nil {
@@ -18,10 +18,10 @@ func (c *client) takeHeaders(f frameHeader, p []byte) *fault {
 	}
 	if f.has(flagPriority) {
 		if len(p) < 5 {
-			return connectionFault(frameSizeError, "head without its priority")
+			return connectionFault(frameSizeError, "HEADERS is too short for its priority")
 		}
 		if bad := c.checkPriority(f.stream, p); bad != nil {
-			return connectionFault(protocolError, bad.reason) // the fields are lost to the decoder
+			return connectionFault(protocolError, bad.reason) // The HPACK decoder has missed this block, so the connection must end.
 		}
 		p = p[5:]
 	}
@@ -36,9 +36,9 @@ func (c *client) takeMore(f frameHeader, p []byte) *fault {
 	c.block = append(c.block, p...)
 	switch c.pieces++; {
 	case c.pieces == 1:
-		return connectionFault(protocolError, "goes on with nothing")
+		return connectionFault(protocolError, "unexpected CONTINUATION frame")
 	case len(c.block) > decodedHeads*c.s.cfg.MaxHead || c.pieces > maxPieces: // CVE-2024-27316
-		return connectionFault(enhanceYourCalm, "head is too long")
+		return connectionFault(enhanceYourCalm, "header block is too large")
 	case !f.has(flagEndHeaders):
 		return nil
 	}
@@ -50,7 +50,8 @@ func (c *client) takeMore(f frameHeader, p []byte) *fault {
 	return c.takeHead(c.of, block)
 }
 
-// takeHead takes a head that is complete. Whatever becomes of the stream, the decoder has to see it.
+// takeHead handles a complete header block. It always decodes the block, even for a rejected stream, to keep the HPACK state in
+// sync.
 func (c *client) takeHead(f frameHeader, block []byte) *fault {
 	c.mu.Lock()
 	known := f.stream <= c.last
@@ -78,9 +79,9 @@ func (c *client) takeTrailers(f frameHeader) *fault {
 	case !open && c.leftAlone(f.stream):
 		return nil
 	case !open:
-		return connectionFault(streamClosed, "head of a stream that is over")
+		return connectionFault(streamClosed, "HEADERS on a closed stream")
 	case x != nil && x.came:
-		return streamFault(f.stream, streamClosed, "head behind the end of a request")
+		return streamFault(f.stream, streamClosed, "HEADERS after the end of the request")
 	case !f.has(flagEndStream) || c.head.problem != "":
 		return streamFault(f.stream, protocolError, "malformed trailers")
 	case x == nil:
@@ -90,14 +91,14 @@ func (c *client) takeTrailers(f frameHeader) *fault {
 	return x.complete(c.head.lines)
 }
 
-// begin gives a new request to a Conn.
+// begin assigns a new request to an idle or new Conn.
 func (c *client) begin(stream uint32, ended bool) *fault {
 	problem := c.head.check(ended)
 	c.mu.Lock()
 	c.last = stream
 	if c.leaving == left {
 		c.mu.Unlock()
-		return nil // the client was told which was the last
+		return nil // The GOAWAY has told the client that this stream will be ignored.
 	}
 	switch c.taken = stream; {
 	case problem != "":
@@ -129,7 +130,7 @@ func (c *client) begin(stream uint32, ended bool) *fault {
 
 func (c *client) takeData(f frameHeader, p []byte) *fault {
 	if f.stream == 0 {
-		return connectionFault(protocolError, "data of no stream")
+		return connectionFault(protocolError, "DATA on stream 0")
 	}
 	whole := len(p) // padding counts, too (RFC 9113 6.9.1)
 	p, bad := unpad(f, p)
@@ -141,21 +142,21 @@ func (c *client) takeData(f frameHeader, p []byte) *fault {
 	x, open := c.streams[f.stream]
 	switch c.held += whole; {
 	case c.held > connWindow:
-		return connectionFault(flowControlError, "more than the window of the connection")
+		return connectionFault(flowControlError, "DATA exceeds the connection's window")
 	case !open && f.stream > c.last:
-		return connectionFault(protocolError, "data of a stream that was not begun")
+		return connectionFault(protocolError, "DATA on a stream that was never opened")
 	case x == nil:
 		c.free(whole)
 		switch {
 		case !open && c.leftAlone(f.stream):
 		case !open || len(p) > 0:
-			return streamFault(f.stream, streamClosed, "data behind the end of a request")
+			return streamFault(f.stream, streamClosed, "DATA after the end of the request")
 		case f.has(flagEndStream):
 			c.forget(f.stream)
 		}
 		return nil
 	}
-	c.free(0) // less of the window is left
+	c.free(0) // The window has shrunk, so an update may be due.
 	if bad = x.add(p, whole); bad == nil && f.has(flagEndStream) {
 		bad = x.complete(nil)
 	}
@@ -167,19 +168,19 @@ func (c *client) takeData(f frameHeader, p []byte) *fault {
 
 func (c *client) takeReset(f frameHeader, p []byte) *fault {
 	if len(p) != 4 {
-		return connectionFault(frameSizeError, "reset has another length")
+		return connectionFault(frameSizeError, "RST_STREAM has the wrong length")
 	}
 	c.mu.Lock()
 	if f.stream == 0 || f.stream > c.last {
 		c.mu.Unlock()
-		return connectionFault(protocolError, "reset of a stream that was not begun")
+		return connectionFault(protocolError, "RST_STREAM for a stream that was never opened")
 	}
-	c.takeBack(f.stream) // and unlocks
+	c.takeBack(f.stream) // This releases the lock.
 	return nil
 }
 
-// refuse ends a stream for what its client did. It may have done so to have a request ended that does not count as taken back
-// (CVE-2025-8671).
+// refuse resets a stream because of a client's error. That counts as a cancellation, because a client could otherwise provoke
+// errors to evade the limit on cancellations (CVE-2025-8671).
 func (c *client) refuse(bad *fault) {
 	c.mu.Lock()
 	c.remember(bad.stream)
@@ -187,7 +188,7 @@ func (c *client) refuse(bad *fault) {
 	c.aside(appendReset(nil, bad.stream, bad.code))
 }
 
-// takeBack ends a stream before its time, and tells of it. The caller holds the lock, which it gives back.
+// takeBack cancels a stream and notifies its Exchange and Config.TakenBack. The caller holds the lock, which takeBack releases.
 func (c *client) takeBack(stream uint32) {
 	x := c.drop(stream)
 	answered := x == nil || x.sent
@@ -200,7 +201,7 @@ func (c *client) takeBack(stream uint32) {
 	}
 }
 
-// drop ends a stream before its time, and with it its Conn; nil if it has none any more. The caller holds the lock.
+// drop aborts a stream and its Conn. It returns the Conn, or nil if the stream no longer has one. The caller holds the lock.
 func (c *client) drop(stream uint32) *Conn {
 	x := c.streams[stream]
 	c.forget(stream)
@@ -212,26 +213,27 @@ func (c *client) drop(stream uint32) *Conn {
 	return x
 }
 
-// forget takes a stream off the list. The caller holds the lock.
+// forget removes a stream from c.streams. The caller holds the lock.
 func (c *client) forget(stream uint32) {
 	if delete(c.streams, stream); len(c.streams) == 0 {
 		c.idle = c.s.cfg.Now()
 	}
 }
 
-// leftAlone reports whether frames of a stream that is over mean nothing: its client did not know yet. The caller holds the lock.
+// leftAlone reports whether frames on a closed stream should be ignored, because the client may have sent them before it saw the
+// reset or GOAWAY. The caller holds the lock.
 func (c *client) leftAlone(stream uint32) bool {
 	return c.leaving == left && stream > c.taken || slices.Contains(c.ended[:], stream)
 }
 
-// remember notes that we ended a stream. The caller holds the lock.
+// remember records that the server has reset a stream. The caller holds the lock.
 func (c *client) remember(stream uint32) {
 	c.ended[c.endings%len(c.ended)] = stream
 	c.endings++
 }
 
-// free counts bytes that take no memory any more, and opens the connection's window once that is worth a frame: when
-// they are many, or more than the client may still send. The caller holds the lock.
+// free releases n bytes of the connection's window. It queues a window update once the released bytes reach a quarter of the window
+// or exceed what the client may still send. The caller holds the lock.
 func (c *client) free(n int) {
 	if c.freed += n; c.freed >= connWindow/4 || c.freed > max(0, connWindow-c.held) {
 		c.news = appendWindowUpdate(c.news, 0, c.freed)
@@ -256,18 +258,18 @@ func (x *Conn) assign(stream uint32, h *head, ended bool) {
 	x.readable.Broadcast()
 }
 
-// add takes a piece of a body; whole is what it took of the windows. The caller holds the lock.
+// add buffers part of a request body. whole is its size for flow control, including padding. The caller holds the lock.
 func (x *Conn) add(p []byte, whole int) *fault {
 	switch x.received += whole; {
 	case x.came:
-		return streamFault(x.stream, streamClosed, "data behind the end of a request")
+		return streamFault(x.stream, streamClosed, "DATA after the end of the request")
 	case x.received-x.opened > streamWindow:
-		return streamFault(x.stream, flowControlError, "more than the window")
+		return streamFault(x.stream, flowControlError, "DATA exceeds the stream's window")
 	case len(p) == 0:
 		return nil
 	case x.left >= 0:
 		if x.left -= int64(len(p)); x.left < 0 {
-			return streamFault(x.stream, protocolError, "body is longer than its length")
+			return streamFault(x.stream, protocolError, "body is longer than its Content-Length")
 		}
 	}
 	if x.at > 0 && cap(x.in)-len(x.in) < len(p)+16 {
@@ -283,10 +285,10 @@ func (x *Conn) add(p []byte, whole int) *fault {
 	return nil
 }
 
-// complete takes the end of a request, with its trailers. The caller holds the lock.
+// complete handles the end of a request, with any trailers. The caller holds the lock.
 func (x *Conn) complete(trailers []byte) *fault {
 	if x.left > 0 {
-		return streamFault(x.stream, protocolError, "body is shorter than its length")
+		return streamFault(x.stream, protocolError, "body is shorter than its Content-Length")
 	}
 	if x.came = true; x.chunked {
 		x.in = http1.AppendEnd(append(http1.AppendLastChunk(x.in), trailers...))
@@ -296,7 +298,7 @@ func (x *Conn) complete(trailers []byte) *fault {
 	return nil
 }
 
-// settle forgets a stream that both sides have ended. The caller holds the lock.
+// settle removes the stream if both sides have ended it. The caller holds the lock.
 func (x *Conn) settle() {
 	if x.came && x.sent && x.stream != 0 {
 		x.c.forget(x.stream)

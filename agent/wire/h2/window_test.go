@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/h2"
 )
 
-// Nothing else limits the memory of requests that are delayed or being refused.
+// Streams that are not admitted share one window, because nothing else limits the memory of delayed or rejected requests.
 func TestUnadmittedStreamsShareOneWindow(t *testing.T) {
 	delay := func(c *h2.Config) { c.Delay = func(net.Conn) time.Duration { return time.Second } }
 	with(t, echo, delay, func(u *user) {

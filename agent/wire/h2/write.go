@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// asides are frames that no stream waits for: answers to settings and pings, windows, good-byes. Whoever writes next takes them
-// along. So who reads never waits for a client that takes nothing, and which may itself wait until it is read from.
+// asides queues the frames that no stream waits for: acknowledgments of settings and pings, window updates, resets and GOAWAY. The
+// current or next writer sends them. The read loop thus never waits for a writer that is blocked on the client, which could
+// deadlock if that client is itself blocked in a write.
 type asides struct {
 	mu     sync.Mutex
 	frames []byte
@@ -28,25 +29,26 @@ func (a *asides) any() bool {
 	return len(a.frames) > 0
 }
 
-// aside has frames written, by whoever writes.
+// aside queues control frames, and writes them unless another goroutine is writing.
 func (c *client) aside(frames []byte) {
 	c.asides.mu.Lock()
 	c.asides.frames = append(c.asides.frames, frames...)
 	tooMany := len(c.asides.frames) > maxAsides
 	c.asides.mu.Unlock()
 	if tooMany {
-		_ = c.nc.Close() // it asks on and on, and takes no answer
+		_ = c.nc.Close() // The client keeps provoking replies without reading them.
 		return
 	}
 	c.writeAsides()
 }
 
-// writeAsides writes what is there, unless somebody writes already: they look for more when they are done.
+// writeAsides writes the queued control frames, unless another goroutine is writing. That goroutine checks the queue when it is
+// done.
 func (c *client) writeAsides() {
 	for c.asides.any() {
 		select {
 		case c.turn <- struct{}{}:
-			_ = c.put(c.asides.take()) // who reads sees the end of the connection
+			_ = c.put(c.asides.take()) // The read loop notices a broken connection.
 			<-c.turn
 		default:
 			return
@@ -54,7 +56,7 @@ func (c *client) writeAsides() {
 	}
 }
 
-// write writes whole frames, and in between those of nobody else.
+// write writes complete frames without interleaving those of other goroutines.
 func (c *client) write(b []byte) error {
 	c.turn <- struct{}{}
 	err := c.put(b)
@@ -63,7 +65,8 @@ func (c *client) write(b []byte) error {
 	return err
 }
 
-// put writes to the connection. The caller has the turn. The deadline moves coarsely: setting it costs more than a small write.
+// put writes to the connection. The caller holds the write token. The deadline is extended in coarse steps, because setting it
+// costs more than a small write.
 func (c *client) put(b []byte) error {
 	if len(b) == 0 {
 		return nil
@@ -78,7 +81,7 @@ func (c *client) put(b []byte) error {
 	}
 	_, err := c.nc.Write(b)
 	if err != nil {
-		_ = c.nc.Close() // half a frame may be out, behind which nothing can follow
+		_ = c.nc.Close() // A partial frame may have been sent, so the connection is unusable.
 	}
 	return err
 }

@@ -2,14 +2,13 @@ package http1
 
 import "io"
 
-// Body finds the data of a body in the bytes that follow a head. It copies nothing and
-// allocates only for trailer fields. One value can be reused for many bodies; the zero
-// value is an empty body. It is not safe for concurrent use.
+// Body locates the body's data in the bytes that follow the header section. It copies nothing and allocates only for trailers. One
+// value can be reused for many bodies, and the zero value is an empty body. It is not safe for concurrent use.
 type Body struct {
 	kind           Kind
-	loose          bool // an engine's: see Accepted responses
+	loose          bool // apply the lenient rules for responses: see the package documentation
 	state          chunkState
-	left           int64 // of a sized body or of the current chunk
+	left           int64 // bytes remaining in a sized body or in the current chunk
 	consumed       int64 // bytes that Next has consumed
 	digits         int   // of the chunk size so far
 	extensionBytes int   // bytes of chunk extensions in excess of the data
@@ -19,7 +18,7 @@ type Body struct {
 	section section
 }
 
-// Start prepares it for the next body. It uses Limits.Fields and Limits.Trailer.
+// Start prepares b for the next body. It uses Limits.Fields and Limits.Trailer.
 func (b *Body) Start(f Framing, l Limits) { b.reset(f, l.withDefaults()) }
 
 func (b *Body) reset(f Framing, l Limits) {
@@ -56,12 +55,12 @@ func (b *Body) Done() bool { return b.kind == NoBody }
 // call Advance.
 func (b *Body) Remaining() int64 {
 	if b.kind == Chunked && b.state != chunkData {
-		return 0 // left is what has been read of a size
+		return 0 // In this state, left holds a partly parsed chunk size.
 	}
 	return b.left
 }
 
-// Advance reports that n of the Remaining bytes bypassed Next.
+// Advance records that n of the Remaining bytes bypassed Next.
 func (b *Body) Advance(n int64) {
 	b.left -= n
 	switch {
@@ -73,8 +72,7 @@ func (b *Body) Advance(n int64) {
 	}
 }
 
-// End reports that the connection has ended. It returns nil when the body is complete, and
-// io.ErrUnexpectedEOF otherwise.
+// End tells b that the connection has ended. It returns nil if the body is complete, and io.ErrUnexpectedEOF otherwise.
 func (b *Body) End() error {
 	if b.kind == UntilClose {
 		b.kind = NoBody
@@ -105,14 +103,14 @@ type Framing struct {
 	Kind   Kind
 	Length int64 // of a Sized body
 
-	Loose bool // of a response: what engines may do, see Accepted responses
+	Loose bool // apply the lenient rules for responses: see the package documentation
 }
 
 const (
 	maxDigits = 15 // of a chunk size; fits int64
 
-	// maxExtensionBytes is how many more bytes of chunk extensions than of data a body may
-	// have. Signed chunks have 85 for 8 KiB or more of data.
+	// maxExtensionBytes is the amount by which a body's chunk extensions may exceed its data. Signed chunks have 85 bytes of
+	// extension for 8 KiB or more of data.
 	maxExtensionBytes = 2 << 10
 )
 
@@ -121,7 +119,7 @@ type chunkState uint8
 
 const (
 	chunkSize    chunkState = iota
-	chunkPadding            // behind the size, in a response
+	chunkPadding            // white space after the size, allowed in responses
 	chunkExtension
 	sizeLF
 	chunkData
@@ -200,7 +198,7 @@ func (b *Body) sizeByte(c byte, i int) error {
 		b.left = b.left<<4 | int64(v)
 		b.digits++
 	case b.digits == 0:
-		return b.malformed(i, "no chunk size where one should be")
+		return b.malformed(i, "missing chunk size")
 	case c == '\r':
 		b.state = sizeLF
 	case c == ';':

@@ -12,7 +12,7 @@ import (
 // decoded is the result of decoding a body.
 type decoded struct {
 	Data    string
-	Rest    string // behind the body
+	Rest    string // input after the body
 	Done    bool
 	Trailer [][2]string
 }
@@ -52,7 +52,7 @@ func decodeAll(t testing.TB, f Framing, in string) (decoded, error) {
 	want, err := decode(t, f, in, len(in)+1)
 	for _, step := range []int{1, 2, 3, 7} {
 		got, err2 := decode(t, f, in, step)
-		if err != nil { // what was decoded before a fault depends on when it was seen
+		if err != nil { // How much is decoded before an error depends on how the input is split.
 			want.Data, got.Data = "", ""
 		}
 		if diff := cmp.Diff(want, got) + cmp.Diff(asError(t, err), asError(t, err2)); diff != "" {
@@ -96,7 +96,7 @@ func TestBodies(t *testing.T) {
 }
 
 func TestChunksRefused(t *testing.T) { // RFC 9112 7.1
-	const missing, char = "no chunk size where one should be", "character that is not allowed in a chunk size"
+	const missing, char = "missing chunk size", "character that is not allowed in a chunk size"
 	for _, c := range []struct {
 		name, in string
 		status   int
@@ -127,14 +127,14 @@ func TestChunksRefused(t *testing.T) { // RFC 9112 7.1
 		{"endless extension", "1;" + strings.Repeat("a", 1<<16), 400, "chunk extensions are too large"},
 		{"extensions in small pieces", strings.Repeat("1;aaaa\r\na\r\n", maxExtensionBytes), 400, "chunk extensions are too large"},
 		{"semicolons in small pieces", strings.Repeat("1;;\r\na\r\n", maxExtensionBytes+1), 400, "chunk extensions are too large"},
-		{"bare LF for the empty line", "0\r\n\n", 400, "bare LF in place of a field name"},
+		{"bare LF for the empty line", "0\r\n\n", 400, "bare LF instead of a header name"},
 		{"bare LF in a trailer", "0\r\nX: y\n\r\n", 400, "bare LF in a field value"},
 		{"folded trailer", "0\r\nX: y\r\n z\r\n\r\n", 400, "folded line"},
-		{"space before a trailer's colon", "0\r\nX : y\r\n\r\n", 400, "white space in or after a field name"},
+		{"space before a trailer's colon", "0\r\nX : y\r\n\r\n", 400, "white space in or after a header name"},
 		{"NUL in a trailer", "0\r\nX: \x00\r\n\r\n", 400, "NUL in a field value"},
-		{"next request in place of a trailer", "0\r\nGET / HTTP/1.1\r\n\r\n", 400, "white space in or after a field name"},
+		{"next request in place of a trailer", "0\r\nGET / HTTP/1.1\r\n\r\n", 400, "white space in or after a header name"},
 		{"large trailer", "0\r\nX: " + strings.Repeat("y", 4<<10) + "\r\n\r\n", 431, "the trailer section is too large"},
-		{"many trailers", "0\r\n" + strings.Repeat("X: y\r\n", 101) + "\r\n", 431, "too many fields"},
+		{"many trailers", "0\r\n" + strings.Repeat("X: y\r\n", 101) + "\r\n", 431, "too many headers"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d, err := decodeAll(t, Framing{Kind: Chunked}, c.in)
@@ -145,7 +145,7 @@ func TestChunksRefused(t *testing.T) { // RFC 9112 7.1
 	}
 }
 
-// Data pays for extensions: those of signed chunks pass, however long the body is.
+// The allowance for chunk extensions grows with the data, so signed chunks are accepted however long the body is.
 func TestSignedChunks(t *testing.T) {
 	chunk := "2000;chunk-signature=" + strings.Repeat("f", 64) + "\r\n" + strings.Repeat("x", 0x2000) + "\r\n"
 	d, err := decode(t, Framing{Kind: Chunked}, strings.Repeat(chunk, 100)+"0;chunk-signature="+strings.Repeat("f", 64)+"\r\n\r\n", 4096)

@@ -6,15 +6,15 @@ import (
 )
 
 const (
-	smallBuffer = 8 << 10 // for the heads of nearly all requests, and pieces of bodies
-	minPiece    = 2 << 10 // room after a head for pieces of its body
+	smallBuffer = 8 << 10 // fits the header section of nearly every request, and pieces of its body
+	minPiece    = 2 << 10 // minimum space for the body after the header section
 
-	// largeBody is the length of a response's body from which on we read the next response of
-	// that connection into a large buffer: if it is similar, one read is enough.
+	// largeBody is the body size at which the connection's next response is read into a large buffer. If that response is similar,
+	// a single read is enough.
 	largeBody = 16 << 10
 
-	// maxSpareLarge is how many bodies may use a large buffer at the same time without needing
-	// it: slow readers must not tie up much memory.
+	// maxSpareLarge limits how many bodies at a time may use a large buffer merely for speed, so that slow readers cannot tie up
+	// much memory.
 	maxSpareLarge = 128
 )
 
@@ -38,7 +38,7 @@ type block struct {
 	buf      []byte // small, or *large
 	small    []byte
 	large    *[]byte
-	spare    bool // large was not needed, only faster
+	spare    bool // large is used only for speed
 	request  Request
 	response Response
 	body     Body

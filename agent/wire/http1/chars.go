@@ -17,7 +17,7 @@ const (
 		nothing32 + nothing32 + nothing32 + nothing32
 )
 
-// Eight bytes at a time: a bit pattern in every byte of a word.
+// Masks for scanning eight bytes at a time. Each repeats one pattern in every byte of a word.
 const (
 	ones = 0x0101010101010101
 	tops = 0x8080808080808080
@@ -40,7 +40,7 @@ func unlikeText(x uint64) uint64 { return x | (x + ones) | (x - ' '*ones) }
 // skipText returns the index of the first byte at or after i that is a tab or not allowed in
 // a field value (RFC 9110 5.5), or len(b). Bytes above 0x7f are allowed.
 func skipText(b []byte, i int) int {
-	for ; i+16 <= len(b); i += 16 { // long cookies
+	for ; i+16 <= len(b); i += 16 { // fast path for long values such as cookies
 		p := (*[16]byte)(b[i:])
 		x, y := binary.LittleEndian.Uint64(p[:8]), binary.LittleEndian.Uint64(p[8:])
 		if (unlikeText(x)|unlikeText(y))&tops != 0 {
@@ -88,7 +88,7 @@ func isBlank(c byte) bool { return c == ' ' || c == '\t' }
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
-// EqualFold reports whether b is the token s in any case. s is in lower case.
+// EqualFold reports whether b equals the token s, ignoring case. s must be in lowercase.
 func EqualFold(b []byte, s string) bool {
 	if len(b) != len(s) {
 		return false
@@ -115,8 +115,7 @@ func nextElement(list []byte) (first, rest []byte) {
 	return first, list[i:]
 }
 
-// HasToken reports whether a comma-separated list contains the token, in any case. token is
-// in lower case.
+// HasToken reports whether a comma-separated list contains token, ignoring case. token must be in lowercase.
 func HasToken(list []byte, token string) bool {
 	for len(list) > 0 {
 		var e []byte

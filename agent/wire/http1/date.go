@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Date writes Date fields, and makes their text once a second. Its zero value is ready.
+// Date writes Date headers and formats the time at most once a second. The zero value is ready to use.
 type Date struct{ last atomic.Pointer[dateText] }
 
 type dateText struct {
@@ -14,7 +14,7 @@ type dateText struct {
 	field  string
 }
 
-// Append appends the field line.
+// Append appends the Date header line.
 func (d *Date) Append(dst []byte, now time.Time) []byte {
 	last := d.last.Load()
 	if second := now.Unix(); last == nil || last.second != second {

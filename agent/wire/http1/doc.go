@@ -1,6 +1,7 @@
 // Package http1 is the HTTP/1.x message layer: it parses and writes heads and bodies, for
 // servers and for proxies in front of old programs. It is strict, never repairs a message,
-// and allocates nothing for a request in the steady state.
+// and allocates nothing for a request in the steady state. A head is a message's start line
+// plus its header section, and a field is one header or trailer (RFC 9110 5).
 //
 //	            +-------------------- Reader -------------------+
 //	net.Conn -->| buffer: [ head ][ framing | data | framing ]..|--> Request, Response
@@ -21,7 +22,7 @@
 // list or anything but digits, Content-Length with Transfer-Encoding, any Transfer-Encoding
 // but a single "chunked", Transfer-Encoding in HTTP/1.0, a Host that is missing in HTTP/1.1,
 // repeated, empty or not a host with an optional port, versions other than 1.0 and 1.1,
-// targets that are not in origin-form (but for OPTIONS *), characters in a target that are not visible ASCII,
+// targets that are not in origin-form (except OPTIONS *), characters in a target that are not visible ASCII,
 // "#", a broken percent-encoding in a path, CONNECT and TRACE, and a Trailer that announces
 // framing fields. Absolute-form is accepted when its authority equals Host, ignoring case.
 // In chunks it refuses sizes of more than 15 digits, white space around a size even before
@@ -41,14 +42,14 @@
 // # Accepted responses
 //
 // The sender is an engine that the operator has chosen, and browsers, curl, nginx and HAProxy
-// accept more of it than of a request. So these are accepted:
+// are more lenient with responses than with requests. The following is therefore accepted:
 //
 //   - a bare LF as a line end, also within a chunked body;
-//   - spaces and tabs behind the size of a chunk;
-//   - control characters in values and in the reason phrase, but for CR, LF and NUL;
+//   - spaces and tabs after the size of a chunk;
+//   - control characters in values and in the reason phrase, except CR, LF and NUL;
 //   - any status of three digits from 100; the reason phrase, and the space before it, may be missing;
 //   - Content-Length repeated with equal values;
-//   - chunked in HTTP/1.0, or beside a Content-Length, which then counts for nothing. As others may
+//   - chunked in HTTP/1.0, or with a Content-Length, which is then ignored. Because others may
 //     have read it differently, the connection is not reused (RFC 9112 6.1).
 //
 // Otherwise the rules are the same. Every error is a 502: a proxy that cannot tell where a

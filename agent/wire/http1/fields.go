@@ -2,13 +2,12 @@ package http1
 
 import "math"
 
-// Fields are the field lines of a head or of a trailer section in their original order.
-// Names and values point into the buffer that was parsed; values are trimmed. The zero value
-// is empty. Reading is safe for concurrent use.
+// Fields holds the headers or trailers of a message in their original order. Names and values point into the parsed buffer, and
+// values are trimmed. The zero value is empty. Reading is safe for concurrent use.
 type Fields struct {
 	buf   []byte
 	spans []span
-	named bool // Connection names fields
+	named bool // the Connection header lists other headers
 }
 
 // span is the position of a field: the name from name to colon, the value from value to end.
@@ -29,7 +28,7 @@ func (f *Fields) Value(i int) []byte {
 	return f.buf[s.value:s.end:s.end]
 }
 
-// Text is a copy of the bytes that the fields point into, for In.
+// Text returns a copy of the parsed bytes, for use with In.
 func (f *Fields) Text() string {
 	if len(f.spans) == 0 {
 		return ""
@@ -37,14 +36,13 @@ func (f *Fields) Text() string {
 	return string(f.buf[:f.spans[len(f.spans)-1].end])
 }
 
-// In is the name and the value of the i-th field within Text, which costs no copy of each.
+// In returns the name and value of header i as substrings of text, which must come from Text. This avoids one copy per header.
 func (f *Fields) In(text string, i int) (name, value string) {
 	s := f.spans[i]
 	return text[s.name:s.colon], text[s.value:s.end]
 }
 
-// Find returns the index of the first field at or after from with the name, which is in lower
-// case, or -1.
+// Find returns the index of the first header at or after from that has the given lowercase name, or -1.
 func (f *Fields) Find(name string, from int) int {
 	for i := from; i < len(f.spans); i++ {
 		s := f.spans[i]
@@ -55,8 +53,7 @@ func (f *Fields) Find(name string, from int) int {
 	return -1
 }
 
-// Get returns the value of the first field with the name, which is in lower case, and whether
-// there is one.
+// Get returns the value of the first header with the given lowercase name, and whether there is one.
 func (f *Fields) Get(name string) ([]byte, bool) {
 	if i := f.Find(name, 0); i >= 0 {
 		return f.Value(i), true
@@ -64,11 +61,10 @@ func (f *Fields) Get(name string) ([]byte, bool) {
 	return nil, false
 }
 
-// HopByHop reports whether the i-th field concerns only this connection and must not be
-// forwarded (RFC 9110 7.6.1): Connection and the fields that it names, Keep-Alive,
-// Proxy-Connection, TE, Transfer-Encoding and Upgrade. A sender can name any field in
-// Connection, even one that it must not remove: write Host, the framing and your own fields
-// yourself. Trailer and the fields of proxy authentication are up to the caller.
+// HopByHop reports whether header i concerns only this connection and must not be forwarded (RFC 9110 7.6.1): Connection and the
+// headers that it lists, Keep-Alive, Proxy-Connection, TE, Transfer-Encoding and Upgrade. A sender can list any header in
+// Connection, even an essential one, so the caller must write Host, the framing headers and its own headers itself. Trailer and the
+// proxy authentication headers are left to the caller.
 func (f *Fields) HopByHop(i int) bool {
 	name := f.Name(i)
 	switch len(name) {
@@ -121,8 +117,8 @@ func equalTokens(a, b []byte) bool {
 	return true
 }
 
-// controlFields are the fields that control framing and the connection: the index of the
-// first field of each name, or -1, and their number.
+// controlFields summarizes the headers that control framing and the connection. For each name it holds the index of the first
+// header, or -1, and the number of headers.
 type controlFields struct {
 	host, length, coding, expect, trailer      int
 	hosts, lengths, codings, expects, trailers int
@@ -193,7 +189,7 @@ func (c *controlFields) persistent(minor uint8) bool {
 	return !c.close && (minor > 0 || c.keepAlive)
 }
 
-// contentLength is -1 if there is none. Callers have checked for repetitions.
+// contentLength parses Content-Length, or returns -1 if there is none. The caller has checked for duplicates.
 func (c *controlFields) contentLength(f *Fields) (int64, error) {
 	if c.lengths == 0 {
 		return -1, nil
@@ -232,7 +228,7 @@ func (c *controlFields) chunked(f *Fields, minor uint8) (bool, error) {
 	return c.onlyChunked(f)
 }
 
-// onlyChunked reports whether there is a Transfer-Encoding; then it is chunked.
+// onlyChunked reports whether the body is chunked, and rejects any other Transfer-Encoding.
 func (c *controlFields) onlyChunked(f *Fields) (bool, error) {
 	if c.codings == 0 {
 		return false, nil
@@ -244,7 +240,7 @@ func (c *controlFields) onlyChunked(f *Fields) (bool, error) {
 	case EqualFold(v, "chunked"):
 		return true, nil
 	case endsWithChunked(v):
-		return false, newError(501, at, "Transfer-Encoding is not known here")
+		return false, newError(501, at, "Transfer-Encoding is not supported")
 	}
 	return false, malformed(at, "Transfer-Encoding is not exactly chunked")
 }
@@ -276,7 +272,7 @@ func (c *controlFields) checkTrailer(f *Fields) error {
 			var e []byte
 			e, list = nextElement(list)
 			if EqualFold(e, "content-length") || EqualFold(e, "transfer-encoding") || EqualFold(e, "trailer") {
-				return malformed(f.offset(i), "Trailer announces a field of framing")
+				return malformed(f.offset(i), "Trailer announces a framing header")
 			}
 		}
 	}

@@ -24,8 +24,8 @@ type requestView struct {
 	Rest                    string
 }
 
-// FuzzRequest: whatever is accepted, net/http reads the same: method, target, host,
-// fields, body, and where the next request begins. And the cuts do not matter.
+// FuzzRequest checks that net/http parses every accepted request identically: method, target, host, headers, body, and the start of
+// the next request. How the input is split must not matter.
 func FuzzRequest(f *testing.F) {
 	for _, s := range []string{
 		browserHead, get + "\r\n", post + "Content-Length: 3\r\n\r\nabcGET", post + "Transfer-Encoding: chunked\r\nTrailer: X\r\n\r\n3\r\nabc\r\n0\r\nX: y\r\n\r\nGET",
@@ -50,7 +50,7 @@ func FuzzRequest(f *testing.F) {
 		if e != nil {
 			t.Fatalf("net/http does not accept %q: %v", in, e)
 		}
-		if s.Scheme != "" { // in absolute-form net/http takes the host from there, in its case
+		if s.Scheme != "" { // In absolute-form, net/http takes the host from the target, whose case may differ.
 			theirs.Host = strings.ToLower(theirs.Host)
 			ours.Host = strings.ToLower(ours.Host)
 		}
@@ -103,7 +103,7 @@ func theirView(in []byte, whole bool) (v requestView, err error) {
 			v.URI += "?" + q.URL.RawQuery
 		}
 	}
-	if len(q.TransferEncoding) > 0 { // it takes them out of the header
+	if len(q.TransferEncoding) > 0 { // net/http removes this header.
 		v.Header["Transfer-Encoding"] = headerOf(in, "transfer-encoding")
 	}
 	for _, name := range []string{"Host", "Trailer"} {
@@ -112,7 +112,7 @@ func theirView(in []byte, whole bool) (v requestView, err error) {
 		}
 	}
 	if c := headerOf(in, "cache-control"); c == nil {
-		delete(v.Header, "Cache-Control") // it makes one from Pragma
+		delete(v.Header, "Cache-Control") // net/http derives this from Pragma.
 	}
 	if !whole {
 		return v, nil
@@ -137,8 +137,7 @@ func headerOf(in []byte, name string) (values []string) {
 	return values
 }
 
-// FuzzResponse: whatever is accepted, net/http reads the same, but for what it does not
-// tell apart.
+// FuzzResponse checks that net/http parses every accepted response identically, except for differences that it does not expose.
 func FuzzResponse(f *testing.F) {
 	for _, s := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc", "HTTP/1.1 200\r\n\r\nabc", "HTTP/1.0 304 Not Modified\r\nConnection: keep-alive\r\n\r\n",
@@ -161,7 +160,7 @@ func FuzzResponse(f *testing.F) {
 			return
 		}
 		known := slices.Clone(in)
-		for i, c := range known[:n] { // browsers, nginx and we pass values with control characters
+		for i, c := range known[:n] { // Unlike net/http, browsers, nginx and this package accept control characters in values.
 			if c < ' ' && c != '\t' && c != '\r' && c != '\n' || c == 0x7f {
 				known[i] = '.'
 			}
@@ -179,7 +178,7 @@ func FuzzResponse(f *testing.F) {
 		switch {
 		case p.StatusCode != a.Status || p.ProtoMinor != int(a.Minor):
 			t.Errorf("%q: %d %d", in, p.StatusCode, p.ProtoMinor)
-		case a.Framing.Kind == Chunked && a.Minor == 0: // net/http takes the chunks for the body: see doc.go
+		case a.Framing.Kind == Chunked && a.Minor == 0: // net/http does not decode chunks in HTTP/1.0: see doc.go.
 		case err == nil && (err2 != nil || string(theirs) != body):
 			t.Errorf("%q: net/http read %q, %v, we %q", in, theirs, err2, body)
 		case a.KeepAlive && a.Framing.Kind != UntilClose && p.Close:
@@ -188,7 +187,7 @@ func FuzzResponse(f *testing.F) {
 	})
 }
 
-// FuzzChunked: whatever is accepted, the decoder of net/http reads the same.
+// FuzzChunked checks that net/http decodes every accepted body identically.
 func FuzzChunked(f *testing.F) {
 	for _, s := range []string{
 		"3\r\nabc\r\n0\r\n\r\n", "0\r\n\r\n", "1;a=b\r\na\r\n00A\r\n0123456789\r\n0;x\r\nX: y\r\nHost: b\r\n\r\nGET", "5\r\n0\r\n\r\n\r\n0\r\n\r\n",

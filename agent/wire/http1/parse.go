@@ -12,7 +12,7 @@ const (
 	atStart phase = iota
 	inMethod
 	inTarget
-	inVersion // in a status line: its last byte
+	inVersion // in a status line, the final LF instead
 	inReason
 	atLine // the beginning of a field line, or of the empty line
 	inName
@@ -25,9 +25,9 @@ const (
 // the bytes end and resumes there; it reads all but a constant number of bytes only once.
 type section struct {
 	phase phase
-	loose bool // an engine's: see Accepted responses
+	loose bool // apply the lenient rules for responses: see the package documentation
 	pos   int  // the next byte to look at
-	line  span // the one in progress: name and colon
+	line  span // positions in the current line
 }
 
 // scan continues to parse and appends to f. It reports whether it found the empty line; then pos
@@ -45,7 +45,7 @@ func (s *section) scan(f *Fields, b []byte, most int) (bool, error) {
 				return true, nil
 			}
 			if len(f.spans) >= most {
-				return false, newError(431, i, "too many fields")
+				return false, newError(431, i, "too many headers")
 			}
 			s.line.name, s.phase = uint16(i), inName
 			fallthrough
@@ -74,12 +74,12 @@ func (s *section) scan(f *Fields, b []byte, most int) (bool, error) {
 				s.addField(f, b, i)
 				s.phase = atLine
 			case !s.loose || b[i] == 0:
-				return false, badText(b[i], i, "field value")
+				return false, badText(b[i], i, "header value")
 			}
 			i++
 		case atLineEnd:
 			if b[i] != '\n' {
-				return false, malformed(i-1, "bare CR in a field value")
+				return false, malformed(i-1, "bare CR in a header value")
 			}
 			s.addField(f, b, i-1)
 			s.phase = atLine
@@ -109,7 +109,7 @@ func (s *section) emptyLine(b []byte, i int) (bool, error) {
 		return false, nil
 	}
 	if b[i+1] != '\n' {
-		return false, malformed(i, "bare CR at the beginning of a field line")
+		return false, malformed(i, "bare CR at the beginning of a header line")
 	}
 	s.pos, s.phase = i+2, parsed
 	return true, nil
@@ -118,15 +118,15 @@ func (s *section) emptyLine(b []byte, i int) (bool, error) {
 func badName(b []byte, i, start int) *Error {
 	switch c := b[i]; {
 	case c == '\n':
-		return malformed(i, "bare LF in place of a field name")
+		return malformed(i, "bare LF instead of a header name")
 	case isBlank(c) && i == start:
 		return malformed(i, "folded line")
 	case isBlank(c):
-		return malformed(i, "white space in or after a field name")
+		return malformed(i, "white space in or after a header name")
 	case c == ':':
-		return malformed(i, "field without a name")
+		return malformed(i, "header without a name")
 	}
-	return malformed(i, "character that is not allowed in a field name")
+	return malformed(i, "character that is not allowed in a header name")
 }
 
 func badText(c byte, i int, where string) *Error {
@@ -144,8 +144,8 @@ const (
 	versionLen  = len(versionForm)
 )
 
-// checkVersion parses "HTTP/1.0" or "HTTP/1.1" at s.pos, which stays until it is complete. An
-// error refers to the first wrong byte, however the bytes are split.
+// checkVersion parses "HTTP/1.0" or "HTTP/1.1" at s.pos without advancing it. An error points to the first wrong byte, however the
+// input was split.
 func (s *section) checkVersion(b []byte, where string) (minor uint8, more bool, err error) {
 	v := b[s.pos:min(len(b), s.pos+versionLen)]
 	if string(v) == "HTTP/1.1" {
@@ -153,7 +153,7 @@ func (s *section) checkVersion(b []byte, where string) (minor uint8, more bool, 
 	}
 	for i, c := range v {
 		if want := versionForm[i]; want == 'd' && !isDigit(c) || want != 'd' && want != c {
-			return 0, false, malformed(s.pos+i, where+" has no version where one should be")
+			return 0, false, malformed(s.pos+i, where+" has no valid HTTP version")
 		}
 	}
 	switch {
@@ -183,12 +183,11 @@ func (e *Error) Error() string {
 	return e.Reason + " at byte " + strconv.FormatInt(e.Offset, 10)
 }
 
-// ErrUnreadBody is returned by reads of a head while the previous body has not been read to
-// its end.
-var ErrUnreadBody = errors.New("the body before was not read to its end")
+// ErrUnreadBody is returned by an attempt to read the next message before the previous body has been read to its end.
+var ErrUnreadBody = errors.New("the previous body was not read to its end")
 
 // ErrValue is returned by the Append functions for a name or value that is not allowed.
-var ErrValue = errors.New("character that is not allowed in a field")
+var ErrValue = errors.New("character that is not allowed in a header")
 
 func malformed(at int, reason string) *Error {
 	return &Error{Status: 400, Reason: reason, Offset: int64(at)}

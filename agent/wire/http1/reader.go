@@ -29,7 +29,7 @@ type Reader struct {
 	inHead      bool   // a head is partly read
 	reading     bool   // b.body is in use
 	full        bool   // the last read filled the buffer: there may be more
-	expectLarge bool   // a large buffer for the next message, as the last one had use for it
+	expectLarge bool   // use a large buffer for the next message, because the last one was large
 	pendingErr  error  // from ReadAvailable: the system reports a reset only once
 	first       [1]byte
 	yield       rawio.YieldBackoff
@@ -39,11 +39,11 @@ type Reader struct {
 type directRead struct {
 	raw     syscall.RawConn       // nil when only conn.Read can wait for a byte
 	attempt func(fd uintptr) bool // Reader.attempt, allocated once
-	fill    func(fd uintptr) bool // directRead.read, too
+	fill    func(fd uintptr) bool // directRead.read, allocated once
 	into    []byte                // where fill reads to
-	got     int                   // what was found
+	got     int                   // bytes read
 	err     error
-	tries   int // attempts to find it
+	tries   int // number of read attempts
 }
 
 // NewReader returns a Reader of conn, which may be any implementation.
@@ -204,7 +204,7 @@ func (r *Reader) fill() error {
 	r.end += n
 	r.full = r.end == len(r.b.buf)
 	if n > 0 {
-		return nil // an error comes again
+		return nil // The next read repeats any error.
 	}
 	if err == nil {
 		err = io.ErrNoProgress
@@ -212,7 +212,7 @@ func (r *Reader) fill() error {
 	return err
 }
 
-// mapEOF replaces io.EOF by the error that it means to the caller.
+// mapEOF replaces io.EOF with eof, and wraps any other error.
 func mapEOF(err, eof error) error {
 	if errors.Is(err, io.EOF) {
 		return eof
@@ -338,8 +338,8 @@ func (r *Reader) BodyDone() bool { return !r.unread() }
 // Chunked reports whether the current body is chunked.
 func (r *Reader) Chunked() bool { return r.b != nil && r.b.body.kind == Chunked }
 
-// Remaining is how many bytes of data can be read directly from the connection, for example by
-// splice, instead of by ReadBody: 0 unless Buffered is empty. Report them to Advance.
+// Remaining returns how many body bytes the caller may read directly from the connection, for example with splice, instead of
+// calling ReadBody. It is 0 unless Buffered is empty. Pass the number read to Advance.
 func (r *Reader) Remaining() int64 {
 	if !r.reading || r.start < r.end {
 		return 0
@@ -347,7 +347,7 @@ func (r *Reader) Remaining() int64 {
 	return r.b.body.Remaining()
 }
 
-// Advance reports that n of the Remaining bytes were read from the connection directly.
+// Advance records that n of the Remaining bytes were read directly from the connection.
 func (r *Reader) Advance(n int64) { r.b.body.Advance(n) }
 
 // waitByte waits for a first byte without a buffer. It works with any connection.

@@ -126,7 +126,7 @@ func TestReadAvailableRemembersTheEnd(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 		r.Release()
-		if err := r.Wait(); err != io.EOF { // as a new one sees it
+		if err := r.Wait(); err != io.EOF { // A released Reader behaves like a new one.
 			t.Errorf("%s: afterwards: %v", c.name, err)
 		}
 	}

@@ -19,7 +19,7 @@ type script struct {
 	net.Conn
 	in   string
 	step int
-	loop bool // for ever
+	loop bool // repeat the input forever
 	at   int
 }
 
@@ -299,8 +299,8 @@ func TestReadResumesAfterATimeout(t *testing.T) {
 	})
 }
 
-// What peers that read slowly can make us hold has a bound: beyond maxSpareLarge bodies at once,
-// those of unknown length go in small pieces as well.
+// Slow peers can tie up only a limited amount of memory: beyond maxSpareLarge concurrent bodies, those of unknown length use small
+// buffers too.
 func TestLargePiecesAreForFew(t *testing.T) {
 	const (
 		sized      = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
@@ -324,7 +324,7 @@ func TestLargePiecesAreForFew(t *testing.T) {
 		all = append(all, begin([]string{chunked, untilClose}[i%2], true))
 		begin(sized, false)
 	}
-	for range 3 { // who is refused takes no place
+	for range 3 { // A body that gets no large buffer does not count toward the limit.
 		begin(chunked, false)
 		begin(untilClose, false)
 	}
@@ -332,7 +332,7 @@ func TestLargePiecesAreForFew(t *testing.T) {
 	if body, err := readAll(all[1]); err != nil || body != "0\r\n\r\n" {
 		t.Errorf("%q, %v", body, err)
 	}
-	if err := all[1].Wait(); err == nil { // it ends by itself, too
+	if err := all[1].Wait(); err == nil { // Wait also releases the buffer.
 		t.Error("no end")
 	}
 	all = append(all[2:], begin(chunked, true), begin(chunked, true))
@@ -341,7 +341,7 @@ func TestLargePiecesAreForFew(t *testing.T) {
 		r.Release()
 		r.Release()
 	}
-	for range 10 { // with blocks that had one
+	for range 10 { // Reuse blocks that once had a large buffer.
 		begin(sized, false).Release()
 	}
 	if n := pool.spareLarge.Load(); n != 0 {

@@ -79,8 +79,7 @@ func TestWrappedSocketIsReadThroughItsWrapper(t *testing.T) {
 	}
 }
 
-// Behind a large answer the next one is read with its head into a large buffer, but never by more
-// than maxSpareLarge at a time.
+// After a large response, the next one is read into a large buffer, but by at most maxSpareLarge Readers at a time.
 func TestLargeAnswersComeWithTheirHead(t *testing.T) {
 	here, there := tcpPair(t)
 	pool := NewBuffers(Limits{})
@@ -102,10 +101,10 @@ func TestLargeAnswersComeWithTheirHead(t *testing.T) {
 		}
 		return first
 	}
-	const large = largeBody // with its head it is less than a packet on loopback
+	const large = largeBody // Including the headers, this fits in one loopback packet.
 	for i, c := range []struct {
 		size, first int
-		others      int32 // who have a large buffer
+		others      int32 // other Readers that hold a large buffer
 	}{
 		{large, smallBuffer, 0},
 		{large, large, maxSpareLarge - 1},

@@ -5,16 +5,16 @@ import (
 	"net/netip"
 )
 
-// Request is the head of a request and its meaning. Reuse one value for many heads: Reset, then
-// Parse until the head is complete. The zero value is ready. The slices point into the buffer of
-// the last Parse and are valid until that changes. It is not safe for concurrent use.
+// Request is a parsed request line and header section. To reuse a value, call Reset and then Parse until the head is complete. The
+// zero value is ready to use. The slices point into the buffer of the last Parse and are valid until that changes. It is not safe
+// for concurrent use.
 type Request struct {
 	Method []byte // a token in its original case; never CONNECT or TRACE
 	Path   []byte // raw, begins with "/"; percent-encodings are well-formed, but not decoded. "*" for OPTIONS of the whole server
 	Query  []byte // raw, without "?"; nil when there is no "?"
 	Host   []byte // name or address with an optional port; nil in HTTP/1.0 without Host
 	Scheme []byte // of a target in absolute-form, http or https in any case; nil in origin-form
-	Minor  uint8  // of the version: 0 or 1
+	Minor  uint8  // minor HTTP version: 0 or 1
 
 	ContentLength  int64 // -1 when there is no Content-Length; write it with AppendLength: the field may have leading zeros
 	Chunked        bool  // the body is chunked; then ContentLength is -1
@@ -74,7 +74,7 @@ func (s *section) tooLong(whole bool, l Limits) error {
 	if !whole {
 		return nil
 	}
-	return newError(431, l.Head, "the head is too large")
+	return newError(431, l.Head, "the header section is too large")
 }
 
 // bind points the slices of r into b, which contains the parsed head.
@@ -94,7 +94,7 @@ func (r *Request) bind(b []byte) {
 	}
 }
 
-// interpretFields decides what the fields mean together.
+// interpretFields validates the headers as a whole and derives the framing and connection options from them.
 func (r *Request) interpretFields() error {
 	var c controlFields
 	c.collect(&r.Fields)
@@ -204,7 +204,7 @@ func (r *Request) method(b []byte) (more bool, err error) {
 	r.pos = i
 	switch {
 	case i-start > maxMethod:
-		return false, newError(501, start, "method is not known here")
+		return false, newError(501, start, "method is not supported")
 	case i == len(b):
 		return true, nil
 	case i == start:
@@ -231,7 +231,7 @@ func (r *Request) target(b []byte, longest int) (more bool, err error) {
 	case i == len(b):
 		return true, nil
 	case i == start:
-		return false, malformed(i, "no target where one should be")
+		return false, malformed(i, "missing request target")
 	case b[i] == '\r' || b[i] == '\n':
 		return false, malformed(i, "request line without a version")
 	case b[i] != ' ':
@@ -340,7 +340,7 @@ func (r *Request) checkHost(c *controlFields) error {
 		return malformed(r.offset(c.host), "Host is not a host with an optional port")
 	}
 	if r.start.absolute && !bytes.EqualFold(h, r.start.authority.in(r.buf)) { // h is ASCII
-		return malformed(int(r.start.authority.start), "target names another host than Host")
+		return malformed(int(r.start.authority.start), "the target's host differs from Host")
 	}
 	s := r.spans[c.host]
 	r.start.host = textRange{s.value, s.end}
@@ -348,8 +348,8 @@ func (r *Request) checkHost(c *controlFields) error {
 	return nil
 }
 
-// validHost is RFC 9110 7.2 without what no real host has: an empty name, percent-encodings
-// and the punctuation of sub-delims, which only confuse later readers of the name.
+// validHost checks a host by RFC 9110 7.2. It also rejects an empty name, percent-encodings and sub-delims, which no real host has
+// and which could confuse other parsers.
 func validHost(h []byte) bool {
 	if len(h) == 0 {
 		return false

@@ -54,7 +54,7 @@ func TestRequestLine(t *testing.T) { // RFC 9112 2.2, 2.3, 3
 		{"no version", "GET / \r\nHost: a\r\n\r\n", 400, noVersion},
 		{"four words", "GET / HTTP/1.1 x\r\nHost: a\r\n\r\n", 400, "request line does not end after the version"},
 		{"space at the end", "GET / HTTP/1.1 \r\nHost: a\r\n\r\n", 400, "request line does not end after the version"},
-		{"two spaces", "GET  / HTTP/1.1\r\nHost: a\r\n\r\n", 400, "no target where one should be"},
+		{"two spaces", "GET  / HTTP/1.1\r\nHost: a\r\n\r\n", 400, "missing request target"},
 		{"two spaces later", "GET /  HTTP/1.1\r\nHost: a\r\n\r\n", 400, noVersion},
 		{"space in the target", "GET /a b HTTP/1.1\r\nHost: a\r\n\r\n", 400, noVersion},
 		{"tabs", "GET\t/\tHTTP/1.1\r\nHost: a\r\n\r\n", 400, "character that is not allowed in a method"},
@@ -67,8 +67,8 @@ func TestRequestLine(t *testing.T) { // RFC 9112 2.2, 2.3, 3
 		{"TLS", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc", 400, "request line does not begin with a method"},
 		{"NUL in the method", "GE\x00T / HTTP/1.1\r\nHost: a\r\n\r\n", 400, "character that is not allowed in a method"},
 		{"no token", "G(T / HTTP/1.1\r\nHost: a\r\n\r\n", 400, "character that is not allowed in a method"},
-		{"long method", strings.Repeat("M", 33) + " / HTTP/1.1\r\nHost: a\r\n\r\n", 501, "method is not known here"},
-		{"endless method", strings.Repeat("M", 40000), 501, "method is not known here"},
+		{"long method", strings.Repeat("M", 33) + " / HTTP/1.1\r\nHost: a\r\n\r\n", 501, "method is not supported"},
+		{"endless method", strings.Repeat("M", 40000), 501, "method is not supported"},
 		{"CONNECT", "CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n", 405, "method is not allowed"},
 		{"CONNECT in origin-form", "CONNECT / HTTP/1.1\r\nHost: a\r\n\r\n", 405, "method is not allowed"},
 		{"TRACE", "TRACE / HTTP/1.1\r\nHost: a\r\n\r\n", 405, "method is not allowed"},
@@ -124,17 +124,17 @@ func TestHost(t *testing.T) { // RFC 9112 3.2, RFC 9110 4.2, 7.2
 		{"bracketed IPv4", with("Host: [127.0.0.1]"), 400, form},
 		{"zone", with("Host: [fe80::1%25eth0]"), 400, form},
 		{"behind the bracket", with("Host: [::1]x"), 400, form},
-		{"absolute-form of another host", "GET http://b/ HTTP/1.1\r\nHost: a\r\n\r\n", 400, "target names another host than Host"},
-		{"absolute-form with another port", "GET http://a:80/ HTTP/1.1\r\nHost: a\r\n\r\n", 400, "target names another host than Host"},
-		{"absolute-form with userinfo", "GET http://u@a/ HTTP/1.1\r\nHost: a\r\n\r\n", 400, "target names another host than Host"},
-		{"absolute-form without authority", "GET http:/// HTTP/1.1\r\nHost: a\r\n\r\n", 400, "target names another host than Host"},
+		{"absolute-form of another host", "GET http://b/ HTTP/1.1\r\nHost: a\r\n\r\n", 400, "the target's host differs from Host"},
+		{"absolute-form with another port", "GET http://a:80/ HTTP/1.1\r\nHost: a\r\n\r\n", 400, "the target's host differs from Host"},
+		{"absolute-form with userinfo", "GET http://u@a/ HTTP/1.1\r\nHost: a\r\n\r\n", 400, "the target's host differs from Host"},
+		{"absolute-form without authority", "GET http:/// HTTP/1.1\r\nHost: a\r\n\r\n", 400, "the target's host differs from Host"},
 		{"absolute-form without Host", "GET http://a/ HTTP/1.0\r\n\r\n", 400, "target in absolute-form without Host"},
 		{"absolute-form and the Host missing", "GET http://a/ HTTP/1.1\r\n\r\n", 400, "Host is missing"},
 	})
 }
 
 func TestFieldLines(t *testing.T) { // RFC 9112 2.2, 5, RFC 9110 5.5, 5.6.2
-	space := "white space in or after a field name"
+	space := "white space in or after a header name"
 	refuse(t, []refusal{
 		{"space before the colon", get + "X : y\r\n\r\n", 400, space},
 		{"tab before the colon", get + "X\t: y\r\n\r\n", 400, space},
@@ -144,22 +144,22 @@ func TestFieldLines(t *testing.T) { // RFC 9112 2.2, 5, RFC 9110 5.5, 5.6.2
 		{"space before the first field", "GET / HTTP/1.1\r\n Host: a\r\n\r\n", 400, "folded line"},
 		{"line of a space", get + " \r\n\r\n", 400, "folded line"},
 		{"bare LF after a value", get + "X: y\nZ: z\r\n\r\n", 400, "bare LF in a field value"},
-		{"bare LF for the empty line", get + "X: y\r\n\n", 400, "bare LF in place of a field name"},
-		{"bare CR in a value", get + "X: y\rz\r\n\r\n", 400, "bare CR in a field value"},
-		{"two CRs", get + "X: y\r\r\n\r\n", 400, "bare CR in a field value"},
-		{"bare CR for the empty line", get + "\rX: y\r\n\r\n", 400, "bare CR at the beginning of a field line"},
+		{"bare LF for the empty line", get + "X: y\r\n\n", 400, "bare LF instead of a header name"},
+		{"bare CR in a value", get + "X: y\rz\r\n\r\n", 400, "bare CR in a header value"},
+		{"two CRs", get + "X: y\r\r\n\r\n", 400, "bare CR in a header value"},
+		{"bare CR for the empty line", get + "\rX: y\r\n\r\n", 400, "bare CR at the beginning of a header line"},
 		{"NUL in a value", get + "X: y\x00z\r\n\r\n", 400, "NUL in a field value"},
-		{"NUL in a name", get + "X\x00: y\r\n\r\n", 400, "character that is not allowed in a field name"},
+		{"NUL in a name", get + "X\x00: y\r\n\r\n", 400, "character that is not allowed in a header name"},
 		{"vertical tab", get + "X: \vy\r\n\r\n", 400, "control character in a field value"},
 		{"DEL", get + "X: y\x7f\r\n\r\n", 400, "control character in a field value"},
-		{"no name", get + ": y\r\n\r\n", 400, "field without a name"},
-		{"no colon", get + "X\r\n\r\n", 400, "character that is not allowed in a field name"},
-		{"not ASCII in a name", get + "X\xc3\xa4: y\r\n\r\n", 400, "character that is not allowed in a field name"},
-		{"parenthesis in a name", get + "X(): y\r\n\r\n", 400, "character that is not allowed in a field name"},
-		{"too many", get + strings.Repeat("X: y\r\n", 100) + "\r\n", 431, "too many fields"},
-		{"large", get + "X: " + strings.Repeat("y", 32<<10) + "\r\n\r\n", 431, "the head is too large"},
-		{"large for a byte", get + "X: " + strings.Repeat("y", 32<<10-len(get+"X: \r\n\r\n")+1) + "\r\n\r\n", 431, "the head is too large"},
-		{"endless", get + "X: " + strings.Repeat("y", 64<<10), 431, "the head is too large"},
+		{"no name", get + ": y\r\n\r\n", 400, "header without a name"},
+		{"no colon", get + "X\r\n\r\n", 400, "character that is not allowed in a header name"},
+		{"not ASCII in a name", get + "X\xc3\xa4: y\r\n\r\n", 400, "character that is not allowed in a header name"},
+		{"parenthesis in a name", get + "X(): y\r\n\r\n", 400, "character that is not allowed in a header name"},
+		{"too many", get + strings.Repeat("X: y\r\n", 100) + "\r\n", 431, "too many headers"},
+		{"large", get + "X: " + strings.Repeat("y", 32<<10) + "\r\n\r\n", 431, "the header section is too large"},
+		{"large for a byte", get + "X: " + strings.Repeat("y", 32<<10-len(get+"X: \r\n\r\n")+1) + "\r\n\r\n", 431, "the header section is too large"},
+		{"endless", get + "X: " + strings.Repeat("y", 64<<10), 431, "the header section is too large"},
 	})
 }
 
@@ -174,7 +174,7 @@ func TestRequestFraming(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
 		{"TE xchunked", post + "Transfer-Encoding: xchunked\r\n\r\n", 400, exactly},
 		{"TE chunked, chunked", post + "Transfer-Encoding: chunked, chunked\r\n\r\n", 400, exactly},
 		{"TE chunked, identity", post + "Transfer-Encoding: chunked, identity\r\n\r\n", 400, exactly},
-		{"TE gzip, chunked", post + "Transfer-Encoding: gzip, chunked\r\n\r\n", 501, "Transfer-Encoding is not known here"},
+		{"TE gzip, chunked", post + "Transfer-Encoding: gzip, chunked\r\n\r\n", 501, "Transfer-Encoding is not supported"},
 		{"TE chunked with a parameter", post + "Transfer-Encoding: chunked;q=1\r\n\r\n", 400, exactly},
 		{"TE quoted", post + "Transfer-Encoding: \"chunked\"\r\n\r\n", 400, exactly},
 		{"TE comma first", post + "Transfer-Encoding: ,chunked\r\n\r\n", 400, exactly},
@@ -182,7 +182,7 @@ func TestRequestFraming(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
 		{"TE with a vertical tab", post + "Transfer-Encoding: \vchunked\r\n\r\n", 400, "control character in a field value"},
 		{"TE with a high byte", post + "Transfer-Encoding: \xa0chunked\r\n\r\n", 400, exactly},
 		{"TE folded", post + "Transfer-Encoding:\r\n chunked\r\n\r\n", 400, "folded line"},
-		{"TE space before the colon", post + "Transfer-Encoding : chunked\r\n\r\n", 400, "white space in or after a field name"},
+		{"TE space before the colon", post + "Transfer-Encoding : chunked\r\n\r\n", 400, "white space in or after a header name"},
 		{"TE identity", post + "Transfer-Encoding: identity\r\n\r\n", 400, "Transfer-Encoding is not exactly chunked"},
 		{"TE gzip", post + "Transfer-Encoding: gzip\r\n\r\n", 400, "Transfer-Encoding is not exactly chunked"},
 		{"TE in HTTP/1.0", "POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n", 400, "Transfer-Encoding in HTTP/1.0"},
@@ -201,8 +201,8 @@ func TestRequestFraming(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
 		{"CL of 2^64", post + "Content-Length: 18446744073709551616\r\n\r\n", 413, "Content-Length is too large"},
 		{"CL of many digits", post + "Content-Length: " + strings.Repeat("9", 100) + "\r\n\r\n", 413, "Content-Length is too large"},
 		{"CL of many digits and a letter", post + "Content-Length: " + strings.Repeat("9", 100) + "x\r\n\r\n", 400, number},
-		{"Trailer of a length", post + "Transfer-Encoding: chunked\r\nTrailer: X, Content-Length\r\n\r\n", 400, "Trailer announces a field of framing"},
-		{"Trailer of a coding, in a second line", post + "Transfer-Encoding: chunked\r\nTrailer: X\r\nTrailer: transfer-encoding\r\n\r\n", 400, "Trailer announces a field of framing"},
+		{"Trailer of a length", post + "Transfer-Encoding: chunked\r\nTrailer: X, Content-Length\r\n\r\n", 400, "Trailer announces a framing header"},
+		{"Trailer of a coding, in a second line", post + "Transfer-Encoding: chunked\r\nTrailer: X\r\nTrailer: transfer-encoding\r\n\r\n", 400, "Trailer announces a framing header"},
 		{"Expect", post + "Content-Length: 4\r\nExpect: the worst\r\n\r\n", 417, "Expect is not 100-continue"},
 		{"Expect more", post + "Content-Length: 4\r\nExpect: 100-continue\r\nExpect: more\r\n\r\n", 417, "Expect is not 100-continue"},
 		{"Expect a list", post + "Content-Length: 4\r\nExpect: 100-continue, x\r\n\r\n", 417, "Expect is not 100-continue"},
@@ -385,7 +385,7 @@ func parseRequest(t testing.TB, in string, l Limits) (parsedRequest, *Error) {
 	still := []byte(in)
 	for i := range len(in) + 1 {
 		b := still[:i]
-		if len(in) < 4096 { // to copy all of a long one each time takes long
+		if len(in) < 4096 { // Copying a long input for every byte would be slow.
 			b = slices.Clone(b)
 		}
 		if n, err2 = bytewise.Parse(b, l); n > 0 || err2 != nil {
@@ -468,7 +468,7 @@ func TestCharacters(t *testing.T) {
 			t.Errorf("lower[%q] = %q", b, lower[b])
 		}
 		text := b == '\t' || b >= ' ' && b != 0x7f
-		for at := range 20 { // words of eight and the rest
+		for at := range 20 { // Cover both the eight-byte loop and the remainder.
 			s := bytes.Repeat([]byte{0xff}, 20)
 			s[at] = b
 			if got := skipValue(s, 0); (got == 20) != text || got < 20 && got != at {

@@ -1,13 +1,13 @@
 package http1
 
-// Response is the head of a response and its meaning. Reuse it as a Request.
+// Response is a parsed status line and header section. It can be reused in the same way as a Request.
 type Response struct {
 	Status int    // 100 to 999
 	Reason []byte // raw; may be empty
-	Minor  uint8  // of the version: 0 or 1
+	Minor  uint8  // minor HTTP version: 0 or 1
 
 	ContentLength int64 // -1 when there is no Content-Length, or the body is chunked
-	Chunked       bool  // by its fields; Framing knows whether there is a body at all
+	Chunked       bool  // according to the headers; Framing says whether there is a body at all
 	KeepAlive     bool  // the head allows another request; see also Framing
 	WebSocket     bool  // a 101 that switches to websocket
 
@@ -62,7 +62,7 @@ func (r *Response) bind(b []byte) {
 	r.Reason = r.reason.in(b)
 }
 
-// interpretFields decides what the fields mean together.
+// interpretFields validates the headers as a whole and derives the framing and connection options from them.
 func (r *Response) interpretFields() error {
 	var c controlFields
 	c.collect(&r.Fields)
@@ -87,8 +87,8 @@ func (r *Response) interpretFields() error {
 	if r.Status < 200 && body {
 		return malformed(0, "interim response with a body")
 	}
-	// A server that announces a body with a 204 may send one: do not mistake it for the next
-	// response. One that is chunked against the rules may be two to others (RFC 9112 6.1).
+	// A server that announces a body with a 204 may send one, which must not be mistaken for the next response. Other recipients
+	// may read an invalidly chunked response as two (RFC 9112 6.1). In both cases the connection is not reused.
 	r.KeepAlive = c.persistent(r.Minor) && (r.Status != 204 || !body) && (!r.Chunked || r.Minor > 0 && c.lengths == 0)
 	r.WebSocket = r.Status == 101 && r.Minor > 0 && c.upgrade && c.websocket
 	return nil
@@ -135,7 +135,7 @@ func (r *Response) statusLine(b []byte) (more bool, err error) {
 			r.phase = atLine
 		}
 	}
-	if r.phase == atLine { // behind a bare LF
+	if r.phase == atLine { // The line ended with a bare LF.
 		return false, nil
 	}
 	if r.pos == len(b) {
@@ -160,7 +160,7 @@ func (r *Response) status(b []byte) (more bool, err error) {
 		case i == 0 && c == ' ', i == 1 && '1' <= c && c <= '9', i > 1 && i < after && isDigit(c),
 			i == after && (c == ' ' || c == '\r' || c == '\n'):
 		default:
-			return false, malformed(versionLen+i, "no status where one should be")
+			return false, malformed(versionLen+i, "missing or invalid status code")
 		}
 	}
 	if len(s) <= after {
@@ -171,7 +171,7 @@ func (r *Response) status(b []byte) (more bool, err error) {
 	r.pos, r.phase = end+1, inReason
 	switch b[end] { // without a reason phrase
 	case '\r':
-		r.phase = inVersion // its line end comes
+		r.phase = inVersion // Expect the LF next.
 	case '\n':
 		r.phase = atLine
 	}

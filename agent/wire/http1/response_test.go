@@ -104,7 +104,7 @@ func TestResponse(t *testing.T) { // RFC 9112 4, 6.3, 9.3
 }
 
 func TestResponseRefused(t *testing.T) {
-	const ok, where = "HTTP/1.1 200 OK\r\n", "no status where one should be"
+	const ok, where = "HTTP/1.1 200 OK\r\n", "missing or invalid status code"
 	for _, c := range []struct{ name, in, reason string }{
 		{"HTTP/2.0", "HTTP/2.0 200 OK\r\n\r\n", "version is neither HTTP/1.0 nor HTTP/1.1"},
 		{"no version", "200 OK\r\n\r\n", "status line has no version where one should be"},
@@ -120,20 +120,20 @@ func TestResponseRefused(t *testing.T) {
 		{"bare CR without a reason", "HTTP/1.1 200\rX: y\r\n\r\n", "bare CR in the status line"},
 		{"NUL", "HTTP/1.1 200 O\x00K\r\n\r\n", "NUL in a reason phrase"},
 		{"NUL in a value", ok + "X: a\x00\r\n\r\n", "NUL in a field value"},
-		{"bare CR in a value", ok + "X: a\rb\r\n\r\n", "bare CR in a field value"},
+		{"bare CR in a value", ok + "X: a\rb\r\n\r\n", "bare CR in a header value"},
 		{"folded", ok + "X: y\r\n z\r\n\r\n", "folded line"},
-		{"space before the colon", ok + "Content-Length : 5\r\n\r\n", "white space in or after a field name"},
+		{"space before the colon", ok + "Content-Length : 5\r\n\r\n", "white space in or after a header name"},
 		{"differing lengths", ok + "Content-Length: 5\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\n", "Content-Lengths differ"},
 		{"differing lengths in the middle", ok + "Content-Length: 5\r\nContent-Length: 6\r\nContent-Length: 5\r\n\r\n", "Content-Lengths differ"},
 		{"negative length", ok + "Content-Length: -1\r\n\r\n", "Content-Length is not a number"},
 		{"length too large", ok + "Content-Length: 9223372036854775808\r\n\r\n", "Content-Length is too large"},
 		{"gzip", ok + "Transfer-Encoding: gzip\r\n\r\n", "Transfer-Encoding is not exactly chunked"},
-		{"gzip, chunked", ok + "Transfer-Encoding: gzip, chunked\r\n\r\n", "Transfer-Encoding is not known here"},
+		{"gzip, chunked", ok + "Transfer-Encoding: gzip, chunked\r\n\r\n", "Transfer-Encoding is not supported"},
 		{"100 with a length", "HTTP/1.1 100 Continue\r\nContent-Length: 5\r\n\r\n", "interim response with a body"},
 		{"101 that is chunked", "HTTP/1.1 101 Switching\r\nTransfer-Encoding: chunked\r\n\r\n", "interim response with a body"},
-		{"many fields", ok + strings.Repeat("X: y\r\n", 101) + "\r\n", "too many fields"},
-		{"large", ok + "X: " + strings.Repeat("y", 32<<10) + "\r\n\r\n", "the head is too large"},
-		{"endless reason", "HTTP/1.1 200 " + strings.Repeat("y", 33<<10), "the head is too large"},
+		{"many fields", ok + strings.Repeat("X: y\r\n", 101) + "\r\n", "too many headers"},
+		{"large", ok + "X: " + strings.Repeat("y", 32<<10) + "\r\n\r\n", "the header section is too large"},
+		{"endless reason", "HTTP/1.1 200 " + strings.Repeat("y", 33<<10), "the header section is too large"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, _, err := parseResponse(t, c.in, "GET")

@@ -38,8 +38,8 @@ func AppendStatusLine[R Text](dst []byte, status int, reason R) ([]byte, error) 
 	return append(dst, '\r', '\n'), nil
 }
 
-// AppendField appends one field line. It returns ErrValue, and dst unchanged, when name is not a
-// token or value contains CR, LF or NUL. Other control characters go on as an engine sent them.
+// AppendField appends one header line. It returns ErrValue, and dst unchanged, if name is not a token or value contains CR, LF or
+// NUL. Other control characters pass unchanged.
 func AppendField[N, V Text](dst []byte, name N, value V) ([]byte, error) {
 	if !isToken(name) || !isValue(value) {
 		return dst, ErrValue

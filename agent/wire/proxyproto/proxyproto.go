@@ -1,21 +1,17 @@
-// Package proxyproto reads the header of the PROXY protocol, versions 1 and 2, by which a
-// proxy that passes connections on says whose they are (haproxy.org, doc/proxy-protocol.txt
-// of 2020-03-05). It uses the standard library alone.
+// Package proxyproto reads version 1 and 2 headers of the PROXY protocol, in which a TCP proxy passes on the client's address
+// (haproxy.org, doc/proxy-protocol.txt of 2020-03-05). It uses only the standard library.
 //
-//	+--------+   header, then the client's bytes as they came   +--------+
-//	| proxy  | ------------------------------------------------>|  Read  |
-//	+--------+                                                  +--------+
-//	version 1:  "PROXY TCP4 192.0.2.7 198.51.100.1 51234 443\r\n"
-//	version 2:  12 bytes of signature, command, family, length, addresses, TLVs
+//	+--------+     header, then the client's bytes unchanged     +--------+
+//	| proxy  | ------------------------------------------------> |  Read  |
+//	+--------+                                                   +--------+
+//	version 1: "PROXY TCP4 192.0.2.7 198.51.100.1 51234 443\r\n"
+//	version 2: 12 bytes of signature, command, family, length, addresses, TLVs
 //
-// Read takes the header from a connection and not one byte more, without looking ahead:
-// it never asks for more than must still belong to the header. Whoever reads next, be it
-// TLS or HTTP, finds the connection as if there had been no header, and nothing needs to be
-// wrapped around it.
+// Read consumes exactly the header, because it never requests more bytes than must still belong to it. TLS or HTTP can then use the
+// connection directly, without a buffering wrapper.
 //
-// Whatever is not exactly as the specification has it is refused and never repaired. Who
-// may send a header is the caller's question, and so is the time that it may take: set a
-// deadline.
+// Any deviation from the specification is rejected, never repaired. The caller must decide which peers may send a header, and must
+// set a deadline.
 package proxyproto
 
 import (
@@ -29,43 +25,41 @@ import (
 // Limits of a header, in bytes.
 const (
 	MaxLine  = 107     // of version 1, with its CR LF (2.1)
-	MaxBlock = 4 << 10 // of version 2, behind the first 16 bytes; a matter of taste
+	MaxBlock = 4 << 10 // of version 2, after the first 16 bytes; an arbitrary choice
 )
 
-// Header is what a proxy says of a connection.
+// Header is the information that a proxy sends about a connection.
 type Header struct {
-	// Local says that nobody is behind the connection but the proxy itself, which looks
-	// whether the server is there: the connection's own addresses hold.
+	// Local means that the proxy opened the connection for itself, as a health check. The connection's own addresses apply.
 	Local bool
-	// Source and Destination are the ends of the connection that the proxy passes on. They
-	// are not valid with Local, and where the proxy knows none, or none of IP: for version 1
-	// UNKNOWN, for version 2 AF_UNSPEC and AF_UNIX. IPv4 in IPv6 is given as IPv4.
+	// Source and Destination are the addresses of the client's connection to the proxy. They are invalid if Local is set or the
+	// proxy sent no IP addresses (UNKNOWN in version 1, AF_UNSPEC or AF_UNIX in version 2). IPv4-mapped addresses are converted to
+	// IPv4.
 	Source, Destination netip.AddrPort
-	// TLS says that the client spoke TLS to the proxy, which has ended it. Only version 2 can.
+	// TLS means that the proxy terminated the client's TLS connection. Only version 2 can report this.
 	TLS bool
 }
 
-// ErrMissing says that what came is not the beginning of a header.
+// ErrMissing means that the connection does not start with a PROXY header.
 var ErrMissing = errors.New("no PROXY protocol header")
 
-// Error says what is wrong with a header. The connection is of no use then.
+// Error describes a malformed header. The connection is unusable afterwards.
 type Error struct {
 	Version int    // of the header, 1 or 2
 	Reason  string // a constant phrase without anything that the sender wrote
-	Offset  int    // of the fault: bytes from the beginning of the header
+	Offset  int    // position of the error, in bytes from the start of the header
 }
 
-// Error gives reason and place.
+// Error returns the reason and the offset.
 func (e *Error) Error() string {
 	return "PROXY protocol version " + strconv.Itoa(e.Version) + ": " + e.Reason + " at byte " + strconv.Itoa(e.Offset)
 }
 
-// usual is enough for a header of either version as proxies send it.
+// usual is a buffer size that fits a typical header of either version.
 const usual = 256
 
-// Read reads a header, and nothing behind it. It returns ErrMissing or an *Error as soon as
-// the bytes show it, io.EOF when there was none, io.ErrUnexpectedEOF when the connection
-// ended within the header, and the connection's own error.
+// Read reads a header and nothing after it. It returns ErrMissing or an *Error as soon as the input is known to be invalid, io.EOF
+// if the connection ends before the first byte, io.ErrUnexpectedEOF if it ends within the header, or the connection's error.
 func Read(r io.Reader) (Header, error) {
 	buf := make([]byte, 0, usual)
 	for {
@@ -80,7 +74,7 @@ func Read(r io.Reader) (Header, error) {
 		n, err := r.Read(buf[at : at+missing])
 		buf = buf[:at+n]
 		switch {
-		case n > 0: // an error comes again
+		case n > 0: // The next read repeats any error.
 		case err == nil:
 			return Header{}, fmt.Errorf("read PROXY protocol header: %w", io.ErrNoProgress)
 		case !errors.Is(err, io.EOF):
@@ -97,8 +91,7 @@ func Read(r io.Reader) (Header, error) {
 // bytes and more.
 const shortest = 15
 
-// parse reads a header that has come as far as b. While missing is not 0, at least so many
-// bytes more belong to the header.
+// parse parses a possibly incomplete header. If missing is not 0, at least that many more bytes belong to the header.
 func parse(b []byte) (h Header, missing int, err error) {
 	switch {
 	case begins(b, lineStart):
@@ -115,7 +108,7 @@ func parse(b []byte) (h Header, missing int, err error) {
 	return Header{}, shortest - len(b), nil
 }
 
-// begins reports whether b begins with prefix, as far as it goes.
+// begins reports whether b and prefix agree up to the length of the shorter one.
 func begins(b []byte, prefix string) bool {
 	n := min(len(b), len(prefix))
 	return string(b[:n]) == prefix[:n]

@@ -37,7 +37,7 @@ type vector struct {
 	want     Header
 }
 
-// vectors are headers as the specification has them.
+// vectors returns headers that are valid by the specification.
 func vectors() []vector {
 	four, six := "c0000207 c6336401 c822 01bb", "20010db8000000000000000000000007 20010db8000000000000000000000001 c822 01bb"
 	want4 := stated("192.0.2.7:51234", "198.51.100.1:443")
@@ -77,8 +77,7 @@ func vectors() []vector {
 	}
 }
 
-// A header is read as it is meant and to its end, however it was cut, and what is behind it
-// stays.
+// A header is parsed correctly however the input is split, and the data after it stays unread.
 func TestRead(t *testing.T) {
 	const behind = "\r\n\x16\x03\x01GET / HTTP/1.1\r\n"
 	for _, c := range vectors() {
@@ -106,7 +105,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// Every header that is cut short is one that did not come.
+// Every truncated header is an error.
 func TestShort(t *testing.T) {
 	for _, c := range vectors() {
 		for i := range len(c.in) {
@@ -180,7 +179,7 @@ func TestRefused(t *testing.T) {
 		{"length too small for Unix", bin(quit + "21 31 000c" + four), 2, 14},
 		{"block too large", bin(quit+"21 11 1001"+four+"04 0ff2") + strings.Repeat("x", 5000), 2, 14},
 		{"block too large of LOCAL", bin(quit+"20 00 ffff") + strings.Repeat("x", 5000), 2, 14},
-		{"TLV beyond the end", bin(quit + "21 11 0010" + four + "01 0002 68" + "32"), 2, 28},
+		{"TLV extends past the end of the header", bin(quit + "21 11 0010" + four + "01 0002 68" + "32"), 2, 28},
 		{"TLV cut short", bin(quit + "21 11 000e" + four + "01 00"), 2, 28},
 		{"second TLV beyond the end", bin(quit + "21 11 0012" + four + "040000 010001"), 2, 31},
 		{"facts of TLS cut short", bin(quit + "21 11 0013" + four + "20 0004 01 000000"), 2, 28},
@@ -201,8 +200,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// What is no header is refused with the first byte that shows it: a client that waits for
-// an answer sends no more.
+// Other input is rejected at the first byte that rules out a header, because a client that is waiting for a response sends no more.
 func TestRefusedAtOnce(t *testing.T) {
 	for _, in := range []string{"G", "PRI", "\r\n\r\n\r", "PROXY\t"} {
 		r, w := io.Pipe()
@@ -214,7 +212,7 @@ func TestRefusedAtOnce(t *testing.T) {
 	}
 }
 
-// The connection's own error stays what it is.
+// A connection error is passed through.
 func TestOwnError(t *testing.T) {
 	r := io.MultiReader(strings.NewReader("PROXY TCP4 1.2"), iotest.ErrReader(os.ErrDeadlineExceeded))
 	if _, err := Read(r); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -231,8 +229,8 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
-// FuzzRead: what is accepted is read to the same end however it is cut, says the same when
-// anything follows, and is a header of which no part can be missing.
+// FuzzRead checks that an accepted header has the same length however it is split, the same meaning whatever follows it, and no
+// valid prefix.
 func FuzzRead(f *testing.F) {
 	for _, c := range vectors() {
 		f.Add([]byte(c.in))

@@ -12,7 +12,7 @@ const lineStart = "PROXY "
 type family struct {
 	word string
 	is   func(netip.Addr) bool
-	// least are the lengths of the shortest fields: two addresses and two ports.
+	// least holds the minimum lengths of the two addresses and the two ports.
 	least [4]int
 }
 
@@ -25,7 +25,7 @@ func families() [2]family {
 
 func badLine(at int, reason string) error { return &Error{Version: 1, Reason: reason, Offset: at} }
 
-// parseLine is parse of version 1, once the shortest line is there (2.1).
+// parseLine implements parse for version 1 (2.1). b has at least the length of the shortest header.
 func parseLine(b []byte) (h Header, missing int, err error) {
 	line, whole, err := cutLine(b)
 	if err != nil {
@@ -46,19 +46,19 @@ func parseLine(b []byte) (h Header, missing int, err error) {
 		missing, err = f.missing(b)
 		return Header{}, missing, err
 	}
-	return Header{}, 0, badLine(len(lineStart), "protocol that is not TCP4, TCP6 or UNKNOWN")
+	return Header{}, 0, badLine(len(lineStart), "protocol is not TCP4, TCP6 or UNKNOWN")
 }
 
-// cutLine takes the end off a line; whole is false while it has none, or half of it.
+// cutLine strips the line ending. whole is false until both CR and LF have arrived.
 func cutLine(b []byte) (line []byte, whole bool, err error) {
 	i := bytes.IndexAny(b, "\r\n")
 	switch {
 	case i < 0 && len(b) >= MaxLine, i+2 > MaxLine:
-		return nil, false, badLine(MaxLine, "no end of the line")
+		return nil, false, badLine(MaxLine, "line is too long")
 	case i < 0:
 		return b, false, nil
 	case b[i] == '\n', i+1 < len(b) && b[i+1] != '\n':
-		return nil, false, badLine(i, "CR or LF alone")
+		return nil, false, badLine(i, "bare CR or LF")
 	}
 	return b[:i], i+1 < len(b), nil
 }
@@ -67,7 +67,7 @@ func cutLine(b []byte) (line []byte, whole bool, err error) {
 // line holds is ignored.
 func unknown(b, line []byte, whole bool) (h Header, missing int, err error) {
 	if rest := line[len(lineStart+"UNKNOWN"):]; len(rest) > 0 && rest[0] != ' ' {
-		return Header{}, 0, badLine(len(lineStart), "protocol that is not TCP4, TCP6 or UNKNOWN")
+		return Header{}, 0, badLine(len(lineStart), "protocol is not TCP4, TCP6 or UNKNOWN")
 	}
 	switch {
 	case whole:
@@ -75,11 +75,11 @@ func unknown(b, line []byte, whole bool) (h Header, missing int, err error) {
 	case len(line) < len(b): // the CR is there
 		return Header{}, 1, nil
 	}
-	return Header{}, 2, nil // more than the line may have is seen when they are there
+	return Header{}, 2, nil // An overlong line is detected after the next read.
 }
 
-// missing is how many bytes at least come yet: what the field at hand needs, the shortest
-// of those behind it, and the line's end.
+// missing returns the minimum number of bytes still to come: the rest of the current field, the shortest form of the later fields,
+// and the line ending.
 func (f family) missing(b []byte) (int, error) {
 	if b[len(b)-1] == '\r' {
 		return 1, nil
@@ -94,12 +94,12 @@ func (f family) missing(b []byte) (int, error) {
 		n += 1 + least
 	}
 	if len(b)+n > MaxLine {
-		return 0, badLine(len(b), "no end of the line")
+		return 0, badLine(len(b), "line is too long")
 	}
 	return n, nil
 }
 
-// parse reads a whole line, without its end.
+// parse parses a complete line without its line ending.
 func (f family) parse(line []byte) (Header, error) {
 	at := len(lineStart) + len(f.word)
 	var field [4][]byte
@@ -107,7 +107,7 @@ func (f family) parse(line []byte) (Header, error) {
 	for i := range field {
 		var more bool
 		if field[i], rest, more = bytes.Cut(rest, []byte{' '}); more != (i < len(field)-1) {
-			return Header{}, badLine(at, "not two addresses and two ports with one space between them")
+			return Header{}, badLine(at, "expected two addresses and two ports separated by single spaces")
 		}
 	}
 	var addrs [2]netip.Addr
@@ -115,14 +115,14 @@ func (f family) parse(line []byte) (Header, error) {
 	for i := range 2 {
 		var err error
 		if addrs[i], err = netip.ParseAddr(string(field[i])); err != nil || !f.is(addrs[i]) {
-			return Header{}, badLine(at, "address that is none of its family")
+			return Header{}, badLine(at, "invalid address for this family")
 		}
 		at += len(field[i]) + 1
 	}
 	for i := range 2 {
 		var ok bool
 		if ports[i], ok = parsePort(field[2+i]); !ok {
-			return Header{}, badLine(at, "port that is none")
+			return Header{}, badLine(at, "invalid port")
 		}
 		at += len(field[2+i]) + 1
 	}

@@ -14,7 +14,7 @@ const fixed = 16
 
 // The thirteenth byte.
 const (
-	versionTwo   = 0x2 // in its upper half
+	versionTwo   = 0x2 // in the upper four bits
 	commandLocal = 0x0
 	commandProxy = 0x1
 )
@@ -29,8 +29,8 @@ const (
 
 // Types of the TLVs that are read.
 const (
-	typeCRC32c = 0x03 // a sum of the header (2.2.3)
-	typeSSL    = 0x20 // how the client spoke to the proxy (2.2.5): flags, four bytes of a verdict, more TLVs
+	typeCRC32c = 0x03 // checksum of the header (2.2.3)
+	typeSSL    = 0x20 // TLS details (2.2.5): flags, a four-byte verification result, and nested TLVs
 )
 
 const (
@@ -42,7 +42,7 @@ func badBinary(at int, reason string) error {
 	return &Error{Version: 2, Reason: reason, Offset: at}
 }
 
-// parseBinary is parse of version 2, once the signature is there.
+// parseBinary implements parse for version 2, once the signature has been read.
 func parseBinary(b []byte) (h Header, missing int, err error) {
 	if v := b[12]; v>>4 != versionTwo || v&0xf > commandProxy {
 		return Header{}, 0, badBinary(12, "unknown version or command")
@@ -63,9 +63,9 @@ func parseBinary(b []byte) (h Header, missing int, err error) {
 		return Header{}, 0, badBinary(14, "length too small for the addresses")
 	case len(b) < fixed+length:
 		return Header{}, fixed + length - len(b), nil
-	case local: // whatever is in the block is to be discarded, the family too
+	case local: // The rest of the header, including the family, must be ignored.
 		return Header{Local: true}, 0, nil
-	case size == 0: // of an unspecified family nothing can be told but its length
+	case size == 0: // With an unspecified family, the block can only be skipped.
 		return Header{}, 0, nil
 	}
 	overTLS, err := readTLVs(b[:fixed+length], fixed+size)
@@ -77,7 +77,7 @@ func parseBinary(b []byte) (h Header, missing int, err error) {
 	return h, 0, nil
 }
 
-// addressSize is how many bytes the addresses take; false for what must be refused.
+// addressSize returns the size of the address block for a family, or false if the family is unknown.
 func addressSize(f byte) (int, bool) {
 	switch f {
 	case unspecified:
@@ -99,7 +99,7 @@ func addresses(f byte, b []byte) Header {
 		size = 4
 	case tcp6, udp6:
 		size = 16
-	default: // names of sockets on the proxy's machine
+	default: // Unix socket paths on the proxy's machine
 		return Header{}
 	}
 	source, _ := netip.AddrFromSlice(b[:size]) // the size is right
@@ -111,24 +111,24 @@ func addresses(f byte, b []byte) Header {
 	}
 }
 
-// readTLVs reads the TLVs of a whole header, which begin at that byte: whether the client spoke TLS to the proxy. It
-// checks the header's sum where there is one.
+// readTLVs parses the TLVs of a complete header, starting at offset at, and reports whether the client used TLS. It verifies the
+// checksum if there is one.
 func readTLVs(b []byte, at int) (overTLS bool, err error) {
-	sum := 0 // where it is
+	sum := 0 // offset of the checksum
 	for at < len(b) {
 		if len(b)-at < 3 || len(b)-at-3 < int(binary.BigEndian.Uint16(b[at+1:])) {
-			return false, badBinary(at, "TLV beyond the end")
+			return false, badBinary(at, "TLV extends past the end of the header")
 		}
 		length := int(binary.BigEndian.Uint16(b[at+1:]))
 		switch b[at] {
 		case typeCRC32c:
 			if length != 4 || sum != 0 {
-				return false, badBinary(at, "sum of a wrong length, or a second one")
+				return false, badBinary(at, "checksum has the wrong length or is repeated")
 			}
 			sum = at + 3
 		case typeSSL:
 			if length < shortestSSL {
-				return false, badBinary(at, "facts of TLS that are too short")
+				return false, badBinary(at, "SSL TLV is too short")
 			}
 			overTLS = b[at+3]&clientSSL != 0
 		}
@@ -140,7 +140,7 @@ func readTLVs(b []byte, at int) (overTLS bool, err error) {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	got := crc32.Update(crc32.Update(crc32.Checksum(b[:sum], table), table, make([]byte, 4)), table, b[sum+4:])
 	if got != binary.BigEndian.Uint32(b[sum:]) {
-		return false, badBinary(sum, "sum that does not fit")
+		return false, badBinary(sum, "checksum mismatch")
 	}
 	return overTLS, nil
 }

@@ -12,26 +12,24 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// body is the body of a request on the slow path. Read is for one goroutine at a time,
-// which may be another one than the Handler's.
+// body is a request body on the slow path. Only one goroutine may call Read at a time, but it need not be the Handler's.
 type body struct {
 	c       *Conn
 	w       *writer
-	early   []byte // all of it, when it was read already
+	early   []byte // the whole body, if it was read before Handle
 	trailer http.Header
 
-	mu     sync.Mutex // held while it is read from
-	rest   []byte     // of the piece at hand
+	mu     sync.Mutex // held during reads
+	rest   []byte     // unread part of the current piece
 	err    error
 	closed atomic.Bool
-	done   atomic.Bool // the whole was read from the connection
-	timed  atomic.Bool // somebody set a read deadline
+	done   atomic.Bool // the whole body has been read from the connection
+	timed  atomic.Bool // a read deadline is set
 
 	completing sync.Mutex // keeps a deadline that another goroutine sets from outliving the body
 }
 
-// Read implements io.Reader. A body that is not framed as it should be is an
-// *http1.Error.
+// Read implements io.Reader. It returns an *http1.Error for invalid framing.
 func (b *body) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -52,20 +50,20 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 	n := copy(p, b.rest)
 	if b.rest = b.rest[n:]; len(b.rest) == 0 && b.c.reader.BodyDone() {
-		b.err = io.EOF // nobody has to ask for it to learn that this was all
+		b.err = io.EOF // Detect the end without waiting for another Read.
 		b.complete()
 	}
 	return n, nil
 }
 
-// directly is the size of a buffer from which on the connection is read into it, without a copy.
+// directly is the minimum buffer size for which Read reads straight from the connection, without copying.
 const directly = 16 << 10
 
-// direct reads into a large buffer what has not been read with the head; 0 and no error
-// where there is no such thing.
+// direct reads from the connection straight into p, if p is large and no body data is buffered. Otherwise it returns 0 and no
+// error.
 func (b *body) direct(p []byte) (int, error) {
 	r := b.c.reader
-	if b.early != nil || len(p) < directly || r.Chunked() { // of what was read early the reader is watched already
+	if b.early != nil || len(p) < directly || r.Chunked() { // After an early read, watchClient may be using the reader.
 		return 0, nil
 	}
 	left := r.Remaining()
@@ -88,7 +86,8 @@ func (b *body) direct(p []byte) (int, error) {
 	return n, nil
 }
 
-// ReadPipe is Read into a pipe, for bodies that need not pass through memory. It returns false when Read has to be called.
+// ReadPipe is like Read but splices into a pipe, so that the data is not copied through user space. If ok is false, the caller must
+// use Read.
 func (b *body) ReadPipe(p *rawio.Pipe) (n int, ok bool, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,12 +110,12 @@ func (b *body) ReadPipe(p *rawio.Pipe) (n int, ok bool, err error) {
 	return n, true, err
 }
 
-// piece is the next one.
+// piece returns the next piece of the body.
 func (b *body) piece() ([]byte, error) {
 	if b.early != nil {
 		p := b.early
 		b.early = nil
-		return p, nil // its reader has been read to the end
+		return p, nil // The connection's reader is already at the end of the body.
 	}
 	p, err := b.c.reader.ReadBody()
 	if errors.Is(err, io.EOF) {
@@ -136,7 +135,7 @@ func (b *body) keepTrailer(f *http1.Fields) {
 	}
 }
 
-// complete notes that the whole body was read. From now on the client is watched.
+// complete records that the whole body has been read. From then on, the connection is watched for a disconnect.
 func (b *body) complete() {
 	b.completing.Lock()
 	b.resetDeadline()
@@ -150,30 +149,29 @@ func (b *body) complete() {
 	}
 }
 
-// resetDeadline takes a read deadline away, which is meant for this body only.
+// resetDeadline clears the read deadline, which applies only to this body.
 func (b *body) resetDeadline() {
 	if b.timed.Swap(false) {
-		_ = b.c.nc.SetReadDeadline(time.Time{}) // a dead connection shows when it is read from
+		_ = b.c.nc.SetReadDeadline(time.Time{}) // The next read detects a broken connection.
 	}
 }
 
-// Close implements io.Closer. What was not read stays unread.
+// Close implements io.Closer. It does not read the rest of the body.
 func (b *body) Close() error {
 	b.closed.Store(true)
 	return nil
 }
 
-// What a Handler may leave unread of a body, and how long that may take to come, for the
-// connection to stay.
+// Limits for discarding a body that the Handler did not read. Beyond them, the connection is closed instead of reused.
 const (
 	maxUnread  = 256 << 10
 	unreadTime = time.Second
 )
 
-// large reports whether more is to come than is worth reading for nobody.
+// large reports whether the body is unfinished and too large to be worth discarding.
 func (b *body) large(length int64) bool { return !b.done.Load() && length > maxUnread }
 
-// drain reads what the Handler did not, and reports whether the whole has come.
+// drain discards the unread part of the body and reports whether it reached the end.
 func (b *body) drain() bool {
 	if b.done.Load() {
 		return true
@@ -189,7 +187,7 @@ func (b *body) drain() bool {
 	return false
 }
 
-// end waits for a Read that is under way, and lets no other begin.
+// end interrupts any Read in progress, waits for it, and makes further reads fail.
 func (b *body) end() {
 	b.closed.Store(true)
 	if b.done.Load() {

@@ -13,50 +13,50 @@ import (
 )
 
 const (
-	lingerTime = time.Second // for a client to take the last answer (RFC 9112 9.6)
+	lingerTime = time.Second // for a client to receive the last response (RFC 9112 9.6)
 
 	// Many clients read the response only after they have sent their whole request, so the rest of it is discarded.
 	discardTime  = 30 * time.Second // in total
-	discardPause = 5 * time.Second  // without a byte
+	discardPause = 5 * time.Second  // without receiving a byte
 )
 
-// Conn is one connection of a client. Its methods are for the goroutine that serves it,
-// which is that of Server.Answer, and a Handler's by way of its ResponseWriter.
+// Conn is a client connection. Unless stated otherwise, its methods may be called only from the goroutine that runs Server.Answer,
+// or through a Handler's ResponseWriter.
 type Conn struct {
 	s      *Server
 	nc     net.Conn // as it was accepted
-	direct net.Conn // nc, or what that is a mere wrapper of
+	direct net.Conn // nc, or the connection inside it if nc is a transparent wrapper
 	reader *http1.Reader
 	writer *rawio.Writer
-	turns  turns  // nil: requests come by themselves
+	turns  turns  // nil for a network connection
 	remote string // see remoteAddr
 
-	state atomic.Int64 // what it does now, packed: see state.go
+	state atomic.Int64 // the current stage and deadline: see packState
 	watch atomic.Pointer[watch]
-	at    stage // as this goroutine set it last
-	began int64 // tick of the present request's head
-	rest  int64 // how long it may be idle, in ticks
-	over  bool  // late, cut, or the client has gone
+	at    stage // the stage that the serving goroutine last set
+	began int64 // tick at which the current request's headers were read
+	rest  int64 // idle timeout in ticks
+	over  bool  // timed out, aborted, or the client has disconnected
 
-	mu         sync.Mutex // held while somebody else ends what goes on
-	late       bool       // because it took too long
-	attachment Cutter     // is cut with the request under way, while state says so
-	attached   bool       // as state shall say
+	mu         sync.Mutex // held while another goroutine aborts the connection
+	late       bool       // the abort was a timeout
+	attachment Cutter     // aborted with the current request, if state has the attached bit
+	attached   bool       // value of that bit at the next change of state
 
 	keep   bool // another request may follow
-	final  bool // the client has said that it sends nothing behind the head of this one
+	final  bool // the request has no body and the client will send no further request
 	taken  bool // by Hijack
 	linger bool // the client may still be sending
 	busy   bool // a request has begun, and has not left the connection ready for another one
 	early  []byte
 }
 
-// Cutter is what goes on for a request beside its connection, and ends with it. Cut may
-// be called by any goroutine, once, and must not block.
+// Cutter is work that belongs to a request, such as an exchange with an engine, and must be aborted with it. Cut is called at most
+// once, from any goroutine, and must not block.
 type Cutter interface{ Cut() }
 
-// turns is a connection in memory, which gives its requests one by one. NextRequest waits for one, and returns false when none
-// will come.
+// turns is an in-memory connection that delivers requests one at a time. NextRequest waits for the next one, and returns false if
+// there will be no more.
 type turns interface{ NextRequest() bool }
 
 func newConn(s *Server, nc net.Conn) *Conn {
@@ -71,17 +71,16 @@ func newConn(s *Server, nc net.Conn) *Conn {
 	return c
 }
 
-// Net is the connection as it was accepted.
+// Net returns the connection as it was accepted.
 func (c *Conn) Net() net.Conn { return c.nc }
 
-// Direct is the connection to be written to: Net, or what that says it is a wrapper of,
-// by a method Direct() net.Conn.
+// Direct returns the connection to write to. If Net has a method Direct() net.Conn, that is its result, and otherwise Net itself.
 func (c *Conn) Direct() net.Conn { return c.direct }
 
-// Write writes to the client, as Direct does.
+// Write writes to the connection that Direct returns.
 func (c *Conn) Write(p []byte) (int, error) { return c.writer.Write(p) }
 
-// WriteEnd is Write for the last bytes of an answer.
+// WriteEnd is Write for the last bytes of a response.
 func (c *Conn) WriteEnd(p []byte) (int, error) {
 	if c.final {
 		return c.writer.WriteLast(p)
@@ -89,21 +88,21 @@ func (c *Conn) WriteEnd(p []byte) (int, error) {
 	return c.writer.Write(p)
 }
 
-// WriteBoth writes a and behind it b, as rawio's Writer does: it may use the room behind a.
+// WriteBoth writes a followed by b. Like rawio.Writer.WriteBoth, it may use the spare capacity of a.
 func (c *Conn) WriteBoth(a, b []byte) (int, error) { return c.writer.WriteBoth(a, b) }
 
-// Reader reads from the client. After a request was answered its body must have been read
-// to the end, or EndAfter called.
+// Reader returns the reader for the client's requests. Before Server.Answer returns, it must either read the body to the end or
+// call EndAfter.
 func (c *Conn) Reader() *http1.Reader { return c.reader }
 
-// LastAnswer reports whether the answer must say that it is the last one. Once it does,
-// it is.
+// LastAnswer reports whether the response must announce that the connection will close. Once it has returned true, the connection
+// does close.
 func (c *Conn) LastAnswer() bool {
 	c.keep = c.keep && !c.s.lameDuck.Load()
 	return !c.keep
 }
 
-// EndAfter makes the request the connection's last.
+// EndAfter closes the connection after the current request.
 func (c *Conn) EndAfter() { c.keep = false }
 
 // Cut closes the connection at once.
@@ -112,15 +111,16 @@ func (c *Conn) Cut() {
 	c.over = true
 }
 
-// Rest sets for how long the connection may be idle from now on, in place of Config.Idle. One in memory costs nothing but that:
-// whoever made it ends it.
+// Rest replaces Config.Idle for this connection. It has no effect on an in-memory connection, which costs only memory and is closed
+// by its creator.
 func (c *Conn) Rest(limit time.Duration) {
 	if c.turns == nil {
 		c.rest = Ticks(limit)
 	}
 }
 
-// Gone says that the client has gone. Any goroutine may call it; without it, that shows after a while.
+// Gone aborts the request because the client has disconnected. Any goroutine may call it. Without the call, a disconnect is
+// detected after a delay.
 func (c *Conn) Gone() {
 	for {
 		if w := c.state.Load(); stageOf(w) == ended || c.expire(w, false) {
@@ -129,17 +129,16 @@ func (c *Conn) Gone() {
 	}
 }
 
-// Over reports whether the connection was ended by others.
+// Over reports whether the connection has been aborted.
 func (c *Conn) Over() bool { return c.over }
 
-// Late reports whether it was ended because a limit passed.
+// Late reports whether the connection was aborted by a timeout.
 func (c *Conn) Late() bool { return c.over && c.late }
 
-// Fail answers a request that cannot be taken, as Config.Page does, and is the connection's
-// last.
+// Fail rejects the request with the error page from Config.Page, and then closes the connection.
 func (c *Conn) Fail(bad *http1.Error) { c.refuse(bad) }
 
-// GiveBody leaves a body that was read whole to a Handler: Handle has to be called then.
+// GiveBody passes a body that has already been read completely to the next call of Handle, which must follow.
 func (c *Conn) GiveBody(b []byte) { c.early = b }
 
 func (c *Conn) run() {
@@ -163,7 +162,7 @@ func (c *Conn) run() {
 	}
 }
 
-// remoteAddr is made once, for the first Handler: after Begin.
+// remoteAddr returns the client's address. It is computed on first use, which is after Config.Begin.
 func (c *Conn) remoteAddr() string {
 	if c.remote == "" {
 		if a := c.nc.RemoteAddr(); a != nil {
@@ -173,10 +172,10 @@ func (c *Conn) remoteAddr() string {
 	return c.remote
 }
 
-// leave forgets a connection that was hijacked, or that Config.Begin has kept.
+// leave stops tracking a connection that was hijacked, or that Config.Begin has taken over.
 func (c *Conn) leave() {
 	c.taken = true
-	c.state.Store(packState(ended, 0, 0)) // it is nobody's here
+	c.state.Store(packState(ended, 0, 0)) // The sweep must no longer touch it.
 	c.s.ended(c)
 }
 
@@ -187,7 +186,7 @@ func (c *Conn) end() {
 	if (c.linger || len(c.reader.Buffered()) > 0) && !c.over {
 		c.drain()
 	}
-	_ = c.nc.Close() // nobody can be told
+	_ = c.nc.Close() // There is no one to report an error to.
 	c.reader.Release()
 	c.s.ended(c)
 }
@@ -217,22 +216,22 @@ func (c *Conn) next() bool {
 		return false
 	}
 	if c.s.Answer(c, q); c.taken {
-		c.reader.Release() // the head was good until here
+		c.reader.Release() // The parsed request had to stay valid until now.
 		return false
 	}
 	c.endRequest()
-	c.linger = c.linger || wished && !c.keep // it may have sent another one
+	c.linger = c.linger || wished && !c.keep // The client may already have sent another request.
 	c.busy = !c.keep || c.over
 	return !c.busy
 }
 
-// malformed answers what is no request.
+// malformed sends the error response for a request that was invalid or timed out while being read.
 func (c *Conn) malformed(err error) {
 	var bad *http1.Error
 	switch {
 	case errors.As(err, &bad):
 	case errors.Is(err, os.ErrDeadlineExceeded) && len(c.reader.Buffered()) > 0:
-		bad = &http1.Error{Status: 408, Reason: "the head did not come in time"}
+		bad = &http1.Error{Status: 408, Reason: "the request headers did not arrive in time"}
 	default:
 		return
 	}
@@ -241,8 +240,8 @@ func (c *Conn) malformed(err error) {
 	c.refuse(bad)
 }
 
-// drain lets the client take the last answer: an end with bytes unread would be a reset,
-// which throws the answer away.
+// drain half-closes the connection and discards input, so that the client can read the last response. Closing with unread data
+// would send a reset, which can destroy the response.
 func (c *Conn) drain() {
 	w, ok := c.nc.(interface{ CloseWrite() error })
 	if !ok || w.CloseWrite() != nil {

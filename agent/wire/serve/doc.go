@@ -1,31 +1,28 @@
-// Package serve is the server side of the door: it accepts connections that speak
-// HTTP/1.0 and 1.1, reads their requests with http1, strictly, and has them answered.
+// Package serve is the door's HTTP server. It accepts HTTP/1.0 and HTTP/1.1 connections, parses their requests strictly with
+// package http1, and passes them to a callback.
 //
 //	            +------------------------- Conn (one goroutine) -----------------------------+
-//	net.Conn -->| idle --> head --> Answer --> by itself, nothing is made                    |
-//	            |  ^        |          |                                                     |
-//	            |  |        |          +--Handle--> *http.Request --> Handler --> response   |
-//	            |  |        +--malformed--> page, close                              |       |
-//	            |  +------------------------ keep-alive -----------------------------+       |
+//	net.Conn -->| idle --> head --> Answer --> responds directly, without allocating         |
+//	            |  ^        |         |                                                      |
+//	            |  |        |         +--Handle--> *http.Request --> Handler --> response    |
+//	            |  |        +--malformed--> error page, close                       |        |
+//	            |  +------------------------ keep-alive ----------------------------+        |
 //	            +----------------------------------------------------------------------------+
-//	Server.sweep, twice a second: what is late is ended, who waits for an answer is watched
+//	Server.sweep, twice a second: enforces timeouts and watches waiting clients for disconnects
 //
-// A head is read once, and Server.Answer gets it as it was parsed. It may answer on the
-// connection itself, for which nothing is allocated. Or it has a Handler do it: Conn.Handle makes
-// a *http.Request and an http.ResponseWriter as net/http does, so that the same Handler can stand
-// behind HTTP/2.
+// Each request is parsed once and passed to Server.Answer. That function can write the response directly to the connection, which
+// allocates nothing. It can also call Conn.Handle, which builds an *http.Request and an http.ResponseWriter as net/http does and
+// runs an ordinary Handler.
 //
-// # Time
+// # Timeouts
 //
-// No deadline is armed per request: that costs more than parsing it. A connection says
-// in one atomic word what it does and by when, and one goroutine for all of them looks
-// twice a second (Tick). Limits are therefore kept to within a second. The same look
-// finds clients that have gone while their request was under way: from the second look
-// on somebody reads from them.
+// No deadline is set per request, because that costs more than parsing the request. Instead, each connection stores its stage and
+// deadline in one atomic word, and a single goroutine checks all connections twice a second (Tick). Timeouts are therefore accurate
+// to within a second. If a request is still waiting for its response at the second check, a goroutine starts reading from the
+// client to detect a disconnect.
 //
-// # Ends
+// # Closing
 //
-// A request whose end is doubtful, or that was not read whole, is its connection's last:
-// the answer says so, this side is shut, and what still comes is thrown away for a
-// moment, so that the client gets to read the answer (RFC 9112 9.6).
+// If a request's end is ambiguous or its body was not read completely, the connection is not reused. The response announces this,
+// the server half-closes, and further input is discarded for a while so that the client can read the response (RFC 9112 9.6).
 package serve

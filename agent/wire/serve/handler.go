@@ -11,15 +11,14 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Handle has h answer a request, whose head was read already: q stays as it is until h has
-// returned, also when h takes the connection over. What net/http asks of Handlers holds here, too:
-// panic(http.ErrAbortHandler) cuts the connection.
+// Handle serves the parsed request q with h. q stays valid until h returns, even if h hijacks the connection. The rules of net/http
+// for Handlers apply, so panic(http.ErrAbortHandler) aborts the connection.
 func (c *Conn) Handle(q *http1.Request, h http.Handler) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	r, b, err := c.request(q)
 	if err != nil {
-		c.refuse(&http1.Error{Status: http.StatusBadRequest, Reason: "target is not an address"})
+		c.refuse(&http1.Error{Status: http.StatusBadRequest, Reason: "the request target is not a valid URL"})
 		return
 	}
 	c.Attach(canceller(cancel))
@@ -55,7 +54,7 @@ type canceller context.CancelFunc
 // Cut implements Cutter.
 func (f canceller) Cut() { f() }
 
-// call returns false when h cut the connection.
+// call runs h. If h panics, it aborts the connection and returns false.
 func (c *Conn) call(h http.Handler, w *writer, r *http.Request) (ok bool) {
 	defer func() {
 		if e := recover(); e != nil {
@@ -69,8 +68,7 @@ func (c *Conn) call(h http.Handler, w *writer, r *http.Request) (ok bool) {
 	return true
 }
 
-// request makes of a parsed head what net/http would. Nothing in it points into the
-// connection's buffer.
+// request builds the *http.Request that net/http would build for q. The result does not point into the connection's buffer.
 func (c *Conn) request(q *http1.Request) (*http.Request, *body, error) {
 	target := string(q.AppendTarget(nil))
 	u, err := url.ParseRequestURI(target)
@@ -87,7 +85,7 @@ func (c *Conn) request(q *http1.Request) (*http.Request, *body, error) {
 	}
 	b := &body{c: c, early: c.early}
 	c.early = nil
-	b.done.Store(b.early != nil) // then the connection's reader belongs to whoever watches the client
+	b.done.Store(b.early != nil) // In that case watchClient owns the connection's reader.
 	switch {
 	case q.Chunked:
 		r.ContentLength, r.TransferEncoding = -1, []string{"chunked"}
@@ -103,11 +101,10 @@ func (c *Conn) request(q *http1.Request) (*http.Request, *body, error) {
 	return r, b, nil
 }
 
-// header is the fields as net/http has them: canonical names, without Host,
-// Transfer-Encoding and Trailer.
+// header converts f as net/http would: with canonical names, and without Host, Transfer-Encoding and Trailer.
 func header(f *http1.Fields) http.Header {
 	h := make(http.Header, f.Len())
-	values := make([]string, f.Len()) // one allocation for the common case of one value a name
+	values := make([]string, f.Len()) // One allocation covers the common case of one value per name.
 	for i := range f.Len() {
 		name := http.CanonicalHeaderKey(string(f.Name(i)))
 		switch name {
@@ -125,7 +122,7 @@ func header(f *http1.Fields) http.Header {
 	return h
 }
 
-// refuse answers a request that cannot be handled, and ends the connection.
+// refuse sends an error response and marks the connection to be closed.
 func (c *Conn) refuse(bad *http1.Error) {
 	c.keep, c.linger = false, true
 	r := &http.Request{
@@ -142,7 +139,7 @@ func (c *Conn) refuse(bad *http1.Error) {
 			w.Header().Set("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS")
 		}
 		w.WriteHeader(bad.Status)
-		_, _ = w.Write([]byte(bad.Reason + "\n")) // a client that has gone is noticed by its connection
+		_, _ = w.Write([]byte(bad.Reason + "\n")) // The connection notices if the client has gone.
 	}
 	w.finish()
 	_ = c.nc.SetWriteDeadline(time.Time{})

@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// world is a server and the means to talk to it, in fake time.
+// world is a server with helpers for connecting to it, in fake time.
 type world struct {
 	t              *testing.T
 	s              *Server
@@ -68,8 +68,7 @@ func (w *world) dial() net.Conn {
 	return c
 }
 
-// say sends bytes and gives all that comes until nothing does for a minute, and whether
-// the server closed the connection.
+// say sends a request and returns everything received within a minute, and whether the server closed the connection.
 func (w *world) say(request string) (answer string, closed bool) {
 	w.t.Helper()
 	c := w.dial()
@@ -79,14 +78,14 @@ func (w *world) say(request string) (answer string, closed bool) {
 
 func (w *world) sayOn(c net.Conn, request string) (answer string, closed bool) {
 	w.t.Helper()
-	_, _ = io.WriteString(c, request) // an answer may come before all was sent
+	_, _ = io.WriteString(c, request) // The server may respond before everything is sent.
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute))
 	b, err := io.ReadAll(c)
 	var ne net.Error
 	return undate(string(b)), !errors.As(err, &ne) || !ne.Timeout()
 }
 
-// undate takes the Date out of answers.
+// undate removes the Date headers from responses.
 func undate(s string) string {
 	for {
 		i := strings.Index(s, "Date: ")
@@ -99,7 +98,7 @@ func undate(s string) string {
 
 const get = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 
-// What a client gets, byte for byte.
+// TestAnswers checks the exact bytes of responses.
 func TestAnswers(t *testing.T) {
 	h := func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -183,7 +182,7 @@ func TestAnswers(t *testing.T) {
 			{"bare LF", "GET / HTTP/1.1\nHost: a\r\n\r\n" + get, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 27\r\nConnection: close\r\n\r\nbare LF in a request line\n", true},
 		} {
 			answer, closed := w.say(c.request)
-			if c.name == "chunked body, broken" { // the length is that of the message
+			if c.name == "chunked body, broken" { // Skip the headers, whose Content-Length depends on the error text.
 				answer, c.answer = answer[strings.Index(answer, "\r\n\r\n"):], c.answer[strings.Index(c.answer, "\r\n\r\n"):]
 			}
 			if c.name == "bare LF" {
@@ -200,7 +199,7 @@ func TestAnswers(t *testing.T) {
 	})
 }
 
-// Limits are kept to within a second.
+// Timeouts are accurate to within a second.
 func TestLimits(t *testing.T) {
 	bubble(t, func(http.ResponseWriter, *http.Request) {}, func(w *world) {
 		for _, c := range []struct {
@@ -225,7 +224,7 @@ func TestLimits(t *testing.T) {
 				t.Errorf("%s: %v after %s, %v", c.name, last, took, err)
 			}
 		}
-		// A head that dribbles has no more time than one that stalls.
+		// Sending the headers slowly does not extend their timeout.
 		conn := w.dial()
 		defer conn.Close()
 		began := time.Now()
@@ -239,11 +238,10 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// A Handler hears of a client that has gone, whatever became of the request's body, and
-// within a second and a half. One that stays is not disturbed, and what it sent meanwhile is
-// not lost.
+// A Handler learns of a disconnect within 1.5 seconds, whether or not it has read the body. A client that stays connected is
+// unaffected, and data that it sends meanwhile is not lost.
 func TestClientsThatGo(t *testing.T) {
-	var heard chan time.Duration // of the bubble
+	var heard chan time.Duration // must be created inside the bubble
 	h := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/wait" {
 			_, _ = io.WriteString(w, "next")
@@ -280,7 +278,7 @@ func TestClientsThatGo(t *testing.T) {
 			}
 			c = w.dial()
 			_, _ = io.WriteString(c, request)
-			time.Sleep(5 * time.Second) // by now it is watched
+			time.Sleep(5 * time.Second) // By now the connection is being watched.
 			answer, closed := w.sayOn(c, get)
 			if closed || !strings.Contains(answer, "served") || !strings.HasSuffix(answer, "next") {
 				t.Errorf("%s: a client that stayed: %q, closed %v", name, answer, closed)
@@ -291,7 +289,7 @@ func TestClientsThatGo(t *testing.T) {
 }
 
 func TestShutdown(t *testing.T) {
-	var finish chan struct{} // of the bubble
+	var finish chan struct{} // must be created inside the bubble
 	h := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/wait" {
 			<-finish
@@ -335,7 +333,8 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-// Only connections that are between two requests get the farewell: elsewhere it would deny a request that was processed.
+// Only connections that are between two requests get the farewell. On others it would falsely claim that a request was not
+// processed.
 func TestFarewell(t *testing.T) {
 	const farewell = "HTTP/1.1 503 Stopping\r\n\r\n"
 	h := func(w http.ResponseWriter, r *http.Request) {
@@ -376,9 +375,9 @@ func TestFarewell(t *testing.T) {
 	})
 }
 
-// Close ends what a Handler waits for.
+// Close cancels the context of a running Handler.
 func TestClose(t *testing.T) {
-	var ended chan struct{} // of the bubble
+	var ended chan struct{} // must be created inside the bubble
 	bubble(t, func(_ http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 		close(ended)
@@ -408,7 +407,7 @@ func TestHijack(t *testing.T) {
 		if _, err := io.WriteString(w, "x"); !errors.Is(err, http.ErrHijacked) {
 			t.Errorf("written after Hijack: %v", err)
 		}
-		time.Sleep(10 * time.Minute) // no limit of the server holds any more
+		time.Sleep(10 * time.Minute) // The server's timeouts no longer apply.
 		line, err := rw.ReadString('\n')
 		fmt.Fprintf(nc, "%q %v", line, err)
 	}, func(w *world) {
@@ -427,9 +426,9 @@ func TestHijack(t *testing.T) {
 	})
 }
 
-// What is answered on the connection itself, no Handler sees; what is left to one is whole.
+// A request that Answer serves directly never reaches a Handler, and one that it delegates arrives intact.
 func TestAnswerItself(t *testing.T) {
-	var cut cutter // of the bubble
+	var cut cutter // must be created inside the bubble
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		fmt.Fprintf(w, "whole %s %s", r.URL.Path, b)
@@ -471,7 +470,7 @@ func TestAnswerItself(t *testing.T) {
 				t.Errorf("%q: closed %v\n%s", c.request, closed, cmp.Diff(c.answer, answer))
 			}
 		}
-		// It is also cut when the client goes, long before the limit.
+		// The attachment is also cut if the client disconnects, long before the timeout.
 		c := w.dial()
 		_, _ = io.WriteString(c, "GET /wait HTTP/1.1\r\nHost: a\r\n\r\n")
 		synctest.Wait()

@@ -18,26 +18,24 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Config is what a Server is made of. Buffers are required.
+// Config configures a Server. Buffers is required.
 type Config struct {
-	// Begin, if not nil, is called first with a connection, in its goroutine and under the
-	// limit of a head: for handshakes. It returns false when the connection is not for this
-	// server: then Begin has closed it, or given it to somebody else. RemoteAddr is asked
-	// after it.
+	// Begin, if set, performs handshakes. It is called first in each connection's goroutine, and the Head timeout applies. It
+	// returns false if it has closed the connection or handed it to another server. RemoteAddr is not called until Begin has
+	// returned.
 	Begin func(net.Conn) bool
-	// Page answers a request that is not HTTP as it should be; the connection is closed
-	// after it. Only the method may be looked at, and only when it is not empty. Nil: a
-	// line of text.
+	// Page writes the error response for a malformed request, after which the connection is closed. It may use only the request's
+	// method, and only if that is not empty. If Page is nil, the response is a line of text.
 	Page func(http.ResponseWriter, *http.Request, *http1.Error)
 
-	Buffers *http1.Buffers // with the limits of heads
-	Idle    time.Duration  // between requests; 0: 75 s
-	Head    time.Duration  // from a head's first byte to its last; 0: 5 s
+	Buffers *http1.Buffers // also sets the size limits for requests
+	Idle    time.Duration  // timeout between requests; 0 means 75 s
+	Head    time.Duration  // timeout from a request's first byte to the end of its headers; 0 means 5 s
 	Now     func() time.Time
 	Log     zerolog.Logger
 }
 
-// Tick is how often connections are looked at.
+// Tick is the interval at which timeouts are checked.
 const Tick = 500 * time.Millisecond
 
 // ErrClosed is what Serve returns after Shutdown or Close.
@@ -45,9 +43,8 @@ var ErrClosed = errors.New("server closed")
 
 // Server serves connections. Its methods are safe for concurrent use.
 type Server struct {
-	// Answer is called with each request, in the connection's goroutine. It writes the answer to
-	// the connection itself, cuts that, or has a http.Handler answer by Conn.Handle. It is not
-	// changed once Serve was called.
+	// Answer is called for each request, in the connection's goroutine. It must write the response, abort the connection, or
+	// delegate to an http.Handler with Conn.Handle. It must not be changed after Serve is called.
 	Answer func(*Conn, *http1.Request)
 	// Farewell, if not empty, is written to each connection that Shutdown closes between two requests. A client whose
 	// request crosses the close reads it as the response, and so learns that the request was not processed. For the same
@@ -61,20 +58,20 @@ type Server struct {
 	date http1.Date
 
 	tick     atomic.Int64 // how often sweep has run
-	lameDuck atomic.Bool  // every answer is its connection's last
+	lameDuck atomic.Bool  // close each connection after its next response
 
 	mu        sync.Mutex
 	listeners map[*net.Listener]struct{}
 	conns     map[*Conn]struct{}
-	empty     chan struct{} // closed when the last one has gone; nil while nobody waits
+	empty     chan struct{} // closed when conns becomes empty; nil unless Shutdown is waiting
 	closed    bool
 	sweeping  bool
-	stop      chan struct{} // ends the sweep, and workers that rest
+	stop      chan struct{} // stops sweepLoop and idle workers
 	workers   workers
 	running   sync.WaitGroup
 }
 
-// Handler answers every request by h.
+// Handler returns a Server.Answer function that serves every request with h.
 func Handler(h http.Handler) func(*Conn, *http1.Request) {
 	return func(c *Conn, q *http1.Request) { c.Handle(q, h) }
 }
@@ -98,7 +95,7 @@ func New(answer func(*Conn, *http1.Request), cfg Config) *Server {
 	}
 }
 
-// Ticks converts a time limit to ticks: it lasts at least as long as asked for. 0 is for ever.
+// Ticks converts a timeout to ticks, rounding so that it never expires early. 0 means no timeout.
 func Ticks(d time.Duration) int64 {
 	if d <= 0 {
 		return 0
@@ -126,9 +123,9 @@ func (s *Server) Serve(l net.Listener) error {
 		case !temporary(err):
 			return err
 		}
-		// The system lacks descriptors or memory, most likely: some will come free.
+		// The system is probably short of descriptors or memory, so back off.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-		s.cfg.Log.Warn().Err(err).Dur("pause", pause).Msg("connection not accepted")
+		s.cfg.Log.Warn().Err(err).Dur("pause", pause).Msg("cannot accept a connection")
 		select {
 		case <-time.After(pause):
 		case <-s.stop:
@@ -158,8 +155,8 @@ func (s *Server) forget(l *net.Listener) {
 	delete(s.listeners, l)
 }
 
-// ServeConn serves a connection that somebody else has accepted, and returns at once. It returns nil, and closes nc, once the
-// server was shut down; with a Farewell, once it was closed.
+// ServeConn starts serving a connection that the caller has accepted, and returns at once. After Shutdown it closes nc and returns
+// nil. If Farewell is set, it does that only after Close.
 func (s *Server) ServeConn(nc net.Conn) *Conn {
 	c := newConn(s, nc)
 	s.mu.Lock()
@@ -178,7 +175,7 @@ func (s *Server) ServeConn(nc net.Conn) *Conn {
 	return c
 }
 
-// ended is told by each connection when it is over or belongs to somebody else.
+// ended unregisters a connection that was closed or handed over.
 func (s *Server) ended(c *Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,14 +186,14 @@ func (s *Server) ended(c *Conn) {
 	}
 }
 
-// Open is the number of connections.
+// Open returns the number of open connections.
 func (s *Server) Open() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.conns)
 }
 
-// isClosing is isClosed for those who ask for every request.
+// isClosing is a cheaper isClosed for use on every request. It takes the lock only during shutdown.
 func (s *Server) isClosing() bool { return s.lameDuck.Load() && s.isClosed() }
 
 func (s *Server) isClosed() bool {
@@ -215,13 +212,13 @@ func (s *Server) isStopped() bool {
 	}
 }
 
-// LastAnswers makes every answer from now on its connection's last, so that clients that
-// have another way take it. Nothing is closed by it.
+// LastAnswers disables keep-alive for all further responses, so that clients move to another server if they can. It closes no
+// connection itself.
 func (s *Server) LastAnswers() { s.lameDuck.Store(true) }
 
-// Shutdown closes idle connections and waits until requests under way are answered. It also closes the listeners, unless
-// there is a Farewell: then they stay open until Close, so that connections which arrive late receive it.
-// When ctx ends first it returns its error and leaves the rest to Close.
+// Shutdown closes idle connections and waits for requests in progress. It also closes the listeners, unless Farewell is set: then
+// they stay open until Close, so that late connections receive it. If ctx is canceled first, Shutdown returns its error and leaves
+// the remaining connections to Close.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.LastAnswers()
 	s.mu.Lock()
@@ -256,8 +253,8 @@ func (s *Server) closeListeners() {
 	}
 }
 
-// Close cuts everything and waits for its goroutines, but for Handlers that do not end
-// with their request's context. It may be called more than once.
+// Close closes the listeners, aborts all connections and cancels their requests. Use Wait to wait for the goroutines. It may be
+// called more than once.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
@@ -267,7 +264,7 @@ func (s *Server) Close() {
 	s.closeListeners()
 	s.mu.Unlock()
 	for _, c := range s.all() {
-		_ = c.nc.SetWriteDeadline(time.Unix(1, 0)) // a Handler that gives up must not seem to have answered
+		_ = c.nc.SetWriteDeadline(time.Unix(1, 0)) // A canceled Handler must not appear to have responded.
 		c.cut()
 	}
 }
@@ -275,7 +272,7 @@ func (s *Server) Close() {
 // Wait returns when all goroutines have ended, after Close.
 func (s *Server) Wait() { s.running.Wait() }
 
-// sweepLoop looks at the connections.
+// sweepLoop calls sweep on every tick.
 func (s *Server) sweepLoop() {
 	for {
 		select {
@@ -294,7 +291,7 @@ func (s *Server) sweep(now int64) {
 	}
 }
 
-// all are the connections of this moment.
+// all returns a snapshot of the open connections.
 func (s *Server) all() []*Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// A connection that was accepted but not begun when Shutdown looks at it is closed, and the
-// hook never sees it.
+// Shutdown closes a connection that was accepted but not started yet, and Config.Begin never sees it.
 func TestShutdownOfAConnectionThatHasNotBegun(t *testing.T) {
 	client, server := net.Pipe()
 	defer client.Close()
@@ -34,7 +33,7 @@ func TestShutdownOfAConnectionThatHasNotBegun(t *testing.T) {
 	}
 }
 
-// unset tells when the deadline of reading is taken away.
+// unset calls before when the read deadline is about to be cleared.
 type unset struct {
 	net.Conn
 	before func()
@@ -60,8 +59,7 @@ func (l unsetListener) Accept() (net.Conn, error) {
 	return &unset{c, l.before}, nil
 }
 
-// A watched request that ends in the moment of Shutdown does not undo the end of its
-// connection.
+// A watched request that finishes at the moment of Shutdown must not cancel the closing of its connection.
 func TestShutdownWhileAWatchEnds(t *testing.T) {
 	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * Tick) }
 	bubble(t, http.HandlerFunc(slow), func(w *world) {

@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// stage is what a connection does.
+// stage is what a connection is currently doing.
 type stage int64
 
 const (
-	idle     stage = iota // waits for a request
-	inHead                // reads one
-	working               // answers it, and its body is not read whole
-	awaiting              // answers it, and nothing more of it comes: the client is watched
-	ended                 // late, cut, or the client has gone; set by others than the connection's goroutine
+	idle     stage = iota // waiting for a request
+	inHead                // reading the request line and headers
+	working               // handling a request whose body is not completely read
+	awaiting              // handling a completely read request, and watching for a disconnect
+	ended                 // timed out, aborted or disconnected; set by another goroutine
 )
 
-// Conn.state packs into one word, so that it changes at once: the stage, whether something is attached to it, since when the
-// request is under way, and by when the stage must be left, both in ticks; 0 for never.
+// Conn.state packs four values into one word, so that they change atomically: the stage, whether a Cutter is attached, the tick at
+// which the request started, and the tick at which the stage times out (0 for never).
 const (
 	stageBits = 3
 	attached  = 1 << stageBits
@@ -37,8 +37,8 @@ func sinceOf(w int64) int64 { return w >> tickShift & tickMask }
 
 func dueOf(w int64) int64 { return w >> (tickShift + tickBits) & tickMask }
 
-// enter begins a stage, with a limit in ticks, 0 for none. It returns false when the
-// connection was ended by others meanwhile; what they do is done then.
+// enter starts a stage with a timeout in ticks, or none if limit is 0. If another goroutine has aborted the connection, enter waits
+// for the abort to finish and returns false.
 func (c *Conn) enter(st stage, limit int64) bool {
 	c.at = st
 	due := int64(0)
@@ -57,20 +57,19 @@ func (c *Conn) enter(st stage, limit int64) bool {
 	return !c.over
 }
 
-// Work says that the request's body is being read, or what was read of it passed on, and
-// for how many ticks at most that may make no progress. It returns false when the
-// connection has come to its end: then whatever was attached has been cut.
+// Work declares that the request body is being read or forwarded, and restarts the timeout at limit ticks. It returns false if the
+// connection has been aborted, in which case any attached Cutter has been cut.
 func (c *Conn) Work(limit int64) bool { return c.enter(working, limit) }
 
-// Await says that the request was read whole and its answer is under way, and for how many
-// ticks at most that may make no progress. It returns as Work does.
+// Await declares that the request has been read and its response is in progress, and restarts the timeout at limit ticks. Its
+// result is like that of Work.
 func (c *Conn) Await(limit int64) bool { return c.enter(awaiting, limit) }
 
-// Attach has x cut when the request ends before its time: because a limit passed, the
-// client has gone, or the server is closed. It holds from the next call of Work or Await.
+// Attach arranges for x.Cut to be called if the request is aborted by a timeout, a disconnect or Server.Close. It takes effect at
+// the next call of Work or Await.
 func (c *Conn) Attach(x Cutter) { c.attachment, c.attached = x, true }
 
-// Detach ends that. It returns false when x was cut.
+// Detach undoes Attach. It returns false if the Cutter has been cut.
 func (c *Conn) Detach(limit int64) bool {
 	c.attached = false
 	ok := c.enter(c.at, limit)
@@ -78,8 +77,8 @@ func (c *Conn) Detach(limit int64) bool {
 	return ok
 }
 
-// Revive undoes the end of a request that took too long, so that the client can be told. It returns
-// false when the request ended for another reason.
+// Revive makes a timed-out connection usable again, so that an error response can be sent. It returns false if the request was
+// aborted for another reason.
 func (c *Conn) Revive() bool {
 	if !c.late || c.nc.SetDeadline(time.Time{}) != nil {
 		return false
@@ -88,22 +87,21 @@ func (c *Conn) Revive() bool {
 	return c.enter(c.at, 0)
 }
 
-// check ends the connection if it is late, and watches a client that has waited for an answer for
-// some time. The server calls it with every tick.
+// check aborts the connection if it has timed out, and starts watching a client that has been waiting for a response for a while.
+// The server calls it on every tick.
 func (c *Conn) check(now int64) {
 	w := c.state.Load()
 	switch due := dueOf(w); {
 	case stageOf(w) == ended:
 	case due > 0 && now > due:
 		c.expire(w, true)
-	case c.turns != nil: // whoever made it calls Gone
+	case c.turns != nil: // The creator of an in-memory connection calls Gone.
 	case stageOf(w) == awaiting && now > sinceOf(w)+1 && c.watch.Load() == nil:
 		c.watchClient(w)
 	}
 }
 
-// expire ends what a connection does, unless it does something else by now. late says that
-// it took too long.
+// expire aborts the connection if its state is still w, and reports whether it did. late is true for a timeout.
 func (c *Conn) expire(w int64, late bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -130,7 +128,7 @@ func (c *Conn) closeIfIdle() {
 	}
 }
 
-// cut ends the connection, whatever it does.
+// cut aborts and closes the connection, whatever its stage.
 func (c *Conn) cut() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -140,7 +138,7 @@ func (c *Conn) cut() {
 	_ = c.nc.Close()
 }
 
-// watch is a goroutine that reads from a client that waits for its answer.
+// watch is a goroutine that reads from a waiting client to detect a disconnect.
 type watch struct{ done chan struct{} }
 
 // watchClient starts to read from a client, to notice when it has gone.
@@ -148,7 +146,7 @@ func (c *Conn) watchClient(w int64) {
 	o := &watch{done: make(chan struct{})}
 	c.watch.Store(o)
 	if now := c.state.Load(); stageOf(now) != awaiting || sinceOf(now) != sinceOf(w) {
-		c.watch.CompareAndSwap(o, nil) // the request has ended; whoever saw o waits for nothing
+		c.watch.CompareAndSwap(o, nil) // The request has ended. Release endRequest in case it has seen o.
 		close(o.done)
 		return
 	}
@@ -156,7 +154,7 @@ func (c *Conn) watchClient(w int64) {
 		defer close(o.done)
 		err := c.reader.ReadAhead()
 		if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			return // the next request has begun, or the answer is complete
+			return // The next request has arrived, or the response is complete.
 		}
 		for {
 			w := c.state.Load()
@@ -170,10 +168,10 @@ func (c *Conn) watchClient(w int64) {
 	})
 }
 
-// endRequest ends a request, and the watch on its client.
+// endRequest finishes a request and stops watching its client.
 func (c *Conn) endRequest() {
 	c.attached = false
-	c.enter(idle, c.rest) // from here on nobody begins to watch
+	c.enter(idle, c.rest) // No new watch can start after this.
 	c.attachment = nil
 	o := c.watch.Load()
 	if o == nil {
@@ -183,6 +181,6 @@ func (c *Conn) endRequest() {
 	<-o.done
 	c.watch.Store(nil)
 	if c.nc.SetReadDeadline(time.Time{}) != nil || stageOf(c.state.Load()) == ended {
-		c.over = true // who ended it set a deadline, which may just have been taken away
+		c.over = true // The call above may have cleared the deadline that a concurrent abort has set.
 	}
 }

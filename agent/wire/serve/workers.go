@@ -2,12 +2,12 @@ package serve
 
 import "sync"
 
-// maxIdleWorkers bounds what rests: at 32 KiB a stack, four megabytes. Connections come in bursts, and a stack that has to grow
-// anew is a fourteenth of what one costs.
+// maxIdleWorkers limits idle goroutines to 4 MiB of stacks, at 32 KiB each. Reuse pays off because connections arrive in bursts,
+// and growing a new stack accounts for a fourteenth of a connection's cost.
 const maxIdleWorkers = 128
 
-// workers serve connections, one after the other, in goroutines that keep the stacks that a handshake and a first request have
-// made them grow.
+// workers reuses goroutines for successive connections, so that they keep the stacks that they grew during a handshake and a first
+// request.
 type workers struct {
 	next chan *Conn
 	stop <-chan struct{}
@@ -16,7 +16,7 @@ type workers struct {
 	idle int
 }
 
-// serve has c served, and returns at once.
+// serve hands c to an idle or new goroutine and returns at once.
 func (w *workers) serve(c *Conn, running *sync.WaitGroup) {
 	select {
 	case w.next <- c:
@@ -40,7 +40,7 @@ func (w *workers) run(c *Conn) {
 	}
 }
 
-// rest counts who waits, and reports whether there is room for one more.
+// rest adds n to the number of idle workers. It returns false if that would exceed the limit.
 func (w *workers) rest(n int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -13,49 +13,48 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// holdBack is how much of an answer is kept until it is flushed.
+// holdBack is the number of response bytes that are buffered before a write.
 const holdBack = 4 << 10
 
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, holdBack+1<<10); return &b }}
 
-// writer is the http.ResponseWriter of the slow path. It also is what an
-// http.ResponseController works with.
+// writer is the http.ResponseWriter of the slow path. It supports http.ResponseController.
 type writer struct {
 	c      *Conn
 	r      *http.Request
 	body   *body // nil when the request could not be read
 	header http.Header
 
-	mu        sync.Mutex // for the writes to the connection: a body that is begun says 100
+	mu        sync.Mutex // serializes writes, because the first read of the body may send a 100
 	continues bool       // the client waits for a 100
-	continued bool       // it got one
+	continued bool       // a 100 was sent
 
-	status int // of the final head; 0: not yet
+	status int // final status; 0 until WriteHeader
 	headed bool
-	length int64 // as announced, -1 when it was not
-	sent   int64 // of the body, or kept back
+	length int64 // declared Content-Length, or -1
+	sent   int64 // body bytes written or buffered
 	form   form
 	buf    *[]byte
-	held   []byte // of the body, while it is not known how that comes
-	err    error  // of the connection
-	broken bool   // what was announced did not come
-	timed  bool   // somebody set a write deadline
+	held   []byte // body bytes held until the framing is decided
+	err    error  // first write error
+	broken bool   // the response is incomplete
+	timed  bool   // a write deadline is set
 }
 
-// form is how a body is written.
+// form is the framing of a response body.
 type form uint8
 
 const (
-	plain   form = iota // by its length, or up to the connection's end
-	chunked             // each piece with its length
-	none                // a HEAD, or a status that has none
+	plain   form = iota // delimited by Content-Length or by closing the connection
+	chunked             // chunked transfer coding
+	none                // no body, because of HEAD or the status
 )
 
 func newWriter(c *Conn, r *http.Request) *writer {
 	return &writer{c: c, r: r, header: http.Header{}, length: -1, buf: buffers.Get().(*[]byte)}
 }
 
-// release gives the buffer back. What is written later is lost.
+// release returns the buffer to the pool. Later writes are lost.
 func (w *writer) release() {
 	*w.buf = (*w.buf)[:0]
 	buffers.Put(w.buf)
@@ -65,7 +64,7 @@ func (w *writer) release() {
 // Header implements http.ResponseWriter.
 func (w *writer) Header() http.Header { return w.header }
 
-// WriteHeader implements http.ResponseWriter, for interim answers too.
+// WriteHeader implements http.ResponseWriter, including interim responses.
 func (w *writer) WriteHeader(status int) {
 	if w.status != 0 || w.c.taken {
 		return
@@ -110,7 +109,8 @@ func (w *writer) sendContinue() {
 	}
 }
 
-// forgoContinue reports whether the client still waits for a 100. It gets none from now on: that would be inside the answer.
+// forgoContinue reports whether the client is still waiting for a 100, and prevents one from being sent, because it would land in
+// the middle of the response.
 func (w *writer) forgoContinue() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,14 +121,14 @@ func (w *writer) forgoContinue() bool {
 
 func appendStatus(b []byte, status int) []byte {
 	b, err := http1.AppendStatusLine(b, status, http.StatusText(status))
-	if err != nil { // a number that is no status
+	if err != nil { // invalid status code
 		b, _ = http1.AppendStatusLine(b, http.StatusInternalServerError, "")
 	}
 	return b
 }
 
-// appendFields appends what the Handler set, without framing, which is ours. A field
-// that cannot be written is left out.
+// appendFields appends the Handler's headers, except for the framing headers, which the writer sets itself. It omits invalid
+// headers.
 func appendFields(b []byte, h http.Header, interim bool) []byte {
 	for name, values := range h {
 		switch name {
@@ -147,8 +147,7 @@ func appendFields(b []byte, h http.Header, interim bool) []byte {
 	return b
 }
 
-// head completes the head, when it is known how the body comes. whole says that all of
-// it is there.
+// head chooses the framing and completes the header section. whole is true if the Handler has written the entire body.
 func (w *writer) head(whole bool) {
 	if w.headed {
 		return
@@ -179,7 +178,7 @@ func (w *writer) head(whole bool) {
 	*w.buf = http1.AppendEnd(w.connection(b))
 }
 
-// connection appends what the answer says of the connection.
+// connection decides whether to keep the connection open, and appends the Connection header.
 func (w *writer) connection(b []byte) []byte {
 	for _, v := range w.header["Connection"] {
 		if http1.HasToken([]byte(strings.ToLower(v)), "close") {
@@ -189,7 +188,7 @@ func (w *writer) connection(b []byte) []byte {
 	if w.forgoContinue() || w.body != nil && w.body.large(w.r.ContentLength) {
 		w.c.keep = false
 	}
-	upgrade := w.header["Upgrade"] != nil // a 426 names what it wants
+	upgrade := w.header["Upgrade"] != nil // A 426 response names the required protocol.
 	switch last := w.c.LastAnswer(); {
 	case last && upgrade:
 		return append(b, "Connection: close, Upgrade\r\n"...)
@@ -232,7 +231,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// finishHead completes the head and lets go of what was held back for it.
+// finishHead completes the header section and appends the body bytes that were held back.
 func (w *writer) finishHead(whole bool) {
 	if w.headed {
 		return
@@ -242,7 +241,7 @@ func (w *writer) finishHead(whole bool) {
 	w.held = nil
 }
 
-// put writes a piece of the body, or keeps it while there is room.
+// put buffers a piece of the body, or writes it if the buffer would overflow.
 func (w *writer) put(p []byte) {
 	if w.form == none || len(p) == 0 {
 		return
@@ -292,7 +291,7 @@ func (w *writer) FlushError() error {
 }
 
 // Flush implements http.Flusher.
-func (w *writer) Flush() { _ = w.FlushError() } // the next Write tells of it
+func (w *writer) Flush() { _ = w.FlushError() } // The next Write returns the error.
 
 func (w *writer) flush() {
 	w.mu.Lock()
@@ -303,7 +302,7 @@ func (w *writer) flush() {
 	*w.buf = (*w.buf)[:0]
 }
 
-// finish completes the answer when the Handler has returned.
+// finish completes the response after the Handler has returned.
 func (w *writer) finish() {
 	if w.status == 0 {
 		w.WriteHeader(http.StatusOK)
@@ -317,8 +316,8 @@ func (w *writer) finish() {
 	w.release()
 }
 
-// flushPartial sends what there is of an answer that will not be whole. A client that gets nothing
-// at all may take the connection for one that died while it was idle, and ask again.
+// flushPartial sends the buffered part of an aborted response. A client that received nothing might assume that the connection died
+// while idle, and repeat the request.
 func (w *writer) flushPartial() {
 	if w.status != 0 {
 		w.finishHead(false)
@@ -331,27 +330,27 @@ func (w *writer) trailer(b []byte) []byte {
 	for name, values := range w.header {
 		if name, ok := strings.CutPrefix(name, http.TrailerPrefix); ok {
 			for _, v := range values {
-				b, _ = http1.AppendField(b, name, v) // one that cannot be written is left out
+				b, _ = http1.AppendField(b, name, v) // Invalid trailers are omitted.
 			}
 		}
 	}
 	return b
 }
 
-// SetReadDeadline is for http.ResponseController. It ends with the body.
+// SetReadDeadline supports http.ResponseController. The deadline is cleared at the end of the body.
 func (w *writer) SetReadDeadline(t time.Time) error {
 	if b, ok := w.r.Body.(*body); ok {
 		b.completing.Lock()
 		defer b.completing.Unlock()
 		if b.done.Load() && !t.IsZero() {
-			return nil // there is nothing to be read; who watches the client is not disturbed
+			return nil // Nothing is left to read, and a deadline would interrupt watchClient.
 		}
 		b.timed.Store(!t.IsZero())
 	}
 	return w.c.nc.SetReadDeadline(t)
 }
 
-// SetWriteDeadline is for http.ResponseController. It ends with the answer.
+// SetWriteDeadline supports http.ResponseController. The deadline is cleared at the end of the response.
 func (w *writer) SetWriteDeadline(t time.Time) error {
 	w.timed = !t.IsZero()
 	return w.c.nc.SetWriteDeadline(t)
@@ -359,7 +358,7 @@ func (w *writer) SetWriteDeadline(t time.Time) error {
 
 func (w *writer) resetDeadline() {
 	if w.timed {
-		_ = w.c.nc.SetWriteDeadline(time.Time{}) // a dead connection shows when it is written to
+		_ = w.c.nc.SetWriteDeadline(time.Time{}) // The next write detects a broken connection.
 	}
 }
 
@@ -379,12 +378,13 @@ func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	rest := append([]byte(nil), c.reader.Buffered()...)
 	br := bufio.NewReaderSize(io.MultiReader(&oneRead{rest}, c.nc), max(len(rest), 16))
 	if len(rest) > 0 {
-		_, _ = br.Peek(len(rest)) // it is in memory
+		_, _ = br.Peek(len(rest)) // Reading from memory cannot fail.
 	}
-	return c.nc, bufio.NewReadWriter(br, bufio.NewWriterSize(c.nc, 16)), nil // who hijacks writes himself
+	// The buffer is tiny because callers write to the connection directly.
+	return c.nc, bufio.NewReadWriter(br, bufio.NewWriterSize(c.nc, 16)), nil
 }
 
-// oneRead gives all it has at once, so that a bufio.Reader buffers it whole.
+// oneRead returns all of its data in one Read, so that a bufio.Reader buffers it completely.
 type oneRead struct{ b []byte }
 
 func (o *oneRead) Read(p []byte) (int, error) {

@@ -1,28 +1,29 @@
-// Package trunk carries many connections between two agents over one. What they have to say at the same time goes in one TLS
-// record and one call of the system, and those are most of what a small request costs on its way from door to door.
+// Package trunk multiplexes many connections between two agents over one. Concurrent writes share one TLS record and one system
+// call, which make up most of the cost of forwarding a small request between doors.
 //
 //	Stream.Write ──► out ──► write: one goroutine ══ TLS ══ read: one goroutine ──► in ──► Stream.Read
-//	   waits for its window                                     waits for nobody        opens the window
+//	waits for credit                                        never waits for a stream       returns credit
 //
-// A Stream is a net.Conn, and neither end knows what it says. The dialling side opens streams, without a round trip.
+// A Stream is a net.Conn whose content is opaque to the trunk. Only the dialing side opens streams, which takes no round trip.
 //
 // # Frames
 //
-// A frame begins with its kind, a number of three bytes and the stream's ID of four, big-endian.
+// A frame starts with a one-byte kind, a three-byte number n and a four-byte stream ID, in big-endian order.
 //
-//	open     the stream exists from now on; IDs rise
-//	data     so many bytes follow, maxData at most
-//	credit   so many bytes were read, and as many more may be sent; a stream begins with window
-//	close    the sender neither writes nor reads any more; what came before stays readable
-//	retire   no more streams are to be opened or used again; from the accepting side
-//	ping     any frame is an answer; the dialling side begins with one
-//	pong
+//	open    creates the stream; IDs must increase
+//	data    n bytes follow, at most maxData
+//	credit  n bytes were read, so n more may be sent; a stream starts with a credit of window
+//	close   the sender will neither write nor read; earlier data stays readable
+//	retire  sent by the accepting side: do not open or reuse any more streams
+//	ping    any frame counts as a reply; the dialing side starts with a ping
+//	pong    the reply to a ping if no other frame is queued
 //
-// Anything else ends the trunk. Frames for a stream that is closed are dropped: they have crossed its close.
+// Any other frame ends the trunk. Frames for a closed stream are dropped, because they may have been sent before the close arrived.
 //
 // # Limits
 //
-// Each of maxStreams streams holds a window at most, and one that nobody reads holds up no other. What streams
-// do share is TCP's queue and TCP's fate. So a trunk takes no new work while it carries large bodies, and is retired when it
-// answers no ping. A retired one ends with its last stream; the dialling side closes it, for that one has read all that it wants.
+// Each of the maxStreams streams buffers at most one window, so an unread stream does not block the others. The streams do share
+// TCP's queue, and they all fail if the connection does. A trunk therefore accepts no new work while it carries large bodies, and
+// is retired if a ping gets no reply. A retired trunk ends with its last stream. The dialing side closes it, because that side
+// knows when it has read everything it needs.
 package trunk

@@ -2,7 +2,7 @@ package trunk
 
 import "encoding/binary"
 
-// kind says what a frame is. The numbers are the protocol's.
+// kind is the type of a frame. The values are part of the protocol.
 type kind uint8
 
 const (
@@ -23,7 +23,7 @@ const (
 	maxStreams = 256
 )
 
-// head is a frame without its data.
+// head is a frame header.
 type head struct {
 	kind   kind
 	n      int // below 1<<24

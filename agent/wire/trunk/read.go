@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-var errProtocol = errors.New("the other agent breaks the protocol")
+var errProtocol = errors.New("the other agent violated the trunk protocol")
 
-// read handles frames until there is an error, which is never io.EOF: that is how a stream ends which was closed.
+// read handles frames until an error occurs. It never returns io.EOF, which streams would mistake for an orderly close.
 func (t *Trunk) read() error {
 	r := bufio.NewReaderSize(t.nc, 2*maxData)
 	for {
@@ -31,7 +31,7 @@ func (t *Trunk) read() error {
 	}
 }
 
-// nextFrame returns data that are valid until r is read again.
+// nextFrame reads a frame. The data is valid until the next read from r.
 func nextFrame(r *bufio.Reader) (head, []byte, error) {
 	b, err := r.Peek(headSize)
 	if err != nil {
@@ -50,7 +50,7 @@ func nextFrame(r *bufio.Reader) (head, []byte, error) {
 	return h, b[headSize:], err
 }
 
-// handle does what a frame says, and returns the stream if it has opened one.
+// handle processes a frame. It returns the new stream if the frame opened one.
 func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +58,7 @@ func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 	switch h.kind {
 	case kindOpen:
 		if t.accept == nil || h.stream <= t.last || len(t.streams) >= maxStreams {
-			return nil, fmt.Errorf("it opens stream %d after %d, beside %d others", h.stream, t.last, len(t.streams))
+			return nil, fmt.Errorf("it opened stream %d after stream %d, with %d streams already open", h.stream, t.last, len(t.streams))
 		}
 		opened = t.add(h.stream)
 	case kindData, kindCredit, kindClose:

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// said is a connection that has said all it will, and takes anything.
+// said is a connection that delivers fixed input and discards all writes.
 type said struct {
 	net.Conn
 	from io.Reader
@@ -19,7 +19,7 @@ func (c said) Read(p []byte) (int, error) { return c.from.Read(p) }
 func (said) Write(p []byte) (int, error)  { return len(p), nil }
 func (said) Close() error                 { return nil }
 
-// hear has an accepting side read those bytes.
+// hear runs the accepting side of a trunk on the given input.
 func hear(frames []byte) (streams []*Stream, err error) {
 	t := newTrunk(said{from: bytes.NewReader(frames)}, func(s *Stream) { streams = append(streams, s) })
 	err = t.Run()
@@ -34,7 +34,7 @@ func frame(k kind, n int, stream uint32) []byte {
 	return b
 }
 
-// TestFramesAsTheyTravel holds the format: agents of other versions read it.
+// TestFramesAsTheyTravel pins the wire format, on which agents of other versions depend.
 func TestFramesAsTheyTravel(t *testing.T) {
 	streams, err := hear([]byte("\x01\x00\x00\x00\x00\x00\x01\x02" + "\x06\x00\x00\x00\x00\x00\x00\x00" + "\x07\x00\x00\x00\x00\x00\x00\x00" +
 		"\x02\x00\x00\x02\x00\x00\x01\x02ok" + "\x03\x00\x00\x00\x00\x00\x01\x02" + "\x05\x00\x00\x00\x00\x00\x00\x00" + "\x04\x00\x00\x00\x00\x00\x01\x02"))
@@ -94,7 +94,7 @@ func FuzzFrames(f *testing.F) {
 		streams, _ := hear(frames)
 		total := 0
 		for _, s := range streams {
-			got, _ := io.ReadAll(s) // ends, for the trunk has
+			got, _ := io.ReadAll(s) // This returns because the trunk has ended.
 			if total += headSize + len(got); len(got) > window || total > len(frames) {
 				t.Fatalf("a stream has %d bytes, and all %d, of %d that came", len(got), total, len(frames))
 			}

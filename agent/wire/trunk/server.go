@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Server has the accepting sides of trunks.
+// Server manages the accepting side of trunks.
 type Server struct {
 	log zerolog.Logger
 
@@ -19,24 +19,25 @@ type Server struct {
 	running sync.WaitGroup
 }
 
-// NewServer returns one without trunks.
+// NewServer returns a Server without trunks.
 func NewServer(log zerolog.Logger) *Server {
 	return &Server{log: log, trunks: map[*Trunk]struct{}{}}
 }
 
-// Serve takes a connection over, and returns at once. accept gets each stream that is opened on it, and must not wait.
+// Serve starts running a trunk on nc, which it takes over, and returns at once. accept is called for each new stream and must not
+// block.
 func (s *Server) Serve(nc net.Conn, accept func(*Stream)) {
 	t := newTrunk(nc, accept)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.retired {
-		_ = nc.Close() // nothing was read of it
+		_ = nc.Close() // Nothing has been read from it.
 		return
 	}
 	s.trunks[t] = struct{}{}
 	s.running.Go(func() {
 		if err := t.Run(); err != nil {
-			s.log.Warn().Err(err).Stringer("addr", nc.RemoteAddr()).Msg("connection of another door closed")
+			s.log.Warn().Err(err).Stringer("addr", nc.RemoteAddr()).Msg("closed a trunk from another door after a protocol error")
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -44,7 +45,7 @@ func (s *Server) Serve(nc net.Conn, accept func(*Stream)) {
 	})
 }
 
-// Retire tells all other sides to send nothing new, and takes no more trunks.
+// Retire tells all peers to send no new requests, and rejects new trunks.
 func (s *Server) Retire() { s.retire() }
 
 func (s *Server) retire() (all []*Trunk) {
@@ -58,11 +59,11 @@ func (s *Server) retire() (all []*Trunk) {
 	return all
 }
 
-// lastWords is how long an answer may take to arrive.
+// lastWords is the time allowed for a response to reach the peer.
 const lastWords = 10 * time.Second
 
-// Shutdown retires the trunks, and waits while ctx lasts until the other sides have closed them: then the last answers have arrived.
-// It waits for none whose last answer is older than lastWords.
+// Shutdown retires all trunks and waits until the peers have closed them, which shows that the last responses have arrived. It
+// waits no longer than lastWords after a trunk's last write, or until ctx is canceled.
 func (s *Server) Shutdown(ctx context.Context) {
 	for _, t := range s.retire() {
 		t.mu.Lock()

@@ -13,11 +13,11 @@ import (
 	"github.com/ushercluster/usher/agent/base/deadline"
 )
 
-// creditStep is how much is read before the other side hears of it. No more than the door writes at a time: the other side
-// must see that a slow reader goes on.
+// creditStep is the number of bytes that are read before credit is returned. It must not exceed the size of the door's writes, so
+// that the sender sees a slow reader making progress.
 const creditStep = 32 << 10
 
-// buffers hold what has come and was not read yet, so that an idle stream has none.
+// buffers is a pool of receive buffers, so that idle streams hold none.
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // Stream is a connection on a trunk. One goroutine may read, and one write, at a time.
@@ -25,12 +25,12 @@ type Stream struct {
 	t  *Trunk
 	id uint32
 
-	changed sync.Cond     // anything below, or the trunk has ended
+	changed sync.Cond     // signaled when a field below changes or the trunk ends
 	in      *bytes.Buffer // nil when all is read
-	room    int           // what the other side may still send
-	owed    int           // what was read, and it has not been told of
-	credit  int           // what this side may still send
-	left    bool          // the other side has closed it
+	room    int           // bytes that the peer may still send
+	owed    int           // bytes read for which no credit has been sent yet
+	credit  int           // bytes that this side may still send
+	left    bool          // the peer has closed the stream
 	closed  bool
 
 	readBy, writeBy deadline.Deadline
@@ -45,7 +45,7 @@ func newStream(t *Trunk, id uint32) *Stream {
 	return s
 }
 
-// handle takes a frame that is this stream's. The lock is held.
+// handle processes a frame for this stream. The caller holds the lock.
 func (s *Stream) handle(h head, data []byte) error {
 	switch {
 	case h.kind == kindClose:
@@ -53,10 +53,10 @@ func (s *Stream) handle(h head, data []byte) error {
 		s.t.remove(s)
 	case h.kind == kindCredit:
 		if s.credit += h.n; s.credit > window {
-			return fmt.Errorf("stream %d gets more credit than it has used", s.id)
+			return fmt.Errorf("stream %d received more credit than it has used", s.id)
 		}
 	case len(data) > s.room:
-		return fmt.Errorf("stream %d gets more than its window", s.id)
+		return fmt.Errorf("stream %d received more data than its window allows", s.id)
 	case len(data) > 0:
 		if s.in == nil {
 			s.in = buffers.Get().(*bytes.Buffer)
@@ -108,7 +108,7 @@ func (s *Stream) dropBuffer() {
 	}
 }
 
-// Write implements net.Conn. As with a socket, what it has taken is lost if the trunk ends.
+// Write implements net.Conn. As with a socket, buffered data is lost if the trunk ends.
 func (s *Stream) Write(p []byte) (written int, err error) {
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()

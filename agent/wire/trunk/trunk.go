@@ -11,44 +11,44 @@ import (
 )
 
 const (
-	ladenFor  = 100 * time.Millisecond  // after a full frame, more of a large body is taken to be on its way
-	lostAfter = 10                      // checks; TCP has recovered from a short cut by then
+	ladenFor  = 100 * time.Millisecond  // how long after a full-size frame more of a large body is expected
+	lostAfter = 10                      // calls of Check, enough for TCP to recover from a brief outage
 	keptOut   = 64 << 10                // a larger buffer is not used again
-	maxOut    = 2 * maxStreams * window // windows do not bound what streams leave behind that are closed
+	maxOut    = 2 * maxStreams * window // limits out, because windows do not bound the data that closed streams leave queued
 )
 
-// Why a trunk ends, beside its connection's errors.
+// Reasons for a trunk to end, other than connection errors.
 var (
 	errRetired = errors.New("it was retired")
-	errLost    = errors.New("it is silent, though the other agent is not")
-	errBacklog = errors.New("the other agent takes nothing")
+	errLost    = errors.New("it does not respond, although the other agent is reachable")
+	errBacklog = errors.New("the other agent has stopped reading")
 )
 
-// Trunk is one end. It is safe for concurrent use.
+// Trunk is one end of a multiplexed connection. It is safe for concurrent use.
 type Trunk struct {
 	nc     net.Conn
-	accept func(*Stream) // nil at the dialling side
+	accept func(*Stream) // nil on the dialing side
 	ended  chan struct{}
 
-	mu      sync.Mutex // also of its streams
+	mu      sync.Mutex // also guards the streams
 	streams map[uint32]*Stream
 	last    uint32    // the newest stream's ID
-	out     []byte    // frames that wait for write
-	writing int       // bytes that write has taken of them, and the connection has not
-	filled  sync.Cond // out is not empty, or the trunk has ended
+	out     []byte    // frames queued for the write goroutine
+	writing int       // size of the write in progress
+	filled  sync.Cond // signaled when out becomes non-empty or the trunk ends
 	spoke   time.Time // when a stream was last written to; at the accepting side
-	laden   time.Time // when a full frame came last
-	heard   bool      // a frame has ever come
-	checks  int       // since one came last
-	alone   int       // of these, at which the other side was heard elsewhere
+	laden   time.Time // when the last full-size frame arrived
+	heard   bool      // at least one frame has arrived
+	checks  int       // calls of Check since the last frame
+	alone   int       // those calls at which the peer was active on other connections
 	retired bool
 	err     error // why it has ended
 }
 
-// New is the dialling side of a connection, which is the trunk's from now on. Nothing moves before Run.
+// New returns the dialing side of a trunk on nc, which it takes over. No data flows until Run is called.
 func New(nc net.Conn) *Trunk {
 	t := newTrunk(nc, nil)
-	t.out = head{kind: kindPing}.append(nil) // TLS tells only afterwards whether the other side accepts this one
+	t.out = head{kind: kindPing}.append(nil) // The TLS handshake completes before it is known whether the peer accepts this side.
 	return t
 }
 
@@ -58,14 +58,14 @@ func newTrunk(nc net.Conn, accept func(*Stream)) *Trunk {
 	return t
 }
 
-// Run carries frames until the trunk ends, and closes its connection. It returns an error only if the other side has broken
-// the protocol: how connections end is for the streams to tell.
+// Run transfers frames until the trunk ends, and then closes the connection. It returns an error only if the peer violated the
+// protocol. Connection errors are reported through the streams.
 func (t *Trunk) Run() error {
 	var both sync.WaitGroup
 	both.Go(func() { t.end(t.read()) })
 	both.Go(t.write)
 	<-t.ended
-	_ = t.nc.Close() // here, where nobody waits for it: TLS says goodbye first
+	_ = t.nc.Close() // Close here, outside the lock, because the TLS shutdown can block.
 	both.Wait()
 	if errors.Is(t.err, errProtocol) {
 		return t.err
@@ -127,17 +127,17 @@ func (t *Trunk) endIfOver() {
 	}
 }
 
-// State is whether a trunk is fit for new work.
+// State says whether a trunk can take new requests.
 type State uint8
 
 // The states of a trunk.
 const (
 	Ready   State = iota
-	Busy          // it has yet to be answered, or carries large bodies behind which others would wait
-	Retired       // for good; also one that has ended
+	Busy          // the peer has not responded yet, or large bodies would delay new requests
+	Retired       // permanently unavailable, or ended
 )
 
-// State is that of this moment.
+// State returns the trunk's current state.
 func (t *Trunk) State() State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,14 +151,14 @@ func (t *Trunk) State() State {
 	return Ready
 }
 
-// Answered reports whether the other side has ever said anything.
+// Answered reports whether the peer has ever sent a frame.
 func (t *Trunk) Answered() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.heard
 }
 
-// Retire lets the streams go on that there are. The trunk ends with the last of them.
+// Retire prevents new streams. Existing streams continue, and the trunk ends with the last of them.
 func (t *Trunk) Retire() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -173,9 +173,9 @@ func (t *Trunk) retireLocked() {
 	t.endIfOver()
 }
 
-// Check is called at intervals while somebody waits for the other side; elsewhere says that this is heard on other connections.
-// A trunk that was silent for one interval is asked, retired after two, and ended after lostAfter in which it alone was: a
-// connection can be lost by itself, at a firewall, and TCP takes minutes to say so.
+// Check detects a dead trunk. Call it periodically while requests are waiting for the peer, with elsewhere set if the peer is
+// active on other connections. A silent trunk is pinged after one interval and retired after two. It is ended after lostAfter
+// intervals in which only the trunk was silent, because a firewall can drop a single connection and TCP takes minutes to notice.
 func (t *Trunk) Check(elsewhere bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -211,7 +211,7 @@ func (t *Trunk) send(h head, data []byte) {
 func (t *Trunk) write() {
 	var batch []byte
 	for t.awaitFrames() {
-		runtime.Gosched() // whoever is about to write, too, does so first
+		runtime.Gosched() // Let other goroutines add their frames to this batch.
 		t.mu.Lock()
 		batch, t.out = t.out, batch[:0]
 		t.writing = len(batch)

@@ -48,7 +48,7 @@ func (e *ends) open() (here, there *Stream) { return e.Open(), <-e.accepted }
 type wire struct {
 	*memnet.Net
 	a, b   *memnet.Host
-	writes atomic.Int64 // of the dialling side
+	writes atomic.Int64 // by the dialing side
 }
 
 type countedConn struct {
@@ -105,7 +105,8 @@ func TestStreamIsAConn(t *testing.T) {
 	})
 }
 
-// TestBytesStayWithTheirStream has all streams send at once, in pieces of any size, to an echo that reads in others.
+// TestBytesStayWithTheirStream sends on all streams at once, in pieces of varying size, to an echo server that reads in different
+// sizes.
 func TestBytesStayWithTheirStream(t *testing.T) {
 	bubble(t, func(t *testing.T, e *ends, _ *wire) {
 		var all sync.WaitGroup
@@ -143,7 +144,7 @@ func TestWhatWaitsTogetherIsWrittenTogether(t *testing.T) {
 		}
 		w.Cut(w.a, w.b)
 		write(t, stuck, make([]byte, window))
-		for range 40 { // until the network takes no more
+		for range 40 { // Fill the network's buffers.
 			write(t, e.Open(), make([]byte, window))
 			synctest.Wait()
 		}
@@ -185,7 +186,8 @@ func TestStreamThatIsNotReadHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-// TestEnds tells a stream that was closed from one that broke: an answer without a length ends with the first.
+// TestEnds checks that a closed stream can be distinguished from a broken one, because only a close may end a response that has no
+// length.
 func TestEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		end   func(*ends, *wire, *Stream)
@@ -267,7 +269,7 @@ func TestCheck(t *testing.T) {
 			}
 		}
 		w.Cut(w.a, w.b)
-		for i := range 3 * lostAfter { // nothing is heard elsewhere either
+		for i := range 3 * lostAfter { // The peer is silent on other connections too.
 			if e.Check(false); (e.State() == Retired) != (i >= 2) {
 				t.Errorf("check %d: state %d", i, e.State())
 			}

@@ -1,18 +1,14 @@
-// Package tunnel carries WebSockets once they are open (RFC 6455), between a client and an
-// engine that speak frames to each other.
+// Package tunnel relays an established WebSocket (RFC 6455) between a client and an engine.
 //
-//	          scan headers, pass on, put control frames in between
+//	           scan frame headers, forward, insert control frames
 //	client ----------------------------- up ----------------------------> engine
 //	client <---------------------------- down --------------------------- engine
 //
-// Of each direction, a lane, only the frames' headers are read; payloads are passed on
-// untouched. So it is known where a frame ends, and there the tunnel can put control frames
-// of its own: pings to the client, whose pongs it swallows, and at a shutdown a close frame
-// to both ends. What becomes of a tunnel is decided by its lifecycle, which does no I/O.
+// Each direction, called a lane, parses only frame headers and forwards payloads untouched. Between frames, the tunnel can insert
+// its own control frames: pings to the client, whose pongs it does not forward, and a close frame to both ends at shutdown. A
+// lifecycle, which does no I/O, decides when to ping and when to close.
 //
-// A Group runs tunnels. On Linux, those between two plain TCP connections are polled (parked, as
-// docs/adr/0022 has it): their descriptors belong to one of a few event loops (epoll(7)), and an
-// idle one costs some hundred bytes besides what the kernel has. All others, such as those under
-// TLS, have a goroutine for each lane and one that decides. Both kinds share everything but their
-// reading and writing.
+// A Group runs tunnels. On Linux, a tunnel between two plain TCP connections is polled ("parked" in docs/adr/0022): one of a few
+// epoll(7) event loops owns its descriptors, and while idle it costs a few hundred bytes plus kernel memory. Other tunnels, such as
+// those over TLS, use one goroutine per lane and one for the lifecycle. The two kinds differ only in how they read and write.
 package tunnel

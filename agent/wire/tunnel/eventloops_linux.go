@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// maxLoops is how many loops there are at most: each can keep a core busy.
+// maxLoops limits the number of event loops, each of which can keep a core busy.
 const maxLoops = 4
 
 // lookEvery is how often polled tunnels are checked.
@@ -24,13 +24,12 @@ type eventLoops struct {
 	mu      sync.Mutex
 	loops   []*loop
 	next    int
-	done    bool // no loops can be had, or it is closed
+	done    bool // closed, or no loop could be created
 	stop    chan struct{}
 	running sync.WaitGroup
 }
 
-// addTunnel gives a tunnel to a loop. It returns false when the connections are not plain TCP, or the
-// system lacks something.
+// addTunnel hands a tunnel to a loop. It returns false if the connections are not plain TCP or a system call fails.
 func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	client, _ := rawio.AsSocket(plain(cfg.Client))
 	server, _ := rawio.AsSocket(cfg.Server)
@@ -51,7 +50,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 		_ = unix.Close(a)
 		return false
 	}
-	_ = client.Close() // the descriptors are ours now
+	_ = client.Close() // The loop uses the duplicates from now on.
 	_ = server.Close()
 	p := &polledTunnel{t: t, loop: lp, timeout: orElse(cfg.WriteTimeout, writeTimeout)}
 	if _, bare := rawio.AsSocket(cfg.Client); !bare {
@@ -67,7 +66,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	return true
 }
 
-// loop is the one that the next tunnel belongs to.
+// loop returns the loop for the next tunnel in round-robin order, or nil if none is available.
 func (k *eventLoops) loop(l *Group) *loop {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -96,7 +95,7 @@ func (k *eventLoops) loop(l *Group) *loop {
 	return k.loops[k.next]
 }
 
-// tick has the loops check their tunnels, until stop.
+// tick makes the loops check their tunnels periodically, until stop is closed.
 func tick(loops []*loop, stop <-chan struct{}) {
 	for {
 		select {
@@ -110,7 +109,7 @@ func tick(loops []*loop, stop <-chan struct{}) {
 	}
 }
 
-// close cuts the tunnels of all loops, and ends the loops.
+// close aborts all polled tunnels and stops the loops.
 func (k *eventLoops) close() {
 	k.mu.Lock()
 	k.done = true
@@ -127,7 +126,7 @@ func (k *eventLoops) close() {
 	k.running.Wait()
 }
 
-// plain is nc, or the connection that it is a mere wrapper of.
+// plain returns the connection inside nc if nc is a transparent wrapper, and otherwise nc.
 func plain(nc net.Conn) net.Conn {
 	if w, ok := nc.(interface{ Direct() net.Conn }); ok {
 		return w.Direct()
@@ -135,7 +134,7 @@ func plain(nc net.Conn) net.Conn {
 	return nc
 }
 
-// duplicate makes a second descriptor of a connection, which does not block, as the first.
+// duplicate returns a second descriptor for a socket. Like the original, it is non-blocking.
 func duplicate(s rawio.Socket) (fd int, err error) {
 	raw, err := s.SyscallConn()
 	if err != nil {

@@ -12,12 +12,12 @@ import (
 
 const canPoll = true
 
-// An end that reads nothing holds up the other one, and is cut when it makes no progress.
+// An end that stops reading applies backpressure to the other, and is disconnected if it makes no progress.
 func TestParkedStalled(t *testing.T) {
 	const timeout = 4 * writeTimeout // It differs from the default, to show that the setting applies.
 	for _, stalled := range []string{"client", "engine"} {
 		t.Run(stalled, func(t *testing.T) {
-			// Only what is polled has our clock: deadlines of sockets know the machine's.
+			// Only polled tunnels use the fake clock for this. Socket deadlines use the real one.
 			onSorts(t, []string{"polled"}, Config{WriteTimeout: timeout}, func(f *field) {
 				src, masked := f.engine, false
 				if stalled == "engine" {
@@ -52,13 +52,13 @@ func TestParkedResetWhileHeldUp(t *testing.T) {
 		_ = f.engine.(*net.TCPConn).SetLinger(0)
 		f.engine.Close()
 		if strings.HasSuffix(f.Name(), "pumped") {
-			f.browser.Close() // a pump that writes learns of nothing else
+			f.browser.Close() // A pump that is blocked in a write notices nothing else.
 		}
 		f.ended()
 	})
 }
 
-// Of many tunnels in a group each gets its own, also where places are used again.
+// Each tunnel in a group gets its own data, even when slots are reused.
 func TestParkedPlacesAreUsedAgain(t *testing.T) {
 	group := Open(nil)
 	defer group.Close()
@@ -100,7 +100,7 @@ func TestParkedPlacesAreUsedAgain(t *testing.T) {
 	}
 }
 
-// A TLS connection is not taken for what is below it.
+// A TLS connection must not be mistaken for its underlying socket.
 func TestTLSIsNotParked(t *testing.T) {
 	a, _ := sockets(t)
 	group := Open(nil)

@@ -2,7 +2,7 @@
 
 package tunnel
 
-// eventLoops exist on Linux only: here each tunnel has its goroutines.
+// eventLoops is a stub on systems other than Linux, where every tunnel uses goroutines.
 type eventLoops struct{}
 
 func (*eventLoops) addTunnel(*Group, *Tunnel, *Config) bool { return false }

@@ -21,7 +21,7 @@ type FrameError struct{ Reason string }
 
 func (e *FrameError) Error() string { return "websocket framing broken: " + e.Reason }
 
-// frameEvent is what a scan came to.
+// frameEvent is the reason why a scan stopped.
 type frameEvent uint8
 
 const (
@@ -34,7 +34,7 @@ const (
 // at no payload and keeps 16 bytes of state. The zero value is at the beginning of
 // a stream.
 type frameScanner struct {
-	left    uint64 // before the header is complete: the length read so far; then: payload to come
+	left    uint64 // in the header, the length parsed so far; afterwards, the remaining payload
 	first   byte   // FIN, RSV, opcode
 	second  byte   // mask bit, short length
 	got     uint8  // header bytes read
@@ -42,22 +42,20 @@ type frameScanner struct {
 	open    bool   // a fragmented message is under way
 }
 
-// atBoundary reports whether a control frame may be put in here.
+// atBoundary reports whether the scanner is between frames, where a control frame may be inserted.
 func (s *frameScanner) atBoundary() bool { return s.got == 0 }
 
-// due reports whether scan has something to tell without another byte: the end of
-// a frame without payload.
+// due reports whether scan has an event to return without further input, namely the end of an empty frame.
 func (s *frameScanner) due() bool { return s.payload && s.left == 0 }
 
-// opcode, valid from headRead to frameDone, as is left.
+// opcode returns the current frame's opcode. Like left, it is valid from headRead to frameDone.
 func (s *frameScanner) opcode() byte { return s.first & 0x0f }
 
-// control reports whether the frame at hand is a control frame.
+// control reports whether the current frame is a control frame.
 func (s *frameScanner) control() bool { return s.first&0x08 != 0 }
 
-// scan uses up bytes of p, n of them, until something is to be told. masked says
-// whether this direction's frames must be masked: a client's must, a server's must
-// not (RFC 6455 5.1).
+// scan consumes bytes from p up to the next event and returns their number. masked says whether frames must be masked: a client's
+// must be, and a server's must not (RFC 6455 5.1).
 func (s *frameScanner) scan(p []byte, masked bool) (n int, ev frameEvent, err error) {
 	if s.payload {
 		return s.skip(p)
@@ -83,7 +81,7 @@ func (s *frameScanner) skip(p []byte) (int, frameEvent, error) {
 	return n, frameDone, nil
 }
 
-// header takes the next byte of a header.
+// header parses the next byte of a frame header.
 func (s *frameScanner) header(c byte, masked bool) error {
 	s.got++
 	switch s.got {
@@ -109,7 +107,7 @@ func (s *frameScanner) header(c byte, masked bool) error {
 	return nil
 }
 
-// extended is the number of bytes of the long forms of the length.
+// extended returns the size of the extended payload length field in bytes.
 func (s *frameScanner) extended() uint8 {
 	switch s.second &^ maskBit {
 	case 126:
@@ -133,17 +131,17 @@ func (s *frameScanner) checkFirst() error {
 	switch s.opcode() {
 	case opContinuation:
 		if !s.open {
-			return &FrameError{"continuation of nothing"}
+			return &FrameError{"continuation frame outside a message"}
 		}
 		s.open = !fin
 	case opText, opBinary:
 		if s.open {
-			return &FrameError{"message within a message"}
+			return &FrameError{"new message before the previous one has ended"}
 		}
 		s.open = !fin
 	case opClose, opPing, opPong:
-		// Reserved bits of data frames are the business of the ends, which may have
-		// agreed on an extension; none has a meaning on control frames.
+		// Reserved bits are allowed in data frames, because the two ends may have negotiated an extension. They have no meaning in
+		// control frames.
 		if !fin || s.first&rsvBits != 0 {
 			return &FrameError{"control frame with fragments or reserved bits"}
 		}
@@ -168,7 +166,7 @@ func (s *frameScanner) checkSecond(masked bool) error {
 	return nil
 }
 
-// checkLength refuses lengths not in their shortest form, and over 63 bits.
+// checkLength rejects a length that is not minimally encoded or has more than 63 bits.
 func (s *frameScanner) checkLength() error {
 	switch s.extended() {
 	case 2:

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// writeTimeout is Config.WriteTimeout by default.
+// writeTimeout is the default for Config.WriteTimeout.
 const writeTimeout = 30 * time.Second
 
 // Group runs tunnels. Its methods are safe for concurrent use.
 type Group struct {
 	now    func() time.Time
-	chunks sync.Pool // of pumps
+	chunks sync.Pool // buffers for pumps
 	loops  eventLoops
 
 	mu      sync.Mutex
@@ -23,8 +23,8 @@ type Group struct {
 	running sync.WaitGroup
 }
 
-// Open returns a group without tunnels. now must be a clock that nobody sets, because deadlines are
-// kept in its Unix time; nil is time.Now.
+// Open returns an empty group. now must be a clock that is never adjusted, because deadlines are stored as its Unix time. It
+// defaults to time.Now.
 func Open(now func() time.Time) *Group {
 	if now == nil {
 		now = time.Now
@@ -34,17 +34,15 @@ func Open(now func() time.Time) *Group {
 	return l
 }
 
-// Start runs a tunnel and returns at once. note, which may be nil, is called with it before it
-// runs.
+// Start starts a tunnel and returns at once. If note is not nil, it is called with the tunnel first.
 //
-// The client may be a wrapper that need not stay between the tunnel and the socket: one with a
-// method Direct() net.Conn, which returns the socket. The tunnel may then take the socket's
-// descriptor, and closes only the wrapper at the end; if that has a method Detach() io.Closer, what
-// Detach has returned in its place.
+// The client connection may be a transparent wrapper with a method Direct() net.Conn that returns the socket. The tunnel may then
+// take over the socket's descriptor, and closes the wrapper when it ends. If the wrapper also has a method Detach() io.Closer, the
+// tunnel keeps and closes that result instead.
 func (g *Group) Start(cfg Config, note func(*Tunnel)) {
 	t := newTunnel(&cfg, g.now)
 	if warn := cfg.Warn; warn != nil {
-		t.warn = func() { g.running.Go(warn) } // the tunnel is counted, so Close waits
+		t.warn = func() { g.running.Go(warn) } // The tunnel is still counted in running, so Close waits for this too.
 	}
 	if note != nil {
 		note(t)
@@ -69,7 +67,7 @@ func (g *Group) ended(t *Tunnel, err error) {
 	}
 }
 
-// Close cuts all tunnels, and waits until the End of each has returned.
+// Close aborts all tunnels and waits until their End callbacks have returned.
 func (g *Group) Close() {
 	g.mu.Lock()
 	g.closed = true

@@ -10,8 +10,8 @@ import (
 // userTimeout is how long sent data may stay unacknowledged.
 const userTimeout = 60 * time.Second
 
-// keepAlive makes the kernel find out that a peer is gone, also while data is on
-// its way. It is best effort: a tunnel works without.
+// keepAlive makes the kernel detect a dead peer, even while sent data is unacknowledged. It is best effort: a tunnel works without
+// it.
 func keepAlive(nc net.Conn) {
 	tc := tcpBelow(nc)
 	if tc == nil {

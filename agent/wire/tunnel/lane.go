@@ -13,30 +13,28 @@ const (
 	heldPong    = 6 + 12 // a masked pong to one of our pings
 )
 
-// lane is one direction of a tunnel: what comes in, frame by frame, and what goes out. Only
-// its runner may call its methods, but for want.
+// lane is one direction of a tunnel. Except for want, its methods may be called only by the goroutine that runs it.
 type lane struct {
 	t          *Tunnel
 	out        sink
 	fromClient bool
-	over       bool // its source has ended; for whoever decides
-	shut       bool // out has had a close frame: nothing may follow
+	over       bool // the source has ended; used only by the lifecycle's goroutine
+	shut       bool // a close frame was written to out, so nothing may follow
 
 	scan frameScanner
-	held []byte // a frame that may be a pong of ours, not passed on yet
+	held []byte // a frame held back because it may be the pong for one of the tunnel's pings
 
 	sawClose  atomic.Bool // the source has sent a close frame
-	pending   atomic.Bool // one of the following is set
+	pending   atomic.Bool // wantPing or wantClose is set
 	wantPing  atomic.Uint32
-	wantClose atomic.Uint32 // the code
-	wake      func()        // has the runner call serve; nil when it does so anyway
+	wantClose atomic.Uint32 // the close code to send
+	wake      func()        // makes the lane's goroutine call serve; nil if it needs no wakeup
 }
 
-// sink is where a lane leads: put passes all of p on, or keeps what is left of it.
+// sink is the destination of a lane. put writes all of p, or buffers the rest.
 type sink interface{ put(p []byte) error }
 
-// want has a control frame written at the next boundary. It may be called by any
-// goroutine.
+// want requests a control frame at the next frame boundary. Any goroutine may call it.
 func (l *lane) want(what *atomic.Uint32, value uint32) {
 	what.Store(value)
 	l.pending.Store(true)
@@ -52,7 +50,7 @@ func (l *lane) name(client bool) string {
 	return "engine"
 }
 
-// forward passes p on, frame by frame, with what is wanted in between.
+// forward forwards p and inserts any requested control frames between its frames.
 func (l *lane) forward(p []byte) error {
 	now := l.t.now().UnixNano()
 	if l.fromClient {
@@ -70,7 +68,7 @@ func (l *lane) forward(p []byte) error {
 		}
 		n, ev, err := l.scan.scan(p[at:], l.fromClient)
 		if err != nil {
-			return fmt.Errorf("frame of %s: %w", l.name(l.fromClient), err)
+			return fmt.Errorf("frame from %s: %w", l.name(l.fromClient), err)
 		}
 		at += n
 		if !l.scan.control() {
@@ -93,8 +91,7 @@ func (l *lane) forward(p []byte) error {
 	return l.write(p[from:], true)
 }
 
-// event handles a header or an end at p[at], and returns where what is to be written
-// begins now.
+// event handles the end of a frame header or frame at p[at]. It returns the new start of the bytes that still have to be written.
 func (l *lane) event(ev frameEvent, p []byte, from, at int) (int, error) {
 	if ev == headRead {
 		if l.held != nil && l.scan.left != pingPayload {
@@ -128,13 +125,13 @@ func (l *lane) event(ev frameEvent, p []byte, from, at int) (int, error) {
 	return at, nil
 }
 
-// mayHold reports whether a frame that begins p may be the answer to a ping of
-// ours and has to be kept back until that is known.
+// mayHold reports whether p starts with a frame that may be the pong for one of the tunnel's pings. Such a frame is held back until
+// its payload is known.
 func (l *lane) mayHold(p []byte) bool {
 	return l.fromClient && l.scan.atBoundary() && p[0] == finBit|opPong && l.t.pings.Load() > 0
 }
 
-// release passes on what was held after all.
+// release forwards a held frame that turned out not to be for the tunnel.
 func (l *lane) release() error {
 	held := l.held
 	l.held = nil
@@ -155,7 +152,7 @@ func (l *lane) ourPong() bool {
 	return bytes.Equal(payload[:len(l.t.marker)], l.t.marker[:]) && 1 <= number && number <= l.t.pings.Load()
 }
 
-// serve writes the control frames that are wanted, if the destination is between two frames.
+// serve writes any requested control frames, if the destination is between two frames.
 func (l *lane) serve() error {
 	if !l.pending.Load() || l.shut || !l.scan.atBoundary() && l.held == nil {
 		return nil
@@ -187,8 +184,7 @@ func (l *lane) key() *[4]byte {
 	return key
 }
 
-// write writes p, or nothing after a close frame. passed says that p is not
-// our own.
+// write writes p, unless a close frame has been sent. passed is true for forwarded data, and false for the tunnel's own frames.
 func (l *lane) write(p []byte, passed bool) error {
 	if len(p) == 0 || l.shut {
 		return nil

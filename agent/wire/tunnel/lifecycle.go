@@ -4,19 +4,19 @@ import "time"
 
 const (
 	closeGoingAway = 1001
-	mostSilence    = time.Minute      // of a client, unless three pings take longer
+	mostSilence    = time.Minute      // how long a client may be silent, unless three ping intervals are longer
 	closeWait      = 30 * time.Second // from the first close frame to the connections' end
-	idleGrace      = 5 * time.Second  // for the answers to our close of an idle tunnel
-	linger         = 2 * time.Second  // for what is on its way after one end has closed
+	idleGrace      = 5 * time.Second  // for both ends to acknowledge the close of an idle tunnel
+	linger         = 2 * time.Second  // for data still in transit after one end has closed
 )
 
 // activity is what the lanes of a tunnel have noticed.
 type activity struct {
-	heard        time.Time // last bytes from the client
-	user         time.Time // last bytes of a message from the client
-	unanswered   time.Time // first ping that nothing was heard after; zero: none
+	heard        time.Time // when the client last sent anything
+	user         time.Time // when the client last sent message data
+	unanswered   time.Time // time of the first ping since the client last sent anything; zero if none
 	clientClosed bool      // the client has sent a close frame
-	serverClosed bool      // the server has
+	serverClosed bool      // the engine has sent a close frame
 }
 
 // action is what to do with a tunnel now.
@@ -24,24 +24,23 @@ type action uint8
 
 const (
 	wait       action = iota // until the time given, or until something happens
-	pingClient               // and ask again
-	warnIdle                 // tell that it will be closed for being idle, and ask again
-	closeIdle                // send close frames, and ask again
+	pingClient               // ping the client, then call next again
+	warnIdle                 // warn of the idle timeout, then call next again
+	closeIdle                // send close frames, then call next again
 	isOver                   // the tunnel has ended; lifecycle.err says why
 )
 
-// lifecycle decides what becomes of a tunnel, from what its lanes have noticed and the time. It
-// does nothing itself.
+// lifecycle decides when to ping, warn or close, based on a tunnel's activity and the time. It does no I/O.
 type lifecycle struct {
 	ping, idle time.Duration
 	silence    time.Duration // how long pings may be unanswered
-	warn       time.Duration // before the end of an idle one; 0: not at all
+	warn       time.Duration // how long before the idle timeout to warn; 0 for never
 
-	warned   int64 // the client's last message for whose silence was warned, UnixNano
-	pinged   int64 // when the last ping was asked for, UnixNano
-	finishBy int64 // when it is cut, whatever happens, UnixNano; 0: not yet known
+	warned   int64 // activity.user at the last warning, in Unix nanoseconds
+	pinged   int64 // when the last ping was requested, in Unix nanoseconds
+	finishBy int64 // hard deadline in Unix nanoseconds; 0 if not set
 	closing  bool  // we have asked both ends to close
-	late     error // why it was cut then
+	late     error // the error if they have not closed by finishBy
 	err      error // valid after isOver
 }
 
@@ -67,14 +66,14 @@ func (l *lifecycle) close(c closing, err, late error, now time.Time) {
 // laneEnded notes that one end has closed its connection.
 func (l *lifecycle) laneEnded(now time.Time) { l.finish(now.Add(linger)) }
 
-// finish moves the end forward, never back.
+// finish sets the hard deadline, unless an earlier one is already set.
 func (l *lifecycle) finish(by time.Time) {
 	if l.finishBy == 0 || by.UnixNano() < l.finishBy {
 		l.finishBy = by.UnixNano()
 	}
 }
 
-// next returns what to do, and for wait until when; zero is for ever.
+// next returns the next action. For wait it also returns when to wake up, or the zero time for no limit.
 func (l *lifecycle) next(v activity, now time.Time) (action, time.Time) {
 	natural := v.clientClosed || v.serverClosed
 	if l.closing && v.clientClosed && v.serverClosed {
@@ -95,7 +94,7 @@ func (l *lifecycle) next(v activity, now time.Time) (action, time.Time) {
 	return l.nextOpen(v, now)
 }
 
-// nextOpen is next for a tunnel that nobody has begun to close.
+// nextOpen implements next for a tunnel that is not closing.
 func (l *lifecycle) nextOpen(v activity, now time.Time) (action, time.Time) {
 	var next time.Time
 	due := func(at time.Time) bool {

@@ -11,8 +11,8 @@ import (
 
 const (
 	loopBuffer = 64 << 10
-	batch      = 128 // events that are taken at once
-	noSlot     = -1  // of the event that wakes the loop
+	batch      = 128 // maximum events per wait
+	noSlot     = -1  // slot number of the wakeup event
 )
 
 // loop is an event loop: it serves polled tunnels in one goroutine. It waits by means of Go's own
@@ -21,8 +21,8 @@ type loop struct {
 	group  *Group
 	ep     *os.File
 	raw    syscall.RawConn
-	fd     int // of ep
-	wakeFD int // eventfd(2): there is work
+	fd     int // descriptor of ep
+	wakeFD int // eventfd(2) that signals new work
 	buf    []byte
 
 	mu       sync.Mutex
@@ -30,15 +30,15 @@ type loop struct {
 	woken    bool // wakeFD was written to, and not read yet
 	closedFD bool // wakeFD is closed
 
-	// What follows is the goroutine's own.
+	// Only the loop's goroutine uses the fields below.
 	events [batch]unix.EpollEvent
-	slots  []*polledTunnel // an event tells the place in it
+	slots  []*polledTunnel // indexed by the Fd field of an event
 	free   []int32
-	left   []int32 // places that come free when all events at hand are served
+	left   []int32 // slots that become free after the current batch of events
 	closed bool
 }
 
-// loopWork is what other goroutines want of a loop. It does it between two waits.
+// loopWork holds requests from other goroutines, which the loop handles between two waits.
 type loopWork struct {
 	arrivals      []arrival
 	nudged        []*polledTunnel
@@ -58,7 +58,7 @@ func newLoop(l *Group) (*loop, error) {
 	lp := &loop{group: l, fd: fd, wakeFD: wake, buf: make([]byte, loopBuffer)}
 	err = unix.EpollCtl(fd, unix.EPOLL_CTL_ADD, wake, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: noSlot})
 	if err == nil {
-		err = unix.SetNonblock(fd, true) // so that Go's poller takes it
+		err = unix.SetNonblock(fd, true) // Go's poller accepts only non-blocking descriptors.
 	}
 	if err == nil {
 		lp.ep = os.NewFile(uintptr(fd), "epoll")
@@ -67,7 +67,7 @@ func newLoop(l *Group) (*loop, error) {
 	if err != nil {
 		_ = unix.Close(wake)
 		_ = unix.Close(fd)
-		return nil, fmt.Errorf("make a loop: %w", err)
+		return nil, fmt.Errorf("create an event loop: %w", err)
 	}
 	return lp, nil
 }
@@ -95,12 +95,12 @@ func (lp *loop) run() {
 	}
 	lp.mu.Lock()
 	defer lp.mu.Unlock()
-	lp.closedFD = true // its number may soon be somebody else's
+	lp.closedFD = true // The descriptor's number may soon be reused.
 	_ = lp.ep.Close()
 	_ = unix.Close(lp.wakeFD)
 }
 
-// wait returns how many events there are, at least one.
+// wait waits for at least one event and returns the number of events.
 func (lp *loop) wait() (n int, err error) {
 	if rerr := lp.raw.Read(func(uintptr) bool {
 		for {
@@ -121,7 +121,7 @@ func (lp *loop) wake() {
 		return
 	}
 	lp.woken = true
-	_, _ = unix.Write(lp.wakeFD, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // it cannot be full
+	_, _ = unix.Write(lp.wakeFD, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // The counter cannot overflow.
 }
 
 // drainWake reads wakeFD, so that it is not reported again.
@@ -179,7 +179,7 @@ func (lp *loop) arrive(a arrival) {
 	lp.wake()
 }
 
-// nudge has the loop call step for one tunnel.
+// nudge makes the loop call step for one tunnel.
 func (lp *loop) nudge(p *polledTunnel) {
 	lp.mu.Lock()
 	defer lp.mu.Unlock()
@@ -190,7 +190,7 @@ func (lp *loop) nudge(p *polledTunnel) {
 	}
 }
 
-// checkAll has the loop check all its tunnels.
+// checkAll makes the loop check all of its tunnels.
 func (lp *loop) checkAll() {
 	lp.mu.Lock()
 	defer lp.mu.Unlock()
@@ -217,7 +217,7 @@ func (lp *loop) place(p *polledTunnel) int32 {
 	return int32(len(lp.slots) - 1)
 }
 
-// vacate frees a slot, once the events at hand, which may still name it, are served.
+// vacate frees a slot. It is reused only after the current batch of events, which may still refer to it.
 func (lp *loop) vacate(slot int32) {
 	lp.slots[slot] = nil
 	lp.left = append(lp.left, slot)

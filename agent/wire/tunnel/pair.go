@@ -13,13 +13,12 @@ import (
 
 // Sizes of a pump's buffers.
 const (
-	smallRead = 512 // while it waits
+	smallRead = 512 // used while the connection is mostly idle
 	chunkSize = 32 << 10
 )
 
-// pair runs a tunnel over any two connections: a goroutine pumps each lane, the only one to
-// write to that lane's destination. To have a control frame written, it is woken from its
-// read by a read deadline in the past.
+// pair runs a tunnel over any two connections. Each lane has a goroutine, its pump, which is the only writer to that lane's
+// destination. To send a control frame, the pump's read is interrupted with a deadline in the past.
 type pair struct {
 	t              *Tunnel
 	client, server net.Conn
@@ -32,7 +31,7 @@ type pump struct {
 	l        *lane
 	src, dst net.Conn
 	first    []byte
-	timeout  time.Duration // for a piece to be written
+	timeout  time.Duration // for one write
 	writeBy  time.Time     // dst's write deadline
 	chunks   *sync.Pool    // of *[]byte of chunkSize
 	small    [smallRead]byte
@@ -43,7 +42,7 @@ type pumpEnd struct {
 	err error
 }
 
-// run passes frames until the tunnel is over, or ctx is cancelled, which cuts at once.
+// run relays frames until the tunnel ends. Canceling ctx aborts it immediately.
 func (p *pair) run(ctx context.Context, cfg *Config) error {
 	p.poke = make(chan struct{}, 1)
 	t := p.t
@@ -81,12 +80,11 @@ func (p *pair) nudge() {
 }
 
 func (p *pair) cut() {
-	_ = p.client.Close() // nobody can be told
+	_ = p.client.Close() // There is no one to report an error to.
 	_ = p.server.Close()
 }
 
-// control does what its lifecycle says until the tunnel is over. It returns how many pumps
-// are still running.
+// control carries out the lifecycle's actions until the tunnel ends. It returns the number of pumps that are still running.
 func (p *pair) control(ctx context.Context, ended <-chan pumpEnd) (left int, err error) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -116,12 +114,12 @@ func (p *pair) control(ctx context.Context, ended <-chan pumpEnd) (left int, err
 	}
 }
 
-// wake ends the pump's read.
+// wake interrupts the pump's read.
 func (x *pump) wake() {
 	_ = x.src.SetReadDeadline(time.Unix(1, 0)) // if it is dead, the pump ends anyway
 }
 
-// run passes on until src ends (io.EOF) or something breaks.
+// run forwards data until src ends (io.EOF) or an error occurs.
 func (x *pump) run() error {
 	if len(x.first) > 0 {
 		if err := x.l.forward(x.first); err != nil {
@@ -129,7 +127,7 @@ func (x *pump) run() error {
 		}
 		x.first = nil
 	}
-	var big *[]byte // while data keeps coming
+	var big *[]byte // held only while reads are large
 	defer func() {
 		if big != nil {
 			x.chunks.Put(big)
@@ -173,7 +171,7 @@ func (x *pump) chunk() *[]byte {
 	return &b
 }
 
-// woken returns nil if a read ended because somebody wants something.
+// woken returns nil if the read was interrupted by wake, and otherwise the lane's final error.
 func (x *pump) woken(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = x.src.SetReadDeadline(time.Time{})
@@ -184,8 +182,7 @@ func (x *pump) woken(err error) error {
 	return x.l.sourceEnded(err)
 }
 
-// slack is by how much a write deadline may be later than asked for. Within it the deadline
-// is not set anew.
+// slack is how much later than requested a write deadline may be. It avoids resetting the deadline for every write.
 const slack = time.Second
 
 // put implements sink.
@@ -201,14 +198,14 @@ func (x *pump) put(p []byte) error {
 	return err
 }
 
-// halfClose tells an end that nothing more comes.
+// halfClose shuts down the sending side of nc, if it supports that.
 func halfClose(nc net.Conn) {
 	if c, ok := nc.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite() // both connections are closed soon anyway
 	}
 }
 
-// sourceEnded is the lane's end when reading failed.
+// sourceEnded converts a read error to the lane's final error, which is io.EOF only at a frame boundary.
 func (l *lane) sourceEnded(err error) error {
 	if errors.Is(err, io.EOF) {
 		if l.scan.atBoundary() {

@@ -18,30 +18,30 @@ const (
 	atServer = 1
 )
 
-// polledTunnel is a tunnel that a loop serves. All of it is the loop's, but for nudged.
+// polledTunnel is a tunnel that an event loop serves. The loop's goroutine owns all fields except nudged.
 type polledTunnel struct {
 	t       *Tunnel
 	loop    *loop
 	slot    int32
 	nudged  bool // under loop.mu
 	gone    bool
-	timeout time.Duration // for what could not be written at once
+	timeout time.Duration // how long buffered output may make no progress
 	ends    [2]end
-	wrapper io.Closer // of the client's connection, to be closed at the end; nil when there is none
+	wrapper io.Closer // wrapper of the client's connection, if any, to close at the end
 }
 
-// end is one of its connections: the source of one lane, and where the other one leads.
+// end is one connection of a polled tunnel. It is the source of one lane and the destination of the other.
 type end struct {
 	p     *polledTunnel
 	fd    int32
-	mask  uint32 // what epoll looks for
+	mask  uint32 // events registered with epoll
 	from  *lane
-	last  error  // what reading ended with
-	out   []byte // could not be written at once; while there is any, the other end is not read
-	since int64  // the last progress of that, UnixNano
+	last  error  // the error that ended reading
+	out   []byte // unwritten output; the other end is not read until this is empty
+	since int64  // when out last made progress, in Unix nanoseconds
 }
 
-// other is the end on the other side.
+// other returns the tunnel's opposite end.
 func (e *end) other() *end {
 	if e == &e.p.ends[atClient] {
 		return &e.p.ends[atServer]
@@ -49,13 +49,13 @@ func (e *end) other() *end {
 	return &e.p.ends[atClient]
 }
 
-// arrival is a tunnel on its way to its loop, with what was read of its ends before.
+// arrival is a new tunnel for a loop, with the data that was already read from its ends.
 type arrival struct {
 	p     *polledTunnel
 	first [2][]byte
 }
 
-// settle takes a tunnel that has just arrived.
+// settle registers a new tunnel with its loop and forwards the data that was already read.
 func (a *arrival) settle() {
 	p := a.p
 	p.slot = p.loop.place(p)
@@ -77,7 +77,7 @@ func (a *arrival) settle() {
 	p.step()
 }
 
-// serve does what an event calls for.
+// serve handles an epoll event for one end.
 func (p *polledTunnel) serve(e *end, events uint32) {
 	if events&unix.EPOLLOUT != 0 {
 		e.flush()
@@ -95,7 +95,7 @@ func (p *polledTunnel) serve(e *end, events uint32) {
 	}
 }
 
-// read passes on what has come.
+// read reads once and forwards the data.
 func (e *end) read() {
 	n, err := rawio.Read(uintptr(e.fd), e.p.loop.buf)
 	switch {
@@ -109,14 +109,14 @@ func (e *end) read() {
 	}
 }
 
-// pass has the lane take what came from this end.
+// pass forwards data from this end through its lane.
 func (e *end) pass(b []byte) {
 	if err := e.from.forward(b); err != nil {
 		e.p.laneEnded(e.from, err)
 	}
 }
 
-// ended notes that nothing more comes from this end. What did is passed on first.
+// ended records that reading from this end has finished. Its lane ends once the buffered output has been written.
 func (e *end) ended(err error) {
 	e.last = err
 	if len(e.other().out) == 0 {
@@ -138,7 +138,7 @@ func (e *end) dead() {
 	}
 }
 
-// put implements sink for the lane that leads here.
+// put implements sink for the lane whose destination is e.
 func (e *end) put(b []byte) error {
 	if len(e.out) > 0 {
 		e.out = append(e.out, b...)
@@ -152,7 +152,7 @@ func (e *end) put(b []byte) error {
 	return err
 }
 
-// write writes what can be written at once.
+// write writes as much as possible without blocking.
 func write(fd int32, b []byte) (int, error) {
 	n, err := rawio.Write(uintptr(fd), b)
 	if err == nil || errors.Is(err, unix.EAGAIN) {
@@ -161,7 +161,7 @@ func write(fd int32, b []byte) (int, error) {
 	return 0, os.NewSyscallError("write", err)
 }
 
-// flush writes what was left over.
+// flush writes buffered output.
 func (e *end) flush() {
 	n, err := write(e.fd, e.out)
 	from := e.other()
@@ -182,7 +182,7 @@ func (e *end) flush() {
 	}
 }
 
-// laneEnded ends a lane, and with it the tunnel if it must be.
+// laneEnded ends a lane. It also ends the tunnel on an error, or if both lanes have ended.
 func (p *polledTunnel) laneEnded(l *lane, err error) {
 	if p.gone || l.over {
 		return
@@ -199,7 +199,7 @@ func (p *polledTunnel) laneEnded(l *lane, err error) {
 	if l == &p.t.down {
 		to = &p.ends[atClient]
 	}
-	to.other().last = io.EOF                    // it may have ended for its destination's sake
+	to.other().last = io.EOF                    // Stop reading the source even if it was the destination that failed.
 	_ = unix.Shutdown(int(to.fd), unix.SHUT_WR) // both are closed soon anyway
 	p.step()
 }
@@ -226,7 +226,7 @@ func (p *polledTunnel) step() {
 	}
 }
 
-// check ends writes that take too long, and does what is due. The loop calls it once a second.
+// check enforces the write timeout and advances the lifecycle. The loop calls it once a second.
 func (p *polledTunnel) check(now time.Time) {
 	for i := range p.ends {
 		if e := &p.ends[i]; len(e.out) > 0 && now.UnixNano()-e.since > int64(p.timeout) {
@@ -266,10 +266,10 @@ func (p *polledTunnel) finish(err error) {
 	p.gone = true
 	p.loop.vacate(p.slot)
 	for i := range p.ends {
-		_ = unix.Close(int(p.ends[i].fd)) // nobody can be told
+		_ = unix.Close(int(p.ends[i].fd)) // There is no one to report an error to.
 	}
 	wrapper, t, group := p.wrapper, p.t, p.loop.group
-	go func() { // it may wait for others
+	go func() { // These calls may block, which the loop must not.
 		if wrapper != nil {
 			_ = wrapper.Close()
 		}

@@ -17,14 +17,14 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// wrapped is a connection that tells nobody what it wraps but NetConn.
+// wrapped is a connection that exposes its socket only through NetConn.
 type wrapped struct{ net.Conn }
 
 func (w wrapped) NetConn() net.Conn { return w.Conn }
 
 func (w wrapped) CloseWrite() error { return w.Conn.(*net.TCPConn).CloseWrite() }
 
-// shell is one that changes nothing, and is told of the end.
+// shell is a transparent wrapper that counts calls of Close.
 type shell struct {
 	net.Conn
 	closed *atomic.Int32
@@ -72,10 +72,10 @@ type field struct {
 	done            chan struct{}
 	stats           Stats
 	err             error
-	shells          atomic.Int32 // closed
+	shells          atomic.Int32 // number of closed shells
 }
 
-// onSockets runs fn with a tunnel of either sort.
+// onSockets runs fn once with a polled tunnel and once with a pumped one.
 func onSockets(t *testing.T, cfg Config, fn func(f *field)) {
 	onSorts(t, []string{"polled", "pumped"}, cfg, fn)
 }
@@ -194,8 +194,8 @@ func TestSocketsPassFrames(t *testing.T) {
 	})
 }
 
-// Many frames both ways at once, with ends that read slowly, in pieces of all sizes: what
-// goes in comes out, though neither side takes it as fast as it comes.
+// TestSocketsUnderLoad sends many frames in both directions to slow readers, in pieces of all sizes. Everything must arrive
+// unchanged.
 func TestSocketsUnderLoad(t *testing.T) {
 	onSockets(t, Config{}, func(f *field) {
 		var work sync.WaitGroup
@@ -209,7 +209,7 @@ func TestSocketsUnderLoad(t *testing.T) {
 				}
 				all = append(all, frame(masked, 0x82, bytes.Repeat([]byte{byte(size)}, size))...)
 			}
-			full := make(chan struct{}) // nobody takes more
+			full := make(chan struct{}) // closed when the buffers are full
 			work.Go(func() {
 				_ = from.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 				n, err := from.Write(all)
@@ -253,7 +253,7 @@ func TestSocketsUnderLoad(t *testing.T) {
 func TestSocketsShutdown(t *testing.T) {
 	onSockets(t, Config{}, func(f *field) {
 		f.Shutdown(1012, time.Minute)
-		f.Shutdown(1001, 0) // too late
+		f.Shutdown(1001, 0) // A second call has no effect.
 		f.closes(f.browser, clientClose)
 		f.closes(f.engine, serverClose)
 		f.ended()
@@ -279,7 +279,7 @@ func TestSocketsShutdownWithoutAnAnswer(t *testing.T) {
 func TestSocketsPing(t *testing.T) {
 	onSockets(t, Config{Ping: 20 * time.Second}, func(f *field) {
 		f.send(f.engine, serverText)
-		f.expect(f.browser, serverText) // it runs
+		f.expect(f.browser, serverText) // The tunnel is running.
 		f.clock.pass(21 * time.Second)
 		f.nudge()
 		head := make([]byte, 2+pingPayload)
@@ -287,7 +287,7 @@ func TestSocketsPing(t *testing.T) {
 			f.Fatalf("% x, %v", head, err)
 		}
 		f.send(f.browser, append(frame(true, 0x8a, head[2:]), clientText...))
-		f.expect(f.engine, clientText) // and not the pong
+		f.expect(f.engine, clientText) // The pong is not forwarded.
 		f.clock.pass(21 * time.Second)
 		f.nudge()
 		f.expect(f.browser, []byte{0x89})
@@ -322,7 +322,7 @@ func TestSocketsEnds(t *testing.T) {
 		{"gone before it is written to", func(f *field) {
 			f.browser.Close()
 			f.expectEnd(f.engine, nil)
-			for range 100 { // the first one may get away
+			for range 100 { // The first write may still succeed.
 				if _, err := f.engine.Write(serverText); err != nil {
 					break
 				}
@@ -343,7 +343,7 @@ func TestSocketsEnds(t *testing.T) {
 	}
 }
 
-// expectEnd reads to the end and wants nothing but want.
+// expectEnd reads until the connection ends and expects exactly want.
 func (f *field) expectEnd(c net.Conn, want []byte) {
 	f.Helper()
 	if got, err := io.ReadAll(c); err != nil || !bytes.Equal(got, want) {

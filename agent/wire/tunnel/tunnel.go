@@ -13,31 +13,33 @@ import (
 // Errors that end a tunnel, told apart with errors.Is. A *FrameError means that an
 // end broke the framing.
 var (
-	ErrIdle   = errors.New("no user frame for too long")
-	ErrSilent = errors.New("client answers no pings")
-	ErrGrace  = errors.New("cut when the grace was over")
-	ErrClosed = errors.New("cut: all tunnels were closed")
+	ErrIdle   = errors.New("the client sent no message within the idle timeout")
+	ErrSilent = errors.New("the client does not respond to pings")
+	ErrGrace  = errors.New("aborted at the end of the grace period")
+	ErrClosed = errors.New("aborted because all tunnels were closed")
 )
 
-// Config is a WebSocket after its 101. Only the connections are needed.
+// Config describes a WebSocket whose handshake is complete. Only the connections are required.
 type Config struct {
 	Client, Server net.Conn // the tunnel clears their deadlines and closes them
-	ClientBuffered []byte   // read from Client beyond the request; not changed
-	ServerBuffered []byte   // read from Server beyond the answer; not changed
+	ClientBuffered []byte   // already read from Client after the request; not modified
+	ServerBuffered []byte   // already read from Server after the response; not modified
 
-	Ping         time.Duration // to a client not heard of for so long, which ends the tunnel after three of them, and a minute; 0: never
-	IdleTimeout  time.Duration // how long there may be no message from the client; 0: for ever
-	WarnBefore   time.Duration // the end of an idle tunnel, Warn is called; 0, or IdleTimeout and more: never
-	WriteTimeout time.Duration // how long a piece may take to be written; 0: 30 s
+	// Ping is the interval for pinging a silent client, or 0 for no pings. The tunnel ends after three intervals of silence, but
+	// not before a minute.
+	Ping        time.Duration
+	IdleTimeout time.Duration // maximum time without a message from the client; 0 for no limit
+	// WarnBefore is how long before the idle timeout Warn is called. It is ignored unless it lies between 0 and IdleTimeout.
+	WarnBefore   time.Duration
+	WriteTimeout time.Duration // for one write; 0 means 30 s
 
-	// Warn is called once for each silence of the user that is about to end the tunnel, in a
-	// goroutine of the group. May be nil.
+	// Warn, if set, is called once per idle period when the idle timeout is near. It runs in a goroutine of the group.
 	Warn func()
-	// End is called once when the tunnel has ended and both connections are closed, in a
-	// goroutine of the group. The error is nil when an end closed or answered a Shutdown; else
-	// ErrIdle, ErrSilent, ErrGrace, ErrClosed, a *FrameError, or what a socket said.
+	// End is called once, in a goroutine of the group, after the tunnel has ended and both connections are closed. The error is nil
+	// after an orderly close or an acknowledged Shutdown. Otherwise it is ErrIdle, ErrSilent, ErrGrace, ErrClosed, a *FrameError or
+	// a socket error.
 	End func(Stats, error)
-	// Observer is told how long the client waits for the server. May be nil.
+	// Observer, if set, receives the engine's response times.
 	Observer Observer
 }
 
@@ -48,7 +50,7 @@ type Observer interface {
 	Replied(previous, asked, now int64)
 }
 
-// counters count what a tunnel passes on, headers included, without what it adds or swallows itself.
+// counters count the forwarded traffic, including frame headers but not the tunnel's own control frames and their pongs.
 type counters struct {
 	BytesToServer, BytesToClient, FramesToServer, FramesToClient atomic.Int64
 }
@@ -58,8 +60,7 @@ type Stats struct {
 	BytesToServer, BytesToClient, FramesToServer, FramesToClient int64
 }
 
-// Tunnel is one WebSocket. Its exported methods may be called at any time, by any
-// goroutine; the others are for whoever runs it.
+// Tunnel is one relayed WebSocket. Its exported methods are safe for concurrent use. The others are for the goroutines that run it.
 type Tunnel struct {
 	now       func() time.Time
 	end       func(Stats, error)
@@ -70,17 +71,17 @@ type Tunnel struct {
 	lifecycle lifecycle
 
 	marker       [8]byte       // in the payload of our pings
-	pings        atomic.Uint32 // written or about to be
-	shutdownDone bool          // shutdown has been taken; under mu
-	heard        atomic.Int64  // last bytes from the client, UnixNano
-	user         atomic.Int64  // last bytes of a message from the client
-	unanswered   atomic.Int64  // first ping since heard; 0: none
-	asked        atomic.Int64  // last bytes of a client's message that has no reply yet; 0: none
-	replied      int64         // the last reply; only the lane to the client uses it
+	pings        atomic.Uint32 // number of pings written or about to be
+	shutdownDone bool          // takeShutdown has returned shutdown; guarded by mu
+	heard        atomic.Int64  // when the client last sent anything, in Unix nanoseconds
+	user         atomic.Int64  // when the client last sent message data
+	unanswered   atomic.Int64  // time of the first ping since then; 0 if none
+	asked        atomic.Int64  // time of the client's latest message if it has no reply yet; otherwise 0
+	replied      int64         // time of the last reply; only the lane to the client uses it
 
 	mu       sync.Mutex
-	shutdown *closing // what Shutdown has asked for; the first call counts
-	wake     func()   // tells whoever runs it to look; nil before
+	shutdown *closing // arguments of the first call of Shutdown
+	wake     func()   // triggers a call of step; nil until begin
 }
 
 type closing struct {
@@ -96,17 +97,16 @@ func newTunnel(cfg *Config, now func() time.Time) *Tunnel {
 	return t
 }
 
-// Stats is what the tunnel has passed on so far.
+// Stats returns the traffic that the tunnel has forwarded so far.
 func (t *Tunnel) Stats() Stats {
 	c := &t.counters
 	return Stats{BytesToServer: c.BytesToServer.Load(), BytesToClient: c.BytesToClient.Load(),
 		FramesToServer: c.FramesToServer.Load(), FramesToClient: c.FramesToClient.Load()}
 }
 
-// Shutdown asks both ends to close with the code (RFC 6455 7.4; one that must not be
-// on the wire is sent as 1001): each gets a close frame after the frame it is
-// receiving, and nothing after it. When both have answered, or grace is over, the
-// connections are cut. Shutdown does not wait. The first call counts.
+// Shutdown asks both ends to close with the given code (RFC 6455 7.4). A code that must not be sent is replaced with 1001. Each end
+// gets a close frame after its current frame, and nothing after that. The connections are closed once both ends have responded or
+// grace has passed. Shutdown does not wait, and only its first call has an effect.
 func (t *Tunnel) Shutdown(code uint16, grace time.Duration) {
 	if code < 1000 || code >= 5000 || 1004 <= code && code <= 1006 || code == 1015 {
 		code = closeGoingAway
@@ -119,7 +119,7 @@ func (t *Tunnel) Shutdown(code uint16, grace time.Duration) {
 	t.nudge()
 }
 
-// begin notes when the tunnel began. wake has whoever runs the tunnel call step.
+// begin records the tunnel's start time. wake must trigger a call of step.
 func (t *Tunnel) begin(wake func()) {
 	now := t.now().UnixNano()
 	t.heard.Store(now)
@@ -142,7 +142,7 @@ func (t *Tunnel) noteData(fromClient bool, now int64) {
 	}
 }
 
-// nudge has whoever runs the tunnel call step.
+// nudge triggers a call of step.
 func (t *Tunnel) nudge() {
 	t.mu.Lock()
 	wake := t.wake
@@ -152,7 +152,7 @@ func (t *Tunnel) nudge() {
 	}
 }
 
-// takeShutdown returns what Shutdown has asked for, once; nil otherwise.
+// takeShutdown returns a pending Shutdown request once, and otherwise nil.
 func (t *Tunnel) takeShutdown() *closing {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -163,8 +163,8 @@ func (t *Tunnel) takeShutdown() *closing {
 	return t.shutdown
 }
 
-// step carries out what is due by having the lanes write control frames. It returns when to call it
-// again at the latest, zero for never, or that the tunnel is over: lifecycle.err says why.
+// step carries out the lifecycle's due actions by requesting control frames from the lanes. It returns the latest time for the next
+// call, or zero for no limit. If over is true, the tunnel has ended with lifecycle.err.
 func (t *Tunnel) step() (next time.Time, over bool) {
 	now := t.now()
 	if c := t.takeShutdown(); c != nil {
@@ -188,8 +188,8 @@ func (t *Tunnel) step() (next time.Time, over bool) {
 	}
 }
 
-// laneEnded notes that a lane has come to its end with err, io.EOF for a good one. It
-// returns the error that ends the whole tunnel at once, or nil.
+// laneEnded records that a lane has ended with err, which is io.EOF for a clean end. It returns an error if the whole tunnel must
+// end at once.
 func (t *Tunnel) laneEnded(l *lane, err error) error {
 	l.over = true
 	if t.broken(err) {
@@ -199,11 +199,11 @@ func (t *Tunnel) laneEnded(l *lane, err error) error {
 	return nil
 }
 
-// bothEnded reports whether nothing is to be passed on any more.
+// bothEnded reports whether both lanes have ended.
 func (t *Tunnel) bothEnded() bool { return t.up.over && t.down.over }
 
-// broken reports whether a lane's end is an error of the tunnel. An end that has
-// been told to go, or whose other side has gone, need not be polite about it.
+// broken reports whether a lane's final error counts as a failure of the tunnel. An abrupt disconnect is fine once closing has
+// begun or the other side has gone.
 func (t *Tunnel) broken(err error) bool {
 	var frame *FrameError
 	switch {

@@ -88,7 +88,7 @@ func (r *rig) expect(c net.Conn, want []byte) {
 	}
 }
 
-// expectEnd reads to the end and wants nothing but want.
+// expectEnd reads until the connection ends and expects exactly want.
 func (r *rig) expectEnd(c net.Conn, want []byte) {
 	r.Helper()
 	got, err := io.ReadAll(c)
@@ -199,7 +199,7 @@ func TestTunnelPings(t *testing.T) {
 		if d := time.Since(r.began); d != 90*time.Second {
 			t.Errorf("three pings after %v, want 90s", d)
 		}
-		// Pongs that are not to our pings pass.
+		// Pongs that do not belong to the tunnel's pings are forwarded.
 		foreign := [][]byte{frame(true, 0x8a, nil), frame(true, 0x8a, []byte("twelve bytes")), frame(true, 0x8a, []byte("x"))}
 		_, payload := r.next(r.browser, false)
 		future := append([]byte(nil), payload...)
@@ -266,10 +266,10 @@ func TestTunnelIdle(t *testing.T) {
 			}
 		}()
 		time.Sleep(50 * time.Second)
-		r.send(r.browser, clientText) // user frames count
+		r.send(r.browser, clientText) // The client's messages reset the idle timer.
 		r.expect(r.engine, clientText)
 		time.Sleep(50 * time.Second)
-		r.send(r.engine, serverText)              // what the engine pushes does not, nobody may be there to see it
+		r.send(r.engine, serverText)              // The engine's messages do not, because the user may have left.
 		r.send(r.engine, frame(false, 0x89, nil)) // nor do pings
 		r.expect(r.engine, frame(true, 0x8a, nil))
 		op, payload := r.next(r.engine, true)
@@ -284,7 +284,7 @@ func TestTunnelIdle(t *testing.T) {
 func TestTunnelShutdown(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.Shutdown(1012, 10*time.Second)
-		r.Shutdown(1001, 0) // too late
+		r.Shutdown(1001, 0) // A second call has no effect.
 		_, toBrowser := r.next(r.browser, false)
 		_, toEngine := r.next(r.engine, true)
 		if binary.BigEndian.Uint16(toBrowser) != 1012 || binary.BigEndian.Uint16(toEngine) != 1012 {
@@ -395,7 +395,7 @@ func TestTunnelCancel(t *testing.T) {
 	})
 }
 
-// What one end had still to say reaches the other after the first has gone half-way.
+// After one end has half-closed, remaining data is still delivered.
 func TestTunnelLingers(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.send(r.browser, clientText)
@@ -410,8 +410,7 @@ func TestTunnelLingers(t *testing.T) {
 	})
 }
 
-// A browser that is closed says nothing more, and that is no error, though the engine
-// was still speaking.
+// A browser that disconnects without a close frame is not an error, even if the engine is still sending.
 func TestTunnelClientLeaves(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.browser.Close()

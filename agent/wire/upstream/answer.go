@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// What an engine may send before a body, and after a chunked one.
+// Limits for an engine's headers, trailers and interim responses.
 const (
 	maxHead          = 64<<10 - 1
 	maxFields        = 200
@@ -19,18 +19,18 @@ const (
 
 var answerLimits = http1.Limits{Head: maxHead, Fields: maxFields, Trailer: maxTrailer}
 
-// answerHead is the head of an answer, as http1 has read it. Its strings share one piece of memory.
+// answerHead is the parsed status line and header section of a response. Its header strings share one allocation.
 type answerHead struct {
 	status    int
 	reason    string
 	header    http.Header
-	length    int64 // as announced, or -1; 0 where there is no body in any case
+	length    int64 // Content-Length or -1; 0 for a status that never has a body
 	body      http1.Framing
 	keep      bool // the connection may carry another exchange
 	websocket bool // a 101 that switches to websocket
 }
 
-// readHead reads a head into b, which it returns with what it has grown to.
+// readHead reads a status line and header section. It uses b as its buffer and returns it, possibly grown.
 func readHead(br *bufio.Reader, b []byte, method string) (answerHead, []byte, error) {
 	var r http1.Response
 	for {
@@ -41,7 +41,7 @@ func readHead(br *bufio.Reader, b []byte, method string) (answerHead, []byte, er
 			return answerHead{}, b, err
 		}
 		before := len(b)
-		piece, _ := br.Peek(br.Buffered()) // it is there
+		piece, _ := br.Peek(br.Buffered()) // Peeking at buffered bytes cannot fail.
 		b = append(b, piece...)
 		n, err := r.Parse(b, answerLimits)
 		if err != nil {
@@ -55,7 +55,7 @@ func readHead(br *bufio.Reader, b []byte, method string) (answerHead, []byte, er
 	}
 }
 
-// notHTTP is an error of http1 as this package tells it.
+// notHTTP converts an *http1.Error to a *BadAnswerError.
 func notHTTP(err error) error {
 	var e *http1.Error
 	if errors.As(err, &e) {
@@ -74,18 +74,18 @@ func headOf(r *http1.Response, method string) answerHead {
 	}
 	switch lengths := h.header["Content-Length"]; {
 	case r.Chunked:
-		delete(h.header, "Content-Length") // it does not count
+		delete(h.header, "Content-Length") // Chunked encoding overrides it.
 	case len(lengths) > 1:
 		h.header["Content-Length"] = lengths[:1] // they are equal
 	}
 	return h
 }
 
-// headerOf is the fields with canonical names.
+// headerOf converts f to an http.Header with canonical names.
 func headerOf(f *http1.Fields) http.Header {
 	text := f.Text()
 	h := make(http.Header, f.Len())
-	values := make([]string, f.Len()) // one allocation for the common case of one value a name
+	values := make([]string, f.Len()) // One allocation covers the common case of one value per name.
 	for i := range f.Len() {
 		name, value := f.In(text, i)
 		name = http.CanonicalHeaderKey(name)

@@ -5,9 +5,8 @@ import (
 	"strings"
 )
 
-// authenticates reports whether an exchange speaks of authenticating its
-// connection: the request carries NTLM or Negotiate credentials, or the answer
-// offers to take them.
+// authenticates reports whether an exchange involves connection-based authentication: the request has NTLM or Negotiate
+// credentials, or the response asks for them.
 func authenticates(request http.Header, answer answerHead) bool {
 	for _, v := range request["Authorization"] {
 		if connectionScheme(v) {
@@ -23,9 +22,8 @@ func authenticates(request http.Header, answer answerHead) bool {
 	return false
 }
 
-// offersConnectionAuth looks at every element of the lists. Commas within quoted
-// strings make elements too many, which can pin a connection without need but
-// never leave one unpinned.
+// offersConnectionAuth reports whether any challenge is NTLM or Negotiate. It also splits at commas inside quoted strings, which
+// can pin a connection needlessly but never misses a challenge.
 func offersConnectionAuth(challenges []string) bool {
 	found := false
 	eachElement(challenges, func(e string) bool {

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Read reads the answer's body.
+// Read reads the response body.
 func (x *exchange) Read(p []byte) (int, error) {
 	if x.err != nil {
 		return 0, x.err
@@ -53,8 +53,7 @@ func (x *exchange) readBody(p []byte) (int, error) {
 	return n, unexpected(err)
 }
 
-// Close ends the exchange; the connection of an answer that was not read to its end
-// is closed.
+// Close ends the exchange. If the body was not read to its end, the connection is closed.
 func (x *exchange) Close() error {
 	if x.err == nil {
 		x.err = errBodyClosed
@@ -63,7 +62,7 @@ func (x *exchange) Close() error {
 	return nil
 }
 
-// finish lets the connection go, once. It waits for the sender.
+// finish waits for the sender and then releases or closes the connection. Only its first call has an effect.
 func (x *exchange) finish(whole bool) {
 	if x.finished {
 		return

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// What an engine sent behind its answer must not be the next user's, however soon he comes.
+// Stray bytes after a response must never reach the next user, however soon the connection is reused.
 func TestBorrowAsksAboutHealth(t *testing.T) {
 	for _, tc := range []struct {
 		name   string

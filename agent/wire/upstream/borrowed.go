@@ -11,19 +11,17 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// BorrowedConn is a connection of a pool that the caller writes a request to, and reads the answer
-// from, by itself and without allocations. It is an alternative to RoundTrip without its deadlines,
-// retries and goroutines: the caller has Cut called when the exchange takes too long or the client
-// has gone. It ends by Return or Drop, exactly once. All methods but Cut are for one goroutine.
+// BorrowedConn is a pooled connection on which the caller writes a request and reads the response itself, without allocating.
+// Unlike RoundTrip, it has no deadlines, retries or goroutines, so the caller must call Cut on a timeout or if the client
+// disconnects. The caller must finish with exactly one call of Return or Drop. Only Cut is safe for concurrent use.
 type BorrowedConn struct {
 	c      *conn
 	reader *http1.Reader
 	writer *rawio.Writer
 }
 
-// Borrow returns a connection that has been idle and is healthy, or a stream of the trunk; nil when there is none,
-// for RoundTrip to open one. repeatable says that the request can be sent once more if the connection
-// ends under it.
+// Borrow returns a healthy idle connection or a trunk stream. It returns nil if there is none, and the caller should then use
+// RoundTrip, which can dial. repeatable says that the request can be resent if the connection turns out to be closed.
 func (p *Pool) Borrow(repeatable bool) *BorrowedConn {
 	var c *conn
 	if p.crowded() {
@@ -50,7 +48,7 @@ func (p *Pool) Borrow(repeatable bool) *BorrowedConn {
 	return &c.borrowed
 }
 
-// clearDeadlines takes away what RoundTrip may have left: it arms coarsely.
+// clearDeadlines clears any deadlines that an earlier RoundTrip has left on the connection.
 func (c *conn) clearDeadlines() error {
 	c.read.mu.Lock()
 	defer c.read.mu.Unlock()
@@ -64,26 +62,26 @@ func (c *conn) clearDeadlines() error {
 // Write writes a request, or a piece of one.
 func (w *BorrowedConn) Write(b []byte) (int, error) { return w.writer.Write(b) }
 
-// Net is the connection itself, for bodies that are not read by the Reader.
+// Net returns the underlying connection, for bodies that bypass the Reader.
 func (w *BorrowedConn) Net() net.Conn { return w.c.nc }
 
-// Reader reads the answer.
+// Reader returns the reader for the response.
 func (w *BorrowedConn) Reader() *http1.Reader { return w.reader }
 
-// For says whom the exchange is for: Request.Session.
+// For records the session that the exchange belongs to, like Request.Session.
 func (w *BorrowedConn) For(session uint64) { w.c.session.Store(session) }
 
-// Streams says that the answer is an event stream.
+// Streams marks the response as an event stream.
 func (w *BorrowedConn) Streams() { w.c.stream.Store(true) }
 
-// OpenEnded says that the response may never end.
+// OpenEnded marks the response as one that may never end.
 func (w *BorrowedConn) OpenEnded() { w.c.markOpenEnded() }
 
-// Received counts bytes of the response's body, which tell a download from a feed.
+// Received counts bytes of the response body. Their rate distinguishes a download from a slow feed.
 func (w *BorrowedConn) Received(n int) { w.c.received(n) }
 
-// Answered is to be called with the head of the answer. On an error, ErrCut, nothing of it may
-// be passed on, and the exchange has failed.
+// Answered must be called once the response headers have been read. If it returns ErrCut, the exchange has failed and no part of
+// the response may be forwarded.
 func (w *BorrowedConn) Answered() error {
 	if err := w.c.beginAnswer(); err != nil {
 		return err
@@ -99,12 +97,10 @@ func (w *BorrowedConn) silent(answered bool) {
 	}
 }
 
-// Cut ends the exchange: whoever reads or writes gets an error. It may be called by any
-// goroutine, before Return or Drop.
+// Cut aborts the exchange, so that reads and writes fail. Any goroutine may call it before Return or Drop.
 func (w *BorrowedConn) Cut() { _ = w.c.nc.Close() }
 
-// Keep makes the connection the client's own, as Response.Pinned; see Pin. What it already
-// is stays.
+// Keep pins the connection to the client, like Response.Pinned. If it is already pinned, Keep returns the existing Pin.
 func (w *BorrowedConn) Keep() *Pin {
 	if w.c.pin == nil {
 		newPin(w.c)
@@ -112,7 +108,7 @@ func (w *BorrowedConn) Keep() *Pin {
 	return w.c.pin
 }
 
-// Return gives the connection back, after an exchange that has left nothing behind.
+// Return puts the connection back in the pool. The exchange must be complete, with no unread data.
 func (w *BorrowedConn) Return() {
 	w.reader.Release()
 	w.c.pool.release(w.c)
@@ -124,9 +120,9 @@ func (w *BorrowedConn) Drop() {
 	w.c.close()
 }
 
-// Failed ends an exchange that came to no head of an answer. The error is of the kinds that
-// RoundTrip returns; stale says that the connection had died while it was idle, so that
-// nobody has seen the request, or nobody minds if it is idempotent.
+// Failed drops the connection after an exchange that produced no response headers, and converts err to one of RoundTrip's errors.
+// stale means that the connection appears to have died while idle, so the request may be retried if it was not sent or is
+// idempotent.
 func (w *BorrowedConn) Failed(ctx context.Context, err error, sent bool) (reason error, stale bool) {
 	wasCut, answered := w.c.answer.Load() == cut, len(w.reader.Buffered()) > 0
 	p := w.c.pool
@@ -145,7 +141,7 @@ func (w *BorrowedConn) Failed(ctx context.Context, err error, sent bool) (reason
 	case isTimeout(err):
 		reason = &TimeoutError{Phase: PhaseHead}
 	case answered:
-		reason = fmt.Errorf("read head: %w", err)
+		reason = fmt.Errorf("read response headers: %w", err)
 	default:
 		reason, stale = fmt.Errorf("%w: %w", ErrNoAnswer, err), true
 	}

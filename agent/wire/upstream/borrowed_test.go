@@ -147,7 +147,7 @@ func TestRequestBodies(t *testing.T) {
 			}, func(l *lab) {
 				tc.r.Method, tc.r.Target = "POST", "/"
 				l.mustDo(&tc.r, 200, "ok")
-				l.mustDo(get(), 200, "ok") // the connection is fit for another
+				l.mustDo(get(), 200, "ok") // The connection can be reused.
 				if l.dials.Load() != 1 {
 					t.Errorf("%d dials, want 1", l.dials.Load())
 				}

@@ -14,19 +14,18 @@ const (
 	chunkSize  = 32 << 10
 )
 
-// Buffers lends out the memory of exchanges and tunnels, so that idle connections
-// hold none. The zero value is ready, may be shared, and is safe for concurrent
-// use. It must not be copied.
+// Buffers pools the memory for exchanges, so that idle connections hold none. The zero value is ready to use, may be shared, and is
+// safe for concurrent use. It must not be copied.
 type Buffers struct {
 	readers sync.Pool // *bufio.Reader of readerSize
 	heads   sync.Pool // *[]byte, grown by use
 	chunks  sync.Pool // *[]byte of chunkSize
 
 	once      sync.Once
-	responses *http1.Buffers // of answers on BorrowedConns
+	responses *http1.Buffers // for responses on BorrowedConns
 }
 
-// responseBuffers are for the Readers of BorrowedConns.
+// responseBuffers returns the buffer pool for the Readers of BorrowedConns.
 func (b *Buffers) responseBuffers() *http1.Buffers {
 	b.once.Do(func() {
 		b.responses = http1.NewBuffers(answerLimits)
@@ -51,7 +50,7 @@ func (b *Buffers) putReader(br *bufio.Reader) {
 func (b *Buffers) head() *[]byte { return borrow(&b.heads, headSize) }
 
 func (b *Buffers) putHead(p *[]byte) {
-	if cap(*p) <= 8*headSize { // a rare giant shall not stay
+	if cap(*p) <= 8*headSize { // Do not keep unusually large buffers.
 		b.heads.Put(p)
 	}
 }

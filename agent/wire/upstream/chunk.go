@@ -19,7 +19,7 @@ type chunkReader struct {
 // read is io.Reader.Read; it returns io.EOF after the trailers.
 func (c *chunkReader) read(br *bufio.Reader, p []byte) (int, error) {
 	for need := 1; c.ready == 0; {
-		if left := c.body.Remaining(); left > 0 && br.Buffered() == 0 { // past the buffer, if p is large
+		if left := c.body.Remaining(); left > 0 && br.Buffered() == 0 { // bufio reads straight into p if p is large.
 			n, err := br.Read(p[:min(int64(len(p)), left)])
 			c.body.Advance(int64(n))
 			return n, unexpected(err)
@@ -27,7 +27,7 @@ func (c *chunkReader) read(br *bufio.Reader, p []byte) (int, error) {
 		if _, err := br.Peek(need); err != nil {
 			return 0, unexpected(err)
 		}
-		b, _ := br.Peek(br.Buffered()) // it is there
+		b, _ := br.Peek(br.Buffered()) // Peeking at buffered bytes cannot fail.
 		skip, data, err := c.body.Next(b)
 		switch {
 		case err != nil:
@@ -49,7 +49,7 @@ func (c *chunkReader) read(br *bufio.Reader, p []byte) (int, error) {
 	return n, unexpected(err)
 }
 
-// unexpected turns an end of the connection into what it is within a body.
+// unexpected converts io.EOF to io.ErrUnexpectedEOF.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -10,8 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/trunk"
 )
 
-// slack is by how much a socket's deadline may be later than asked for. Within it
-// the deadline is not set anew.
+// slack is how much later than requested a socket's deadline may be. It avoids resetting the deadline for every read or write.
 const slack = time.Second
 
 // conn is one connection to the destination. One exchange owns it at a time; the
@@ -20,51 +19,51 @@ type conn struct {
 	nc   net.Conn
 	pool *Pool
 	pin  *Pin
-	peek *peeker // nil when the connection cannot be asked without reading
+	peek *peeker // nil if the socket cannot be polled while idle
 
-	shared *trunk.Stream // what nc reads, where that is one
-	trunk  *trunk.Trunk  // which it is on
+	shared *trunk.Stream // the underlying trunk stream, if any
+	trunk  *trunk.Trunk  // the trunk of that stream
 
 	br     *bufio.Reader // only during an exchange
 	reused bool          // has served an exchange before this one
 	busy   atomic.Bool   // an exchange is under way
-	answer atomic.Int32  // the present one: awaited, begun or cut
+	answer atomic.Int32  // state of the current response: awaited, begun or cut
 
 	beforeRead func() error // Response.BeforeWait, while the body is read
 
-	// For Pool.End; all but the last are cleared, under Pool.mu, before another exchange can get the connection.
+	// These fields are for Pool.End. All except ended are cleared under Pool.mu before the connection is reused.
 	session       atomic.Uint64 // Request.Session
-	stream        atomic.Bool   // the answer is an event stream
+	stream        atomic.Bool   // the response is an event stream
 	downloadUntil atomic.Int64  // until when an open-ended response has kept up with downloadRate, in Unix nanoseconds; else 0
 	endBy         time.Time     // when Pool.End cuts an open-ended response; under Pool.mu
 	ended         atomic.Bool
 
-	exchange atomic.Uint32 // how many have begun; only its owner writes it
+	exchange atomic.Uint32 // number of exchanges started; only the owner writes it
 	waited   uint32        // the exchange that Pool.CheckSilent found waiting; under Pool.mu
-	checked  bool          // the kernel asks the peer often: see Pool.CheckSilent; under Pool.mu
+	checked  bool          // Pool.CheckSilent has enabled fast keep-alive probes; under Pool.mu
 
 	idleSince time.Time
-	keepAlive time.Duration // for how long the engine keeps it while it is idle, as it said first; 0: it did not
+	keepAlive time.Duration // idle timeout that the engine announced in its first response, or 0
 	watch     *watch        // only while idle, and only without peek
 
 	read  readClock
-	write time.Time // the socket's write deadline, for whoever writes
+	write time.Time // the socket's write deadline, owned by the writing goroutine
 
-	borrowed BorrowedConn // for Pool.Borrow; made with the first
+	borrowed BorrowedConn // initialized by the first Pool.Borrow
 }
 
-// What becomes of an answer is decided once, by its first byte or by Pool.CutSilent: one that
-// has begun is not cut, and of one that was cut nothing is passed on.
+// States of a response. Its first byte and Pool.CutSilent race to change the state once: a response that has begun is never cut,
+// and no part of a cut response is forwarded.
 const (
 	awaited int32 = iota
 	begun
 	cut
 )
 
-// answered reports whether the present answer has begun.
+// answered reports whether the current response has begun.
 func (c *conn) answered() bool { return c.answer.Load() == begun }
 
-// beginAnswer notes that the answer begins; ErrCut if it was cut before.
+// beginAnswer records that the response has begun. It returns ErrCut if the exchange has already been cut.
 func (c *conn) beginAnswer() error {
 	if c.answer.CompareAndSwap(awaited, begun) || c.answered() {
 		return nil
@@ -72,14 +71,14 @@ func (c *conn) beginAnswer() error {
 	return ErrCut
 }
 
-// readClock is the read deadline: of a head it is a point in time, which the
-// sender moves; of a body it is a time for each read.
+// readClock manages the read deadline. For the response headers it is an absolute time, which the sender extends. For the body it
+// is an idle timeout per read.
 type readClock struct {
 	mu   sync.Mutex
-	set  time.Time // what the socket has
-	by   time.Time // head; zero: none
+	set  time.Time // the deadline currently set on the socket
+	by   time.Time // deadline for the headers; zero for none
 	body bool
-	idle time.Duration // body; <= 0: none
+	idle time.Duration // idle timeout for the body; none unless positive
 }
 
 // prepare readies c for an exchange.
@@ -126,9 +125,8 @@ func (c *conn) armRead() error {
 	return c.setReadLocked(c.pool.cfg.Now().Add(c.read.idle))
 }
 
-// setHeadBy moves the point by which the head must be there; zero is never. Once
-// the head has been read it restarts the body's idle time instead, because an engine
-// that is still receiving is not idle.
+// setHeadBy sets the deadline for the response headers, or none if by is zero. Once the headers have been read, it restarts the
+// body's idle timeout instead, because an engine that is still receiving is not idle.
 func (c *conn) setHeadBy(by time.Time) {
 	c.read.mu.Lock()
 	defer c.read.mu.Unlock()
@@ -137,7 +135,7 @@ func (c *conn) setHeadBy(by time.Time) {
 	} else {
 		by = after(c.read.idle, c.pool)
 	}
-	_ = c.setReadLocked(by) // a dead socket shows in the read itself
+	_ = c.setReadLocked(by) // The read itself detects a broken socket.
 }
 
 func (c *conn) beginHead() {
@@ -160,8 +158,7 @@ func (c *conn) setReadLocked(want time.Time) error {
 	return c.nc.SetReadDeadline(c.read.set)
 }
 
-// armWrite gives the next write idle time; idle <= 0 is for ever. Only whoever
-// writes may call it.
+// armWrite sets the timeout for the next write, or none if idle is not positive. Only the writing goroutine may call it.
 func (c *conn) armWrite(idle time.Duration) error {
 	var want time.Time
 	if idle > 0 {
@@ -174,7 +171,7 @@ func (c *conn) armWrite(idle time.Duration) error {
 	return c.nc.SetWriteDeadline(c.write)
 }
 
-// within reports whether a deadline that is set serves for the one wanted.
+// within reports whether the current deadline set is close enough to want to be kept.
 func within(set, want time.Time) bool {
 	if set.IsZero() || want.IsZero() {
 		return set.IsZero() && want.IsZero()
@@ -189,7 +186,7 @@ func late(want time.Time) time.Time {
 	return want.Add(slack)
 }
 
-// close ends the connection for good and gives back its buffer. The caller owns c.
+// close closes the connection and releases its buffer. The caller owns c.
 func (c *conn) close() {
 	c.nc.Close()
 	c.stopWatch()
@@ -207,7 +204,7 @@ func (c *conn) dropReader() {
 	}
 }
 
-// detach hands the socket to somebody else, with what was read too much.
+// detach removes the socket from the pool and returns it together with any buffered input.
 func (c *conn) detach() (net.Conn, []byte, error) {
 	rest, _ := c.br.Peek(c.br.Buffered())
 	rest = append([]byte(nil), rest...)

@@ -6,24 +6,23 @@ import (
 	"slices"
 )
 
-// dialQueue bounds how many connections are being opened. When many users come at once, as after
-// the loss of a node, each would otherwise open one, and a thousand handshakes take longer than the
-// requests that they are for: a connection opened for one request is soon free for the next.
+// dialQueue limits concurrent dials. In a burst of requests, such as after the loss of a node, each request would otherwise open
+// its own connection. A thousand handshakes take longer than the requests themselves, and a connection opened for one request is
+// soon free for the next.
 type dialQueue struct {
 	dialing int
 	waiting []*waiter // first come, first served
 }
 
-// waiter waits for a connection, for leave to open one, or for an error.
+// waiter waits for a free connection, permission to dial, or an error.
 type waiter struct {
 	c    *conn
 	err  error
-	done chan struct{} // closed when one of the three is there: none set is leave
+	done chan struct{} // closed when the wait is over; if c and err are nil, the waiter may dial
 }
 
-// acquireDial waits until a connection has come free, which it returns, or until the caller may
-// open one. Then it returns nil without an error, and the caller has to call releaseDial after
-// dialling.
+// acquireDial waits for a free connection and returns it, or returns nil, nil once the caller may dial. In that case the caller
+// must call releaseDial after dialing.
 func (p *Pool) acquireDial(ctx context.Context) (*conn, error) {
 	p.mu.Lock()
 	if p.cfg.MaxDials <= 0 || p.dialQueue.dialing < p.cfg.MaxDials {
@@ -48,7 +47,7 @@ func (p *Pool) acquireDial(ctx context.Context) (*conn, error) {
 	return nil, context.Cause(ctx)
 }
 
-// abandonWait is for a caller that waits no longer. What it was given meanwhile goes to others.
+// abandonWait removes w from the queue. If w has just received a connection or permission to dial, that is passed on.
 func (p *Pool) abandonWait(w *waiter) {
 	p.mu.Lock()
 	i := slices.Index(p.dialQueue.waiting, w)
@@ -65,7 +64,7 @@ func (p *Pool) abandonWait(w *waiter) {
 	}
 }
 
-// releaseDial lets the next one open a connection.
+// releaseDial ends a dial and lets the next waiter start one.
 func (p *Pool) releaseDial() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,7 +75,7 @@ func (p *Pool) releaseDial() {
 	}
 }
 
-// next is the one that has waited longest; nil when nobody waits. The pool's lock is held.
+// next removes and returns the oldest waiter, or nil. The caller holds the pool's lock.
 func (t *dialQueue) next() *waiter {
 	if len(t.waiting) == 0 {
 		return nil
@@ -86,8 +85,7 @@ func (t *dialQueue) next() *waiter {
 	return w
 }
 
-// give hands a connection that has just come free to one who waits. The pool's lock is
-// held.
+// give hands a free connection to the oldest waiter and reports whether there was one. The caller holds the pool's lock.
 func (t *dialQueue) give(c *conn) bool {
 	w := t.next()
 	if w == nil {
@@ -100,7 +98,7 @@ func (t *dialQueue) give(c *conn) bool {
 	return true
 }
 
-// refuse fails all who wait. The pool's lock is held.
+// refuse fails all waiters with err. The caller holds the pool's lock.
 func (t *dialQueue) refuse(err error) {
 	for w := t.next(); w != nil; w = t.next() {
 		w.err = err

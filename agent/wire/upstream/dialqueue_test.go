@@ -30,7 +30,7 @@ func (o *openings) dial(l *lab) func(context.Context) (net.Conn, error) {
 	}
 }
 
-// inTurns runs fn with a pool that opens two at a time.
+// inTurns runs fn with a pool that allows two concurrent dials.
 func inTurns(t *testing.T, fn func(l *lab, o *openings)) {
 	t.Helper()
 	var l *lab
@@ -78,7 +78,7 @@ func TestManyAtOnceOpenFewConnections(t *testing.T) {
 	})
 }
 
-// Who does not wait any longer leaves his turn to others.
+// A canceled request gives up its place in the dial queue.
 func TestTurnOfOneWhoLeft(t *testing.T) {
 	inTurns(t, func(l *lab, o *openings) {
 		ctx, cancel := context.WithCancel(l.Context())
@@ -99,7 +99,7 @@ func TestTurnOfOneWhoLeft(t *testing.T) {
 	})
 }
 
-// Those who wait for a destination that is given up hear of it at once.
+// Queued requests fail at once when the pool gives up on the destination.
 func TestTurnsAreCut(t *testing.T) {
 	inTurns(t, func(l *lab, _ *openings) {
 		began := time.Now()
@@ -121,7 +121,7 @@ func TestTurnsAreCut(t *testing.T) {
 	})
 }
 
-// closing tells when it is closed, before it is.
+// closing is a connection that calls a function just before it is closed.
 type closing struct {
 	net.Conn
 	told func()
@@ -132,8 +132,8 @@ func (c closing) Close() error {
 	return c.Conn.Close()
 }
 
-// A destination that was given up may answer after all while its connections are being closed,
-// one after the other: what has begun goes on.
+// A destination may start to respond while CutSilent is closing its connections one by one. A response that has begun must
+// continue.
 func TestAnswerBeginsAmidACut(t *testing.T) {
 	var l *lab
 	var once sync.Once
@@ -171,7 +171,7 @@ func TestAnswerBeginsAmidACut(t *testing.T) {
 	})
 }
 
-// Nobody waits longer than a connection may take to be opened.
+// No request waits in the queue for longer than the dial timeout.
 func TestTurnsEnd(t *testing.T) {
 	cfg := Config{MaxDials: 1, DialTimeout: 2 * time.Second, Dial: func(ctx context.Context) (net.Conn, error) {
 		<-ctx.Done()

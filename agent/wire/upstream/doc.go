@@ -1,27 +1,24 @@
-// Package upstream is an agent's HTTP/1.1 client: it writes one request to an
-// engine (or to another agent), reads one answer strictly, and keeps the
-// connections that may be used again. That of a 101 it hands over.
+// Package upstream is an agent's HTTP/1.1 client for engines and other agents. It writes a request, parses the response strictly,
+// and pools reusable connections. After a 101 response it hands the connection to the caller.
 //
-//	            +---------------------- Pool (one per destination) ----------+
-//	RoundTrip ->| idle, newest first -> healthy? --no--> dial                 |
-//	            |        ^                 | yes           |                  |
-//	            |        |                 v               v                  |
-//	            |   whole answer read <- exchange: write head, send body,     |
-//	            |   whole body sent       read 1xx*, head, body, trailers     |
-//	            +--------------------------|----------------------------------+
-//	                                       | 101
-//	                                       v
-//	                               the bare connection
+//	            +---------------------- Pool (one per destination) -----------+
+//	RoundTrip ->| idle, newest first  ->  healthy? --no--> dial               |
+//	            |      ^                    | yes           |                 |
+//	            |      |                    v               v                 |
+//	            | response read,  <-  exchange: write headers, send body,     |
+//	            | body sent           read 1xx*, headers, body, trailers      |
+//	            +---------------------------|---------------------------------+
+//	                                        | 101
+//	                                        v
+//	                                the raw connection
 //
-// What is written comes from the parsed form and is checked field by field, so
-// nothing that a client sent can end a line. What is read is refused rather than
-// repaired (RFC 9112): a connection that carried anything doubtful is closed and
-// never carries another user's request.
+// Requests are serialized from their parsed form and every header is validated, so a client cannot inject a line break. Invalid
+// responses are rejected, not repaired (RFC 9112). A connection that carried anything ambiguous is closed and never reused for
+// another user's request.
 //
-// Deadlines are coarse: a socket's deadline may be up to one second later than
-// asked for, so that a busy connection does not pay for arming it on every read.
+// Deadlines are coarse: a socket's deadline may be up to one second later than requested, so that a busy connection does not have
+// to reset it for every read.
 //
-// The package takes its connections from a dial function, starts a goroutine only
-// for a request body, for a trunk and for an idle connection that cannot be asked for its health,
-// and waits for every one of them.
+// Connections come from a dial function. The package starts goroutines only for request bodies, trunks, and idle connections that
+// cannot be polled, and it waits for all of them.
 package upstream

@@ -11,12 +11,11 @@ const (
 	downloadRate = 8 << 10          // bytes a second; an open-ended response with a higher average is a download
 )
 
-// End ends the exchanges under way for which pick says yes: they fail with ErrEnded, or their answers break off.
-// pick gets the session that the exchange is for, and whether its answer is a stream (see EventStream). It is
-// called under a lock.
+// End aborts the exchanges in progress for which pick returns true. They fail with ErrEnded, or their responses are truncated. pick
+// receives the exchange's session and whether its response is a stream (see EventStream). It is called with a lock held.
 //
-// An open-ended response (see OpenEnded) counts as a stream too, but it may be about to finish. It is ended by the first call
-// that picks it after endGrace and finds it slower than downloadRate, so call End repeatedly.
+// An open-ended response (see OpenEnded) also counts as a stream, but it may be about to finish. It is aborted only once endGrace
+// has passed since it was first picked and it is slower than downloadRate, so call End repeatedly.
 func (p *Pool) End(pick func(session uint64, stream bool) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -25,7 +24,7 @@ func (p *Pool) End(pick func(session uint64, stream bool) bool) {
 		if (s != 0 || stream) && pick(s, stream) || c.downloadUntil.Load() != 0 && pick(s, true) && c.graceIsOver(p.cfg.Now()) {
 			c.ended.Store(true)
 			if tc := tcpBelow(c.nc); tc != nil {
-				_ = tc.Close() // below TLS, which would say goodbye first and may wait for that
+				_ = tc.Close() // Bypass TLS, whose shutdown can block.
 			} else {
 				_ = c.nc.Close()
 			}
@@ -51,7 +50,7 @@ func (c *conn) received(n int) {
 	}
 }
 
-// unused takes the marks of an exchange off the connection. The pool's lock is held.
+// unused clears the per-exchange state that Pool.End reads. The caller holds the pool's lock.
 func (c *conn) unused() {
 	c.session.Store(0)
 	c.stream.Store(false)
@@ -65,9 +64,9 @@ func OpenEnded(method, contentType []byte, hasDisposition bool) bool {
 	return string(method) == http.MethodGet && !hasDisposition || bytes.HasPrefix(contentType, []byte("application/grpc"))
 }
 
-// EventStream reports whether the answer to a request is one that goes on for ever and that browsers ask for
-// again by themselves when it breaks off: server-sent events, or an image that is replaced all the time. The
-// same as the answer to a POST ends by itself, as those of language models do.
+// EventStream reports whether a response is an endless stream that browsers reopen automatically: server-sent events, or a
+// continuously replaced image. Only GET qualifies, because a stream in response to a POST, such as a language model's output, ends
+// on its own.
 func EventStream(method, contentType []byte) bool {
 	if string(method) != http.MethodGet {
 		return false

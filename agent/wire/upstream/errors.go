@@ -8,29 +8,26 @@ import (
 
 // Errors that are told apart with errors.Is.
 var (
-	// ErrBadField means that the request itself cannot be written: a method,
-	// target, host, field or length is not fit for the wire. Nothing was sent.
-	ErrBadField = errors.New("request is not fit for the wire")
-	// ErrNoAnswer means that the connection ended before one byte of an answer
-	// came. The engine may have acted on the request.
-	ErrNoAnswer = errors.New("the other end closed the connection without an answer")
+	// ErrBadField means that the request has an invalid method, target, host, header or length. Nothing was sent.
+	ErrBadField = errors.New("the request is not valid HTTP")
+	// ErrNoAnswer means that the connection ended before the first byte of a response. The engine may have acted on the request.
+	ErrNoAnswer = errors.New("the other end closed the connection without a response")
 	// ErrCut means that Pool.CutSilent ended the exchange. The engine may have acted
 	// on the request.
-	ErrCut = errors.New("connection was cut: the other end is silent")
+	ErrCut = errors.New("the connection was closed because the other end is not responding")
 	// ErrEnded means that Pool.End ended the exchange. The engine may have acted on the request.
-	ErrEnded = errors.New("the exchange was ended")
+	ErrEnded = errors.New("the request was aborted")
 	// ErrPoolClosed is inside the NotSentError of a request after Close.
 	ErrPoolClosed = errors.New("pool is closed")
-	// ErrPinBusy means that a pinned connection is still reading an earlier answer.
+	// ErrPinBusy means that a pinned connection is still reading an earlier response.
 	ErrPinBusy = errors.New("pinned connection is in use")
 
 	errBodyClosed = errors.New("body was closed")
 	errBodyShort  = errors.New("body ended before its content length")
 )
 
-// NotSentError means that the engine cannot have acted on the request, or that
-// acting twice does no harm: it may be sent elsewhere, whatever its method,
-// provided that its body is still whole.
+// NotSentError means that the engine cannot have acted on the request, or that repeating it is harmless. The request may be sent
+// elsewhere, whatever its method, as long as its body has not been consumed.
 type NotSentError struct{ Err error }
 
 func (e *NotSentError) Error() string { return "request not sent: " + e.Err.Error() }
@@ -44,16 +41,16 @@ type Phase string
 // The phases.
 const (
 	PhaseDial Phase = "dial" // always inside a NotSentError
-	PhaseSend Phase = "send" // the engine took nothing of the request for HeadTimeout, or its source stalled for BodyIdle
-	PhaseHead Phase = "head" // no answer head within HeadTimeout after the request was sent
-	PhaseBody Phase = "body" // the answer's body paused for AnswerIdle
+	PhaseSend Phase = "send" // the engine stopped reading for HeadTimeout, or the body's source stalled for BodyIdle
+	PhaseHead Phase = "head" // no response headers within HeadTimeout after the request was sent
+	PhaseBody Phase = "body" // the response body stalled for AnswerIdle
 )
 
 // TimeoutError means that a phase took longer than its limit. It is a net.Error
 // and matches os.ErrDeadlineExceeded.
 type TimeoutError struct{ Phase Phase }
 
-func (e *TimeoutError) Error() string { return "time limit passed in phase " + string(e.Phase) }
+func (e *TimeoutError) Error() string { return "timeout in phase " + string(e.Phase) }
 
 // Timeout implements net.Error.
 func (e *TimeoutError) Timeout() bool { return true }
@@ -64,14 +61,14 @@ func (e *TimeoutError) Temporary() bool { return false }
 // Unwrap returns os.ErrDeadlineExceeded.
 func (e *TimeoutError) Unwrap() error { return os.ErrDeadlineExceeded }
 
-// BadAnswerError means that the engine broke HTTP/1.1. Reason is a constant
-// phrase without any byte of the answer, fit for logs and metrics.
+// BadAnswerError means that the engine's response is not valid HTTP/1.1. Reason is a constant phrase that contains nothing from the
+// response, so it is safe for logs and metrics.
 type BadAnswerError struct {
 	Reason   string
 	TooLarge bool // a header or trailer section exceeds its limit
 }
 
-func (e *BadAnswerError) Error() string { return "bad answer: " + e.Reason }
+func (e *BadAnswerError) Error() string { return "invalid response: " + e.Reason }
 
 // BodyError means that the request's own body could not be read: the client, not
 // the engine, is to blame.
@@ -79,13 +76,13 @@ type BodyError struct{ Err error }
 
 func (e *BodyError) Error() string { return "read request body: " + e.Err.Error() }
 
-// Unwrap returns what Body.Read, or its length, said.
+// Unwrap returns the error from Body.Read, or the error for a body that is too short.
 func (e *BodyError) Unwrap() error { return e.Err }
 
 func bad(reason string) error { return &BadAnswerError{Reason: reason} }
 
 func badField(what string) error { return fmt.Errorf("%w: %s", ErrBadField, what) }
 
-// isTimeout reports whether a deadline that was set on the socket has passed. A
-// net.Error's Timeout would also be true of ETIMEDOUT, which is the peer's end.
+// isTimeout reports whether a deadline on the socket has passed. It does not use net.Error's Timeout, which is also true for
+// ETIMEDOUT, the sign of a dead peer.
 func isTimeout(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }

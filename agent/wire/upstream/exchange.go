@@ -11,10 +11,9 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// exchange is one request and its answer on one connection. It is also the
-// Response's Body.
+// exchange is one request and its response on one connection. It also serves as the Response's Body.
 type exchange struct {
-	ctx  context.Context // of the whole exchange, body included: for telling whose end it was
+	ctx  context.Context // covers the body too; used to recognize a cancellation by the caller
 	req  *Request
 	c    *conn
 	send *sender // nil without a request body
@@ -23,20 +22,18 @@ type exchange struct {
 	resp     Response
 	plan     http1.Framing
 	keep     bool  // the connection may carry another exchange
-	left     int64 // of a sized body
+	left     int64 // bytes remaining in a sized body
 	chunks   chunkReader
-	err      error // what Read says from now on
+	err      error // returned by all further reads
 	finished bool
 }
 
-// RoundTrip sends r and returns the head of the final answer. A cancelled ctx closes
-// the connection at once, also while the body is read. The errors are ErrBadField,
-// *NotSentError, *TimeoutError, *BadAnswerError, *BodyError, ErrNoAnswer, ErrCut, ErrEnded, the
-// context's cause, or what the socket said; all but the pointers by errors.Is.
+// RoundTrip sends r and returns once it has the headers of the final response. Canceling ctx closes the connection at once, even
+// while the body is being read. The possible errors are *NotSentError, *TimeoutError, *BadAnswerError and *BodyError, and, for
+// errors.Is, ErrBadField, ErrNoAnswer, ErrCut, ErrEnded, the context's cause and socket errors.
 //
-// A request that met a connection which had died while idle is sent once more on a
-// new one, if the engine cannot have acted on it or its method is idempotent, and
-// nothing of its body has been read.
+// If a pooled connection turns out to have died while idle, the request is retried once on a new one. That requires that none of
+// its body has been read, and that it is idempotent or the engine cannot have acted on it.
 func (p *Pool) RoundTrip(ctx context.Context, r *Request) (*Response, error) {
 	if err := r.check(); err != nil {
 		return nil, err
@@ -56,7 +53,7 @@ func (p *Pool) RoundTrip(ctx context.Context, r *Request) (*Response, error) {
 	return resp, err
 }
 
-// attempt is one try; again says that it failed on a stale connection.
+// attempt sends the request once. again reports that it failed on a stale connection and may be retried.
 func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Response, again bool, err error) {
 	if ctx.Err() != nil {
 		return nil, false, &NotSentError{Err: context.Cause(ctx)}
@@ -76,7 +73,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	x.stop = context.AfterFunc(ctx, func() { c.nc.Close() })
 	c.prepare()
 	c.session.Store(r.Session)
-	c.stream.Store(false) // a pinned connection has kept what it was
+	c.stream.Store(false) // A pinned connection still has the previous exchange's values.
 	c.downloadUntil.Store(0)
 	if err := x.writeHead(); err != nil {
 		x.finish(false)
@@ -93,19 +90,19 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	return &x.resp, false, nil
 }
 
-// ours reports whether err is an end that did not come from the engine's side.
+// ours reports whether this side caused err, by a cancellation, timeout or abort.
 func (x *exchange) ours(err error) bool {
 	return x.ctx.Err() != nil || isTimeout(err) || x.c.answer.Load() == cut || x.c.ended.Load()
 }
 
-// stale reports whether a connection's end without an answer was that of an idle
-// connection, under a request that may be sent again. The exchange is finished.
+// stale reports whether a failure without a response looks like the engine closing an idle connection, and the request may be
+// retried. The exchange must be finished.
 func (x *exchange) stale(err error) bool {
 	return x.c.reused && !x.ours(err) && x.req.idempotent() && !x.send.hasRead()
 }
 
-// writeHead leaves the head deadline running. A head or Content that went out in part is not
-// a request, so every failure here is a NotSentError.
+// writeHead writes the request's headers and Content, and starts the deadline for the response. An engine cannot act on a partial
+// request, so every failure is a NotSentError.
 func (x *exchange) writeHead() error {
 	c, bufs := x.c, x.c.pool.cfg.Buffers
 	c.beginHead()
@@ -120,19 +117,19 @@ func (x *exchange) writeHead() error {
 	if err == nil {
 		return nil
 	}
-	return &NotSentError{Err: x.explain(fmt.Errorf("write head: %w", err), PhaseSend)}
+	return &NotSentError{Err: x.explain(fmt.Errorf("write request headers: %w", err), PhaseSend)}
 }
 
-// headBy is when the head of an answer must be there, if r has just been sent.
+// headBy returns the deadline for the response headers if r has just been sent.
 func headBy(r *Request, p *Pool) time.Time {
 	return after(headTimeout(r, p), p)
 }
 
-// headTimeout is how long the destination may keep r waiting, be it that it does not take what is
-// sent: whoever does not read yet has not begun to answer either.
+// headTimeout returns how long the destination may keep r waiting. It also limits writes, because a destination that is not reading
+// yet has not begun to respond either.
 func headTimeout(r *Request, p *Pool) time.Duration { return pick(r.HeadTimeout, p.cfg.HeadTimeout) }
 
-// after is the time d from now; zero, which is never, for none.
+// after returns the deadline d from now, or the zero time if d is not positive.
 func after(d time.Duration, p *Pool) time.Time {
 	if d <= 0 {
 		return time.Time{}
@@ -147,7 +144,7 @@ func pick(own, def time.Duration) time.Duration {
 	return def
 }
 
-// readAnswer reads heads up to the final one and prepares the body.
+// readAnswer reads any interim responses and the final response's headers, and prepares to read the body.
 func (x *exchange) readAnswer() error {
 	bufs := x.c.pool.cfg.Buffers
 	b := bufs.head()
@@ -166,7 +163,7 @@ func (x *exchange) readAnswer() error {
 		}
 		x.informational(h)
 	}
-	return bad("too many informational answers")
+	return bad("too many interim (1xx) responses")
 }
 
 func (x *exchange) informational(h answerHead) {
@@ -202,8 +199,8 @@ func (x *exchange) final(h answerHead) {
 	x.resp.Body = x
 	x.resp.Pinned = x.c.pin
 	if h.status >= 300 || !h.keep {
-		// The engine does not want the rest. A success may well be streamed while
-		// the request is still being sent, and goes on.
+		// The engine does not want the rest of the body. After a success, sending continues, because the response may be streamed
+		// while the request is still in progress.
 		x.send.end()
 	}
 	if h.body.Kind == http1.NoBody {
@@ -216,9 +213,9 @@ func (x *exchange) final(h answerHead) {
 func (x *exchange) upgraded(h answerHead) error {
 	switch {
 	case !x.req.Upgrade:
-		return bad("switches protocols without being asked")
+		return bad("unexpected 101 Switching Protocols")
 	case !h.websocket || len(h.header["Upgrade"]) != 1:
-		return bad("switches to another protocol than websocket")
+		return bad("switch to a protocol other than websocket")
 	}
 	if !x.stop() {
 		return context.Cause(x.ctx)
@@ -235,12 +232,12 @@ func (x *exchange) upgraded(h answerHead) error {
 	return nil
 }
 
-// explain names the cause of a broken exchange: who gave up first is to blame.
+// explain returns the root cause of a failed exchange, which is whichever side gave up first.
 func (x *exchange) explain(err error, phase Phase) error {
 	var answer *BadAnswerError
 	switch cause := x.send.failure(); {
 	case x.ctx.Err() != nil:
-		return fmt.Errorf("exchange ended: %w", context.Cause(x.ctx))
+		return fmt.Errorf("request canceled: %w", context.Cause(x.ctx))
 	case x.c.ended.Load():
 		return ErrEnded
 	case cause != nil:
@@ -256,7 +253,7 @@ func (x *exchange) explain(err error, phase Phase) error {
 	case phase == PhaseHead && !x.c.answered():
 		return fmt.Errorf("%w: %w", ErrNoAnswer, err)
 	case phase == PhaseHead:
-		return fmt.Errorf("read head: %w", err)
+		return fmt.Errorf("read response headers: %w", err)
 	}
 	return err
 }

@@ -57,8 +57,7 @@ func TestEarlyAnswerEndsTheSending(t *testing.T) {
 	})
 }
 
-// An answer that comes at any moment of the sending, also just before the first
-// Read, leaves nobody waiting for the body.
+// A response at any point during sending, even just before the first Read, must leave no goroutine waiting for the body.
 func TestEarlyAnswersAtAnyMoment(t *testing.T) {
 	inLab(t, Config{}, func(l *link) {
 		l.request()
@@ -76,7 +75,7 @@ func TestEarlyAnswersAtAnyMoment(t *testing.T) {
 	})
 }
 
-// The body is not wanted from the moment that the head says so.
+// Sending stops as soon as the response headers show that the engine does not want the body.
 func TestErrorHeadEndsTheSending(t *testing.T) {
 	for _, head := range []string{"413 Too Large\r\n", "200 OK\r\nConnection: close\r\n"} {
 		inLab(t, Config{}, func(l *link) {
@@ -103,7 +102,7 @@ func TestErrorHeadEndsTheSending(t *testing.T) {
 	}
 }
 
-// An answer may pause for as long as the request goes on, and for AnswerIdle after that.
+// A response may stall for as long as the request is still being sent, and for AnswerIdle after that.
 func TestSendingMovesTheBodysDeadline(t *testing.T) {
 	inLab(t, Config{}, func(l *link) {
 		l.request()
@@ -291,8 +290,8 @@ func TestTimeLimits(t *testing.T) {
 	}
 }
 
-// Whoever is silent has a limit of his own: an engine may think for an hour within its answer, and
-// take a request that late, where the source of a body has half a minute.
+// Engine and client have separate timeouts: here the engine may stall for an hour when reading or responding, while the body's
+// source gets 30 seconds.
 func TestEnginesMayPause(t *testing.T) {
 	inLab(t, Config{HeadTimeout: 2 * time.Hour}, func(l *link) {
 		time.Sleep(time.Hour)
@@ -412,7 +411,7 @@ func TestDialFailures(t *testing.T) {
 	}
 }
 
-// dyingOnReuse answers once a connection and breaks the second request on it.
+// dyingOnReuse responds to the first request on a connection and closes it during the second.
 func dyingOnReuse(l *link) {
 	if l.request() != nil {
 		l.say(ok2)
@@ -421,7 +420,7 @@ func dyingOnReuse(l *link) {
 		if r := l.request(); r != nil && r.Header.Get("Expect") == "" {
 			_, _ = io.Copy(io.Discard, r.Body)
 		}
-		return // close without an answer
+		return // Close without a response.
 	}
 	l.drain()
 }
@@ -540,8 +539,7 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// An engine that answers and closes while the body is still coming: the write
-// breaks, the answer counts.
+// If an engine responds and closes while the body is being sent, the write fails but the response is still returned.
 func TestAnswerBeforeBrokenWrite(t *testing.T) {
 	inLab(t, Config{}, func(l *link) {
 		l.request()

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// read is an answer as somebody read it.
+// read is a response as one parser has read it.
 type read struct {
 	Status  int
 	Header  http.Header
@@ -25,7 +25,7 @@ type read struct {
 	Rest    string // what follows on the connection
 }
 
-// ours reads an answer as an exchange does, without a connection.
+// ours parses a response as an exchange does, without a connection.
 func ours(b []byte, method string) (read, error) {
 	br := bufio.NewReaderSize(bytes.NewReader(b), readerSize)
 	h, _, err := readHead(br, nil, method)
@@ -63,7 +63,7 @@ func theirs(b []byte, method string) (read, error) {
 	return read{resp.StatusCode, resp.Header, string(body), resp.Trailer, string(rest)}, nil
 }
 
-// FuzzAnswer holds: what net/http accepts as well, it reads the same. We accept more: see http1.
+// FuzzAnswer checks that a response that net/http also accepts is parsed identically. This package accepts more: see http1.
 func FuzzAnswer(f *testing.F) {
 	for _, s := range []string{ok2, "HTTP/1.0 404\r\nA: b\r\n\r\nxyz", "HTTP/1.1 304 N\r\nContent-Length: 5\r\n\r\nHTTP/1.1 200",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: Sum\r\n\r\n2;a=b\r\nab\r\n0\r\nSum: 7\r\n\r\nrest",
@@ -82,8 +82,8 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// TestAnswerMutations does the same with fragments that matter, put together in
-// ways that a byte-wise fuzzer takes long to find.
+// TestAnswerMutations is like FuzzAnswer, but combines meaningful fragments in ways that a byte-level fuzzer would take long to
+// find.
 func TestAnswerMutations(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	pick := func(from []string) string { return from[rng.IntN(len(from))] }
@@ -109,7 +109,7 @@ func TestAnswerMutations(t *testing.T) {
 	}
 }
 
-// sameAsNetHTTP reports whether we and net/http accept an answer; then it must read the same.
+// sameAsNetHTTP reports whether both parsers accept a response, and if so checks that their results are equal.
 func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 	t.Helper()
 	got, err := ours(b, method)
@@ -121,7 +121,8 @@ func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 		return false
 	}
 	want, err := theirs(b, method)
-	if err != nil || bytes.HasPrefix(b, []byte("HTTP/1.0")) && got.Header["Transfer-Encoding"] != nil { // which net/http ignores there
+	// net/http ignores Transfer-Encoding in HTTP/1.0.
+	if err != nil || bytes.HasPrefix(b, []byte("HTTP/1.0")) && got.Header["Transfer-Encoding"] != nil {
 		return false
 	}
 	coded := got.Header["Transfer-Encoding"] != nil
@@ -129,13 +130,13 @@ func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 	for _, h := range []http.Header{got.Header, want.Header} {
 		delete(h, "Transfer-Encoding")
 		delete(h, "Trailer")
-		delete(h, "Connection") // taken out of HTTP/1.0 answers
+		delete(h, "Connection") // net/http removes it from HTTP/1.0 responses.
 		if coded {
-			delete(h, "Content-Length") // net/http leaves one that does not count where there is no body
+			delete(h, "Content-Length") // net/http keeps an overridden length if there is no body.
 		}
 	}
 	for name, v := range want.Trailer {
-		if len(v) == 0 || got.Trailer[name] == nil { // http1 leaves out what is not allowed there
+		if len(v) == 0 || got.Trailer[name] == nil { // http1 drops forbidden trailers.
 			delete(want.Trailer, name)
 		}
 	}
@@ -148,8 +149,7 @@ func sameAsNetHTTP(t *testing.T, b []byte, method string) bool {
 	return true
 }
 
-// FuzzChunks holds the same for chunked bodies, and that reading in other portions
-// reads the same.
+// FuzzChunks compares the decoding of chunked bodies with net/http, and checks that the size of the reads does not matter.
 func FuzzChunks(f *testing.F) {
 	for _, s := range []string{"0\r\n\r\n", "5\r\nhello\r\n0\r\nA: b\r\n\r\nrest", "A;x\r\n0123456789\r\n00\r\n\r\n", "1 ;x=\"y\"\r\na\r\n0\r\n\r\n"} {
 		f.Add([]byte(s), 1)
@@ -177,7 +177,7 @@ func FuzzChunks(f *testing.F) {
 		}
 		want, err := theirs([]byte(head+string(b)), http.MethodGet)
 		if err != nil {
-			return // bare line feeds, for one
+			return // For example, net/http rejects bare line feeds.
 		}
 		rest, _ := io.ReadAll(br)
 		if body.String() != want.Body || string(rest) != want.Rest {
@@ -186,8 +186,7 @@ func FuzzChunks(f *testing.F) {
 	})
 }
 
-// FuzzRequestHead holds: whatever passes the check is one request, and net/http reads
-// the same from it.
+// FuzzRequestHead checks that anything that passes validation is written as exactly one request, which net/http parses identically.
 func FuzzRequestHead(f *testing.F) {
 	f.Add("GET", "/a", "h", "X-A", "b")
 	f.Add("POST", "*", "h:80", "a", "b\r\nc: d")
@@ -203,7 +202,7 @@ func FuzzRequestHead(f *testing.F) {
 		br := bufio.NewReader(bytes.NewReader(b))
 		got, err := http.ReadRequest(br)
 		if err != nil {
-			return // net/http knows URLs and hosts, and may like fewer
+			return // net/http validates URLs and hosts more strictly.
 		}
 		if br.Buffered() != 0 || got.Method != method || got.RequestURI != target {
 			t.Fatalf("net/http reads %s %q and %d more bytes from %q", got.Method, got.RequestURI, br.Buffered(), b)

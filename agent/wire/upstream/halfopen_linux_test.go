@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestCheckSilentFindsTheDead leaves a request at a peer that has lost the connection without
-// a word: its kernel says so when it is asked.
+// TestCheckSilentFindsTheDead sends a request to a peer that then loses the connection silently. A keep-alive probe must detect
+// that.
 func TestCheckSilentFindsTheDead(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -73,7 +73,7 @@ func TestCheckSilentFindsTheDead(t *testing.T) {
 	}
 }
 
-// forget ends a connection without a packet (TCP_REPAIR, tcp(7) of Linux 3.5).
+// forget closes a connection without sending a packet (TCP_REPAIR in tcp(7), since Linux 3.5).
 func forget(nc net.Conn) error {
 	raw, err := nc.(*net.TCPConn).SyscallConn()
 	if err != nil {

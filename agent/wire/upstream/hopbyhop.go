@@ -5,18 +5,14 @@ import (
 	"strings"
 )
 
-// RemoveHopByHop removes from h, which has canonical names, the fields that speak of
-// one connection only (RFC 9110 7.6.1): Connection and whatever it names,
-// Keep-Alive, Proxy-Connection, Transfer-Encoding, Upgrade, TE (but for
-// "trailers"), and the fields of proxy authentication, which a reverse proxy
-// neither asks for nor passes on. It changes h in place and nothing else.
+// RemoveHopByHop removes the hop-by-hop headers (RFC 9110 7.6.1) from h, which must have canonical names: Connection and the
+// headers that it lists, Keep-Alive, Proxy-Connection, Transfer-Encoding, Upgrade, TE (except "trailers"), and the proxy
+// authentication headers, which a reverse proxy neither uses nor forwards. It modifies h in place.
 //
-// Clean what a client sent before adding fields of your own: otherwise the client
-// could have them removed by naming them in Connection. The header of a Response
-// has been cleaned already.
+// Call it on a client's headers before adding your own, or the client could have yours removed by listing them in Connection.
+// Response.Header has already been cleaned.
 func RemoveHopByHop(h http.Header) {
-	// TE is itself named in Connection by whoever sends it; what it says of
-	// trailers holds end to end for us, because we pass them on.
+	// Senders list TE in Connection, so read it first. "TE: trailers" is kept because trailers are forwarded.
 	trailers := acceptsTrailers(h["Te"])
 	if names, ok := h["Connection"]; ok {
 		eachElement(names, func(name string) bool {
@@ -48,8 +44,7 @@ func acceptsTrailers(te []string) bool {
 	return found
 }
 
-// framingField reports whether the client writes the field itself, or never, so
-// that a caller's value is not used. It takes any case.
+// framingField reports whether this package controls the named header, so that a caller's value must be ignored. It ignores case.
 func framingField(name string) bool {
 	switch len(name) {
 	case 2:

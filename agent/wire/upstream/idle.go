@@ -2,16 +2,15 @@ package upstream
 
 import "time"
 
-// watch reads one byte from an idle connection that cannot be peeked at: until the
-// connection is used again, anything but a passed deadline means that it is dead,
-// because nobody has asked for an answer.
+// watch is a goroutine that reads from an idle connection that cannot be polled. No response is expected, so any result other than
+// a timeout means that the connection is unusable.
 type watch struct {
 	done chan struct{}
 	dead bool // valid after done
 }
 
-// becomeIdle prepares c for waiting. If it needs a watcher, spawn starts it; the watcher calls gone
-// (which may be nil) if c ends meanwhile.
+// becomeIdle prepares c to sit idle. If c needs a watch, spawn starts it. The watch calls gone, if that is not nil, when the
+// connection dies.
 func (c *conn) becomeIdle(spawn func(func()), gone func(*conn)) {
 	c.dropReader()
 	if c.peek != nil {
@@ -36,7 +35,7 @@ func (c *conn) becomeIdle(spawn func(func()), gone func(*conn)) {
 	})
 }
 
-// leaveIdle reports whether c is fit for another request: open, and with nothing to read.
+// leaveIdle reports whether c can be reused: it is open and has no unexpected data to read.
 func (c *conn) leaveIdle() bool {
 	if c.peek != nil {
 		return c.peek.quiet()

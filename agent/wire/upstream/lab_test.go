@@ -26,7 +26,7 @@ type lab struct {
 	engine sync.WaitGroup
 }
 
-// link is one connection as the engine has it.
+// link is the engine's end of a connection.
 type link struct {
 	*testing.T
 	net.Conn
@@ -78,7 +78,7 @@ func inLab(t *testing.T, cfg Config, serve func(l *link), fn func(l *lab)) {
 	})
 }
 
-// request reads a request's head; nil at the end of the connection.
+// request reads a request's headers, or returns nil at the end of the connection.
 func (l *link) request() *http.Request {
 	r, err := http.ReadRequest(l.br)
 	if err != nil {
@@ -88,13 +88,13 @@ func (l *link) request() *http.Request {
 }
 
 func (l *link) say(s string) {
-	_, _ = io.WriteString(l.Conn, s) // the other side may be gone, by intent
+	_, _ = io.WriteString(l.Conn, s) // The test may have closed the other side on purpose.
 }
 
 // drain waits until the other side closes.
 func (l *link) drain() { _, _ = io.Copy(io.Discard, l.br) }
 
-// answering serves every request on a connection with the same answer.
+// answering serves every request on a connection with the same response.
 func answering(answer string) func(*link) {
 	return func(l *link) {
 		for r := l.request(); r != nil; r = l.request() {
@@ -104,7 +104,7 @@ func answering(answer string) func(*link) {
 	}
 }
 
-// speaking says s after the first request and then closes.
+// speaking writes s after the first request and then closes.
 func speaking(s string) func(*link) {
 	return func(l *link) {
 		if l.request() != nil {
@@ -141,7 +141,7 @@ func (l *lab) mustDo(r *Request, status int, body string) *Response {
 	return resp
 }
 
-// isErr reports a failure unless err is an E in its chain.
+// isErr fails the test unless err has an E in its chain.
 func isErr[E error](t *testing.T, err error) (e E) {
 	t.Helper()
 	if !errors.As(err, &e) {

@@ -13,7 +13,7 @@ import (
 type Metrics struct {
 	dials     *prometheus.CounterVec
 	exchanges *prometheus.CounterVec
-	answered  prometheus.Counter // of exchanges
+	answered  prometheus.Counter // exchanges with the outcome "answered"
 	reused    prometheus.Counter
 	stale     prometheus.Counter
 	retries   prometheus.Counter
@@ -29,13 +29,13 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 		dials: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "usher_upstream_dials_total",
 			Help: "Connections opened to engines and peers, by result (ok, refused, failed)."}, []string{"result"}),
 		exchanges: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "usher_upstream_exchanges_total",
-			Help: "Requests, by how they came to an answer's head (answered, not_sent, timeout, bad_answer, cancelled, failed)."},
+			Help: "Requests, by the outcome of waiting for the response headers (answered, not_sent, timeout, bad_answer, cancelled, failed)."},
 			[]string{"outcome"}),
-		reused:  counter("connections_reused_total", "Exchanges that began on an idle connection."),
-		stale:   counter("connections_stale_total", "Idle connections found closed or with unasked bytes."),
-		retries: counter("retries_total", "Requests sent again because an idle connection had died under them."),
+		reused:  counter("connections_reused_total", "Requests that reused an idle connection."),
+		stale:   counter("connections_stale_total", "Idle connections that were found closed or had unexpected data."),
+		retries: counter("retries_total", "Requests that were resent because their reused connection was dead."),
 		idle: prometheus.NewGauge(prometheus.GaugeOpts{Name: "usher_upstream_idle_connections",
-			Help: "Connections that wait for a request."}),
+			Help: "Idle connections available for reuse."}),
 	}
 	m.answered = m.exchanges.WithLabelValues("answered")
 	if reg == nil {

@@ -4,7 +4,7 @@ package upstream
 
 import "net"
 
-// peeker is not to be had on this system: idle connections are watched.
+// peeker is unavailable on this system, so a goroutine watches each idle connection instead.
 type peeker struct{}
 
 func newPeeker(net.Conn) *peeker { return nil }

@@ -10,12 +10,12 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// peeker asks the kernel about an idle socket.
+// peeker checks an idle socket with a non-blocking read.
 type peeker struct {
 	raw   syscall.RawConn
 	one   [1]byte
 	empty bool             // there was nothing to read
-	ask   func(fd uintptr) // made once, so that asking allocates nothing
+	ask   func(fd uintptr) // peeker.read, bound once to avoid allocations
 }
 
 // newPeeker returns nil for a connection that is not itself a socket. One that wraps
@@ -39,10 +39,10 @@ func (p *peeker) read(fd uintptr) {
 	p.empty = errors.Is(err, syscall.EAGAIN)
 }
 
-// quiet reports whether the socket is open and has nothing to read: bytes that no
-// request asked for are as bad as an end. Of what is not quiet a byte may be missing.
+// quiet reports whether the socket is open and has nothing to read. Unexpected data makes it as unusable as a close. If quiet
+// returns false, it may have consumed a byte.
 func (p *peeker) quiet() bool {
 	p.empty = false
-	err := p.raw.Control(p.ask) // not Read, which minds deadlines of the last exchange
+	err := p.raw.Control(p.ask) // Read would fail on an expired deadline from the last exchange.
 	return err == nil && p.empty
 }

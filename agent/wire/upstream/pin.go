@@ -5,13 +5,12 @@ import (
 	"sync"
 )
 
-// Pin is the connection that belongs to one client connection, because it carries
-// that client's authentication: NTLM and Negotiate authenticate connections, not
-// requests, so on a shared one the next user would be somebody else. Whoever got
-// it from Response.Pinned must Close it when the client connection ends.
+// Pin is an upstream connection reserved for one client connection. NTLM and Negotiate authenticate connections rather than
+// requests, so sharing it would give the next user this client's identity. The caller that gets a Pin from Response.Pinned must
+// close it when the client connection ends.
 //
-// If the engine closes the connection, the next request with the Pin opens another
-// one, unauthenticated, and the client starts over.
+// If the engine closes the connection, the next request with the Pin opens an unauthenticated one, and the client authenticates
+// again.
 type Pin struct {
 	pool *Pool
 
@@ -21,15 +20,14 @@ type Pin struct {
 	closed bool
 }
 
-// newPin binds the connection of an exchange that is under way.
+// newPin pins the connection of an exchange in progress.
 func newPin(c *conn) *Pin {
 	p := &Pin{pool: c.pool, c: c, busy: true}
 	c.pin = p
 	return p
 }
 
-// take returns the connection, or nil if a new one must be opened, which settle
-// then binds.
+// take reserves the Pin and returns its connection. If it returns nil, nil, the caller must dial and then call settle.
 func (p *Pin) take() (*conn, error) {
 	p.mu.Lock()
 	if p.busy {
@@ -51,13 +49,13 @@ func (p *Pin) take() (*conn, error) {
 		return c, nil
 	}
 	p.mu.Lock()
-	p.c = nil // so that lost does not end our turn
+	p.c = nil // This keeps lost from clearing busy.
 	p.mu.Unlock()
 	c.close()
 	return nil, nil
 }
 
-// settle binds what a dial after take gave.
+// settle stores the result of the dial that followed take.
 func (p *Pin) settle(c *conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,12 +64,12 @@ func (p *Pin) settle(c *conn, err error) {
 		return
 	}
 	p.c, c.pin = c, p
-	if p.closed { // meanwhile: the exchange fails by itself
+	if p.closed { // The Pin was closed during the dial, so make the exchange fail.
 		c.nc.Close()
 	}
 }
 
-// give returns the connection after an exchange that left nothing behind.
+// give takes the connection back after a complete exchange.
 func (p *Pin) give(c *conn) {
 	p.mu.Lock()
 	closed := p.closed || p.pool.isClosed()
@@ -86,7 +84,7 @@ func (p *Pin) give(c *conn) {
 	}
 }
 
-// lost is told that c is closed or has become a tunnel.
+// lost is called when c has been closed or has become a tunnel.
 func (p *Pin) lost(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,8 +93,7 @@ func (p *Pin) lost(c *conn) {
 	}
 }
 
-// Close closes the connection, also under an exchange. It may be called more than
-// once, and on nil.
+// Close closes the connection, even during an exchange. It may be called more than once, and on a nil Pin.
 func (p *Pin) Close() {
 	if p == nil {
 		return

@@ -14,26 +14,26 @@ import (
 type Config struct {
 	// Dial opens a connection to the one destination. It may be called concurrently.
 	Dial        func(ctx context.Context) (net.Conn, error)
-	DialTimeout time.Duration // 0: 5 s
-	MaxDials    int           // connections being opened at a time, others wait for them or for one that comes free; 0: any number
-	MaxIdle     int           // idle connections kept; 0: 4,096
-	IdleTimeout time.Duration // how long one is kept; 0: 60 s
-	HeadTimeout time.Duration // from the last byte that the destination took of the request to the answer's head; 0: 300 s
-	BodyIdle    time.Duration // how long the source of a request's body may stall; 0: 30 s
-	Buffers     *Buffers      // may be shared between pools and tunnels; nil: its own
-	Metrics     *Metrics      // may be shared between pools; nil: none
+	DialTimeout time.Duration // 0 means 5 s
+	MaxDials    int           // limit on concurrent dials, beyond which requests queue; 0 for no limit
+	MaxIdle     int           // limit on idle connections; 0 means 4,096
+	IdleTimeout time.Duration // how long an idle connection is kept; 0 means 60 s
+	HeadTimeout time.Duration // from the last request byte accepted to the response headers; 0 means 300 s
+	BodyIdle    time.Duration // how long the source of a request body may stall; 0 means 30 s
+	Buffers     *Buffers      // may be shared between pools; optional
+	Metrics     *Metrics      // may be shared between pools; optional
 	Now         func() time.Time
-	// KeepsIdle says that the destination keeps idle connections for longer than IdleTimeout; else it is found
-	// out how long that is.
+	// KeepsIdle declares that the destination keeps idle connections open for longer than IdleTimeout. Otherwise the pool learns
+	// the destination's idle timeout by observation.
 	KeepsIdle bool
-	// AnyByte makes every byte that comes on any connection, tunnels included, a sign of
-	// life; else only heads of answers are. It is for destinations that are one process with many tasks: one of
-	// them may be late while the others are not.
+	// AnyByte makes every byte received on any connection, including tunnels, count as a sign of life. Otherwise only response
+	// headers count. It suits a destination that does many independent jobs, one of which may be slow while the others are not.
 	AnyByte bool
-	// DialTrunk opens a connection that speaks as package trunk does, for Borrow when many wait. It needs AnyByte, and
-	// that CheckSilent is called; nil: the destination has none.
+	// DialTrunk, if set, opens a connection for package trunk, which Borrow uses when many requests are waiting. It requires
+	// AnyByte and periodic calls of CheckSilent.
 	DialTrunk func(ctx context.Context) (net.Conn, error)
-	// Crowd is how many that are, the new one included; 0: 5. For fewer a trunk would be two more goroutines on their way, and save nothing.
+	// Crowd is the number of concurrent requests, including the new one, at which Borrow uses the trunk. 0 means 5. With fewer, a
+	// trunk would add two goroutine handoffs and save nothing.
 	Crowd int
 }
 
@@ -62,23 +62,22 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Pool holds the connections to one destination. The newest idle connection is
-// used first, so that the rest grow old and are closed. It is safe for concurrent
-// use. A connection that has become a tunnel is not its own any more.
+// Pool holds the connections to one destination. It reuses the most recent idle connection first, so that surplus ones expire. A
+// connection that becomes a tunnel leaves the pool. It is safe for concurrent use.
 type Pool struct {
 	cfg Config
 
 	silence silence
-	rested  atomic.Int64 // how long idle connections are known to be kept: see learnRest
+	rested  atomic.Int64 // longest idle time that a connection has survived: see learnRest
 
 	mu        sync.Mutex
 	idle      []*conn // oldest first
 	live      map[*conn]struct{}
-	sweep     *time.Timer // closes what is idle for too long; nil when none is
+	sweep     *time.Timer // closes expired idle connections; nil if there are no idle ones
 	closed    bool
 	dialQueue dialQueue
 	shared    shared
-	// dials ends, by endDials, when connections that are being opened are not wanted.
+	// Calling endDials cancels dials, which aborts all dials in progress.
 	dials    context.Context
 	endDials context.CancelFunc
 
@@ -92,14 +91,14 @@ func NewPool(cfg Config) *Pool {
 	return p
 }
 
-// Idle is the number of connections that wait for a request, without pinned ones.
+// Idle returns the number of idle connections, excluding pinned ones.
 func (p *Pool) Idle() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.idle)
 }
 
-// UsedWithin reports whether a connection waits for a request that was in use less than so long ago.
+// UsedWithin reports whether the pool has an idle connection that was used less than d ago.
 func (p *Pool) UsedWithin(d time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -107,8 +106,8 @@ func (p *Pool) UsedWithin(d time.Duration) bool {
 	return n > 0 && p.cfg.Now().Sub(p.idle[n-1].idleSince) < d
 }
 
-// Close closes the idle connections. Exchanges under way go on, and their
-// connections are closed when they end; new ones fail with ErrPoolClosed.
+// Close closes the idle connections. Exchanges in progress continue, and their connections are closed afterwards. New requests fail
+// with ErrPoolClosed.
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	p.closed = true
@@ -123,9 +122,8 @@ func (p *Pool) Close() error {
 	return nil
 }
 
-// CloseAll is Close, and closes the connections of exchanges under way and pinned
-// ones too, and those that are being opened. Those exchanges fail; they still have to
-// be ended by their callers.
+// CloseAll is like Close, but also aborts dials and closes busy and pinned connections. The affected exchanges fail, and their
+// callers must still finish them.
 func (p *Pool) CloseAll() error {
 	p.mu.Lock()
 	p.closed = true
@@ -146,9 +144,8 @@ func (p *Pool) CloseAll() error {
 	return p.Close()
 }
 
-// acquire returns a connection for one exchange: the pin's, the newest idle one
-// that is healthy, or a new one, or one that comes free while others are being opened. With fresh
-// it is none that has been idle. repeatable is as in Borrow.
+// acquire returns a connection for one exchange: the pinned one, the most recent healthy idle one, a new one, or one that becomes
+// free while waiting to dial. If fresh is set, it skips idle connections. repeatable is as in Borrow.
 func (p *Pool) acquire(ctx context.Context, pin *Pin, fresh, repeatable bool) (*conn, error) {
 	if pin != nil {
 		if c, err := pin.take(); c != nil || err != nil {
@@ -174,10 +171,9 @@ func (p *Pool) acquire(ctx context.Context, pin *Pin, fresh, repeatable bool) (*
 	return c, err
 }
 
-// takeIdle returns the newest idle connection that is healthy, or nil when there is none, or it has rested for
-// too long for this request. Each is asked, even one
-// that has rested for a moment only: that is when bytes come which an engine sent behind its
-// answer, and they would be the next user's.
+// takeIdle returns the most recent healthy idle connection. It returns nil if there is none or it has been idle too long for this
+// request. Even a connection that has only just become idle is checked, because that is when stray bytes after a response arrive,
+// and they would be sent to the next user.
 func (p *Pool) takeIdle(repeatable bool) *conn {
 	for {
 		p.mu.Lock()
@@ -229,13 +225,13 @@ func (p *Pool) dial(ctx context.Context) (*conn, error) {
 	if p.cfg.AnyByte {
 		c.nc = &heardConn{nc, p}
 		if tc := tcpBelow(nc); tc != nil {
-			// Below TLS bytes are no less unasked for: the other agent says nothing of its
-			// own accord once an answer was read, and then its end.
+			// Polling the socket below TLS is safe here: after a response, another agent sends nothing until it closes the
+			// connection.
 			c.peek = newPeeker(tc)
 		}
 	}
 	p.mu.Lock()
-	closed := p.closed // meanwhile
+	closed := p.closed // The pool may have been closed during the dial.
 	if !closed {
 		p.live[c] = struct{}{}
 	}
@@ -247,7 +243,7 @@ func (p *Pool) dial(ctx context.Context) (*conn, error) {
 	return c, nil
 }
 
-// release takes back a connection whose exchange has left nothing behind.
+// release takes a connection back after a complete exchange.
 func (p *Pool) release(c *conn) {
 	if c.pin != nil {
 		c.pin.give(c)
@@ -282,12 +278,12 @@ func (p *Pool) release(c *conn) {
 	p.cfg.Metrics.addIdle(1)
 }
 
-// dropIdle closes an idle connection whose watcher has seen it end. One that has
-// just been taken is left to its taker, who finds out by wake.
+// dropIdle closes an idle connection whose watch has found it dead. If a request has just taken the connection, leaveIdle detects
+// the problem instead.
 func (p *Pool) dropIdle(c *conn) {
 	p.mu.Lock()
 	for i, other := range p.idle {
-		if other == c && !p.closed { // else CloseAll has ended it, not the destination
+		if other == c && !p.closed { // In a closed pool, CloseAll ended it rather than the destination.
 			p.idle = append(p.idle[:i], p.idle[i+1:]...)
 			p.mu.Unlock()
 			p.learnRest(p.cfg.Now().Sub(c.idleSince), false)

@@ -16,14 +16,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// numbered answers with the number of the connection.
+// numbered responds with the connection's number.
 func numbered(l *link) {
 	for r := l.request(); r != nil; r = l.request() {
 		l.say("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n" + strconv.Itoa(l.n))
 	}
 }
 
-// hold opens n answers and ends them in order.
+// hold opens n responses at once and then finishes them in order.
 func (l *lab) hold(n int) {
 	l.Helper()
 	var open []*Response
@@ -227,7 +227,7 @@ func TestPins(t *testing.T) {
 		if pinned == nil || l.pool.Idle() != 0 {
 			l.Fatal("a connection that carried Negotiate went back to the pool")
 		}
-		l.mustDo(get(), 200, "1") // somebody else
+		l.mustDo(get(), 200, "1") // another client
 		for range 2 {
 			r = get()
 			r.Pin = pinned
@@ -314,7 +314,7 @@ func TestPinIsForOneAtATime(t *testing.T) {
 		r.Pin = resp.Pinned
 		_, _, err = l.do(r)
 		wantIs(l.T, err, ErrPinBusy)
-		resp.Pinned.Close() // cuts the answer
+		resp.Pinned.Close() // This aborts the response.
 		if _, err := io.ReadAll(resp.Body); err == nil {
 			t.Error("the answer went on after its pin was closed")
 		}

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Pools has a Pool for each of many destinations, made when it is first asked for. It is safe for concurrent use.
+// Pools holds one Pool per destination, created on first use. It is safe for concurrent use.
 type Pools[K comparable] struct {
 	config func(K) Config
 
@@ -14,12 +14,12 @@ type Pools[K comparable] struct {
 	closed bool
 }
 
-// NewPools returns Pools without any.
+// NewPools returns an empty set of pools. config supplies the Config for each new one.
 func NewPools[K comparable](config func(K) Config) *Pools[K] {
 	return &Pools[K]{config: config, pools: map[K]*Pool{}}
 }
 
-// To is the pool of one destination. After CloseAll it fails whoever uses it.
+// To returns the pool for a destination. After CloseAll, the returned pool is closed.
 func (p *Pools[K]) To(key K) *Pool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -29,19 +29,19 @@ func (p *Pools[K]) To(key K) *Pool {
 	pool := NewPool(p.config(key))
 	p.pools[key] = pool
 	if p.closed {
-		_ = pool.CloseAll() // returns nothing but nil
+		_ = pool.CloseAll() // It never fails.
 	}
 	return pool
 }
 
-// All is a copy of the pools there are.
+// All returns a snapshot of the existing pools.
 func (p *Pools[K]) All() map[K]*Pool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return maps.Clone(p.pools)
 }
 
-// Drop cuts the connections to the destinations for which gone says yes.
+// Drop removes the pools for which gone returns true, and closes all of their connections.
 func (p *Pools[K]) Drop(gone func(K) bool) {
 	p.mu.Lock()
 	var cut []*Pool
@@ -53,11 +53,11 @@ func (p *Pools[K]) Drop(gone func(K) bool) {
 	}
 	p.mu.Unlock()
 	for _, pool := range cut {
-		_ = pool.CloseAll() // returns nothing but nil
+		_ = pool.CloseAll() // It never fails.
 	}
 }
 
-// CloseAll cuts all connections, for good.
+// CloseAll permanently closes all pools and their connections.
 func (p *Pools[K]) CloseAll() {
 	p.mu.Lock()
 	p.closed = true

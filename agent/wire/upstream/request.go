@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Request is one request as it shall reach the engine. RoundTrip changes nothing
-// in it and uses it until the Response's Body has been read to its end or closed.
+// Request is a request to send to an engine. RoundTrip does not modify it, but uses it until the Response's Body has been read to
+// its end or closed.
 type Request struct {
 	Method string // a token; not CONNECT
 	Target string // origin-form as received: "/path?query", or "*"
@@ -20,11 +20,11 @@ type Request struct {
 	// Trailer when the body is chunked. See RemoveHopByHop.
 	Header http.Header
 
-	// Content is a body that is in memory, in place of Body. It goes out with the head, in one write.
+	// Content is an in-memory alternative to Body. It is sent in the same write as the headers.
 	Content []byte
-	// Once says that the request is not to be sent twice, whatever its method.
+	// Once marks the request as not idempotent, whatever its method.
 	Once bool
-	// Background says that no user waits for the answer, so RoundTrip does not count the wait in Silence.
+	// Background means that no user is waiting for the response, so the wait does not count toward Silence.
 	Background bool
 
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to
@@ -41,20 +41,19 @@ type Request struct {
 	// Trailer, if not nil, gives the trailer fields after a chunked Body's io.EOF.
 	Trailer func() http.Header
 
-	// Upgrade asks for WebSocket: "Connection: Upgrade" and "Upgrade: websocket" are
-	// written, and 101 is an acceptable answer. There must be no body.
+	// Upgrade requests a WebSocket: "Connection: Upgrade" and "Upgrade: websocket" are sent, and a 101 response is accepted. There
+	// must be no body.
 	Upgrade bool
 
-	// On1xx, if not nil, is told of every informational answer but 101, in order,
-	// before RoundTrip returns, by the goroutine that called it. The header is clean
-	// and belongs to the callee.
+	// On1xx, if set, is called for each interim response except 101, in order, on the goroutine that called RoundTrip. It owns h,
+	// which has no hop-by-hop headers.
 	On1xx func(status int, h http.Header)
 
-	Session uint64 // whom the request is for, for Pool.End; 0 for nobody
+	Session uint64 // the request's session, for Pool.End; 0 for none
 
-	HeadTimeout time.Duration // 0: the pool's; negative: none
-	BodyIdle    time.Duration // 0: the pool's; negative: none
-	AnswerIdle  time.Duration // how long the answer may pause within its body; 0: for as long as it wants
+	HeadTimeout time.Duration // 0 uses the pool's value; negative means no limit
+	BodyIdle    time.Duration // 0 uses the pool's value; negative means no limit
+	AnswerIdle  time.Duration // how long the response body may stall; 0 for no limit
 
 	// Pin, if not nil, is the connection that belongs to this client connection
 	// (see Response.Pinned). A Pin of another Pool is ignored.
@@ -94,7 +93,7 @@ func (r *Request) check() error {
 	case r.ContentLength > 0 && !r.hasBody():
 		return badField("content length without a body")
 	case len(r.Content) > 0 && r.ContentLength != 0:
-		return badField("content beside a body")
+		return badField("both Content and Body are set")
 	case r.Upgrade && (r.hasBody() || len(r.Content) > 0):
 		return badField("upgrade with a body")
 	}
@@ -104,11 +103,11 @@ func (r *Request) check() error {
 func checkFields(h http.Header) error {
 	for name, values := range h {
 		if !isToken(name) {
-			return badField("field name " + strconv.QuoteToASCII(name))
+			return badField("header name " + strconv.QuoteToASCII(name))
 		}
 		for _, v := range values {
 			if !isFieldValue(v) {
-				return badField("value of field " + name)
+				return badField("value of header " + name)
 			}
 		}
 	}
@@ -168,7 +167,7 @@ func (r *Request) appendLength(b []byte) []byte {
 		b = strconv.AppendInt(b, r.ContentLength+int64(len(r.Content)), 10) // one of them is 0
 		return append(b, '\r', '\n')
 	}
-	switch r.Method { // RFC 9110 8.6: these say that they have no content
+	switch r.Method { // These methods should declare an empty body (RFC 9110 8.6).
 	case "POST", "PUT", "PATCH":
 		return append(b, "Content-Length: 0\r\n"...)
 	}

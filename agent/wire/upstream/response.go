@@ -6,26 +6,24 @@ import (
 	"net/http"
 )
 
-// Response is one final answer. Its Body must be closed, or read to io.EOF, which
-// is when the connection becomes free for the next request.
+// Response is a final response. The caller must close its Body or read it to io.EOF, which frees the connection for the next
+// request.
 type Response struct {
 	Status int    // 101 only when the request asked for an upgrade, else 200 to 599
 	Reason string // as sent, may be empty
-	// Header has canonical names and is clean (RemoveHopByHop). Content-Length is in it
-	// at most once. A 101 needs "Connection: Upgrade" and "Upgrade: websocket" added
-	// before it goes to the client.
+	// Header has canonical names, no hop-by-hop headers, and at most one Content-Length. Before forwarding a 101, add "Connection:
+	// Upgrade" and "Upgrade: websocket".
 	Header http.Header
 	// ContentLength is the length of Body, or -1 when it is not known beforehand. For
 	// HEAD and 304 it is what the engine announced, and Body is empty.
 	ContentLength int64
-	// Body is never nil. Read returns TimeoutError, BadAnswerError, io.ErrUnexpectedEOF
-	// or the context's error when the answer does not come whole. Read and Close are
-	// for one goroutine; to end a blocked Read cancel the context.
+	// Body is never nil. If the response is incomplete, Read returns a TimeoutError, a BadAnswerError, io.ErrUnexpectedEOF or the
+	// context's error. Read and Close are not safe for concurrent use, so cancel the context to interrupt a Read.
 	Body io.ReadCloser
 	// BeforeWait, if the caller sets it, is called by Body.Read before it reads from the connection, which may block.
 	// An error ends the body.
 	BeforeWait func() error
-	// Trailer holds the trailer fields, clean, once Body has returned io.EOF.
+	// Trailer holds the trailers, without hop-by-hop ones, once Body has returned io.EOF.
 	Trailer http.Header
 
 	// Pinned, if not nil, says that the connection now carries one client's
@@ -34,8 +32,8 @@ type Response struct {
 	// the Request's own Pin if it had one.
 	Pinned *Pin
 
-	// Conn is the engine's connection after a 101, without deadlines, and Buffered
-	// what was read from it beyond the head. Both then belong to the caller.
+	// After a 101, Conn is the engine's connection, without deadlines, and Buffered holds any data that was read after the headers.
+	// The caller owns both.
 	Conn     net.Conn
 	Buffered []byte
 }

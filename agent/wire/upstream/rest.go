@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// Programs close connections that have been idle for a while: gunicorn after 2 s, Node and uvicorn after 5 s. A
-// request that crosses that end on its way is lost. One that may be sent twice is; any other takes only a
-// connection that has rested for less than its engine surely allows.
+// Engines close idle connections: gunicorn after 2 s, Node and uvicorn after 5 s. A request that races with such a close is lost. A
+// repeatable request is simply resent. Any other request uses only a connection that has been idle for less than the engine is
+// known to allow.
 const (
-	restMargin  = time.Second // between a request and the end that the engine has in mind
-	restUnknown = time.Second // that every engine allows
+	restMargin  = time.Second // safety margin before the engine's idle timeout
+	restUnknown = time.Second // idle time that every engine is assumed to allow
 )
 
-// mayRest is how long c may have been idle for its next request.
+// mayRest returns the longest time that c may have been idle and still be reused.
 func (p *Pool) mayRest(c *conn, repeatable bool) time.Duration {
 	most := p.cfg.IdleTimeout
 	if c.keepAlive > 0 {
@@ -30,8 +30,8 @@ func (p *Pool) mayRest(c *conn, repeatable bool) time.Duration {
 	return min(most, max(restUnknown, time.Duration(p.rested.Load())-restMargin))
 }
 
-// learnRest learns from a connection that was idle for that long, and then was alive or not, how long the
-// engine keeps them: what one survives the next does, until one does not.
+// learnRest updates the estimate of the engine's idle timeout from a connection that was found alive or dead after idle. The
+// estimate is the longest idle time survived so far, and is reset if a connection dies sooner.
 func (p *Pool) learnRest(idle time.Duration, alive bool) {
 	switch known := p.rested.Load(); {
 	case alive && int64(idle) > known:
@@ -41,7 +41,7 @@ func (p *Pool) learnRest(idle time.Duration, alive bool) {
 	}
 }
 
-// keepAliveOf is for how long an answer says that its connection is kept; 0 when it does not say so.
+// keepAliveOf returns the timeout in a response's Keep-Alive header, or 0 if there is none.
 func keepAliveOf(h http.Header) (d time.Duration) {
 	eachElement(h["Keep-Alive"], func(e string) bool {
 		name, value, _ := strings.Cut(e, "=")

@@ -12,7 +12,7 @@ func post() *Request {
 	return &Request{Method: "POST", Target: "/", Body: strings.NewReader("x"), ContentLength: 1}
 }
 
-// closingAfter serves a connection as programs do that close it after some time without a request.
+// closingAfter simulates an engine that closes idle connections after a timeout.
 func closingAfter(after time.Duration, fields string) func(*link) {
 	return func(l *link) {
 		for {
@@ -22,7 +22,7 @@ func closingAfter(after time.Duration, fields string) func(*link) {
 			if r == nil {
 				return
 			}
-			if _, err := io.Copy(io.Discard, r.Body); err != nil { // or it would stand before the next request
+			if _, err := io.Copy(io.Discard, r.Body); err != nil { // An unread body would corrupt the next request.
 				return
 			}
 			l.say("HTTP/1.1 200 OK\r\n" + fields + "Content-Length: 1\r\n\r\n" + string(rune('0'+l.n)))
@@ -30,12 +30,12 @@ func closingAfter(after time.Duration, fields string) func(*link) {
 	}
 }
 
-// What cannot be repeated does not meet the end of a connection that was idle.
+// A request that cannot be repeated never uses a connection that the engine may be about to close.
 func TestRestedConnections(t *testing.T) {
 	type step struct {
 		rest time.Duration
 		r    func() *Request
-		conn string // that it goes out on
+		conn string // the connection that the request must use
 	}
 	for _, tc := range []struct {
 		name   string
@@ -61,7 +61,7 @@ func TestRestedConnections(t *testing.T) {
 	}
 }
 
-// What was learnt is forgotten when a connection ends sooner: the engine is another one by now.
+// The learned idle timeout is reset if a connection dies sooner, because the engine may have been replaced.
 func TestRestIsLearntAnew(t *testing.T) {
 	p := NewPool(Config{})
 	defer p.Close()

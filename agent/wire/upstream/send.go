@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	continueWait = time.Second            // for a 100 that does not come (RFC 9110 10.1.1)
-	lastWrite    = 100 * time.Millisecond // for the last bytes, once the answer is complete
-	afterBroken  = 5 * time.Second        // for an answer that explains a broken write
+	continueWait = time.Second            // how long to wait for a 100 before sending the body anyway (RFC 9110 10.1.1)
+	lastWrite    = 100 * time.Millisecond // time for the final write once the response is complete
+	afterBroken  = 5 * time.Second        // how long to wait for a response after a failed write
 )
 
 var errStopped = errors.New("sending was stopped")
 
-// sender writes a request's body while the exchange reads the answer. Its methods
-// may be called on nil, which is a request without a body.
+// sender writes a request body while the exchange reads the response. A nil sender stands for a request without a body, and is safe
+// to use.
 type sender struct {
 	c     *conn
 	r     *Request
-	idle  time.Duration // for the source
-	limit time.Duration // for the engine
+	idle  time.Duration // timeout for reads from the body
+	limit time.Duration // timeout for writes to the engine
 
-	go100 chan struct{} // closed when the engine says 100; nil if not waited for
+	go100 chan struct{} // closed when the engine sends a 100; nil if none is expected
 	quit  chan struct{} // closed by end
 	done  chan struct{}
 
@@ -37,7 +37,7 @@ type sender struct {
 	reading              atomic.Bool           // Body.Read has been called, or was about to be
 	last                 atomic.Bool           // all of the body has been read
 	cause                atomic.Pointer[error] // why the sender closed the connection
-	sent                 bool                  // the body went out whole; valid after done
+	sent                 bool                  // the whole body was sent; valid after done
 }
 
 func startSender(c *conn, r *Request) *sender {
@@ -67,7 +67,7 @@ func (s *sender) run() {
 	s.conclude(err)
 }
 
-// conclude decides what a failure means for the exchange.
+// conclude applies the result of sending the body to the exchange.
 func (s *sender) conclude(err error) {
 	var body *BodyError
 	switch {
@@ -80,13 +80,12 @@ func (s *sender) conclude(err error) {
 	case isTimeout(err):
 		s.fail(&TimeoutError{Phase: PhaseSend})
 	default:
-		// The engine has closed its side. It may have said why before, so the
-		// answer is still read, though not waited for.
+		// The engine has closed its side. It may have sent an error response first, so wait briefly for one.
 		s.c.setHeadBy(s.c.pool.cfg.Now().Add(afterBroken))
 	}
 }
 
-// fail closes the connection, which ends the reader, and says why.
+// fail records the cause and closes the connection, which interrupts the reader.
 func (s *sender) fail(err error) {
 	s.cause.Store(&err)
 	s.c.nc.Close()
@@ -105,15 +104,16 @@ func (s *sender) await100() bool {
 	}
 }
 
-// PipeReader is a Body that can be carried by the system. ReadPipe is Read into an empty pipe; ok is false when Read has to be called.
+// PipeReader is a Body that the kernel can splice. ReadPipe is like Read, into an empty pipe. If ok is false, the caller must use
+// Read.
 type PipeReader interface {
 	ReadPipe(p *rawio.Pipe) (n int, ok bool, err error)
 }
 
-// piped is from how much on a body is worth a pipe.
+// piped is the minimum body size for which splicing pays off.
 const piped = 128 << 10
 
-// sendPiped sends as much of a body as need not pass through memory, and returns how much is left.
+// sendPiped splices as much of the body as possible and returns the number of bytes left.
 func (s *sender) sendPiped(left int64) (int64, error) {
 	body, ok := s.r.Body.(PipeReader)
 	dst, isSocket := s.c.nc.(*net.TCPConn)
@@ -166,7 +166,7 @@ func (s *sender) sendSized(b []byte) error {
 		if err != nil && left > 0 {
 			return &BodyError{Err: err}
 		}
-		if left, err = s.sendPiped(left); err != nil { // once what came with the head is gone
+		if left, err = s.sendPiped(left); err != nil { // This works once the bytes buffered with the headers have been sent.
 			return err
 		}
 	}
@@ -221,8 +221,7 @@ func (s *sender) appendEnd(b []byte) ([]byte, error) {
 	return append(b, '\r', '\n'), nil
 }
 
-// read reads from the body. Until it returns, the exchange's head deadline is how
-// long the source may stall.
+// read reads from the body. Meanwhile, the deadline for the response headers serves as the source's stall timeout.
 func (s *sender) read(p []byte) (int, error) {
 	if err := s.beginRead(); err != nil {
 		return 0, err
@@ -232,7 +231,7 @@ func (s *sender) read(p []byte) (int, error) {
 
 func (s *sender) beginRead() error {
 	s.reading.Store(true)
-	if s.stopped() { // after the flag, or end could miss a Read that is about to block
+	if s.stopped() { // Check after setting the flag, or end could miss a Read that is about to block.
 		return errStopped
 	}
 	s.c.setHeadBy(after(s.idle, s.c.pool))
@@ -255,7 +254,7 @@ func (s *sender) beginWrite() error {
 	if err := s.c.armWrite(s.limit); err != nil {
 		return err
 	}
-	if s.stopped() { // after arming, so that end's deadline in the past stays
+	if s.stopped() { // Check afterwards, because armWrite may have overwritten the deadline that end has set.
 		return errStopped
 	}
 	return nil
@@ -270,39 +269,39 @@ func (s *sender) stopped() bool {
 	}
 }
 
-// proceed tells that the engine said 100.
+// proceed signals that the engine has sent a 100.
 func (s *sender) proceed() {
 	if s != nil && s.go100 != nil {
 		s.proceedOnce.Do(func() { close(s.go100) })
 	}
 }
 
-// end stops the sending if the body is not on its way out already. It does not wait.
+// end stops sending, unless the whole body has already been read. It does not wait.
 func (s *sender) end() {
 	if s == nil || s.last.Load() {
 		return
 	}
 	s.endOnce.Do(func() {
 		close(s.quit)
-		_ = s.c.nc.SetWriteDeadline(time.Unix(1, 0)) // a closed socket needs none
+		_ = s.c.nc.SetWriteDeadline(time.Unix(1, 0)) // A closed socket needs no deadline.
 		if s.r.StopBody != nil && s.reading.Load() {
 			s.r.StopBody()
 		}
 	})
 }
 
-// settle ends the sending, waits for it, and reports whether the body went out whole.
+// settle stops the sender, waits for it, and reports whether the whole body was sent.
 func (s *sender) settle() bool {
 	if s == nil {
 		return true
 	}
 	select {
 	case <-s.done:
-		return s.sent && !s.stopped() // stopping has spoilt the write deadline
+		return s.sent && !s.stopped() // Stopping leaves an expired write deadline, so the connection cannot be reused.
 	default:
 	}
 	if s.last.Load() {
-		// The answer can overtake our own return from the last write.
+		// The response can arrive before the last Write has returned.
 		_ = s.c.nc.SetWriteDeadline(s.c.pool.cfg.Now().Add(lastWrite))
 	} else {
 		s.end()

@@ -9,25 +9,25 @@ import (
 )
 
 const (
-	trunkAgain  = time.Minute // after one that was refused: the agent may be of a version that has none
+	trunkAgain  = time.Minute // backoff after a rejected trunk, because the agent's version may not support trunks
 	heardLately = 2 * time.Second
 )
 
 // shared is a pool's trunk with its idle streams. Pool.mu guards it.
 type shared struct {
-	trunk    *trunk.Trunk // that takes new work; nil when there is none
-	idle     []*conn      // its streams, oldest first
+	trunk    *trunk.Trunk // the trunk for new requests, or nil
+	idle     []*conn      // its idle streams, oldest first
 	running  []*trunk.Trunk
 	dialling bool
-	again    time.Time // no dial before
+	again    time.Time // earliest time for the next dial
 }
 
-// crowded reports whether the next exchange should take the trunk.
+// crowded reports whether enough requests are waiting for the next one to use the trunk.
 func (p *Pool) crowded() bool {
 	return p.cfg.DialTrunk != nil && p.silence.waiting.Load()+1 >= int64(p.cfg.Crowd)
 }
 
-// takeStream returns a stream of the trunk; nil when there is none now. A trunk is then dialled, for those who come later.
+// takeStream returns a trunk stream, or nil if none is available. If there is no trunk, it starts dialing one for later requests.
 func (p *Pool) takeStream() *conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -62,7 +62,7 @@ func (p *Pool) takeStream() *conn {
 	return c
 }
 
-// releaseStream is release for one. The lock is held.
+// releaseStream implements release for a trunk stream. The caller holds the lock.
 func (p *Pool) releaseStream(c *conn) {
 	if c.trunk != p.shared.trunk || c.ended.Load() {
 		p.closeStream(c)
@@ -73,13 +73,13 @@ func (p *Pool) releaseStream(c *conn) {
 	p.shared.idle = append(p.shared.idle, c)
 }
 
-// closeStream closes one that nobody uses, which never waits. The lock is held.
+// closeStream closes an unused stream without blocking. The caller holds the lock.
 func (p *Pool) closeStream(c *conn) {
-	_ = c.shared.Close() // returns nothing but nil
+	_ = c.shared.Close() // It never fails.
 	delete(p.live, c)
 }
 
-// retireTrunk leaves the trunk to the exchanges under way. The lock is held.
+// retireTrunk stops using the trunk for new requests. Exchanges in progress continue. The caller holds the lock.
 func (p *Pool) retireTrunk() {
 	s := &p.shared
 	if s.trunk == nil {
@@ -95,7 +95,7 @@ func (p *Pool) retireTrunk() {
 	s.trunk, s.idle = nil, nil
 }
 
-// tendTrunks closes streams that are idle for too long, and sees whether trunks stand. The lock is held.
+// tendTrunks closes expired idle streams and checks that the trunks are alive. The caller holds the lock.
 func (p *Pool) tendTrunks() {
 	s := &p.shared
 	for len(s.idle) > 0 && p.cfg.Now().Sub(s.idle[0].idleSince) >= p.cfg.IdleTimeout {
@@ -112,7 +112,8 @@ func (p *Pool) tendTrunks() {
 	}
 }
 
-// startTrunk has one dialled and run, unless that is under way or has just failed. The lock is held.
+// startTrunk dials and runs a trunk in the background, unless a dial is in progress or has failed recently. The caller holds the
+// lock.
 func (p *Pool) startTrunk() {
 	s := &p.shared
 	if s.dialling || p.closed || p.cfg.Now().Before(s.again) {
@@ -132,7 +133,7 @@ func (p *Pool) startTrunk() {
 	})
 }
 
-// dialTrunk makes a new trunk the pool's. The caller runs it, unless it is nil.
+// dialTrunk dials a trunk and makes it the current one. It returns nil on failure. Otherwise the caller must run the trunk.
 func (p *Pool) dialTrunk(ctx context.Context) *trunk.Trunk {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
 	defer cancel()

@@ -8,22 +8,21 @@ import (
 	"time"
 )
 
-// silence is what a pool knows of a destination that says nothing. Its times are in
-// Unix nanoseconds of the pool's clock.
+// silence tracks how long a destination has been unresponsive. Its times are Unix nanoseconds on the pool's clock.
 type silence struct {
-	waiting atomic.Int64 // exchanges without the head of an answer, dials included
-	since   atomic.Int64 // when waiting became more than none
+	waiting atomic.Int64 // exchanges that are dialing or waiting for response headers
+	since   atomic.Int64 // when waiting last rose from zero
 	heard   atomic.Int64 // when the last sign of life came: see Config.AnyByte
 }
 
-// await notes that an exchange waits for the head of its answer.
+// await records that an exchange has started waiting for its response.
 func (s *silence) await(now func() time.Time) {
 	if s.waiting.Add(1) == 1 {
 		s.since.Store(now().UnixNano())
 	}
 }
 
-// done notes that it has it, or failed.
+// done records that an exchange has received its response headers or has failed.
 func (s *silence) done(now func() time.Time, answered bool) {
 	if answered {
 		s.heard.Store(now().UnixNano())
@@ -31,8 +30,8 @@ func (s *silence) done(now func() time.Time, answered bool) {
 	s.waiting.Add(-1)
 }
 
-// Silence is for how long somebody has been waiting while no sign of life came from the
-// destination, be it to others: 0 when nobody waits.
+// Silence returns how long requests have been waiting without any sign of life from the destination on any connection. It is 0 if
+// no request is waiting.
 func (p *Pool) Silence() time.Duration {
 	if p.silence.waiting.Load() == 0 {
 		return 0
@@ -41,7 +40,7 @@ func (p *Pool) Silence() time.Duration {
 	return max(p.cfg.Now().Sub(time.Unix(0, from)), 0)
 }
 
-// Heard is when the last sign of life came, zero when none ever did.
+// Heard returns the time of the last sign of life, or the zero time if there has been none.
 func (p *Pool) Heard() time.Time {
 	if at := p.silence.heard.Load(); at != 0 {
 		return time.Unix(0, at)
@@ -49,10 +48,9 @@ func (p *Pool) Heard() time.Time {
 	return time.Time{}
 }
 
-// CutSilent closes the connections on which nothing has come in the present exchange,
-// the idle ones and those that are being opened: those exchanges fail with ErrCut, or with
-// a NotSentError when nothing was sent. Answers that have begun go on, and so does the pool. It is for a
-// destination that hangs: the connections stand, and nobody is behind them.
+// CutSilent gives up on a destination that hangs with its connections still open. It closes idle connections, aborts dials, and
+// aborts exchanges that have received no response bytes. Those fail with ErrCut, or with a NotSentError if nothing was sent.
+// Responses that have begun continue, and the pool stays usable.
 func (p *Pool) CutSilent() {
 	p.mu.Lock()
 	idle := p.idle
@@ -71,19 +69,17 @@ func (p *Pool) CutSilent() {
 	}
 	p.mu.Unlock()
 	for _, c := range silent {
-		if c.answer.CompareAndSwap(awaited, cut) { // some may have begun while others were closed
+		if c.answer.CompareAndSwap(awaited, cut) { // A response may have begun while the others were being closed.
 			c.nc.Close()
 		}
 	}
 	p.discard(idle)
 }
 
-// CheckSilent has the kernel ask the peer, each second from now on, whether a connection still
-// stands, for those whose exchange has had no byte of an answer since the last call. A
-// connection can be dead for one side alone, when a firewall or a packet that was lost ended
-// it for the other: whoever has sent a request, and had it acknowledged, would wait for the
-// kernel's usual time. The answer to a probe is then a reset (RFC 9293, 3.10.7.1), and the
-// exchange fails. A peer that answers nothing is not given up by this. Trunks are asked by their own pings.
+// CheckSilent enables TCP keep-alive probes, once a second, on connections that have been waiting for a response since the previous
+// call. This detects half-open connections, which a firewall or a lost packet can cause: after an acknowledged request, the sender
+// would otherwise wait for the kernel's normal timeout. The peer responds to a probe with a reset (RFC 9293 3.10.7.1), and the
+// exchange fails. The probes are not meant to detect a peer that is completely silent. Trunks are checked with their own pings.
 func (p *Pool) CheckSilent() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,7 +97,7 @@ func (p *Pool) CheckSilent() {
 	}
 }
 
-// heardConn notes every byte that comes, for a pool with Config.AnyByte.
+// heardConn records every successful read as a sign of life, for Config.AnyByte.
 type heardConn struct {
 	net.Conn
 	pool *Pool
@@ -116,10 +112,10 @@ func (h *heardConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// NetConn is what it wraps, as *tls.Conn has it.
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
 func (h *heardConn) NetConn() net.Conn { return h.Conn }
 
-// CloseWrite closes one half where that can be done.
+// CloseWrite half-closes the wrapped connection if it supports that.
 func (h *heardConn) CloseWrite() error {
 	if c, ok := h.Conn.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()

@@ -43,7 +43,7 @@ type wrapped struct{ net.Conn }
 
 func (w wrapped) NetConn() net.Conn { return w.Conn }
 
-// hidden hides it for good.
+// hidden hides a socket completely.
 type hidden struct{ net.Conn }
 
 func TestHealthOfSockets(t *testing.T) {
@@ -76,7 +76,7 @@ func TestHealthOfSockets(t *testing.T) {
 				gone := make(chan struct{})
 				c.becomeIdle(p.watchers.Go, func(*conn) { close(gone) })
 				fault.make(theirs)
-				if !fault.health { // wait for the fault to travel, without reading it
+				if !fault.health { // Wait for the fault to arrive, without consuming it.
 					if tc.peek {
 						waitReadable(t, ours)
 					} else {
@@ -99,7 +99,7 @@ func TestSocketBelow(t *testing.T) {
 	}
 }
 
-// Peers speak TLS over a connection that cannot be peeked at, in a bubble.
+// TestTLSInABubble covers TLS over a connection that cannot be polled, as peers use in a synctest bubble.
 func TestTLSInABubble(t *testing.T) {
 	config := selfSigned(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestTLSInABubble(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			return tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // who it is, is not the question here
+			return tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // The peer's identity is irrelevant here.
 		}})
 		go func() {
 			for n := 0; ; n++ {
@@ -163,7 +163,7 @@ func selfSigned(t *testing.T) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 }
 
-// engineOnLoopback answers everything with answer, as cheaply as can be.
+// engineOnLoopback starts a minimal engine that always sends the same response, and returns a pool for it.
 func engineOnLoopback(b *testing.B, answer string) *Pool {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

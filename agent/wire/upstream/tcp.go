@@ -19,8 +19,8 @@ func tcpBelow(nc net.Conn) *net.TCPConn {
 	}
 }
 
-// checkOften makes the kernel ask whether the peer still knows the connection. Many
-// probes may go unanswered, for they are not to find out that a host is gone.
+// checkOften enables frequent keep-alive probes to detect a half-open connection. Many may go unanswered, because their purpose is
+// not to detect a dead host.
 func checkOften(nc net.Conn) {
 	if tc := tcpBelow(nc); tc != nil {
 		_ = tc.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 60})

@@ -58,7 +58,7 @@ func eachElement(lists []string, f func(string) bool) {
 	}
 }
 
-// hasElement reports whether the lists contain the token, in any case.
+// hasElement reports whether the lists contain token, ignoring case.
 func hasElement(lists []string, token string) bool {
 	found := false
 	eachElement(lists, func(e string) bool {

@@ -2,19 +2,19 @@ package wiretest
 
 import "bytes"
 
-// Case is one of the corpus. It is not changed after Load.
+// Case is one test case of the corpus. It is immutable after Load.
 type Case struct {
-	Category string // the file's name without its ending
+	Category string // the file's name without its extension
 	Name     string // unique in the corpus
 	Line     int    // in the file
-	Only     Run    // Both, or the one run that it is for
+	Only     Run    // Both, or the only run that the case applies to
 	Outcomes []Outcome
 	End      End
-	Rule     string // sections and why
+	Rule     string // the relevant sections and the rationale
 
 	send    []byte
-	cookies []int // where in send the session's field line goes
-	placed  bool  // by \c
+	cookies []int // offsets in send at which the session's Cookie header is inserted
+	placed  bool  // the offsets were given with \c
 }
 
 // Run is a way to send a case.
@@ -22,15 +22,15 @@ type Run uint8
 
 // Runs.
 const (
-	Both  Run = iota // in Case.Only: it is for either
+	Both  Run = iota // in Case.Only, no restriction
 	New              // on a connection without a session
 	Bound            // on one that has a session, with its cookie
 )
 
-// String is for people.
+// String returns the run's name.
 func (r Run) String() string { return [...]string{"both", "new", "bound"}[r] }
 
-// End is what becomes of the connection.
+// End is the expected state of the connection after a case.
 type End uint8
 
 // Ends.
@@ -45,18 +45,18 @@ type Kind uint8
 
 // Kinds.
 const (
-	Pass   Kind = iota // to the engine, which answers 200
-	Switch             // to the engine, which answers 101
-	Own                // the door answers, and goes on
-	Deny               // the door answers, and closes
-	Begin              // it may reach the engine in part
+	Pass   Kind = iota // forwards it to the engine, which responds with 200
+	Switch             // forwards it to the engine, which responds with 101
+	Own                // responds itself and keeps the connection
+	Deny               // responds itself and closes the connection
+	Begin              // may forward part of it to the engine
 )
 
-// Outcome is what must become of a request, or of what is none.
+// Outcome is the expected handling of one request, which may be malformed.
 type Outcome struct {
 	Kind           Kind
 	Status         int    // of Own and Deny
-	Method, Target string // and Body: what the engine sees
+	Method, Target string // what the engine must receive, together with Body
 	Body           []byte
 	With           []Field
 	Without        []string
@@ -65,8 +65,7 @@ type Outcome struct {
 // Field is a field line.
 type Field struct{ Name, Value string }
 
-// Sent is what the client sends in a run: cookie is the value of the session's cookie pair
-// ("usher=..."), or empty.
+// Sent returns the bytes that the client sends. cookie is the session's cookie pair ("usher=..."), or empty.
 func (c *Case) Sent(cookie string) []byte {
 	if cookie == "" {
 		return c.send
@@ -82,11 +81,10 @@ func (c *Case) Sent(cookie string) []byte {
 	return b.Bytes()
 }
 
-// In reports whether the case is for that run.
+// In reports whether the case applies to run r.
 func (c *Case) In(r Run) bool { return c.Only == Both || c.Only == r }
 
-// placeCookie puts the session's cookie behind the first line when the case does not say where it
-// goes.
+// placeCookie places the session's cookie after the first line, unless the case specifies a position.
 func (c *Case) placeCookie() {
 	if c.placed {
 		return

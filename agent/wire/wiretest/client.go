@@ -12,15 +12,14 @@ import (
 	"sync"
 )
 
-// CanaryTarget is what the request behind a case asks for. It comes to the engine only
-// when the connection stays.
+// CanaryTarget is the target of the valid request that follows each case. It reaches the engine only if the connection stays open.
 const CanaryTarget = "/canary"
 
 const canary = "GET " + CanaryTarget + " HTTP/1.1\r\nHost: app\r\n\r\n"
 
-// Answers are what a client got for a case.
+// Answers holds the responses that a client received for a case.
 type Answers struct {
-	Statuses []int // without interim ones; -1 for what is no answer
+	Statuses []int // final statuses; -1 for a malformed response
 	Ended    bool  // the door has closed the connection, before the client's deadline
 }
 
@@ -33,7 +32,7 @@ func (c *Case) bytes(cookie string) []byte {
 	return b
 }
 
-// answers is how many final answers the case has when all is well.
+// answers returns the expected number of final responses.
 func (c *Case) answers() int {
 	n := 0
 	for _, o := range c.Outcomes {
@@ -47,13 +46,12 @@ func (c *Case) answers() int {
 	return n
 }
 
-// Try sends a case and reads answers until the door closes, or until the connection's
-// deadline, which the caller has set. Once all is there that should be, it ends its own
-// direction, unless the door is to close. The connection is the caller's to close.
+// Try sends a case and reads responses until the door closes the connection or the deadline, which the caller must set, expires.
+// After the last expected response it half-closes, unless the door is expected to close first. It closes conn before it returns.
 func (c *Case) Try(conn net.Conn, cookie string) Answers {
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		_, _ = conn.Write(c.bytes(cookie)) // the door may have closed, which is an answer too
+		_, _ = conn.Write(c.bytes(cookie)) // The door may legitimately have closed the connection.
 		if c.End == Waits {
 			shut(conn)
 		}
@@ -74,30 +72,30 @@ func (c *Case) Try(conn net.Conn, cookie string) Answers {
 			shut(conn)
 		}
 	}
-	_ = conn.Close() // a Write that hangs ends
+	_ = conn.Close() // Unblock a pending Write.
 	wait.Wait()
 	return a
 }
 
-// shut ends our direction.
+// shut half-closes conn.
 func shut(conn net.Conn) {
 	if w, ok := conn.(interface{ CloseWrite() error }); ok {
 		_ = w.CloseWrite() // the door may have closed
 	}
 }
 
-// errNoAnswer is returned for bytes that are no answer.
-var errNoAnswer = errors.New("not an answer")
+// errNoAnswer means that the received bytes are not an HTTP response.
+var errNoAnswer = errors.New("not an HTTP response")
 
-// Ask sends one good request with a cookie and returns when it was answered.
+// Ask sends one valid request with a cookie and returns the response's status.
 func Ask(conn net.Conn, target, cookie string) (status int, err error) {
 	if _, err := io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: app\r\nCookie: "+cookie+"\r\n\r\n"); err != nil {
 		return 0, err
 	}
-	return readAnswer(bufio.NewReader(conn)) // nothing can come behind it
+	return readAnswer(bufio.NewReader(conn)) // No data follows, so the buffer can be dropped.
 }
 
-// readAnswer reads a final answer to its end and gives its status.
+// readAnswer reads a complete final response and returns its status.
 func readAnswer(r *bufio.Reader) (int, error) {
 	for {
 		m := message{r: r}
@@ -120,12 +118,12 @@ func readAnswer(r *bufio.Reader) (int, error) {
 			return status, asAnswer(m.chunks())
 		}
 		length, _ := m.seen.Get("Content-Length")
-		n, _ := strconv.ParseInt(length, 10, 64) // none is none
+		n, _ := strconv.ParseInt(length, 10, 64) // A missing length counts as 0.
 		return status, asAnswer(m.body(n))
 	}
 }
 
-// asAnswer keeps apart a connection that ended and bytes that are wrong.
+// asAnswer converts a syntax error to errNoAnswer, and leaves connection errors unchanged.
 func asAnswer(err error) error {
 	var wrong wrongError
 	if errors.As(err, &wrong) {

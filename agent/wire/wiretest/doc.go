@@ -1,52 +1,45 @@
-// Package wiretest is a collection of malformed and borderline requests, each with what a
-// door must make of it and the section of the standard that says so, and what is needed to
-// try them: an engine that records what reaches it, a client that sends bytes as they are,
-// and a judge. It is for tests: no program imports it.
+// Package wiretest is a corpus of malformed and borderline HTTP requests. Each case states how a door must handle it and which
+// section of the standard requires that. The package also provides an engine that records what it receives, a client that sends raw
+// bytes, and a checker. Only tests import it.
 //
 //	testdata/*.txt --> Load --> Case --> Case.Try ==raw bytes==> door ==> Engine (records)
-//	                             |          | Answers                          | Seen
+//	                             |          | Answers                         | Seen
 //	                             +----------+------------> Judge <------------+
 //
-// It shares no code with the parser of the door (http1) and none with net/http, so that it
-// does not share their mistakes.
+// It shares no code with the door's parser (http1) or with net/http, so it cannot share their bugs.
 //
-// # The files
+// # File format
 //
-// The cases are written by hand, and so are the expectations: from the standard and from
-// the documented rules of http1 and of the door, not from what the code does. A file is a
-// category. A case is
+// The cases and their expectations are derived from the standard and from the documented rules of http1 and the door, not from the
+// code's behavior. Each file is a category. A case looks like this:
 //
 //	case lengths that differ
 //	send POST /a HTTP/1.1\r\nHost: app\r\n
 //	send Content-Length: 3\r\nContent-Length: 4\r\n\r\nabcd
 //	deny 400
-//	rule RFC 9112 6.3: whoever believes the other one finds another next request
+//	rule RFC 9112 6.3: recipients could disagree on where the next request starts
 //
-// What is sent is the "send" lines without anything between them, in visible ASCII with
-// these escapes: \r \n \t \0 \\ \s (a space), \xHH, \(3:ab\) for "ababab", and \c, which is
-// a field line with the cookie of the session in runs that have one and else nothing.
-// Without any \c it comes behind the first line, if that has an end.
+// The "send" lines are concatenated. They contain visible ASCII and these escapes: \r, \n, \t, \0, \\, \s (a space), \xHH, \(3:ab\)
+// for "ababab", and \c for the session's Cookie header line, which is empty in runs without a session. If a case has no \c, the
+// cookie goes after the first complete line.
 //
-// Behind it stands what must happen, in order:
+// The expectations follow, in order:
 //
-//	pass METHOD TARGET ["BODY"]    the engine sees exactly this, and its answer, a 200, comes back
-//	with NAME: VALUE               that request has the field, once, with this value
-//	without NAME                   it has no field of that name
-//	switch METHOD TARGET           as pass, and the answer is a 101
-//	own STATUS                     the door answers by itself; no engine sees anything of it
-//	deny STATUS                    the door answers by itself and is done with the connection
-//	begin METHOD TARGET ["BODY"]   an engine may see the head and some of the body, never its end
-//	then stays | closes | waits    what becomes of the connection
+//	pass METHOD TARGET ["BODY"]    the engine receives exactly this, and the client gets its 200
+//	with NAME: VALUE               that request has the header once, with this value
+//	without NAME                   that request lacks the header
+//	switch METHOD TARGET           like pass, but the response is a 101
+//	own STATUS                     the door responds itself, and no engine receives anything
+//	deny STATUS                    the door responds itself and closes the connection
+//	begin METHOD TARGET ["BODY"]   an engine may receive the headers and part of the body, but never its end
+//	then stays | closes | waits    the final state of the connection
 //
-// The connection stays unless the last word was deny: then it closes. When it stays or closes
-// a good request follows in the same write, which the engine must see or must not. When the
-// door waits, the client ends its direction instead: nothing more may come of it.
+// By default the connection stays open, except after deny or begin. For "stays" and "closes", a valid request follows in the same
+// write, and it must reach the engine only for "stays". For "waits", the client half-closes instead, and nothing further may
+// happen.
 //
-// "only new" or "only bound" restricts a case to connections without or with a session,
-// where the additional field line would change what it is about. "rule" is last:
-// comma-separated sections ("RFC 9112 6.3"), or "http1" or "door" for where usher is
-// documented to be stricter than the standard or to use a choice that it leaves; then a
-// colon, and why. Beside a section "http1" or "door" says that the section leaves the choice, or
-// asks for less. Alone they are policy: no standard knows of it. Those are the rules for
-// usher's own cookies, which are taken out of a request before an engine sees it.
+// "only new" or "only bound" restricts a case to connections without or with a session, for when the Cookie header would change
+// what it tests. The last line is "rule": comma-separated sources, a colon, and the rationale. A source is a section ("RFC 9112
+// 6.3"), or "http1" or "door" for usher's documented behavior. Next to a section, these two mean that the standard leaves a choice
+// or is less strict. On their own they mark usher's own policy, such as removing its cookies before a request reaches an engine.
 package wiretest

@@ -14,20 +14,19 @@ import (
 // Seen is a request as it reached the engine.
 type Seen struct {
 	Method, Target string
-	Fields         []Field // as they came
+	Fields         []Field // as received
 	Trailer        []Field
 	Body           []byte
-	Whole          bool   // its end has come
-	Wrong          string // why it is no request that a door may write; empty for good ones
+	Whole          bool   // the request was complete
+	Wrong          string // why a door must not send this request; empty if it is valid
 }
 
-// Engine records what reaches it, and answers every whole request: 200 without content, or
-// 101 to a WebSocket handshake, whose connection it then closes when the other side has. It
-// is safe for concurrent use.
+// Engine records the requests that it receives. It responds to each complete one with an empty 200, or to a WebSocket handshake
+// with a 101, after which it waits for the peer to close. It is safe for concurrent use.
 type Engine struct {
 	mu   sync.Mutex
 	seen []Seen
-	busy int // connections amid a request
+	busy int // connections in the middle of a request
 }
 
 // Busy reports whether a request has begun that is not recorded yet.
@@ -43,8 +42,7 @@ func (e *Engine) begin() {
 	e.busy++
 }
 
-// Take gives what was recorded since the last Take: whole requests when they are, others
-// when their connection has ended.
+// Take returns the requests recorded since the last call. An incomplete request is recorded only when its connection ends.
 func (e *Engine) Take() []Seen {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -60,7 +58,7 @@ func (e *Engine) record(s Seen) {
 	e.busy--
 }
 
-// Serve reads requests until the connection ends, or what comes is none.
+// Serve reads requests until the connection ends or a request is invalid.
 func (e *Engine) Serve(c net.Conn) {
 	r := bufio.NewReader(c)
 	for {
@@ -89,7 +87,7 @@ func (e *Engine) Serve(c net.Conn) {
 	}
 }
 
-// answer is the engine's.
+// answer returns the engine's response to s.
 func (s *Seen) answer() string {
 	if !s.upgrades() {
 		return "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -105,7 +103,7 @@ func (s *Seen) upgrades() bool {
 	return ok
 }
 
-// Get gives the value of the first field of a name in any case.
+// Get returns the value of the first header with the given name, ignoring case.
 func (s *Seen) Get(name string) (string, bool) {
 	for _, f := range s.Fields {
 		if strings.EqualFold(f.Name, name) {
@@ -115,7 +113,7 @@ func (s *Seen) Get(name string) (string, bool) {
 	return "", false
 }
 
-// count is how many fields have a name.
+// count returns the number of headers with the given name.
 func (s *Seen) count(name string) int {
 	n := 0
 	for _, f := range s.Fields {

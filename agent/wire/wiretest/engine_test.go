@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// exchange is a connection in one direction at a time.
+// exchange is a fake connection with fixed input and recorded output.
 type exchange struct {
 	net.Conn // none of its other methods is used
 	io.Reader
@@ -19,7 +19,7 @@ type exchange struct {
 func (x *exchange) Read(p []byte) (int, error)  { return x.Reader.Read(p) }
 func (x *exchange) Write(p []byte) (int, error) { return x.Builder.Write(p) }
 
-// serve gives an engine bytes, and what it recorded and answered.
+// serve feeds bytes to an Engine and returns its records and responses.
 func serve(sent string) (seen []Seen, answers string) {
 	e, x := &Engine{}, &exchange{Reader: strings.NewReader(sent)}
 	e.Serve(x)
@@ -45,7 +45,7 @@ func TestEngineRecords(t *testing.T) {
 	}
 }
 
-// What a door must not write is noticed.
+// The engine must flag every kind of request that a door may not send.
 func TestEngineIsStrict(t *testing.T) {
 	const get, post = "GET /a HTTP/1.1\r\nHost: app\r\n", "POST /a HTTP/1.1\r\nHost: app\r\n"
 	for name, text := range map[string]string{
@@ -81,7 +81,7 @@ func TestEngineIsStrict(t *testing.T) {
 	}
 }
 
-// Every kind of difference is noticed.
+// Judge must report every kind of difference.
 func TestJudge(t *testing.T) {
 	cases, err := Parse("x", `case a
 send POST /a HTTP/1.1\r\nHost: app\r\n\r\n
@@ -103,7 +103,7 @@ rule http1: why
 		name  string
 		a     Answers
 		seen  []Seen
-		wrong string // in the only complaint; empty for none
+		wrong string // expected in the only complaint; empty for none
 	}{
 		{"all is well", a, []Seen{ok, part}, ""},
 		{"nothing begun", a, []Seen{ok}, ""},

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// maxText bounds what one line of a file can stand for.
+// maxText limits the size of one line after its escapes are expanded.
 const maxText = 4 << 20
 
-// errCookie refuses \c where none may be.
+// errCookie reports a \c where it is not allowed.
 var errCookie = errors.New(`\c belongs to a send line, outside of repetitions`)
 
-// unescape gives the bytes that a text stands for, and where in them \c stood.
+// unescape expands the escapes in s, and returns the offsets at which \c occurred.
 func unescape(s string) (out []byte, cookies []int, err error) {
 	for s != "" {
 		c := s[0]
@@ -40,7 +40,7 @@ func unescape(s string) (out []byte, cookies []int, err error) {
 	return out, cookies, nil
 }
 
-// escape reads what stands behind a backslash, and gives the rest.
+// escape expands the escape that follows a backslash, and returns the remaining text.
 func escape(s string) (piece []byte, rest string, err error) {
 	if s == "" {
 		return nil, "", errors.New("a backslash at the end: write two")
@@ -77,7 +77,7 @@ func repetition(s string) (piece []byte, rest string, err error) {
 		return nil, "", errors.New(`\( without \)`)
 	}
 	if strings.Contains(text, `\(`) {
-		return nil, "", errors.New("a repetition in a repetition")
+		return nil, "", errors.New("repetitions cannot be nested")
 	}
 	one, cookies, err := unescape(text)
 	switch {
@@ -86,7 +86,7 @@ func repetition(s string) (piece []byte, rest string, err error) {
 	case len(cookies) > 0:
 		return nil, "", errCookie
 	case len(one) == 0 || len(one)*int(n) > maxText:
-		return nil, "", fmt.Errorf("a repetition of nothing, or of more than %d bytes", maxText)
+		return nil, "", fmt.Errorf("a repetition is empty or has more than %d bytes", maxText)
 	}
 	return []byte(strings.Repeat(string(one), int(n))), rest, nil
 }

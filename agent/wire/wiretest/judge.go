@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// Judge compares what a case led to with what it should. It returns one line for each
-// difference, and none when all is well.
+// Judge compares the results of a case with its expectations and returns one line per difference.
 func (c *Case) Judge(a Answers, seen []Seen) []string {
 	j := judge{c: c}
 	j.answered(a)
@@ -16,7 +15,7 @@ func (c *Case) Judge(a Answers, seen []Seen) []string {
 	for _, s := range seen {
 		switch {
 		case s.Wrong != "":
-			j.say("the door wrote what is no request: %s", s.Wrong)
+			j.say("the door sent an invalid request: %s", s.Wrong)
 		case s.Whole:
 			whole = append(whole, s)
 		default:
@@ -38,7 +37,7 @@ func (j *judge) say(format string, args ...any) {
 	j.wrong = append(j.wrong, fmt.Sprintf(format, args...))
 }
 
-// answered judges what the client got.
+// answered checks the responses that the client received.
 func (j *judge) answered(a Answers) {
 	var want []int
 	for _, o := range j.c.Outcomes {
@@ -63,7 +62,7 @@ func (j *judge) answered(a Answers) {
 	}
 }
 
-// reached judges what came to the engine whole.
+// reached checks the complete requests that the engine received.
 func (j *judge) reached(whole []Seen) {
 	var want []Outcome
 	for _, o := range j.c.Outcomes {
@@ -103,7 +102,7 @@ func (j *judge) compare(o Outcome, s Seen) {
 	}
 }
 
-// begun judges what came to the engine in part.
+// begun checks the partial requests that the engine received.
 func (j *judge) begun(part []Seen) {
 	may := 0
 	for _, o := range j.c.Outcomes {
@@ -118,15 +117,15 @@ func (j *judge) begun(part []Seen) {
 	}
 }
 
-// MayBegin reports whether s is the beginning of what may reach an engine in part. It is
-// recorded when its connection has ended, which may be after the case's own end.
+// MayBegin reports whether s is a partial request that this case allows. Such a request is recorded when its connection ends, which
+// may be after the case has finished.
 func (c *Case) MayBegin(s Seen) bool {
 	return !s.Whole && s.Wrong == "" && slices.ContainsFunc(c.Outcomes, func(o Outcome) bool {
 		return o.Kind == Begin && o.Method == s.Method && o.Target == s.Target && bytes.HasPrefix(o.Body, s.Body)
 	})
 }
 
-// clean judges what holds for every request that a door writes.
+// clean checks that the door's own cookie did not reach the engine.
 func (j *judge) clean(s Seen) {
 	for _, f := range s.Fields {
 		if !strings.EqualFold(f.Name, "Cookie") {

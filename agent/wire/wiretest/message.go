@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// wrongError says why what has come is nothing that a door may write.
+// wrongError describes input that a door must never send.
 type wrongError string
 
 func (e wrongError) Error() string { return string(e) }
@@ -16,9 +16,8 @@ const (
 	maxBody = 4 << 20
 )
 
-// message reads one request or answer, byte by byte and by the narrowest reading of RFC 9112: what
-// the door writes is to be the same for every engine, so anything that two could read differently
-// is wrong.
+// message parses one request or response byte by byte, under the strictest reading of RFC 9112. Every engine must interpret the
+// door's output in the same way, so anything ambiguous is an error.
 type message struct {
 	r       *bufio.Reader
 	proceed func() error // sends the 100 that the client waits for
@@ -54,7 +53,7 @@ func (m *message) read() error {
 	return m.body(n)
 }
 
-// line reads to CR LF. Within a line there is neither, nor another control character but tab.
+// line reads up to CRLF. It rejects bare CR, bare LF, and all other control characters except tab.
 func (m *message) line() (string, error) {
 	var b []byte
 	for {
@@ -103,7 +102,7 @@ func (m *message) body(n int64) error {
 	return nil
 }
 
-// chunks wants them without extensions, which end at each hop (RFC 9112 7.1.1).
+// chunks reads a chunked body. It rejects chunk extensions, which must not be forwarded (RFC 9112 7.1.1).
 func (m *message) chunks() error {
 	for {
 		line, err := m.line()
@@ -129,7 +128,7 @@ func (m *message) chunks() error {
 	}
 }
 
-// check is for what fields mean together.
+// check validates the Host and framing headers.
 func (s *Seen) check() error {
 	length, sized := s.Get("Content-Length")
 	coding, coded := s.Get("Transfer-Encoding")
@@ -152,13 +151,13 @@ func (s *Seen) hasBody() bool {
 	return coded || sized && length != "0"
 }
 
-// isNumber takes what ParseInt takes, but signs.
+// isNumber reports whether s is an unsigned decimal number that fits in an int64.
 func isNumber(s string) bool {
 	_, err := strconv.ParseUint(s, 10, 63)
 	return err == nil
 }
 
-// isName is a token (RFC 9110 5.6.2).
+// isName reports whether s is a token (RFC 9110 5.6.2).
 func isName(s string) bool {
 	const marks = "!#$%&'*+-.^_`|~"
 	for _, c := range []byte(s) {
@@ -170,7 +169,7 @@ func isName(s string) bool {
 	return s != ""
 }
 
-// isOrigin is a target that begins with a slash, of visible ASCII.
+// isOrigin reports whether s is an origin-form target in visible ASCII.
 func isOrigin(s string) bool {
 	for _, c := range []byte(s) {
 		if c <= ' ' || c > '~' || c == '#' {

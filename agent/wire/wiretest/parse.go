@@ -24,14 +24,13 @@ func Parse(category, text string) ([]Case, error) {
 	return p.cases, nil
 }
 
-// parser reads a file line by line. now is the case at hand, from its line "case" to its line
-// "rule".
+// parser reads a file line by line. now is the current case, from its "case" line to its "rule" line.
 type parser struct {
 	category string
 	cases    []Case
 	names    map[string]bool
 	now      *Case
-	thenRead bool // the line "then" was read: nothing more may be expected
+	thenRead bool // a "then" line was read, so no expectation may follow
 }
 
 func (p *parser) line(line string, number int) error {
@@ -45,7 +44,7 @@ func (p *parser) line(line string, number int) error {
 	case p.now == nil:
 		return fmt.Errorf("%q outside of a case", word)
 	case rest == "":
-		return fmt.Errorf("%q without anything behind it", word)
+		return fmt.Errorf("%q needs an argument", word)
 	}
 	switch word {
 	case "send":
@@ -59,7 +58,7 @@ func (p *parser) line(line string, number int) error {
 		return fmt.Errorf("%q before anything is sent", word)
 	}
 	if p.thenRead {
-		return fmt.Errorf("%q behind then", word)
+		return fmt.Errorf("%q must not follow then", word)
 	}
 	return p.expect(word, rest)
 }
@@ -71,7 +70,7 @@ func (p *parser) begin(name string, number int) error {
 	case name == "":
 		return errors.New("case without a name")
 	case p.names[name]:
-		return fmt.Errorf("second case %q", name)
+		return fmt.Errorf("duplicate case %q", name)
 	}
 	p.names[name], p.thenRead = true, false
 	p.now = &Case{Category: p.category, Name: name, Line: number}
@@ -81,7 +80,7 @@ func (p *parser) begin(name string, number int) error {
 func (p *parser) send(text string) error {
 	c := p.now
 	if len(c.Outcomes) > 0 || p.thenRead {
-		return errors.New("send behind what is expected")
+		return errors.New("send must come before the expectations")
 	}
 	b, cookies, err := unescape(text)
 	if err != nil {
@@ -117,7 +116,7 @@ func (p *parser) expect(word, rest string) error {
 	case "own", "deny":
 		n, err := strconv.Atoi(rest)
 		if err != nil || n < 200 || n > 599 {
-			return fmt.Errorf("%q is no status of an answer", rest)
+			return fmt.Errorf("%q is not a final response status", rest)
 		}
 		c.Outcomes = append(c.Outcomes, Outcome{Kind: map[string]Kind{"own": Own, "deny": Deny}[word], Status: n})
 		return nil
@@ -138,7 +137,7 @@ func (p *parser) expect(word, rest string) error {
 func (c *Case) expectField(word, rest string) error {
 	n := len(c.Outcomes)
 	if n == 0 || c.Outcomes[n-1].Kind != Pass && c.Outcomes[n-1].Kind != Switch {
-		return fmt.Errorf("%q belongs behind pass or switch", word)
+		return fmt.Errorf("%q must follow pass or switch", word)
 	}
 	o := &c.Outcomes[n-1]
 	if word == "without" {
@@ -162,7 +161,7 @@ func request(text string) (Outcome, error) {
 	method, rest, ok := strings.Cut(text, " ")
 	target, quoted, hasBody := strings.Cut(rest, " ")
 	if !ok || method == "" || target == "" {
-		return Outcome{}, errors.New("a method and a target are wanted")
+		return Outcome{}, errors.New("a method and a target are required")
 	}
 	t, none, err := unescape(target)
 	if err != nil {
@@ -173,7 +172,7 @@ func request(text string) (Outcome, error) {
 		inner, found := strings.CutPrefix(quoted, `"`)
 		inner, closed := strings.CutSuffix(inner, `"`)
 		if !found || !closed || inner == "" || strings.Contains(inner, `"`) {
-			return o, errors.New(`a body stands between two quotes, those in it as \x22; none is no body`)
+			return o, errors.New(`a body must be non-empty and between two quotes; write a quote inside it as \x22`)
 		}
 		var more []int
 		if o.Body, more, err = unescape(inner); err != nil {
@@ -192,7 +191,7 @@ func (p *parser) rule(text string) error {
 	c := p.now
 	sources, why, ok := strings.Cut(text, ": ")
 	if !ok || why == "" {
-		return errors.New("a rule is its sections, a colon, and why")
+		return errors.New("a rule needs sections, a colon, and a rationale")
 	}
 	for source := range strings.SplitSeq(sources, ", ") {
 		if !isSource(source) {
@@ -211,14 +210,13 @@ func (p *parser) rule(text string) error {
 	return nil
 }
 
-// checkEnd sets the end of a case that does not say it, and refuses one that contradicts the
-// outcomes.
+// checkEnd sets the default End of a case, and rejects an explicit one that contradicts the outcomes.
 func (c *Case) checkEnd(said bool) error {
 	for i, o := range c.Outcomes {
 		if last := i == len(c.Outcomes)-1; o.Kind == Deny && !last {
-			return errors.New("deny is the last that happens")
+			return errors.New("deny must be the last expectation")
 		} else if o.Kind == Begin && !last && (i != len(c.Outcomes)-2 || c.Outcomes[i+1].Kind != Deny) {
-			return errors.New("begin is the last that happens, but for deny")
+			return errors.New("only deny may follow begin")
 		}
 	}
 	if n := len(c.Outcomes); n > 0 && c.Outcomes[n-1].Kind >= Deny {

@@ -67,7 +67,7 @@ rule door: why
 	}
 }
 
-// A typing error must not become another expectation.
+// A typo in a case must be an error rather than a different expectation.
 func TestParseRefuses(t *testing.T) {
 	replaced := func(old, new string) string { return strings.Replace(good, old, new, 1) }
 	cases := []struct{ name, text, want string }{
@@ -81,7 +81,7 @@ func TestParseRefuses(t *testing.T) {
 		{"a carriage return", replaced("/a\n", "/a\r\n"), "ends in white space"},
 		{"nothing sent", "case a\npass GET /a\n", "before anything is sent"},
 		{"nothing expected", "case a\nsend a\nrule http1: why\n", "nothing expected"},
-		{"sent too late", replaced("rule", "send a\nrule"), "send behind what is expected"},
+		{"sent too late", replaced("rule", "send a\nrule"), "send must come before the expectations"},
 		{"no reason", replaced(": why", ""), "and why"},
 		{"no section", replaced("9112 3", "9112"), "neither a section"},
 		{"a section that is none", replaced("9112 3", "9112 3.x"), "neither a section"},
@@ -128,7 +128,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// What is read has all that it takes to be tried.
+// Every case that parses must be complete enough to run.
 func FuzzParse(f *testing.F) {
 	f.Add(good)
 	all, err := files.ReadDir("testdata")

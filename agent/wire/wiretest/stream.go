@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// Stream is a case as a request of HTTP/2.
+// Stream is a case translated to an HTTP/2 request.
 type Stream struct {
-	Head []Field // pseudo-fields first; values may have anything in them
+	Head []Field // pseudo-headers first; values may contain any bytes
 	Body []byte
 }
 
-// hopByHop are fields that HTTP/2 has no words for (RFC 9113 8.2.2).
+// hopByHop lists the headers whose cases cannot be translated to HTTP/2 (RFC 9113 8.2.2).
 var hopByHop = []string{"connection", "keep-alive", "proxy-connection", "te", "trailer", "upgrade", "http2-settings", "expect"}
 
-// Stream translates a case of one request, word by word, so that what is wrong with it stays wrong. It returns false where HTTP/2
-// cannot say it: what is wrong with lines, chunks, versions or the connection.
+// Stream translates a single-request case to HTTP/2 literally, preserving its defects. It returns false if HTTP/2 cannot express
+// the case, as with defects in line endings, chunks, versions or connection handling.
 func (c *Case) Stream(cookie string) (Stream, bool) {
 	head, body, ok := bytes.Cut(c.Sent(cookie), []byte("\r\n\r\n"))
 	if !ok || len(c.Outcomes) != 1 || c.End == Waits || c.Outcomes[0].Kind == Begin || c.Outcomes[0].Kind == Switch {
@@ -34,7 +34,8 @@ func (c *Case) Stream(cookie string) (Stream, bool) {
 		name, value, ok := strings.Cut(l, ":")
 		name, value = strings.ToLower(name), strings.Trim(value, " \t")
 		switch {
-		case !ok, strings.ContainsAny(name, " \t"), slices.Contains(hopByHop, name), len(l) > len(name)+len(value)+1<<10: // white space
+		// The last condition detects long runs of white space.
+		case !ok, strings.ContainsAny(name, " \t"), slices.Contains(hopByHop, name), len(l) > len(name)+len(value)+1<<10:
 			return Stream{}, false
 		case name == "host":
 			hosts = append(hosts, Field{name, value})

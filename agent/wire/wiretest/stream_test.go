@@ -11,7 +11,7 @@ func TestStream(t *testing.T) {
 	for _, c := range []struct {
 		send     string
 		outcomes []Outcome
-		want     []Field // behind :method and :scheme; nil: HTTP/2 cannot say it
+		want     []Field // headers after :method and :scheme; nil if HTTP/2 cannot express the case
 		body     string
 	}{
 		{"GET /a HTTP/1.1\r\nHost: app\r\nX-A: \t b \r\n\r\n", pass, []Field{{":path", "/a"}, {":authority", "app"}, {"x-a", "b"}}, ""},

@@ -13,23 +13,22 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// What a port remembers of the addresses that it dialled, so that the same is not found out again and again,
-// by a handshake each time:
+// A port caches two facts about the addresses that it has dialed, to avoid repeating useless handshakes:
 //
-//   - Who was there. A node that is away is looked for at every address that it may have, the operator's contacts
-//     included: without this, whoever misses a node shakes hands with the first one at each try.
-//   - That nobody answered. Then it rests for a moment, longer each time in a row; who asks meanwhile is told what
-//     the last one was told. A refused connection is no such thing: it costs next to nothing, and says more.
+//   - Which node was there. An unreachable node is tried at every address that it might have, including the operator's contact
+//     addresses. Without the cache, each attempt would cost a handshake with the wrong node.
+//   - That the dial timed out. The address then gets an increasing backoff, during which dials fail with the last error. A refused
+//     connection causes no backoff, because it is cheap and gives a definite result.
 const (
-	occupantFor  = 5 * time.Second        // another node may come to an address
-	silentAfter  = 500 * time.Millisecond // a dial that was given up sooner says nothing
+	occupantFor  = 5 * time.Second        // short, because another node may take over the address
+	silentAfter  = 500 * time.Millisecond // shorter timeouts do not count as failures
 	firstRest    = 100 * time.Millisecond
 	longestRest  = 2 * time.Second
 	maxAddresses = 4096
 )
 
-// restAfter is how long nobody is dialled who has not answered that many times in a row; chance, 0 to 1, keeps
-// agents from coming back in step.
+// restAfter returns the backoff after a number of consecutive timeouts. chance, from 0 to 1, adds jitter so that agents do not
+// retry in lockstep.
 func restAfter(failures int, chance float64) time.Duration {
 	if failures < 2 {
 		return 0
@@ -38,7 +37,7 @@ func restAfter(failures int, chance float64) time.Duration {
 	return rest/2 + time.Duration(chance*float64(rest/2))
 }
 
-// addresses is that memory. Its zero value is ready.
+// addresses caches the results of recent dials. The zero value is ready to use.
 type addresses struct {
 	mu   sync.Mutex
 	seen map[string]*address
@@ -46,15 +45,15 @@ type addresses struct {
 
 type address struct {
 	occupant peer.ID
-	met      time.Time // when that was
+	met      time.Time // when occupant was seen
 
-	failures int // in a row
+	failures int // consecutive timeouts
 	failed   time.Time
-	rests    time.Time // until then
-	err      error     // the last one
+	rests    time.Time // end of the backoff
+	err      error     // error of the last timeout
 }
 
-// refusal is why a target need not be dialled now; nil when it has to be found out.
+// refusal returns the error that a dial to the target is expected to produce, or nil if it should be attempted.
 func (a *addresses) refusal(to Target, u urgency, now time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,14 +62,14 @@ func (a *addresses) refusal(to Target, u urgency, now time.Time) error {
 	case at == nil:
 		return nil
 	case to.ID != "" && at.occupant != "" && at.occupant != to.ID && now.Sub(at.met) < occupantFor:
-		return &RefusedError{Identity{ID: at.occupant}, "not the node that was meant"}
+		return &RefusedError{Identity{ID: at.occupant}, "not the expected node"}
 	case u != urgent && now.Before(at.rests):
-		return fmt.Errorf("it rests after %d tries: %w", at.failures, at.err)
+		return fmt.Errorf("backing off after %d failed attempts: %w", at.failures, at.err)
 	}
 	return nil
 }
 
-// at is the entry of an address. The lock is held.
+// at returns the entry for an address, creating it if necessary. The caller holds the lock.
 func (a *addresses) at(addr string) *address {
 	at := a.seen[addr]
 	if at == nil {
@@ -83,14 +82,14 @@ func (a *addresses) at(addr string) *address {
 	return at
 }
 
-// met notes who is at an address.
+// met records which node is at an address.
 func (a *addresses) met(addr string, id peer.ID, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	*a.at(addr) = address{occupant: id, met: now}
 }
 
-// failed notes a dial that began at a time and ended without a connection.
+// failed records a failed dial that started at began.
 func (a *addresses) failed(to Target, began, now time.Time, err error) {
 	if id := occupantIn(err); id != "" {
 		a.met(to.Addr, id, now)
@@ -102,11 +101,11 @@ func (a *addresses) failed(to Target, began, now time.Time, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !isTimeout(err) {
-		delete(a.seen, to.Addr) // whoever was there may have gone
+		delete(a.seen, to.Addr) // The previous occupant may be gone.
 		return
 	}
 	at := a.at(to.Addr)
-	if now.Sub(began) < silentAfter || began.Before(at.failed) { // of several at a time one counts
+	if now.Sub(began) < silentAfter || began.Before(at.failed) { // Overlapping dials count as one failure.
 		return
 	}
 	at.failures++
@@ -114,8 +113,8 @@ func (a *addresses) failed(to Target, began, now time.Time, err error) {
 	at.rests = now.Add(restAfter(at.failures, rand.Float64()))
 }
 
-// occupantIn is the node that a handshake met in place of the one that was meant; "" when that was not the reason. Its
-// certificate may not have been verified, and so says no more than who is not there.
+// occupantIn returns the node that a handshake found instead of the expected one, or "" if err has another cause. Its certificate
+// may be unverified, so the result shows only that the expected node is not there.
 func occupantIn(err error) peer.ID {
 	var host x509.HostnameError
 	var refused *RefusedError
@@ -134,7 +133,7 @@ func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &ne) && ne.Timeout()
 }
 
-// heard notes that a node lives: it has called us.
+// heard clears the backoff for a node that has just connected to this port.
 func (a *addresses) heard(id peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -17,19 +17,19 @@ type Conn struct {
 	peer  Identity
 	proto Proto
 
-	accepted bool // the other side dialled
+	accepted bool // the peer dialed
 	once     sync.Once
 	err      error
 	onClose  func(*Conn)
 }
 
-// Peer is who the other side proved to be; the zero Identity on usher/join/1.
+// Peer returns the peer's verified identity, or the zero Identity on usher/join/1.
 func (c *Conn) Peer() Identity { return c.peer }
 
-// Proto is the protocol that was agreed.
+// Proto returns the negotiated protocol.
 func (c *Conn) Proto() Proto { return c.proto }
 
-// NetConn is the connection below, as *tls.Conn has it.
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
 func (c *Conn) NetConn() net.Conn { return c.tls }
 
 // CloseWrite tells the other side that nothing more will be written.
@@ -45,7 +45,7 @@ func (c *Conn) Close() error {
 	return c.err
 }
 
-// PeerOf returns who is on the other side of an accepted connection.
+// PeerOf returns the verified identity of the peer on a cluster port connection.
 func PeerOf(c net.Conn) (Identity, bool) {
 	tc, ok := c.(*Conn)
 	if !ok || tc.peer.ID == "" {

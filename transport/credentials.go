@@ -30,9 +30,8 @@ type credentialState struct {
 	servers map[Proto]*tls.Config
 }
 
-// NewCredentials returns empty credentials; Set must be called before they are
-// used. removed tells which nodes may never come in, now gives the wall clock; nil
-// means nobody and time.Now.
+// NewCredentials returns empty credentials. Set must be called before they are used. removed, if not nil, reports whether a node is
+// permanently barred. now is the wall clock and defaults to time.Now.
 func NewCredentials(removed func(peer.ID) bool, now func() time.Time) *Credentials {
 	if removed == nil {
 		removed = func(peer.ID) bool { return false }
@@ -43,10 +42,9 @@ func NewCredentials(removed func(peer.ID) bool, now func() time.Time) *Credentia
 	return &Credentials{now: now, removed: removed, key: func(peer.ID) []byte { return nil }}
 }
 
-// Pin also checks nodes' public keys: key returns the SHA-256 of a node's key
-// (SubjectPublicKeyInfo), or nil when it is not known, and then any certificate by the CA will do.
-// Without this a removed server, which has seen the CA's key, could issue itself the certificate of a
-// member. Pin must be called before the credentials are used.
+// Pin enables the checking of nodes' public keys. key returns the SHA-256 hash of a node's SubjectPublicKeyInfo, or nil if it is
+// unknown, in which case any certificate from the CA is accepted. Without pinning, a removed node that has seen the CA's key could
+// issue itself a member's certificate. Pin must be called before the credentials are used.
 func (c *Credentials) Pin(key func(peer.ID) []byte) { c.key = key }
 
 // Set installs a certificate (leaf first, then its CA) and the trusted roots. The
@@ -75,7 +73,7 @@ func (c *Credentials) Set(cert tls.Certificate, roots []*x509.Certificate) error
 	return nil
 }
 
-// Self is who the certificate says we are.
+// Self returns the identity in this node's certificate.
 func (c *Credentials) Self() Identity {
 	if s := c.state.Load(); s != nil {
 		return s.self
@@ -83,7 +81,7 @@ func (c *Credentials) Self() Identity {
 	return Identity{}
 }
 
-// Certificate is what the node presents now, with its key; the zero one before Set.
+// Certificate returns the node's current certificate and key, or the zero value before Set.
 func (c *Credentials) Certificate() tls.Certificate {
 	if s := c.state.Load(); s != nil {
 		return s.cert
@@ -91,7 +89,7 @@ func (c *Credentials) Certificate() tls.Certificate {
 	return tls.Certificate{}
 }
 
-// RefusedError says why a verified certificate was not let in all the same.
+// RefusedError says why a peer was rejected although its certificate is valid.
 type RefusedError struct {
 	Peer   Identity
 	Reason string
@@ -101,9 +99,8 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("node %s refused: %s", e.Peer.ID, e.Reason)
 }
 
-// serverConfig answers a client that offers exactly one protocol. Verification
-// lives in VerifyConnection, which is not skipped on resumption; there are no
-// session tickets either.
+// serverConfig returns the TLS server configuration for one protocol. The checks are in VerifyConnection, which also runs on
+// resumed sessions, although session tickets are disabled anyway.
 func (c *Credentials) serverConfig(s *credentialState, proto Proto) *tls.Config {
 	cfg := &tls.Config{
 		Certificates:           []tls.Certificate{s.cert},
@@ -124,8 +121,7 @@ func (c *Credentials) serverConfig(s *credentialState, proto Proto) *tls.Config 
 	return cfg
 }
 
-// server picks the configuration for a hello, and refuses every hello that does not
-// offer exactly one protocol that somebody listens for.
+// server selects the configuration for a ClientHello, which must offer exactly one protocol, and one that has a listener.
 func (c *Credentials) server(hello *tls.ClientHelloInfo, listened func(Proto) bool) (*tls.Config, error) {
 	s := c.state.Load()
 	if s == nil {
@@ -137,12 +133,12 @@ func (c *Credentials) server(hello *tls.ClientHelloInfo, listened func(Proto) bo
 	proto := Proto(hello.SupportedProtos[0])
 	cfg, ok := s.servers[proto]
 	if !ok || !listened(proto) {
-		return nil, fmt.Errorf("nobody listens for protocol %q", clip(string(proto)))
+		return nil, fmt.Errorf("no listener for protocol %q", clip(string(proto)))
 	}
 	return cfg, nil
 }
 
-// client is the configuration to reach a target.
+// client returns the TLS configuration for dialing a target.
 func (c *Credentials) client(to Target, proto Proto) (*tls.Config, error) {
 	s := c.state.Load()
 	if s == nil {
@@ -163,7 +159,7 @@ func (c *Credentials) client(to Target, proto Proto) (*tls.Config, error) {
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			got, err := c.verify(s, cs, proto)
 			if err == nil && to.ID != "" && got.ID != to.ID {
-				return &RefusedError{got, "not the node that was meant"}
+				return &RefusedError{got, "not the expected node"}
 			}
 			return err
 		},
@@ -180,23 +176,23 @@ func (c *Credentials) verify(s *credentialState, cs tls.ConnectionState, proto P
 	case err != nil:
 		return Identity{}, err
 	case cs.NegotiatedProtocol != string(proto):
-		return Identity{}, &RefusedError{id, "protocol not agreed"}
+		return Identity{}, &RefusedError{id, "protocol negotiation failed"}
 	case id.Cluster != s.self.Cluster:
 		return Identity{}, &RefusedError{id, "certificate of another cluster"}
 	case !slices.Contains(classes(proto), id.Class):
-		return Identity{}, &RefusedError{id, "class " + string(id.Class) + " may not speak " + string(proto)}
+		return Identity{}, &RefusedError{id, "class " + string(id.Class) + " may not use " + string(proto)}
 	case c.removed(id.ID):
 		return Identity{}, &RefusedError{id, "removed from the cluster"}
 	}
 	if want := c.key(id.ID); want != nil {
 		if got := sha256.Sum256(cs.PeerCertificates[0].RawSubjectPublicKeyInfo); !bytes.Equal(got[:], want) {
-			return Identity{}, &RefusedError{id, "not with the key that the cluster knows"}
+			return Identity{}, &RefusedError{id, "its key differs from the one registered in the cluster"}
 		}
 	}
 	return id, nil
 }
 
-// classes are the node classes that may speak a protocol, on either side.
+// classes returns the node classes that may use a protocol, on either side.
 func classes(p Proto) []peer.Class {
 	switch p {
 	case ProtoRaft, ProtoPulse, ProtoContent, ProtoJoin:

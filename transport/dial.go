@@ -14,23 +14,23 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Dialling is done in one place, here, so that an agent as a whole keeps to its measure:
+// All dials to other nodes go through this file, so that their limits apply to the agent as a whole:
 //
-//	Dial --> known to fail? --> one that was left behind? --> wait --> connect --> wait --> handshake
-//	         (addresses)        (abandoned)                   (dialOrder)          (dialOrder)
+//	Dial --> known to fail? --> abandoned dial to reuse? --> wait --> connect --> wait --> handshake
+//	         (addresses)        (abandoned)                  (dialOrder)          (dialOrder)
 //
-// Nothing that was begun is thrown away. On a machine that is too busy every handshake takes longer than its
-// caller waits; if each was given up then, after most of its cost, and begun anew, none would ever succeed, and the
-// load would feed itself. So a dial goes on when its caller has left, and the next one that wants the same gets it.
+// A dial continues after its caller gives up, and the next caller with the same target and protocol takes it over. On an overloaded
+// machine, every handshake can outlast its caller's timeout. If each were aborted after most of its cost and then restarted, none
+// would ever succeed, and the overload would sustain itself.
 const (
-	dialLife     = 10 * time.Second // of a dial, whoever waits
-	connectAgain = time.Second      // a connection that nobody answers is tried anew, then after twice as long
-	keptFor      = 3 * time.Second  // a connection that nobody has come for
+	dialLife     = 10 * time.Second // timeout of a dial, regardless of its callers
+	connectAgain = time.Second      // timeout of the first connection attempt; it doubles with each retry
+	keptFor      = 3 * time.Second  // how long an unclaimed connection is kept
 )
 
-// dialling is a dial under way, or its outcome.
+// dialling is a dial in progress, or its result.
 type dialling struct {
-	done chan struct{} // closed when one of the others is set
+	done chan struct{} // closed when conn or err is set
 	conn *Conn
 	err  error
 }
@@ -40,13 +40,13 @@ type dialKey struct {
 	proto Proto
 }
 
-// abandoned are the dials whose callers have left. Its zero value is ready.
+// abandoned holds the dials whose callers have given up. The zero value is ready to use.
 type abandoned struct {
 	mu    sync.Mutex
 	dials map[dialKey][]*dialling
 }
 
-// takeOldest gives the oldest one, nil if there is none.
+// takeOldest removes and returns the oldest abandoned dial for k, or nil.
 func (a *abandoned) takeOldest(k dialKey) *dialling {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -59,7 +59,7 @@ func (a *abandoned) takeOldest(k dialKey) *dialling {
 	return oldest
 }
 
-// leave is for the caller that waits no longer.
+// leave adds a dial whose caller has stopped waiting.
 func (a *abandoned) leave(k dialKey, d *dialling) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -74,7 +74,7 @@ func (a *abandoned) leave(k dialKey, d *dialling) {
 	}
 }
 
-// finish says how a dial ended.
+// finish records the result of a dial.
 func (a *abandoned) finish(k dialKey, d *dialling, c *Conn, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -85,7 +85,8 @@ func (a *abandoned) finish(k dialKey, d *dialling, c *Conn, err error) {
 	}
 }
 
-// settle forgets a failure, and keeps a connection for a while. The lock is held.
+// settle handles an abandoned dial that has finished: it drops a failure, and keeps a connection for keptFor. The caller holds the
+// lock.
 func (a *abandoned) settle(k dialKey, d *dialling) {
 	if d.err != nil {
 		a.remove(k, d)
@@ -101,7 +102,7 @@ func (a *abandoned) settle(k dialKey, d *dialling) {
 	})
 }
 
-// remove reports whether it was there. The lock is held.
+// remove removes d and reports whether it was present. The caller holds the lock.
 func (a *abandoned) remove(k dialKey, d *dialling) bool {
 	all := a.dials[k]
 	i := slices.Index(all, d)
@@ -116,11 +117,11 @@ func (a *abandoned) remove(k dialKey, d *dialling) bool {
 	return true
 }
 
-// PreferVoters has dials for Raft and the pulse go first where both sides vote. Until it is called they do with
-// everybody.
+// PreferVoters restricts the priority of Raft and pulse dials to connections between voters, as reported by votes. Until it is
+// called, all such dials have priority.
 func (p *Port) PreferVoters(votes func(other peer.ID) bool) { p.votes.Store(&votes) }
 
-// Dial reaches another node's port. The connection is tracked like accepted ones.
+// Dial connects to another node's port. The connection is tracked like an accepted one.
 func (p *Port) Dial(ctx context.Context, to Target, proto Proto) (net.Conn, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -154,7 +155,7 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 		}
 		select {
 		case <-d.done:
-			if left && d.err == nil && hasLeft(d.conn.tls.NetConn()) { // the other node was restarted since
+			if left && d.err == nil && hasLeft(d.conn.tls.NetConn()) { // The peer has closed it since, for example by restarting.
 				d.conn.Close()
 				continue
 			}
@@ -166,7 +167,7 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 	}
 }
 
-// startDial starts a dial that Close waits for; nil after that.
+// startDial starts a dial in a goroutine that Close waits for. It returns nil if the port is closed.
 func (p *Port) startDial(k dialKey, u urgency) *dialling {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,10 +191,10 @@ func (p *Port) startDial(k dialKey, u urgency) *dialling {
 	return d
 }
 
-// errOwnDelay means that a dial ended before its turn came.
+// errOwnDelay means that a dial timed out while it was queued locally.
 var errOwnDelay = errors.New("too many connections are being opened")
 
-// carryOut connects and shakes hands, each when its turn has come. result is for the metrics.
+// carryOut connects and performs the handshake, waiting for its turn before each step. result is the label for the metrics.
 func (p *Port) carryOut(ctx context.Context, k dialKey, u urgency) (c *Conn, result string, err error) {
 	cfg, err := p.creds.client(k.to, k.proto)
 	if err != nil {
@@ -204,14 +205,15 @@ func (p *Port) carryOut(ctx context.Context, k dialKey, u urgency) (c *Conn, res
 		return nil, "late", fmt.Errorf("%w: %w", errOwnDelay, err)
 	}
 	defer p.order.end(connecting)
-	if err := p.addresses.refusal(k.to, u, time.Now()); err != nil { // found out by the one before
+	if err := p.addresses.refusal(k.to, u, time.Now()); err != nil { // An earlier dial may have failed during the wait.
 		return nil, "spared", err
 	}
 	raw, err := p.connect(ctx, k.to.Addr)
 	if err != nil {
 		return nil, "unreachable", err
 	}
-	// Urgent dials to a node that hangs pile up. If they all took turns, no other node could be reached.
+	// Urgent dials to a hanging node pile up. The surplus ones bypass the handshake limit, or they would use it up and block dials
+	// to all other nodes.
 	if !connecting.extra {
 		handshake, err := p.order.await(ctx, u, "")
 		if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// dialFrom opens ports at a and b, the second of which counts who comes for the pulse.
+// dialFrom opens ports a and b, and counts the pulse connections that b accepts.
 func dialFrom(t *testing.T, do func(t *testing.T, w *world, a *transport.Port, came *atomic.Int32)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +46,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 
 var targetB = transport.Target{ID: nodeID('b'), Addr: "10.0.0.2:14747"}
 
-// TestDialOutlivesItsCaller: where a handshake takes longer than anybody waits, one is enough all the same.
+// TestDialOutlivesItsCaller checks that a single handshake is enough even if it takes longer than any caller waits.
 func TestDialOutlivesItsCaller(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, came *atomic.Int32) {
 		w.net.SetDelay(500 * time.Millisecond)
@@ -68,7 +68,7 @@ func TestDialOutlivesItsCaller(t *testing.T) {
 	})
 }
 
-// TestUnwantedConnectionIsClosed: nobody comes back for it.
+// TestUnwantedConnectionIsClosed checks that an abandoned connection is closed if no caller claims it.
 func TestUnwantedConnectionIsClosed(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, came *atomic.Int32) {
 		w.net.SetDelay(100 * time.Millisecond)
@@ -86,8 +86,8 @@ func TestUnwantedConnectionIsClosed(t *testing.T) {
 	})
 }
 
-// TestSilentNodesHoldUpNoElection: forty machines take connections and say nothing. A voter is reached at once, and what
-// somebody waits for when they are given up.
+// TestSilentNodesHoldUpNoElection dials forty machines that accept connections but never respond. A voter must still be reached at
+// once, and an ordinary dial must succeed once those dials time out.
 func TestSilentNodesHoldUpNoElection(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
 		a.PreferVoters(func(peer.ID) bool { return true })
@@ -136,7 +136,7 @@ func TestHangingVoterHoldsUpNoOtherNode(t *testing.T) {
 	})
 }
 
-// TestWrongNodeIsMetOnce: whoever is missed is looked for at other addresses too, and each such try would cost a handshake.
+// TestWrongNodeIsMetOnce checks that searching for a missing node at another node's address costs only one handshake.
 func TestWrongNodeIsMetOnce(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
 		missed := transport.Target{ID: nodeID('c'), Addr: targetB.Addr}
@@ -155,7 +155,7 @@ func TestWrongNodeIsMetOnce(t *testing.T) {
 		} else {
 			c.Close()
 		}
-		time.Sleep(6 * time.Second) // another node may have come there
+		time.Sleep(6 * time.Second) // Let the cached occupant expire.
 		w.net.SetDelay(time.Second)
 		began = time.Now()
 		if _, err := a.Dial(t.Context(), missed, transport.ProtoPulse); err == nil || time.Since(began) == 0 {
@@ -164,7 +164,7 @@ func TestWrongNodeIsMetOnce(t *testing.T) {
 	})
 }
 
-// TestSilentNodeRests: a node that does not answer is dialled less and less often, and at once when it has called.
+// TestSilentNodeRests checks that an unresponsive node is dialed with increasing backoff, which ends as soon as it connects itself.
 func TestSilentNodeRests(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
 		ln, err := w.net.Host("s", "10.0.0.9").Listen(t.Context(), "tcp", ":14747")
@@ -198,7 +198,7 @@ func TestSilentNodeRests(t *testing.T) {
 	})
 }
 
-// leaver is the system's network; whoever dials has left when the connection stands.
+// leaver is the system's network, but makes the caller give up as soon as the TCP connection is established.
 type leaver struct {
 	transport.System
 	leave func()
@@ -210,7 +210,7 @@ func (l *leaver) DialContext(ctx context.Context, network, addr string) (net.Con
 	return c, err
 }
 
-// TestEndedConnectionIsNotPassedOn: a node that was restarted has ended the connection that was left behind.
+// TestEndedConnectionIsNotPassedOn checks that an abandoned connection is not reused if the peer has closed it, as after a restart.
 func TestEndedConnectionIsNotPassedOn(t *testing.T) {
 	w := newWorld(t)
 	open := func(nw transport.Network, id byte) *transport.Port {

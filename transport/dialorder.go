@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// A handshake costs both sides about a millisecond of a processor. When a machine dies, or all start
-// together, every agent wants dozens at a time. If all began at once, all would be late. So an agent begins a few at
-// a time, of those with the same address fewer still, and first those without which the cluster has no leader.
+// A handshake costs each side about a millisecond of CPU time. When a machine dies or the whole cluster starts, every agent needs
+// dozens of connections, and starting them all at once would make all of them slow. An agent therefore limits its concurrent
+// handshakes and its dials per address, and prioritizes the dials that leader election needs.
 const (
 	maxHandshaking  = 12 // at a time
-	keptForUrgent   = 4  // of these, so that an election waits for nobody
-	maxSameAddress  = 2  // dials at a time, but for urgent ones
+	keptForUrgent   = 4  // handshake slots reserved so that an election never waits
+	maxSameAddress  = 2  // concurrent dials per address, except for urgent ones
 	patientFallsOff = 500 * time.Millisecond
 )
 
-// urgency says which of the dials that wait comes first.
+// urgency is the priority of a queued dial.
 type urgency uint8
 
 const (
 	urgent  urgency = iota // Raft and the pulse between voters
-	prompt                 // what somebody waits for
-	patient                // gossip, which repeats itself
+	prompt                 // a caller is waiting
+	patient                // gossip, which is repeated anyway
 )
 
 func urgencyOf(proto Proto, voters bool) urgency {
@@ -38,8 +38,8 @@ func urgencyOf(proto Proto, voters bool) urgency {
 	return prompt
 }
 
-// turn is a step of a dial that waits to be taken: to connect to an address, which costs nothing here and may take
-// long, or with no address the handshake.
+// turn is a queued step of a dial. With an address it is the TCP connect, which is cheap but may be slow. Without one it is the
+// handshake.
 type turn struct {
 	urgency urgency
 	since   time.Time
@@ -48,7 +48,7 @@ type turn struct {
 	extra   bool          // it began although its address had maxSameAddress dials, which only an urgent one does
 }
 
-// underWay are the steps that are being taken.
+// underWay counts the steps in progress.
 type underWay struct {
 	handshakes int
 	dials      map[string]int // by address
@@ -64,7 +64,7 @@ func (w underWay) allows(t *turn) bool {
 	return w.handshakes < maxHandshaking-keptForUrgent
 }
 
-// nextTurn decides which of those that wait begins now, -1 for none.
+// nextTurn returns the index of the waiting step that may start now, or -1.
 func nextTurn(waiting []*turn, now underWay) int {
 	next := -1
 	for i, t := range waiting {
@@ -75,7 +75,8 @@ func nextTurn(waiting []*turn, now underWay) int {
 	return next
 }
 
-// before puts urgent ones first. A patient one counts as having come later than it did: it waits longer, but not for ever.
+// before reports whether t should start before o. Urgent steps come first. Gossip is treated as if it had arrived later, so it
+// waits longer but cannot starve.
 func (t *turn) before(o *turn) bool {
 	if (t.urgency == urgent) != (o.urgency == urgent) {
 		return t.urgency == urgent
@@ -90,7 +91,7 @@ func (t *turn) asIfSince() time.Time {
 	return t.since
 }
 
-// dialOrder gives dials their turns. Its zero value is ready.
+// dialOrder schedules the steps of dials. The zero value is ready to use.
 type dialOrder struct {
 	mu      sync.Mutex
 	waiting []*turn
@@ -113,7 +114,7 @@ func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (*turn, e
 	return nil, ctx.Err()
 }
 
-// end is for a turn that was taken, or is not waited for any more.
+// end releases a finished turn, or cancels one that is still waiting.
 func (o *dialOrder) end(t *turn) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -129,7 +130,7 @@ func (o *dialOrder) end(t *turn) {
 	o.advance()
 }
 
-// advance lets those begin whose turn it is. The lock is held.
+// advance starts all waiting steps that the limits allow. The caller holds the lock.
 func (o *dialOrder) advance() {
 	for i := nextTurn(o.waiting, o.now); i >= 0; i = nextTurn(o.waiting, o.now) {
 		t := o.waiting[i]

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// gate is a port that listens for every protocol, and the wire of one who knocks.
+// gate is a port that listens for every protocol, together with a raw client connection to it.
 type gate struct {
 	*world
 	wire  *tap
@@ -23,7 +23,7 @@ type gate struct {
 	took  time.Duration // until the port closed the connection
 	shut  func()
 	mu    sync.Mutex
-	came  []transport.Proto // connections that listeners were handed
+	came  []transport.Proto // protocols of the accepted connections
 }
 
 func newGate(t *testing.T) *gate {
@@ -65,8 +65,8 @@ func (g *gate) pool() *x509.CertPool {
 	return pool
 }
 
-// hello speaks TLS and gives what the port says inside of it. With TLS 1.3 a client has
-// finished its handshake before the server has judged it, so only reading tells.
+// hello performs a TLS handshake and returns the data that the port sends. In TLS 1.3 the client finishes before the server has
+// verified it, so only a read reveals a rejection.
 func (g *gate) hello(cfg *tls.Config) (string, error) {
 	got, err := io.ReadAll(tls.Client(g.wire, cfg))
 	return string(got), err
@@ -86,8 +86,7 @@ func (g *gate) leave() {
 	}
 }
 
-// wantRefused holds what a refused caller got against what it may get: TLS's own messages,
-// and the end after so long.
+// wantRefused checks that a rejected client received only TLS protocol messages and was disconnected after the given time.
 func (g *gate) wantRefused(got string, err error, after time.Duration) {
 	g.t.Helper()
 	if got != "" || err == nil {
@@ -104,7 +103,7 @@ func (g *gate) wantRefused(got string, err error, after time.Duration) {
 	}
 }
 
-// tap keeps what arrives.
+// tap records the bytes read from a connection.
 type tap struct {
 	net.Conn
 	got bytes.Buffer
@@ -116,9 +115,8 @@ func (c *tap) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// onlyTLS looks at the records that a server sent. Before its hello, which ends the clear
-// text, there are alerts only; what is inside of the sealed ones that follow, the client's
-// tls.Conn knows.
+// onlyTLS checks that a server sent only TLS records, and only alerts before its ServerHello. The content of the encrypted records
+// that follow is checked through the client's tls.Conn.
 func onlyTLS(b []byte) error {
 	const changeCipherSpec, alert, handshake, sealed, serverHello = 20, 21, 22, 23, 2
 	for greeted := false; len(b) > 0; {

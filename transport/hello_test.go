@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// TestStrangeHellos throws at the port what no agent sends, from somebody whose certificate
-// is good.
+// TestStrangeHellos sends the port handshakes that no agent would send, from a client with a valid certificate.
 func TestStrangeHellos(t *testing.T) {
 	offer := func(change func(*tls.Config)) func(*gate) (string, error) {
 		return func(g *gate) (string, error) {
@@ -59,7 +58,7 @@ func TestStrangeHellos(t *testing.T) {
 		{"silence after the hello", func(g *gate) (string, error) {
 			return offer(func(cfg *tls.Config) {
 				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-					time.Sleep(transport.HandshakeTimeout) // the port has spoken, and waits
+					time.Sleep(transport.HandshakeTimeout) // The port has sent its part and is waiting.
 					return nil, errNoTLS
 				}
 			})(g)
@@ -79,7 +78,7 @@ func TestStrangeHellos(t *testing.T) {
 
 var errNoTLS = errors.New("this caller speaks no TLS")
 
-// trickle sends a hello so slowly that no single read takes long.
+// trickle sends a ClientHello one byte at a time, so that it is slow overall although no single read is.
 func trickle(g *gate) (string, error) {
 	for _, b := range []byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03") {
 		if _, err := g.wire.Write([]byte{b}); err != nil {

@@ -27,7 +27,7 @@ func (i Identity) URI() *url.URL {
 	return &url.URL{Scheme: "usher", Host: i.Cluster, Path: "/" + string(i.Class) + "/" + string(i.ID)}
 }
 
-// NodeName is the server name that a dialler who means this node verifies.
+// NodeName returns the TLS server name that is verified when this node is dialed.
 func (i Identity) NodeName() string { return nodeName(i.Cluster, i.ID) }
 
 // DNSNames are the certificate's DNS SANs.

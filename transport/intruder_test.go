@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// callers are those who knock, with the certificate that they show; nil is none.
+// callers maps each kind of client to its certificate, which may be nil.
 var callers = map[string]func(w *world) *tls.Certificate{
 	"a server":          func(w *world) *tls.Certificate { return w.issue(w.ours, serverID('c'), time.Now()) },
 	"an edge":           func(w *world) *tls.Certificate { return w.issue(w.ours, edgeID('c'), time.Now()) },
@@ -36,8 +36,8 @@ var callers = map[string]func(w *world) *tls.Certificate{
 	"a stolen one":      (*world).stolen,
 }
 
-// welcome says who gets in by a protocol; everybody else among the callers is refused. A
-// join asks for no certificate, so it sees none, good or bad.
+// welcome lists the callers that each protocol accepts. All others must be rejected. The join protocol requests no certificate, so
+// it accepts any caller.
 var welcome = map[transport.Proto][]string{
 	transport.ProtoGossip:       {"a server", "an edge"},
 	transport.ProtoGossipStream: {"a server", "an edge"},
@@ -65,7 +65,7 @@ func TestIntruders(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					g := newGate(t)
 					cfg := &tls.Config{RootCAs: g.pool(), ServerName: serverID('b').NodeName(), NextProtos: []string{string(proto)}}
-					// Not Certificates: a client keeps those back whose CA the server does not name.
+					// With Certificates, the client would withhold any whose CA the server does not list.
 					cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 						if cert := show(g.world); cert != nil {
 							return cert, nil
@@ -111,7 +111,7 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 	return key
 }
 
-// issue has a CA sign at a moment for an hour, as for a node.
+// issue returns a node certificate from ca that is valid for an hour from the given time.
 func (w *world) issue(ca *pki.CA, id transport.Identity, at time.Time) *tls.Certificate {
 	key := newKey(w.t)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
@@ -125,8 +125,7 @@ func (w *world) issue(ca *pki.CA, id transport.Identity, at time.Time) *tls.Cert
 	return &tls.Certificate{Certificate: [][]byte{leaf, ca.CertDER()}, PrivateKey: key}
 }
 
-// sign makes a server's certificate as Issue does, but for one use only. Without a CA it
-// signs itself.
+// sign creates a node certificate like Issue, but with a single key usage. It is self-signed if ca is nil.
 func (w *world) sign(ca *pki.CA, use x509.ExtKeyUsage) *tls.Certificate {
 	key, id := newKey(w.t), serverID('c')
 	leaf := &x509.Certificate{
@@ -150,7 +149,7 @@ func (w *world) sign(ca *pki.CA, use x509.ExtKeyUsage) *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// door is what a door serves its users with: by our CA, and of no node.
+// door returns a door certificate, which is signed by the cluster's CA but has no node identity.
 func (w *world) door() *tls.Certificate {
 	key := newKey(w.t)
 	leaf, err := w.ours.IssueDoor(&key.PublicKey, pki.DoorSubject{Node: "c"}, time.Now(), time.Hour)
@@ -160,7 +159,7 @@ func (w *world) door() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{leaf, w.ours.CertDER()}, PrivateKey: key}
 }
 
-// stolen is a good certificate, which everybody may see, without its key.
+// stolen returns a valid certificate with the wrong private key.
 func (w *world) stolen() *tls.Certificate {
 	cert := w.issue(w.ours, serverID('c'), time.Now())
 	cert.PrivateKey = newKey(w.t)

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hasLeft reports whether the other end of a socket has closed it, whatever is left to read.
+// hasLeft reports whether the peer has closed a socket, even if unread data remains.
 func hasLeft(c net.Conn) bool {
 	s, ok := c.(syscall.Conn)
 	if !ok {

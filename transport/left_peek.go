@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// hasLeft reports whether the other end of a socket has closed it, if no byte is left to read: the kernel tells no more.
+// hasLeft reports whether the peer has closed a socket. On this system, that is detected only if no unread data remains.
 func hasLeft(c net.Conn) bool {
 	s, ok := c.(syscall.Conn)
 	if !ok {

@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// TestMembersAreKnownByTheirKeys: whoever can sign by the CA, as a server could that was removed,
-// cannot pass for a member, on either side of a connection.
+// TestMembersAreKnownByTheirKeys checks that a holder of the CA's key, such as a removed node, cannot impersonate a member on
+// either side of a connection.
 func TestMembersAreKnownByTheirKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

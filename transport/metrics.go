@@ -14,7 +14,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: "usher_port_handshakes_total", Help: "Handshakes on the cluster port, by result.",
 		}, []string{"result"}),
 		dials: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "usher_port_dials_total", Help: "Connections dialled to other nodes, by protocol and result.",
+			Name: "usher_port_dials_total", Help: "Connections dialed to other nodes, by protocol and result.",
 		}, []string{"proto", "result"}),
 		conns: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "usher_port_connections", Help: "Live connections of the cluster port, by protocol.",

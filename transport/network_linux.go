@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listenConfig sets keep-alive and TCP_NODELAY once, on the listener: on Linux the connections that it
-// accepts have its options. Go would set keep-alive on each, which is four system calls, and
-// rawio.NewListener sets nothing. The numbers are Go's own.
+// listenConfig sets keep-alive and TCP_NODELAY once on the listener, from which accepted connections inherit them on Linux. Go
+// would spend four system calls per connection on keep-alive, and rawio.NewListener sets no options at all. The values are Go's
+// defaults.
 func listenConfig() net.ListenConfig {
 	lc := net.ListenConfig{KeepAlive: -1, Control: func(network, _ string, c syscall.RawConn) error {
 		if network == "unix" {
@@ -29,6 +29,6 @@ func listenConfig() net.ListenConfig {
 		})
 		return errors.Join(cerr, err)
 	}}
-	lc.SetMultipathTCP(false) // Go's default costs each connection, and the system has not all options of TCP for those that use it
+	lc.SetMultipathTCP(false) // Go enables Multipath TCP by default, which slows every connection and does not support all TCP options.
 	return lc
 }

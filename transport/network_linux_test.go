@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Accepted connections have the listener's options: without keep-alive a user whose machine has
-// gone would be kept for ever. Those of rawio's listener get no others.
+// Accepted connections must inherit the listener's options, because rawio's listener sets none. Without keep-alive, the connection
+// of a vanished client would stay open forever.
 func TestAcceptedConnectionsAreKeptAlive(t *testing.T) {
 	ln, err := System{}.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err == nil {

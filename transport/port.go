@@ -20,16 +20,16 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Keys of log lines, as agent/base/logs has them.
+// Log keys, which must match those in agent/base/logs.
 const (
 	logAddr  = "addr"
 	logProto = "proto"
 )
 
-// DefaultPort is the cluster port when nothing else is said.
+// DefaultPort is the default cluster port.
 const DefaultPort = "14747"
 
-// WithPort is a node's address with DefaultPort unless it names one.
+// WithPort adds DefaultPort to an address that has no port.
 func WithPort(hostport string) string {
 	if _, _, err := net.SplitHostPort(hostport); err == nil {
 		return hostport
@@ -39,15 +39,15 @@ func WithPort(hostport string) string {
 
 // Limits of a port.
 const (
-	HandshakeTimeout = 10 * time.Second // a machine that is too busy takes seconds
+	HandshakeTimeout = 10 * time.Second // an overloaded machine can need seconds
 	DialTimeout      = 5 * time.Second  // when the context has no deadline
-	maxHandshakes    = 1024             // at once; more are closed unheard
+	maxHandshakes    = 1024             // concurrent handshakes; further connections are closed at once
 	maxConns         = 65536
-	backlog          = 1024 // finished handshakes that wait for Accept, a protocol
+	backlog          = 1024 // connections waiting for Accept, per protocol
 )
 
-// Target is whom to dial. The certificate must name ID; an empty ID is for gossip
-// by address alone, where any node of the cluster will do.
+// Target is a node to dial. Its certificate must have the given ID. An empty ID accepts any node of the cluster, for gossip that
+// knows only an address.
 type Target struct {
 	ID   peer.ID
 	Addr string // host:port
@@ -61,13 +61,13 @@ type Port struct {
 	creds   *Credentials
 	log     zerolog.Logger
 	metrics *metrics
-	allow   atomic.Pointer[[]netip.Prefix] // nil: everybody
+	allow   atomic.Pointer[[]netip.Prefix] // nil allows all networks
 	votes   atomic.Pointer[func(peer.ID) bool]
 
 	order     dialOrder
 	addresses addresses
 	abandoned abandoned
-	life      context.Context // of dials; ends with Close
+	life      context.Context // parent context of dials, canceled by Close
 	end       context.CancelFunc
 
 	mu         sync.Mutex
@@ -103,8 +103,8 @@ func Open(ctx context.Context, cfg Config) (*Port, error) {
 // Addr is the bound address.
 func (p *Port) Addr() net.Addr { return p.ln.Addr() }
 
-// Listen returns the listener of one protocol. Until somebody listens, the protocol
-// is refused in the handshake. Listening twice for one is a defect and panics.
+// Listen returns the listener for a protocol. Handshakes for a protocol without a listener fail. Listen panics if the protocol
+// already has one.
 func (p *Port) Listen(proto Proto) net.Listener {
 	l := &protoListener{port: p, proto: proto, conns: make(chan net.Conn, backlog), done: make(chan struct{})}
 	p.mu.Lock()
@@ -197,7 +197,7 @@ func (p *Port) allowed(addr net.Addr) bool {
 	return err == nil && slices.ContainsFunc(*networks, func(n netip.Prefix) bool { return n.Contains(from.Addr().Unmap().WithZone("")) })
 }
 
-// admit counts a raw connection in, within the limits; serve must follow.
+// admit registers a new connection unless a limit is reached. If it returns true, the caller must call serve.
 func (p *Port) admit(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -231,25 +231,25 @@ func (p *Port) serve(raw net.Conn) {
 	select {
 	case l.conns <- c:
 	default:
-		p.log.Warn().Str(logProto, string(c.proto)).Msg("connections wait too long for their protocol")
+		p.log.Warn().Str(logProto, string(c.proto)).Msg("closed a connection because the accept queue for its protocol is full")
 		c.Close()
 	}
 	select {
-	case <-l.done: // closed between the look-up and now
+	case <-l.done: // The listener was closed after the lookup.
 		c.Close()
 	default:
 	}
 }
 
-// errLeft means that a client has not waited for its handshake.
-var errLeft = errors.New("the client has left")
+// errLeft means that a client disconnected before its handshake was processed.
+var errLeft = errors.New("the client has disconnected")
 
 func (p *Port) handshake(raw net.Conn) (*Conn, error) {
 	cfg := &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-			// Nothing has cost much yet. When this machine is too busy, many will have left: to go on for them would
-			// make it busier.
+			// Check before the expensive part of the handshake. On an overloaded machine many clients will have given up, and
+			// serving them would add to the load.
 			if hasLeft(raw) {
 				return nil, errLeft
 			}
@@ -353,7 +353,7 @@ func (p *Port) Close() error {
 		l.Close()
 	}
 	var closing sync.WaitGroup
-	for _, c := range p.snapshot() { // at once: a silent peer costs its close a while
+	for _, c := range p.snapshot() { // Close concurrently, because each Close can block on an unresponsive peer.
 		closing.Go(func() { c.Close() })
 	}
 	closing.Wait()

@@ -72,7 +72,7 @@ func (w *world) cert(ca *pki.CA, id transport.Identity) (tls.Certificate, []*x50
 	return tls.Certificate{Certificate: [][]byte{leaf, ca.CertDER()}, PrivateKey: key}, []*x509.Certificate{root}
 }
 
-// port opens and runs a port; closing it is the caller's.
+// port opens and runs a port. The caller must close it.
 func (w *world) port(host *memnet.Host, ca *pki.CA, id transport.Identity, removed func(peer.ID) bool) (*transport.Port, func()) {
 	w.t.Helper()
 	creds := transport.NewCredentials(removed, nil)
@@ -101,7 +101,7 @@ func serverID(c byte) transport.Identity {
 	return transport.Identity{Cluster: clusterA, Class: peer.ClassServer, ID: nodeID(c)}
 }
 
-// greet accepts on a protocol and writes who called; it reads nothing.
+// greet accepts connections and writes the peer's identity to each. It reads nothing.
 func greet(ln net.Listener) {
 	for {
 		c, err := ln.Accept()
@@ -177,7 +177,7 @@ func TestPortRefuses(t *testing.T) {
 				tc.to.Addr = "10.0.0.2:14747"
 				conn, err := c.Dial(t.Context(), tc.to, tc.proto)
 				if err == nil {
-					// TLS 1.3: the client ends its handshake before the server has judged it.
+					// In TLS 1.3, the client finishes its handshake before the server has verified it.
 					_, err = io.ReadFull(conn, make([]byte, 1))
 					conn.Close()
 				}

@@ -13,7 +13,7 @@ import (
 // *net.TCPConn does.
 type conn struct {
 	link          *link
-	side          int // ours is link.dirs[side], the other's link.dirs[1-side]
+	side          int // this end writes to link.dirs[side] and reads from link.dirs[1-side]
 	host          *Host
 	network       string
 	local, remote net.Addr
@@ -40,7 +40,7 @@ func (d *deadline) stop() {
 	}
 }
 
-// orNil keeps a nil *conn from becoming a net.Conn that is not nil.
+// orNil converts c to a net.Conn that is nil if c is nil.
 func (c *conn) orNil() net.Conn {
 	if c == nil {
 		return nil
@@ -175,8 +175,8 @@ func (c *conn) arm(t time.Time, deadlines ...*deadline) error {
 	}
 	for _, d := range deadlines {
 		d.stop()
-		// A deadline that has passed needs no timer: the broadcast below wakes whoever
-		// waits. (A timer that is due at once crashed the race detector in bubbles.)
+		// An expired deadline needs no timer, because the broadcast below wakes all waiters. A timer that is due at once can also
+		// crash the race detector in a synctest bubble.
 		if d.at = t; !t.IsZero() && time.Until(t) > 0 {
 			d.timer = time.AfterFunc(time.Until(t), func() {
 				l.mu.Lock()

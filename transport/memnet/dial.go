@@ -9,10 +9,9 @@ import (
 	"time"
 )
 
-// DialContext implements transport.Network. A cut, an address that no host has,
-// and a listener whose queue is full make it wait for ctx; without a deadline it
-// fails with ETIMEDOUT after 127 s. Where a host has no listener it fails with
-// ECONNREFUSED at once.
+// DialContext implements transport.Network. It blocks if the path is cut, no host has the address, or the listener's queue is full,
+// until ctx ends or for 127 s, after which it fails with ETIMEDOUT. If the host has no listener, it fails at once with
+// ECONNREFUSED.
 func (h *Host) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	timeout := time.NewTimer(connectTimeout)
 	defer timeout.Stop()
@@ -63,8 +62,8 @@ func (h *Host) roundTrip(ctx context.Context, network, addr string) error {
 	}
 }
 
-// connect makes one try. Without a connection and without an error the caller
-// waits until changed is closed and tries again.
+// connect makes one attempt. If it returns neither a connection nor an error, the caller should wait until changed is closed and
+// retry.
 func (h *Host) connect(network, addr string) (c *conn, changed <-chan struct{}, err error) {
 	n := h.net
 	n.mu.Lock()
@@ -74,7 +73,7 @@ func (h *Host) connect(network, addr string) (c *conn, changed <-chan struct{}, 
 		return nil, nil, opError("dial", network, nil, at, err)
 	}
 	if to == nil || n.blocked(h, to) || n.blocked(to, h) {
-		return nil, n.changed, nil // an address that nobody has is a black hole too
+		return nil, n.changed, nil // An unassigned address also drops packets.
 	}
 	l := to.listenerAt(at)
 	if l == nil {
@@ -86,11 +85,11 @@ func (h *Host) connect(network, addr string) (c *conn, changed <-chan struct{}, 
 	link := newLink(n, [2]*Host{h, to}, [2]net.Addr{h.source(at), at}, l.network)
 	link.set(n.conditions(h, to))
 	n.links[link] = true
-	l.queue <- link.ends[1] // has room, and only connect sends, under mu
+	l.queue <- link.ends[1] // This cannot block: there is space, and only connect sends, with mu held.
 	return link.ends[0], nil, nil
 }
 
-// route finds the address that addr means and the host that has it, nil if none.
+// route resolves addr and returns the host that has that address, or nil if there is none.
 func (h *Host) route(network, addr string) (net.Addr, *Host, error) {
 	switch network {
 	case "unix":
@@ -118,7 +117,7 @@ func (h *Host) route(network, addr string) (net.Addr, *Host, error) {
 	return tcpAddr(ip, port), h.net.routes[ip], nil
 }
 
-// listenerAt finds who listens at an address: exactly there, or on all addresses.
+// listenerAt returns the listener on addr, or else a wildcard listener on the same port.
 func (h *Host) listenerAt(addr net.Addr) *listener {
 	switch a := addr.(type) {
 	case *net.UnixAddr:
@@ -133,7 +132,7 @@ func (h *Host) listenerAt(addr net.Addr) *listener {
 	return nil
 }
 
-// source is the dialler's own address on a connection to addr.
+// source returns the local address for a connection to addr.
 func (h *Host) source(addr net.Addr) net.Addr {
 	a, ok := addr.(*net.TCPAddr)
 	switch {

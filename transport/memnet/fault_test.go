@@ -16,7 +16,7 @@ func TestCutHoldsBackAndHealDelivers(t *testing.T) {
 		p.net.Cut(p.a, p.b)
 		write(t, p.client, "during")
 		write(t, p.server, "during")
-		read(t, p.server, "before ") // had arrived
+		read(t, p.server, "before ") // This arrived before the cut.
 		silent(t, p.server)
 		silent(t, p.client)
 		p.net.Heal(p.a, p.b)

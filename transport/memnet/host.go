@@ -38,7 +38,7 @@ type Host struct {
 	ephemeral uint16
 }
 
-// Name is what the host was added as.
+// Name returns the name with which the host was added.
 func (h *Host) Name() string { return h.name }
 
 // IP is the host's address now.
@@ -48,10 +48,9 @@ func (h *Host) IP() string {
 	return h.ip.String()
 }
 
-// SetIP moves the host to another address: listeners on all addresses, new
-// listeners and new connections use it, a listener on the old address is reached
-// no more, connections stay. If another host has the address it loses it, so
-// that two hosts may swap.
+// SetIP moves the host to another address. Wildcard listeners, new listeners and new connections use it. A listener bound to the
+// old address becomes unreachable, and existing connections stay. If another host has the address, that host loses it, so that two
+// hosts can swap.
 func (h *Host) SetIP(ip string) {
 	addr := netip.MustParseAddr(ip).Unmap()
 	h.net.mu.Lock()

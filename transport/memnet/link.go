@@ -29,9 +29,9 @@ type direction struct {
 	condition
 	timer *time.Timer // fires when the first segment in flight is due
 
-	fin   bool // arrived: the reader gets EOF after the bytes
-	gone  bool // arrived: the sender reads no more; writes to it break the pipe
-	reset bool // arrived: both directions are over
+	fin   bool // a FIN has arrived: the reader gets EOF after the data
+	gone  bool // the sender's Close has arrived: writes to it fail with EPIPE
+	reset bool // a reset has arrived: both directions fail
 }
 
 // segment is what travels: bytes, or one of TCP's signals.
@@ -50,7 +50,7 @@ func newLink(n *Net, hosts [2]*Host, addrs [2]net.Addr, network string) *link {
 	return l
 }
 
-// set puts faults on or off and delivers what they held back.
+// set applies new conditions to both directions and delivers any segments that are no longer held back.
 func (l *link) set(faults [2]condition) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,8 +85,7 @@ func (l *link) left(to []string) []string {
 	return to
 }
 
-// reset ends the link for the processes of h, and for the far end when that can
-// hear of it.
+// reset kills the ends of the link that are on h, and sends a reset to the other end.
 func (l *link) reset(h *Host) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,7 +99,7 @@ func (l *link) reset(h *Host) {
 	l.cond.Broadcast()
 }
 
-// snap ends the link for both sides, as soon as each can hear of it.
+// snap sends a reset to both ends of the link.
 func (l *link) snap() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

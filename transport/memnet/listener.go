@@ -23,7 +23,7 @@ func newListener(h *Host, network string, addr net.Addr) *listener {
 // Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
 	select {
-	case <-l.done: // closed wins over a connection that is about to be dropped
+	case <-l.done: // Check this first, so that a closed listener never returns a queued connection.
 		return nil, l.closedError("accept")
 	default:
 	}
@@ -53,8 +53,8 @@ func (l *listener) Close() error {
 	return nil
 }
 
-// shut takes the listener off its host, and reports false when that was done
-// before. The caller holds net.mu, and drains when it got true.
+// shut removes the listener from its host, and returns false if it was already closed. The caller holds net.mu, and must call drain
+// if the result is true.
 func (l *listener) shut() bool {
 	if l.closed {
 		return false
@@ -66,8 +66,7 @@ func (l *listener) shut() bool {
 	return true
 }
 
-// drain closes what nobody will accept. The listener is off its host already, so
-// that nothing is added.
+// drain closes the queued connections. The listener has already been removed from its host, so no more can arrive.
 func (l *listener) drain() {
 	for {
 		select {

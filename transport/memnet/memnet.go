@@ -27,7 +27,7 @@ import (
 
 // Net is a network. The zero value is not usable; call New.
 type Net struct {
-	mu      sync.Mutex // taken before a link's, never after
+	mu      sync.Mutex // locked before link.mu
 	hosts   map[string]*Host
 	routes  map[netip.Addr]*Host
 	cuts    map[path]bool
@@ -77,8 +77,7 @@ func (n *Net) Cut(a, b *Host) {
 	n.apply()
 }
 
-// CutOneWay makes a black hole for what from sends to to. A dial in either
-// direction waits, for its handshake needs both.
+// CutOneWay blocks all traffic from one host to another. Dials in either direction block, because a handshake needs both.
 func (n *Net) CutOneWay(from, to *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -86,8 +85,7 @@ func (n *Net) CutOneWay(from, to *Host) {
 	n.apply()
 }
 
-// Isolate cuts h from every other host, also from those added later. Its
-// loopback works on.
+// Isolate cuts h off from every other host, including those added later. Its loopback keeps working.
 func (n *Net) Isolate(h *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -95,8 +93,7 @@ func (n *Net) Isolate(h *Host) {
 	n.apply()
 }
 
-// HealOneWay ends the cut of what from sends to to, and leaves the other direction as it
-// is. What was sent meanwhile arrives now.
+// HealOneWay undoes a cut in one direction only. Data sent during the cut is delivered now.
 func (n *Net) HealOneWay(from, to *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -147,11 +144,9 @@ func (n *Net) SetDelay(d time.Duration) {
 	n.apply()
 }
 
-// SetLate makes each segment that from sends to to travel by() longer than the delay
-// says: jitter, or losses as TCP shows them, which is a wait for the retransmission that
-// holds up what was sent later on the same connection. Connections overtake each other.
-// nil ends it. by is called for each segment, from any goroutine; it must not call the
-// network.
+// SetLate adds an extra delay of by() to each segment from one host to another, or removes it if by is nil. This simulates jitter
+// or packet loss, which in TCP delays all later data on the same connection but not on others. by is called for each segment, from
+// any goroutine, and must not use the network.
 func (n *Net) SetLate(from, to *Host, by func() time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -175,9 +170,8 @@ func (n *Net) Break(a, b *Host) {
 	}
 }
 
-// Reset does what the death of every process on h does: its listeners close, and
-// every connection ends with ECONNRESET, at the far end as soon as that can hear
-// of it. The host may listen again at once.
+// Reset simulates the death of every process on h. Its listeners close, and its connections fail with ECONNRESET, which the peers
+// see as soon as the network delivers it. The host may listen again at once.
 func (n *Net) Reset(h *Host) {
 	n.mu.Lock()
 	var closing []*listener
@@ -202,9 +196,8 @@ func (n *Net) Reset(h *Host) {
 	}
 }
 
-// Conns counts the ends of connections that nobody has closed, those that wait
-// in a listener's queue included: zero when a test has cleaned up. The ends on a
-// host that was Reset do not count, for their process is gone.
+// Conns returns the number of connection ends that are still open, including those in a listener's queue. It is zero once a test
+// has cleaned up. Ends killed by Reset do not count.
 func (n *Net) Conns() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -215,8 +208,7 @@ func (n *Net) Conns() int {
 	return open
 }
 
-// Left names the ends that Conns counts, for the message of a test: whose they are and
-// where they lead.
+// Left describes the open ends that Conns counts, by host and addresses, for failure messages.
 func (n *Net) Left() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -228,7 +220,7 @@ func (n *Net) Left() []string {
 	return left
 }
 
-// blocked reports whether what from sends does not reach to. The caller holds mu.
+// blocked reports whether traffic from one host to another is cut. The caller holds mu.
 func (n *Net) blocked(from, to *Host) bool {
 	if from == to {
 		return false
@@ -245,14 +237,14 @@ func (n *Net) apply() {
 	n.wake()
 }
 
-// condition is what is wrong with one direction between two hosts.
+// condition holds the faults on one direction between two hosts.
 type condition struct {
 	cut   bool
 	delay time.Duration
 	late  func() time.Duration // nil: nothing on top of delay
 }
 
-// conditions are those from a to b and back.
+// conditions returns the faults from a to b and from b to a.
 func (n *Net) conditions(a, b *Host) [2]condition {
 	if a == b {
 		return [2]condition{}

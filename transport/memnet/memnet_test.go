@@ -233,7 +233,7 @@ func TestDeadlinesAreExact(t *testing.T) {
 			}
 		}
 		p.server.SetDeadline(time.Now().Add(-time.Second))
-		_, err := p.server.Read(make([]byte, 1)) // there is a window to read
+		_, err := p.server.Read(make([]byte, 1)) // It must fail although data is available.
 		wantOp(t, err, "read", os.ErrDeadlineExceeded)
 		p.server.SetDeadline(time.Time{})
 		if _, err := p.server.Read(make([]byte, 1)); err != nil {

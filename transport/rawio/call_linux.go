@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These take the calls that are for sockets alone: read and write go through all that is there for files first.
+// These functions use the socket-specific system calls, because read(2) and write(2) first go through the generic file layer.
 
 func read(fd uintptr, p []byte) (int, error) { return call(unix.SYS_RECVFROM, fd, p, 0) }
 
@@ -17,9 +17,10 @@ func write(fd uintptr, p []byte, last bool) (int, error) {
 	if !last {
 		return call(unix.SYS_SENDTO, fd, p, 0)
 	}
-	n, err := call(unix.SYS_SENDTO, fd, p, unix.MSG_MORE) // the system keeps its end back, for the packet that says that none follows
+	n, err := call(unix.SYS_SENDTO, fd, p, unix.MSG_MORE) // The kernel holds back the last bytes so that they share a packet with the FIN.
 	if n == len(p) {
-		// Close would send that, too, but throws it away if bytes have come that nobody read. This fails when the other end has gone.
+		// Close would also send the held bytes, but discards them if there is unread input. An error here only means that the peer
+		// has gone.
 		_, _, _ = syscall.RawSyscall(unix.SYS_SHUTDOWN, fd, unix.SHUT_WR, 0)
 	}
 	return n, err

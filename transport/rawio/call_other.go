@@ -14,7 +14,7 @@ func write(fd uintptr, p []byte, _ bool) (int, error) {
 	return max(n, 0), err
 }
 
-// vectors are not needed here: what does not go at once goes with the next call.
+// vectors writes only the first buffer in this build. The caller's loop writes the second.
 type vectors struct{}
 
 func (*vectors) write(fd uintptr, a, _ []byte) (int, error) { return write(fd, a, false) }

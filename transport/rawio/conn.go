@@ -25,9 +25,8 @@ type conn struct {
 	tries   int
 }
 
-// NewConn returns nc as a connection that reads and writes as this package does, for those who
-// want a net.Conn, such as crypto/tls. One goroutine may read, and one write, at a time.
-// What is no Socket is returned as it is.
+// NewConn wraps nc so that it uses this package's reads and writes, for callers such as crypto/tls that need a net.Conn. It allows
+// one reader and one writer at a time. If nc is not a Socket, it is returned unchanged.
 func NewConn(nc net.Conn) net.Conn {
 	s, ok := AsSocket(nc)
 	if !ok {
@@ -42,7 +41,7 @@ func NewConn(nc net.Conn) net.Conn {
 	return c
 }
 
-// NetConn is the connection below, as *tls.Conn has it.
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
 func (c *conn) NetConn() net.Conn { return c.Socket }
 
 // Write implements net.Conn.

@@ -39,7 +39,7 @@ func TestConnReads(t *testing.T) {
 		{"the end", func(_, there *net.TCPConn) { there.Close() }, io.EOF},
 		{"a reset", func(_, there *net.TCPConn) { _ = there.SetLinger(0); there.Close() }, syscall.ECONNRESET},
 		{"until a deadline", func(here, _ *net.TCPConn) { _ = here.SetReadDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
-		{"until Close", func(here, _ *net.TCPConn) { go here.Close() }, net.ErrClosed}, // which waits for Read
+		{"until Close", func(here, _ *net.TCPConn) { go here.Close() }, net.ErrClosed}, // Close blocks until Read returns.
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			here, there := pair(t)

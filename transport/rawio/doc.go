@@ -1,13 +1,12 @@
-// Package rawio reads from and writes to sockets without telling Go's scheduler.
+// Package rawio reads from and writes to sockets without notifying Go's scheduler.
 //
-// Before each call of the system, net and syscall make the scheduler ready to give the
-// processor to another thread, and claim it back after it: right for a file that may block, and
-// in vain for a socket that never does. A door calls the system four times for a request, and
-// saves a twentieth of what that costs. The calls return at once, with EAGAIN if need be.
+// Before each system call, packages net and syscall prepare the scheduler to hand the processor to another thread, and reclaim it
+// afterwards. That is needed for files, which can block, but wasted on non-blocking sockets. A door makes four system calls per
+// request, and skipping this step saves a twentieth of the cost. The calls return immediately, with EAGAIN if necessary.
 //
-// NewListener accepts and closes in that way, too, and spares a connection what net does for
-// each, whether it is needed or not (docs/adr/0049-a-connection-is-polled-once-it-waits.md).
+// NewListener accepts and closes connections in the same way, and defers the setup that package net does for every connection until
+// it is needed (docs/adr/0049-a-connection-is-polled-once-it-waits.md).
 //
-// That is so on Linux. Elsewhere this package does what net and syscall do; for reading and
-// writing also where the race detector has to see them.
+// This applies only to Linux. On other systems the package falls back to net and syscall, as it does for reads and writes under the
+// race detector.
 package rawio

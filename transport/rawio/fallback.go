@@ -2,7 +2,8 @@ package rawio
 
 import "io"
 
-// writeInTurn is WriteBoth for what is no socket: it writes one after the other.
+// writeInTurn implements WriteBoth for a writer that is not a socket. It fills the spare capacity of a from b, and writes the rest
+// of b separately.
 func writeInTurn(w io.Writer, a, b []byte) (int, error) {
 	room := min(cap(a)-len(a), len(b))
 	n, err := w.Write(append(a, b[:room]...))

@@ -11,15 +11,16 @@ import (
 	"time"
 )
 
-// lazyConn is an accepted connection. It begins as a bare descriptor, which is enough for one whose request is there already
-// and whose answer fits the socket's buffer. The first call that may wait, or sets a deadline, gives it to Go's poller, for good.
+// lazyConn is an accepted connection that starts as a bare descriptor. That is enough if the request has already arrived and the
+// response fits the socket's buffer. The first call that may block or that sets a deadline registers it with Go's poller
+// permanently.
 type lazyConn struct {
 	polled atomic.Bool // file and raw are set, and fd belongs to them
 	closed atomic.Bool
 	raw    syscall.RawConn
 	file   *os.File
 
-	mu sync.Mutex // held while the bare descriptor is used, so that its number is not somebody else's meanwhile
+	mu sync.Mutex // held while using the bare descriptor, so that it cannot be closed and reused
 	fd int
 
 	listening net.Addr
@@ -33,7 +34,7 @@ func asLazy(nc net.Conn) (Socket, bool) {
 	return nil, false
 }
 
-// tryBare calls f with the descriptor if that is still a bare one, and reports whether f is done.
+// tryBare calls f if the descriptor is not registered with the poller yet, and reports whether f is done.
 func (c *lazyConn) tryBare(f func(fd uintptr) (done bool)) bool {
 	if c.polled.Load() {
 		return false
@@ -58,7 +59,7 @@ func (c *lazyConn) poll() error {
 	}
 	file := os.NewFile(uintptr(c.fd), "socket")
 	raw, err := pollerOf(file)
-	if err != nil { // nothing could end a wait for it
+	if err != nil { // Without the poller, a wait could never be interrupted.
 		c.closed.Store(true)
 		_ = file.Close()
 		return err
@@ -68,10 +69,10 @@ func (c *lazyConn) poll() error {
 	return nil
 }
 
-// errNotPolled is for a failure that package os keeps to itself.
-var errNotPolled = errors.New("the system watches no more sockets: see its memory and fs.epoll.max_user_watches")
+// errNotPolled means that registration with the poller failed, which package os does not report.
+var errNotPolled = errors.New("the kernel cannot poll any more sockets: check its free memory and fs.epoll.max_user_watches")
 
-// pollerOf is what waits for a file.
+// pollerOf returns the RawConn of a file, or errNotPolled if the file is not registered with the poller.
 func pollerOf(file *os.File) (syscall.RawConn, error) {
 	if file.SetDeadline(time.Time{}) != nil {
 		return nil, errNotPolled
@@ -146,7 +147,7 @@ func (c *lazyConn) Close() error {
 // RemoteAddr implements net.Conn.
 func (c *lazyConn) RemoteAddr() net.Addr { return &c.remote }
 
-// LocalAddr asks the system each time. After Close it is the listener's address.
+// LocalAddr implements net.Conn with a system call each time. After Close it returns the listener's address.
 func (c *lazyConn) LocalAddr() net.Addr {
 	local := c.listening
 	_ = (*lazyRaw)(c).Control(func(fd uintptr) {
@@ -203,7 +204,7 @@ func (r *lazyRaw) Write(f func(fd uintptr) bool) error {
 	return c.failed("raw-write", err)
 }
 
-// failed makes of what package os says of a file what package net says of a connection.
+// failed converts a file error from package os to the error that package net would return.
 func (c *lazyConn) failed(op string, err error) error {
 	switch {
 	case err == nil, err == io.EOF: //nolint:errorlint // io.Reader has it bare

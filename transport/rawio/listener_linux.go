@@ -11,22 +11,22 @@ import (
 
 // listener accepts lazyConns.
 type listener struct {
-	file   *os.File // net's listener cannot be waited for without accepting
+	file   *os.File // a net.Listener cannot be polled without accepting through it
 	raw    syscall.RawConn
 	addr   net.Addr
 	closed atomic.Bool
 
-	mu      sync.Mutex            // held by Accept, for what follows
-	attempt func(fd uintptr) bool // made once
+	mu      sync.Mutex            // held by Accept; guards the fields below
+	attempt func(fd uintptr) bool // bound once to avoid allocations
 	fd      int
 	from    sockaddr
 	err     error
 }
 
-// NewListener takes a TCP listener over, and closes l, also when it fails. What is no TCP listener is returned as it is.
+// NewListener takes over the socket of a TCP listener and closes l, even on failure. Other listeners are returned unchanged.
 //
-// Nothing is done for a connection but to accept it. It has the options of the listener, so set TCP_NODELAY and keep-alive
-// there. It is a Socket, which Go's poller hears of only when it has to be waited for. No finalizer closes it.
+// Accepted connections get no setup. They inherit the listener's options, so set TCP_NODELAY and keep-alive there. Each is a Socket
+// that is registered with Go's poller only when it has to wait. No finalizer closes it.
 func NewListener(l net.Listener) (net.Listener, error) {
 	tl, ok := l.(*net.TCPListener)
 	if !ok {
@@ -69,7 +69,7 @@ func (l *listener) try(fd uintptr) (done bool) {
 		switch {
 		case l.err == nil:
 			return true
-		case errors.Is(l.err, syscall.EINTR), errors.Is(l.err, syscall.ECONNABORTED): // the next one may be there
+		case errors.Is(l.err, syscall.EINTR), errors.Is(l.err, syscall.ECONNABORTED): // Try the next pending connection.
 		default:
 			return !errors.Is(l.err, syscall.EAGAIN)
 		}

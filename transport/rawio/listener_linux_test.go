@@ -59,7 +59,7 @@ func watched(t *testing.T, fd int) bool {
 		t.Fatal(err)
 	}
 	for _, f := range files {
-		info, _ := os.ReadFile("/proc/self/fdinfo/" + f.Name()) // that of the folder has gone
+		info, _ := os.ReadFile("/proc/self/fdinfo/" + f.Name()) // The directory's own descriptor is already closed.
 		for line := range strings.Lines(string(info)) {
 			if w := strings.Fields(line); len(w) > 1 && w[0] == "tfd:" && w[1] == strconv.Itoa(fd) {
 				return true
@@ -69,7 +69,7 @@ func watched(t *testing.T, fd int) bool {
 	return false
 }
 
-// awaitBytes waits for a socket behind the back of Go's poller.
+// awaitBytes waits until a socket is readable, without using Go's poller.
 func awaitBytes(t *testing.T, fd int) {
 	t.Helper()
 	for {
@@ -97,7 +97,7 @@ func TestLazyConnIsANetConn(t *testing.T) {
 	}
 }
 
-// inTurn keeps to what NewConn asks: one reads, and one writes, at a time.
+// inTurn serializes reads and serializes writes, as NewConn requires.
 type inTurn struct {
 	net.Conn
 	reading, writing sync.Mutex
@@ -144,7 +144,7 @@ func TestPollerHearsOnlyOfWhoWaits(t *testing.T) {
 	}
 }
 
-// A write that begins on the bare descriptor goes on where it was.
+// A write that starts on the bare descriptor continues correctly after the switch to the poller.
 func TestLazyConnWritesMoreThanFits(t *testing.T) {
 	here, there := lazyPair(t)
 	want := bytes.Repeat([]byte(said), 1<<19)
@@ -161,7 +161,7 @@ func TestLazyConnWritesMoreThanFits(t *testing.T) {
 	}
 }
 
-// It splices as net's own does, under the deadline of the source.
+// ReadFrom splices like that of net.TCPConn, and obeys the source's deadline.
 func TestLazyConnReadsFrom(t *testing.T) {
 	here, there := lazyPair(t)
 	src, engine := pair(t)
@@ -209,7 +209,7 @@ func TestLazyConnErrors(t *testing.T) {
 	})
 }
 
-// The number of a closed descriptor is the next connection's. Whatever goes on while one is closed must not reach the next.
+// The next connection reuses a closed descriptor's number. Operations that race with Close must not affect that connection.
 func TestClosedLazyConnLeavesItsNumberAlone(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	for i := range 300 {
@@ -265,7 +265,7 @@ func TestLazyConnAddresses(t *testing.T) {
 	}
 }
 
-// What a listener for both families is told, and one on a link.
+// TestSockaddr covers the addresses that a dual-stack listener sees, and link-local addresses.
 func TestSockaddr(t *testing.T) {
 	for want, in := range map[string]unix.RawSockaddrInet6{
 		"192.0.2.7:0":   {Family: unix.AF_INET6, Addr: [16]byte(net.ParseIP("::ffff:192.0.2.7"))},
@@ -304,7 +304,7 @@ func TestListenerCloses(t *testing.T) {
 	}
 }
 
-// Nothing of the listener that was taken over stays open.
+// Closing the listener frees the port, so no descriptor of the original listener may stay open.
 func TestListenerFreesItsPort(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	there, err := net.Dial("tcp", ln.Addr().String())
@@ -319,7 +319,7 @@ func TestListenerFreesItsPort(t *testing.T) {
 	}
 }
 
-// Servers go on after an error that calls itself temporary, and the connection has waited.
+// Running out of descriptors is a temporary error, and the pending connection can be accepted afterwards.
 func TestAcceptWithoutDescriptors(t *testing.T) {
 	ln := lazyListener(t, "127.0.0.1:0")
 	there, err := net.Dial("tcp", ln.Addr().String())

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Pipe carries bytes from one socket to another within the system (splice(2)). Unlike io.Copy it tells which of the two failed, or was
-// late. It is for one goroutine at a time; close it when it is not given back by PutPipe.
+// Pipe moves bytes between sockets inside the kernel (splice(2)). Unlike io.Copy, it reveals which of the two failed or timed out.
+// It is not safe for concurrent use. Release it with PutPipe.
 type Pipe struct {
 	r, w int
 	held int // bytes that are in it
@@ -18,16 +18,16 @@ type Pipe struct {
 	want     int
 	moved    int
 	err      error
-	from, to func(fd uintptr) bool // made once
+	from, to func(fd uintptr) bool // bound once to avoid allocations
 }
 
-// pipeSize is what a pipe may hold: the system grants that much to everybody.
+// pipeSize is the capacity of a pipe. The kernel allows this size without privileges.
 const pipeSize = 256 << 10
 
-// pipes are kept for the next one. They have two descriptors each.
+// pipes is a pool of empty pipes. Each holds two descriptors.
 var pipes = make(chan *Pipe, 64)
 
-// GetPipe returns an empty pipe; nil where there is none.
+// GetPipe returns an empty pipe, or nil if none can be created.
 func GetPipe() *Pipe {
 	select {
 	case p := <-pipes:
@@ -38,13 +38,13 @@ func GetPipe() *Pipe {
 	if unix.Pipe2(fds[:], unix.O_CLOEXEC|unix.O_NONBLOCK) != nil {
 		return nil
 	}
-	_, _ = unix.FcntlInt(uintptr(fds[0]), unix.F_SETPIPE_SZ, pipeSize) // else it is smaller
+	_, _ = unix.FcntlInt(uintptr(fds[0]), unix.F_SETPIPE_SZ, pipeSize) // On failure the pipe is just smaller.
 	p := &Pipe{r: fds[0], w: fds[1]}
 	p.from, p.to = p.fill, p.drain
 	return p
 }
 
-// PutPipe gives a pipe back.
+// PutPipe returns a pipe to the pool, or closes it.
 func PutPipe(p *Pipe) {
 	if p.held == 0 {
 		select {
@@ -57,8 +57,8 @@ func PutPipe(p *Pipe) {
 	_ = unix.Close(p.w)
 }
 
-// ReadFrom takes up to most bytes of what a socket has received, and waits for the first under its read deadline. The pipe is
-// empty.
+// ReadFrom moves up to most bytes from a socket into the pipe, which must be empty. It waits for the first byte until the socket's
+// read deadline.
 func (p *Pipe) ReadFrom(c Socket, most int64) (int, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {

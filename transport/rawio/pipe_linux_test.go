@@ -36,7 +36,7 @@ func TestPipe(t *testing.T) {
 	}
 }
 
-// It is known who is late: the one that sends nothing, or the one that takes nothing.
+// A timeout shows whether the source stopped sending or the destination stopped reading.
 func TestPipeTellsWhoIsLate(t *testing.T) {
 	user, from := pair(t)
 	to, _ := pair(t)

@@ -4,7 +4,7 @@ package rawio
 
 import "errors"
 
-// Pipe is there on Linux only.
+// Pipe is a stub, because splicing is available only on Linux.
 type Pipe struct{}
 
 // GetPipe returns nil.

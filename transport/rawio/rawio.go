@@ -9,8 +9,7 @@ import (
 	"syscall"
 )
 
-// Read reads once from a socket that does not block. The error is a syscall.Errno, also
-// EAGAIN, never EINTR.
+// Read reads once from a non-blocking socket. Any error is a syscall.Errno, which may be EAGAIN but never EINTR.
 func Read(fd uintptr, p []byte) (int, error) {
 	for {
 		if n, err := read(fd, p); err == nil || !errors.Is(err, syscall.EINTR) {
@@ -19,7 +18,7 @@ func Read(fd uintptr, p []byte) (int, error) {
 	}
 }
 
-// Write is Read for writing.
+// Write writes once to a non-blocking socket. Its errors are like those of Read.
 func Write(fd uintptr, p []byte) (int, error) { return send(fd, p, false) }
 
 func send(fd uintptr, p []byte, last bool) (int, error) {
@@ -30,19 +29,19 @@ func send(fd uintptr, p []byte, last bool) (int, error) {
 	}
 }
 
-// Writer writes to a connection. It is for one goroutine at a time.
+// Writer writes to a connection. It is not safe for concurrent use.
 type Writer struct {
 	conn net.Conn
-	raw  syscall.RawConn // nil when conn is no socket, or does more than to write to one
+	raw  syscall.RawConn // nil unless conn is a plain Socket
 
 	attempt func(fd uintptr) bool // made once, so that a Write allocates nothing
-	left    [2][]byte             // the second only with a first
+	left    [2][]byte             // unwritten data; left[1] is empty whenever left[0] is
 	last    bool                  // see WriteLast
 	vectors vectors
 	err     error
 }
 
-// NewWriter returns a Writer for conn, which is net's own or any other.
+// NewWriter returns a Writer for conn, which may be of any type.
 func NewWriter(conn net.Conn) *Writer {
 	w := &Writer{conn: conn}
 	if c, ok := AsSocket(conn); ok {
@@ -61,17 +60,15 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return w.write(p, nil)
 }
 
-// WriteLast is Write for who closes the connection right after it. Where the system can do that, its last bytes and the end
-// travel in one packet.
+// WriteLast is Write for the last data before the connection is closed. If possible, the last bytes and the FIN share one packet.
 func (w *Writer) WriteLast(p []byte) (int, error) {
 	w.last = true
 	defer func() { w.last = false }()
 	return w.Write(p)
 }
 
-// WriteBoth writes a and behind it b, with one call of the system if it takes them. Elsewhere
-// than to a socket, where small pieces may cost more, it fills the room behind a with the
-// beginning of b.
+// WriteBoth writes a followed by b, in one system call if possible. On a connection that is not a socket, where small writes may
+// cost more, it first fills the spare capacity of a from b.
 func (w *Writer) WriteBoth(a, b []byte) (int, error) {
 	switch {
 	case len(a) == 0:

@@ -29,7 +29,7 @@ func pair(t *testing.T) (here, there *net.TCPConn) {
 	return in.(*net.TCPConn), out.(*net.TCPConn)
 }
 
-// counted is no socket, though it has one.
+// counted wraps a socket, so it does not qualify as a Socket.
 type counted struct {
 	*net.TCPConn
 	bytes int
@@ -65,7 +65,7 @@ func TestWriterWrites(t *testing.T) {
 				}
 			}
 			for _, p := range [][2]string{{"", ""}, {"", ", a"}, {" pa", ""}, {"ir, ", "and the last"}} {
-				head := append(make([]byte, 0, len(p[0])+3), p[0]...) // with room behind it
+				head := append(make([]byte, 0, len(p[0])+3), p[0]...) // with spare capacity
 				if n, err := w.WriteBoth(head, []byte(p[1])); n != len(p[0])+len(p[1]) || err != nil {
 					t.Errorf("%q: %d, %v", p, n, err)
 				}

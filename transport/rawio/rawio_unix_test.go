@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// onceFull returns a Writer, and has do called when its socket takes no more for the first time.
+// onceFull returns a Writer that calls do the first time its socket's buffer is full.
 func onceFull(here, there *net.TCPConn, do func()) *Writer {
 	_, _ = here.SetWriteBuffer(32<<10), there.SetReadBuffer(32<<10)
 	w := NewWriter(here)
@@ -32,7 +32,7 @@ func onceFull(here, there *net.TCPConn, do func()) *Writer {
 	return w
 }
 
-// large is more than such a connection holds, and tells where a byte was.
+// large returns more data than the socket buffers hold, in a pattern that reveals misplaced bytes.
 func large() []byte {
 	p := make([]byte, 1<<20)
 	for i := range p {
@@ -44,7 +44,7 @@ func large() []byte {
 func TestWriterWaitsForASlowReader(t *testing.T) {
 	here, there := pair(t)
 	sent, got := large(), make(chan []byte, 1)
-	w := onceFull(here, there, func() { // nobody reads before
+	w := onceFull(here, there, func() { // Start reading only once the buffer is full.
 		go func() {
 			all, _ := io.ReadAll(there)
 			got <- all
@@ -61,7 +61,7 @@ func TestWriterWaitsForASlowReader(t *testing.T) {
 	}
 }
 
-// Who writes is told how much of it is under way when the rest does not go.
+// An interrupted write returns the number of bytes that were written.
 func TestWriterInterrupted(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -69,7 +69,7 @@ func TestWriterInterrupted(t *testing.T) {
 		want error
 	}{
 		{"by a deadline", func(c *net.TCPConn) { _ = c.SetWriteDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
-		{"by Close", func(c *net.TCPConn) { go c.Close() }, net.ErrClosed}, // which waits for Write
+		{"by Close", func(c *net.TCPConn) { go c.Close() }, net.ErrClosed}, // Close blocks until Write returns.
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			here, there := pair(t)
@@ -90,7 +90,7 @@ func TestWriterToNobody(t *testing.T) {
 	here, there := pair(t)
 	_ = there.SetLinger(0)
 	there.Close()
-	if _, err := here.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) { // it has come
+	if _, err := here.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) { // Wait for the reset to arrive.
 		t.Fatal(err)
 	}
 	n, err := NewWriter(here).Write([]byte("x"))
@@ -107,7 +107,7 @@ func TestWriterAllocatesNothing(t *testing.T) {
 	}
 }
 
-// sockets returns two descriptors that do not block, and what closes the second.
+// sockets returns a pair of non-blocking descriptors, and a function that closes the second.
 func sockets(t *testing.T) (here, there uintptr, end func()) {
 	t.Helper()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
@@ -176,7 +176,7 @@ func TestWriteWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestLastWrite: all of it comes with the end, also what the socket has no room for at first.
+// TestLastWrite checks that WriteLast delivers all data before the close, even if it does not fit the socket's buffer at first.
 func TestLastWrite(t *testing.T) {
 	t.Run("with bytes unread", func(t *testing.T) {
 		here, there := pair(t)
@@ -186,7 +186,8 @@ func TestLastWrite(t *testing.T) {
 		if err := errors.Join(err1, err2, err3, here.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said { // a reset follows, and other systems drop what came before
+		// A reset follows, and other systems then discard the received data.
+		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said {
 			t.Errorf("%q", got)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 // sockaddr is an address as the system writes it: sockaddr_in or sockaddr_in6, see ip(7) and ipv6(7).
 type sockaddr [unix.SizeofSockaddrInet6]byte
 
-// tcpAddr names a zone by its number, which package net takes as it takes a name.
+// tcpAddr converts s to a net.TCPAddr. A zone is given by its number, which package net accepts instead of a name.
 func (s *sockaddr) tcpAddr() net.TCPAddr {
 	a := net.TCPAddr{Port: int(binary.BigEndian.Uint16(s[2:]))}
 	if binary.NativeEndian.Uint16(s[:]) == unix.AF_INET {
@@ -47,7 +47,7 @@ func addressCall(what, fd uintptr, to *sockaddr, flags uintptr) (int, error) {
 	return int(n), nil
 }
 
-// closeSocket returns at once, as long as nobody sets SO_LINGER.
+// closeSocket closes a descriptor. It does not block unless SO_LINGER is set.
 func closeSocket(fd int) error {
 	if _, _, e := syscall.RawSyscall(unix.SYS_CLOSE, uintptr(fd), 0, 0); e != 0 {
 		return e

@@ -6,16 +6,16 @@ import (
 	"syscall"
 )
 
-// Socket is a TCP connection whose bytes are those of its descriptor, so that the system may be asked for them directly.
+// Socket is a TCP connection that does not transform its data, so its descriptor can be read and written directly.
 type Socket interface {
 	net.Conn
 	syscall.Conn
-	io.ReaderFrom // by splice(2), where it can be
+	io.ReaderFrom // uses splice(2) if possible
 	CloseWrite() error
 }
 
-// AsSocket returns nc if it is net's own TCP connection, or one of NewListener. Other types do not qualify whatever methods they
-// have: they may change what is read and written.
+// AsSocket returns nc as a Socket if it is a *net.TCPConn or comes from NewListener. Other types never qualify, whatever their
+// methods, because they may transform the data.
 func AsSocket(nc net.Conn) (Socket, bool) {
 	if tc, ok := nc.(*net.TCPConn); ok {
 		return tc, true

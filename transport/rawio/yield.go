@@ -1,9 +1,8 @@
 package rawio
 
-// YieldBackoff decides whether a reader yields the processor before it tries to read the next
-// message. On a busy machine the message has arrived by the time the goroutine runs again, so
-// one read is enough, where reading at once finds nothing and costs another system call. On an
-// idle one yielding is useless: each time that it was, YieldBackoff skips it for twice as long.
+// YieldBackoff decides whether a reader should yield the processor before it tries to read the next message. On a busy machine, the
+// message has usually arrived by the time the goroutine runs again, which saves a read that would find nothing. On an idle machine
+// yielding is useless, so after each miss YieldBackoff skips it for about twice as long.
 type YieldBackoff struct{ skip, remaining uint8 }
 
 const maxSkip = 127

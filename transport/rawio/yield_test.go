@@ -11,10 +11,10 @@ func TestYieldBackoff(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		found func(wait int) bool
-		want  []int // the waits before which others may run
+		want  []int // the waits that are preceded by a yield
 	}{
 		{"always in time", always, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}},
-		{"never in time", never, []int{0, 2, 6, 14, 30, 62, 126, 254, 382, 510, 638}}, // the rest has an end
+		{"never in time", never, []int{0, 2, 6, 14, 30, 62, 126, 254, 382, 510, 638}}, // The backoff is capped.
 		{"in time later", func(wait int) bool { return wait > 10 }, []int{0, 2, 6, 14, 15, 16, 17}},
 		{"late once", func(wait int) bool { return wait != 2 }, []int{0, 1, 2, 4, 5, 6}},
 	} {

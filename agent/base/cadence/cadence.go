@@ -1,18 +1,19 @@
-// Package cadence lets the chores of an agent share their wake-ups.
+// Package cadence aligns an agent's periodic jobs so that they share wakeups.
 //
-// Waking an idle process costs more than most chores do: three threads, and in a virtual machine a tenth of a millisecond or more.
-// Tickers keep the phase of their making, so ten of them wake it ten times. Here each interval ends at a multiple of itself
-// by the clock, and all that are due then run together.
+// Waking an idle process costs more than most such jobs do: it involves three threads, and takes 0.1 ms or more in a virtual
+// machine. A ticker's phase depends on when it was created, so ten tickers cause ten wakeups. Here every interval ends at a
+// wall-clock multiple of its length, so all jobs that are due run together.
 //
-// Machines whose clocks agree are in step, too. So this is not for what is sent to all nodes.
+// Machines with synchronized clocks are aligned too, so do not use this package for messages that go to all nodes.
 package cadence
 
 import "time"
 
-// Next delivers the time when the present interval of that length ends.
+// Next returns a channel that fires at the next wall-clock multiple of every.
 func Next(every time.Duration) <-chan time.Time { return time.After(left(time.Now(), every)) }
 
-// left is how long that takes. An interval that is all but over counts as over: a timer may fire before the clock has come so far.
+// left returns the time until the next multiple of every. It skips one that is very close, because the previous timer may have
+// fired slightly early by the wall clock.
 func left(now time.Time, every time.Duration) time.Duration {
 	d := now.Truncate(every).Add(every).Sub(now)
 	if d < every/10 {

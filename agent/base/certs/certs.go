@@ -1,12 +1,12 @@
-// Package certs keeps the certificates with which users and operators are served: read from
-// PEM files, chosen by the name that a client asks for (RFC 6066 3), and read again when the
-// files change, so that whatever renews them needs to tell nobody.
+// Package certs holds the TLS certificates that are presented to users and operators. They are read from PEM files, selected by the
+// name that the client requests (RFC 6066 3), and reloaded when the files change, so a renewal tool does not have to notify the
+// agent.
 //
 //	files --Open--> Store --Get--> tls.Config
 //	  ^               |
-//	  +---- Run ------+  looks every ten seconds; what cannot be read is left as it was
+//	  +---- Run ------+   checks every ten seconds, and keeps the old certificate on error
 //
-// Issued is for a door that has no files: the cluster's own authority signs its certificate.
+// A door without certificate files uses Issued, whose certificate the cluster's own authority signs.
 package certs
 
 import (
@@ -26,13 +26,13 @@ import (
 	"github.com/ushercluster/usher/agent/base/keypair"
 )
 
-// lookEvery is how often the files are looked at.
+// lookEvery is how often the files are checked for changes.
 const lookEvery = 10 * time.Second
 
-// maxFile bounds a file that is read.
+// maxFile is the maximum size of a PEM file.
 const maxFile = 1 << 20
 
-// Files are a chain, the leaf first, and its private key, both PEM.
+// Files holds the paths of a certificate chain and its private key, both in PEM.
 type Files struct{ Cert, Key string }
 
 // Store holds certificates. Its methods are safe for concurrent use.
@@ -43,15 +43,14 @@ type Store struct {
 	held  atomic.Pointer[[]held] // in the order of files
 }
 
-// held is one certificate with the state of the files that it was read from.
+// held is a loaded certificate with the metadata of its files.
 type held struct {
 	cert  *tls.Certificate
 	stamp stamp
-	names []string // in lower case; "*.x" for any label before x
+	names []string // in lowercase; "*.x" matches any single label before x
 }
 
-// stamp tells whether files have changed. A file that is put in the place of another one
-// is noticed by its size and time.
+// stamp holds the sizes and modification times by which changed or replaced files are detected.
 type stamp struct {
 	cert, key fileStamp
 }
@@ -61,8 +60,7 @@ type fileStamp struct {
 	at   time.Time
 }
 
-// Open reads the files. now is for the end of their validity; nil is time.Now. The errors
-// name the file.
+// Open loads the certificates. now is the clock for validity checks and defaults to time.Now. Errors name the file.
 func Open(files []Files, now func() time.Time, log zerolog.Logger) (*Store, error) {
 	if len(files) == 0 {
 		return nil, errors.New("no certificate is given")
@@ -84,17 +82,17 @@ func Open(files []Files, now func() time.Time, log zerolog.Logger) (*Store, erro
 	return s, nil
 }
 
-// judge warns of what is valid no more, or not yet.
+// judge logs a certificate that has expired or is not valid yet.
 func (s *Store) judge(f Files, h held) {
 	switch now := s.now(); {
 	case now.After(h.cert.Leaf.NotAfter):
-		s.log.Error().Str("file", f.Cert).Time("ended", h.cert.Leaf.NotAfter).Msg("the certificate has expired: put a new one in its place")
+		s.log.Error().Str("file", f.Cert).Time("ended", h.cert.Leaf.NotAfter).Msg("the certificate has expired: replace it")
 	case now.Before(h.cert.Leaf.NotBefore):
 		s.log.Warn().Str("file", f.Cert).Time("begins", h.cert.Leaf.NotBefore).Msg("the certificate is not valid yet")
 	}
 }
 
-// Ended says when the last certificate ended, if none is valid any more; else the zero time.
+// Ended returns the latest expiry time if all certificates have expired, and otherwise the zero time.
 func (s *Store) Ended() time.Time {
 	var last time.Time
 	for _, h := range *s.held.Load() {
@@ -108,11 +106,11 @@ func (s *Store) Ended() time.Time {
 	return time.Time{}
 }
 
-// Ends returns when the first certificate ends, or the zero time if s is nil.
+// Ends returns the earliest expiry time of the certificates, or the zero time if s is nil.
 func (s *Store) Ends() time.Time { return s.firstEnd(func(*x509.Certificate) bool { return true }) }
 
-// EndsSoon is Ends for the certificates that should have been renewed by now: those in the last quarter of their life,
-// counted as at least 3 and at most 14 days. ACME clients renew when a third is left.
+// EndsSoon is like Ends, but considers only certificates that are overdue for renewal: those in the last quarter of their lifetime,
+// limited to between 3 and 14 days. ACME clients renew when a third is left.
 func (s *Store) EndsSoon() time.Time {
 	const day = 24 * time.Hour
 	return s.firstEnd(func(c *x509.Certificate) bool {
@@ -161,11 +159,11 @@ func stampOf(f Files) (stamp, error) {
 		info, err := os.Stat(one.name)
 		switch {
 		case err != nil:
-			return st, fmt.Errorf("look at %s: %w", one.name, errors.Unwrap(err))
+			return st, fmt.Errorf("cannot access %s: %w", one.name, errors.Unwrap(err))
 		case !info.Mode().IsRegular():
 			return st, fmt.Errorf("%s is not a file", one.name)
 		case info.Size() > maxFile:
-			return st, fmt.Errorf("%s has %d bytes, which no PEM file has", one.name, info.Size())
+			return st, fmt.Errorf("%s has %d bytes, which is too large for a PEM file", one.name, info.Size())
 		}
 		*one.to = fileStamp{info.Size(), info.ModTime()}
 	}
@@ -183,9 +181,9 @@ func namesOf(leaf *x509.Certificate) []string {
 	return names
 }
 
-// Get is for tls.Config.GetCertificate: the first certificate that has the name which the
-// client asks for, that of the name itself before that of a wildcard, else the first of all.
-// One that the client cannot use, as ECDSA for an old program, gives way to one it can.
+// Get implements tls.Config.GetCertificate. It returns the first certificate for the requested name, preferring an exact match to a
+// wildcard, and falls back to the first certificate of all. Among the matches it prefers one that the client supports, because an
+// old client may lack ECDSA.
 func (s *Store) Get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	all := *s.held.Load()
 	name := strings.ToLower(strings.TrimSuffix(hello.ServerName, "."))
@@ -213,7 +211,7 @@ func (s *Store) Get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return all[0].cert, nil
 }
 
-// Covers reports whether there is a certificate for a host, or for all below *.example.com.
+// Covers reports whether there is a certificate for host, which may be a wildcard such as *.example.com.
 func (s *Store) Covers(host string) bool {
 	_, rest, _ := strings.Cut(host, ".")
 	return slices.ContainsFunc(*s.held.Load(), func(h held) bool { return has(h.names, host) || has(h.names, "*."+rest) })
@@ -228,7 +226,7 @@ func has(names []string, name string) bool {
 	return false
 }
 
-// Run reads files again when they have changed, until ctx is done.
+// Run reloads changed files until ctx is canceled.
 func (s *Store) Run(ctx context.Context) error {
 	t := time.NewTicker(lookEvery)
 	defer t.Stop()
@@ -242,8 +240,8 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// Look reads the files that have changed. One that cannot be read, or does not belong to
-// its key, is left as it was: a certificate is often replaced in two steps.
+// Look reloads the files that have changed. If a certificate cannot be read or does not match its key, the old one stays in use,
+// because the two files are often replaced one after the other.
 func (s *Store) Look() {
 	old := *s.held.Load()
 	all := append([]held(nil), old...)
@@ -254,10 +252,10 @@ func (s *Store) Look() {
 		}
 		h, err := read(f)
 		if err != nil {
-			s.log.Warn().Err(err).Msg("the certificate was not read again, the one before goes on")
+			s.log.Warn().Err(err).Msg("cannot reload the certificate; the previous one stays in use")
 			continue
 		}
-		s.log.Info().Str("file", f.Cert).Strs("names", h.names).Time("ends", h.cert.Leaf.NotAfter).Msg("there is a new certificate")
+		s.log.Info().Str("file", f.Cert).Strs("names", h.names).Time("ends", h.cert.Leaf.NotAfter).Msg("loaded a new certificate")
 		s.judge(f, h)
 		all[i], changed = h, true
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// write makes a self-signed certificate of those names in two files.
+// write creates a self-signed certificate for the given names, and writes it and its key to files.
 func write(t *testing.T, dir, file string, serial int64, ends time.Time, names ...string) Files {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -88,7 +88,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// What was put in the place of a file is used; what cannot be used is not.
+// A replaced file is loaded, unless it is unusable.
 func TestFilesThatChange(t *testing.T) {
 	dir, year := t.TempDir(), time.Now().AddDate(1, 0, 0)
 	f := write(t, dir, "door", 1, year, "a.example")
@@ -109,7 +109,7 @@ func TestFilesThatChange(t *testing.T) {
 	}
 	write(t, dir, "door", 2, year, "a.example")
 	fresh, _ := os.ReadFile(f.Key)
-	_ = os.WriteFile(f.Key, old, 0o600) // the certificate came first
+	_ = os.WriteFile(f.Key, old, 0o600) // Only the certificate has been replaced so far.
 	touch()
 	s.Look()
 	if got := serial(t, s, ""); got != 1 || !strings.Contains(log.String(), "goes on") {

@@ -16,15 +16,14 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Issuer signs a certificate for a key: the leaf first, DER.
+// Issuer issues a certificate for a public key, and returns the chain in DER with the leaf first.
 type Issuer func(pub *ecdsa.PublicKey) (chain [][]byte, err error)
 
-// retryEvery is how often a certificate is asked for that could not be had.
+// retryEvery is the delay before a failed renewal is retried.
 const retryEvery = time.Minute
 
-// Issued is a certificate that is made for a key of its own when a client first needs it,
-// and again when two thirds of its life are over. The key is never written anywhere. Its
-// methods are safe for concurrent use.
+// Issued is a certificate that is issued with a fresh key when a client first needs it, and renewed after two thirds of its
+// lifetime. The key exists only in memory. Its methods are safe for concurrent use.
 type Issued struct {
 	// Signer returns the certificate of the authority that signs now. When it changes, a new certificate is issued. It may be
 	// nil; set it before the first call of Get.
@@ -34,21 +33,21 @@ type Issued struct {
 	now   func() time.Time
 	log   zerolog.Logger
 	held  atomic.Pointer[issuedCert]
-	mu    sync.Mutex // held while one is made
+	mu    sync.Mutex // held while a certificate is issued
 }
 
-// issuedCert is never changed.
+// issuedCert is an immutable certificate with its renewal time.
 type issuedCert struct {
 	cert   *tls.Certificate
 	renew  time.Time
-	signer []byte // at the last attempt to issue one
+	signer []byte // result of Signer at the last attempt to issue
 }
 
 func (h *issuedCert) isCurrent(now time.Time, signer []byte) bool {
 	return h != nil && now.Before(h.renew) && bytes.Equal(h.signer, signer)
 }
 
-// NewIssued returns one that has not been made. nil for now is time.Now.
+// NewIssued returns an Issued that has no certificate yet. now defaults to time.Now.
 func NewIssued(issue Issuer, now func() time.Time, log zerolog.Logger) *Issued {
 	if now == nil {
 		now = time.Now
@@ -56,8 +55,8 @@ func NewIssued(issue Issuer, now func() time.Time, log zerolog.Logger) *Issued {
 	return &Issued{issue: issue, now: now, log: log}
 }
 
-// Get is for tls.Config.GetCertificate; every name gets the same one. While a new one cannot
-// be had the one before goes on, until it ends.
+// Get implements tls.Config.GetCertificate and returns the same certificate for every name. If renewal fails, the previous
+// certificate stays in use until it expires.
 func (s *Issued) Get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	var signer []byte
 	if s.Signer != nil {
@@ -81,10 +80,10 @@ func (s *Issued) Get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return made.cert, nil
 	}
 	if h == nil || now.After(h.cert.Leaf.NotAfter) {
-		s.log.Warn().Err(err).Msg("the door has no certificate: users cannot come by TLS")
+		s.log.Warn().Err(err).Msg("the door has no certificate, so users cannot connect over TLS")
 		return nil, fmt.Errorf("certificate of the door: %w", err)
 	}
-	s.log.Warn().Err(err).Time("ends", h.cert.Leaf.NotAfter).Msg("the door's certificate was not renewed, the one before goes on")
+	s.log.Warn().Err(err).Time("ends", h.cert.Leaf.NotAfter).Msg("cannot renew the door's certificate; the previous one stays in use")
 	s.held.Store(&issuedCert{h.cert, now.Add(retryEvery), signer})
 	return h.cert, nil
 }
@@ -92,7 +91,7 @@ func (s *Issued) Get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 func (s *Issued) make(now time.Time, signer []byte) (*issuedCert, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make key: %w", err)
+		return nil, fmt.Errorf("generate key: %w", err)
 	}
 	chain, err := s.issue(&key.PublicKey)
 	if err != nil {
@@ -103,7 +102,7 @@ func (s *Issued) make(now time.Time, signer []byte) (*issuedCert, error) {
 	}
 	leaf, err := x509.ParseCertificate(chain[0])
 	if err != nil {
-		return nil, fmt.Errorf("parse what was issued: %w", err)
+		return nil, fmt.Errorf("parse the issued certificate: %w", err)
 	}
 	life := leaf.NotAfter.Sub(now)
 	return &issuedCert{&tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, now.Add(life / 3 * 2), signer}, nil

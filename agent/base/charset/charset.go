@@ -1,4 +1,4 @@
-// Package charset makes UTF-8 of the text files that Windows writes.
+// Package charset converts text files from the encodings used on Windows to UTF-8.
 package charset
 
 import (
@@ -10,9 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// Decode is the text of a file in UTF-8 or UTF-16, without a byte order mark. What is not UTF-16 is
-// taken as it is: whether it is UTF-8, FaultyLine says. Carriage returns become line feeds where they
-// alone end lines, as on old Macs.
+// Decode returns the text of a UTF-8 or UTF-16 file without its byte order mark. Anything other than UTF-16 is returned
+// unvalidated, so check it with FaultyLine. If the file has no line feeds, as on old Macs, carriage returns are converted to them.
 func Decode(file []byte) (string, error) {
 	var order binary.ByteOrder
 	switch wide(file) {
@@ -29,7 +28,7 @@ func Decode(file []byte) (string, error) {
 	}
 	text := utf16.Decode(units)
 	if len(file)%2 != 0 || !slices.Equal(utf16.Encode(text), units) {
-		return "", errors.New("the file begins as UTF-16 and is not: it was cut off or damaged: copy it again, or save it as UTF-8")
+		return "", errors.New("the file starts as UTF-16 but is truncated or damaged: copy it again, or save it as UTF-8")
 	}
 	return plainText(string(text)), nil
 }
@@ -42,8 +41,7 @@ func plainText(s string) string {
 	return s
 }
 
-// FaultyLine is the first line of text, from 1, that is no UTF-8; 0 if all are. A zero byte
-// is UTF-8, but no text.
+// FaultyLine returns the 1-based number of the first line that has invalid UTF-8 or a zero byte, or 0 if there is none.
 func FaultyLine(text string) int {
 	line := 0
 	for one := range strings.SplitSeq(text, "\n") {

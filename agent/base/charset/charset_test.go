@@ -52,7 +52,7 @@ func TestDecode(t *testing.T) {
 
 func TestDetect(t *testing.T) {
 	const text = "Größe €\r\n"
-	long := strings.Repeat("Grö", 50_000) // a character stands across each border of a block
+	long := strings.Repeat("Grö", 50_000) // A multibyte character straddles each block boundary.
 	for _, tt := range []struct {
 		name, file string
 		want       Encoding

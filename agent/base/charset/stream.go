@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// Encoding is how a text file is written.
+// Encoding is the character encoding of a text file.
 type Encoding string
 
 // The encodings that Detect tells apart.
@@ -18,12 +18,12 @@ const (
 	UTF8        Encoding = "UTF-8"
 	UTF16LE     Encoding = "UTF-16LE"
 	UTF16BE     Encoding = "UTF-16BE"
-	Windows1252 Encoding = "Windows-1252" // with Latin-1, which is a part of it
+	Windows1252 Encoding = "Windows-1252" // includes Latin-1
 )
 
-// Detect tells the encoding of a file, for which it reads all of it: a byte order mark decides, or the
-// zero bytes of UTF-16. Windows-1252 is what has more bytes that are no UTF-8 than characters that are.
-// A damaged file is UTF8, so that its reader finds the damage.
+// Detect guesses the encoding of a file, and may read all of it. UTF-16 is recognized by its byte order mark or zero bytes. A file
+// is Windows-1252 if it has more invalid UTF-8 bytes than valid multibyte characters. A damaged file is reported as UTF8, so that
+// its parser finds the damage.
 func Detect(r io.Reader) (Encoding, error) {
 	br := bufio.NewReaderSize(r, 64<<10)
 	start, err := br.Peek(2)
@@ -40,7 +40,7 @@ func Detect(r io.Reader) (Encoding, error) {
 			return "", err
 		}
 		n := c.add(b, err != nil)
-		_, _ = br.Discard(n) // peeked: it is there
+		_, _ = br.Discard(n) // Discarding peeked bytes cannot fail.
 		if err != nil {
 			break
 		}
@@ -51,7 +51,7 @@ func Detect(r io.Reader) (Encoding, error) {
 	return UTF8, nil
 }
 
-// wide recognizes UTF-16 by the first two bytes; "" is another encoding.
+// wide recognizes UTF-16 by the first two bytes. It returns "" for other encodings.
 func wide(start []byte) Encoding {
 	if len(start) < 2 {
 		return ""
@@ -65,14 +65,15 @@ func wide(start []byte) Encoding {
 	return ""
 }
 
-// counts is what Detect has seen of bytes beyond ASCII.
+// counts holds Detect's statistics on non-ASCII bytes.
 type counts struct {
-	characters int  // UTF-8 of several bytes
-	faulty     int  // bytes that are none
-	undefined  bool // a byte that Windows-1252 does not have either
+	characters int  // valid multibyte UTF-8 characters
+	faulty     int  // bytes that are invalid in UTF-8
+	undefined  bool // one of those is also undefined in Windows-1252
 }
 
-// add counts b and returns how many of its bytes it used; at the end that is all of them.
+// add counts the characters in b and returns the number of bytes consumed. Unless end is set, it leaves an incomplete final
+// character.
 func (c *counts) add(b []byte, end bool) int {
 	for i := 0; i < len(b); {
 		if b[i] < utf8.RuneSelf {
@@ -97,8 +98,7 @@ func (c *counts) add(b []byte, end bool) int {
 	return len(b)
 }
 
-// Reader gives the text of a file in UTF-8, without a byte order mark. What is no UTF-16 becomes U+FFFD;
-// what is no UTF-8 stays as it is.
+// Reader converts r to UTF-8 and removes any byte order mark. Invalid UTF-16 becomes U+FFFD, and invalid UTF-8 passes unchanged.
 func (e Encoding) Reader(r io.Reader) io.Reader {
 	switch e {
 	case UTF16LE:

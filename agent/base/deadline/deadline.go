@@ -1,4 +1,4 @@
-// Package deadline gives connections in memory the deadlines of a net.Conn.
+// Package deadline implements net.Conn deadlines for in-memory connections.
 package deadline
 
 import (
@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// Deadline ends the waits on a condition. Its methods are called with that one's lock.
+// Deadline wakes the waiters on a condition variable at a given time. Its methods must be called with that variable's lock held.
 type Deadline struct {
 	Wake *sync.Cond
 
-	at    time.Time // zero: never
+	at    time.Time // zero if not set
 	timer *time.Timer
 }
 
-// IsSet reports whether there is one.
+// IsSet reports whether a deadline is set.
 func (d *Deadline) IsSet() bool { return !d.at.IsZero() }
 
-// Passed reports whether waiting is over. It reads the clock only if there is a deadline.
+// Passed reports whether the deadline has passed. It reads the clock only if one is set.
 func (d *Deadline) Passed(now func() time.Time) bool { return d.IsSet() && !now().Before(d.at) }
 
-// Set replaces it; the zero time is never.
+// Set replaces the deadline. The zero time clears it.
 func (d *Deadline) Set(t time.Time, now func() time.Time) {
 	d.Stop()
 	if d.at = t; t.IsZero() {
@@ -37,7 +37,7 @@ func (d *Deadline) Set(t time.Time, now func() time.Time) {
 	d.Wake.Broadcast()
 }
 
-// Stop frees its timer, when nobody will wait again.
+// Stop releases the timer. Call it when there will be no more waits.
 func (d *Deadline) Stop() {
 	if d.timer != nil {
 		d.timer.Stop()

@@ -1,13 +1,13 @@
-// Package durable changes directories in a way that outlasts a power cut, and that both Unix and Windows allow.
+// Package durable renames and removes files in ways that survive a power failure and work on both Unix and Windows.
 //
-//	                                          Unix                            Windows
-//	a change of a directory is on the disk    when the directory was synced   soon; a directory cannot be synced
-//	an open file can be renamed or removed    yes                             no, and none in an open directory's place
-//	a file's name may have any sign           but /                           but / \ : * ? " < > |
-//	a lock on a file keeps others             from locking it                 from reading what is locked, too
+//	                                         Unix                           Windows
+//	a directory change is durable            once the directory is synced   soon; directories cannot be synced
+//	an open file can be renamed or removed   yes                            no, and an open directory cannot be replaced
+//	file names must not contain              /                              / \ : * ? " < > |
+//	a file lock prevents others              from locking the file          also from reading the locked range
 //
-// On Unix a file that was synced and then renamed may be back under its old name after a power cut, or gone, until its
-// directory is synced too (fsync(2)). LikeWindows lets tests on Linux see to it that the code keeps to the right column.
+// On Unix, a file that was synced and then renamed may be back under its old name, or missing, after a power failure, unless its
+// directory was synced too (fsync(2)). With LikeWindows, tests on Linux can check that code obeys the Windows column.
 package durable
 
 import (
@@ -17,14 +17,13 @@ import (
 	"time"
 )
 
-// Rename renames a file or directory and returns when that is on disk. What is in it must
-// have been synced before.
+// Rename durably renames a file or directory. Its content must already be synced.
 func Rename(from, to string) error {
 	if err := Move(from, to); err != nil {
 		return err
 	}
 	dir, before := filepath.Dir(to), filepath.Dir(from)
-	if dir != before { // first where it is, so that it is never nowhere
+	if dir != before { // Sync the destination first, so that a crash cannot lose both names.
 		if err := SyncDir(dir); err != nil {
 			return err
 		}
@@ -45,10 +44,10 @@ func Remove(path string) error {
 	return patiently(func() error { return remove(path) })
 }
 
-// patience is how long a file may be held open by somebody else: a virus scanner, a backup, a reader of our own.
+// patience is how long to retry while a virus scanner, a backup or one of usher's own readers has a file open.
 const patience = 2 * time.Second
 
-// patiently repeats what fails because a file is open.
+// patiently retries change for as long as it fails because a file is open, up to a time limit.
 func patiently(change func() error) error {
 	pause := 5 * time.Millisecond
 	for began := time.Now(); ; pause *= 2 {
@@ -60,11 +59,11 @@ func patiently(change func() error) error {
 	}
 }
 
-// checkName refuses, where Windows' laws hold, a name that Windows gives another meaning: what follows a colon names a
-// stream of the file.
+// checkName rejects, under the rules of Windows, a name with reserved characters. For example, a colon would address an alternate
+// data stream.
 func checkName(path string) error {
 	if name := filepath.Base(path); lawsOfWindows() && strings.ContainsAny(name, `\:*?"<>|`) {
-		return fmt.Errorf("%q cannot be a file's name on Windows", name)
+		return fmt.Errorf("%q is not a valid file name on Windows", name)
 	}
 	return nil
 }

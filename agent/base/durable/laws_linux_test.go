@@ -34,7 +34,7 @@ func TestLikeWindows(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { // patience takes no time
+			synctest.Test(t, func(t *testing.T) { // The retries run in fake time.
 				t.Cleanup(LikeWindows())
 				for _, name := range []string{"a", "b", "d/e"} {
 					write(name)

@@ -11,13 +11,13 @@ import (
 	"sync/atomic"
 )
 
-// imitated makes this process keep to Windows' laws. It is a variable of the package because those who change directories
-// are many, and only tests set it.
+// imitated makes this process follow the rules of Windows. It is a package variable because the package has many callers and only
+// tests set it.
 var imitated atomic.Bool
 
-// LikeWindows makes changes of directories fail in this process as they would on Windows, until restore is called: those
-// of files that are open here, and names with a colon. Directories are not synced. It sees open files on Linux only, and is
-// for tests.
+// LikeWindows, which is for tests, makes this package behave as on Windows until restore is called. Renaming or removing a file
+// that this process has open fails, names with a colon are rejected, and directories are not synced. Open files are detected only
+// on Linux.
 func LikeWindows() (restore func()) {
 	imitated.Store(true)
 	return func() { imitated.Store(false) }
@@ -44,7 +44,7 @@ func remove(path string) error {
 	return os.Remove(path)
 }
 
-// nobodyHas returns errOpen if this process has a file open at or below path, where that matters.
+// nobodyHas returns errOpen if Windows is being imitated and this process has a file open at or below path.
 func nobodyHas(path string) error {
 	if !lawsOfWindows() {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// SyncDir makes the renames, links and removals in a directory durable. A file system that
-// cannot sync directories has no better to offer: that is no error.
+// SyncDir makes the renames, links and removals in a directory durable. It succeeds on a file system that cannot sync directories,
+// because nothing more can be done there.
 func SyncDir(path string) error {
 	if lawsOfWindows() {
 		return nil

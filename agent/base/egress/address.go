@@ -2,21 +2,21 @@ package egress
 
 import "net/netip"
 
-// place is a network that nothing is dialled in, and what it is.
+// place is a network that must not be dialed, with a description for error messages.
 type place struct {
 	network netip.Prefix
 	why     string
 }
 
-// places are in no order: none lies in another.
+// places lists the forbidden networks. They do not overlap, so their order does not matter.
 var places = []place{
-	{netip.MustParsePrefix("0.0.0.0/32"), "unspecified, which leads to this machine"}, // RFC 1122 3.2.1.3
-	{netip.MustParsePrefix("::/128"), "unspecified, which leads to this machine"},     // RFC 4291 2.5.2
-	{netip.MustParsePrefix("224.0.0.0/4"), "multicast"},                               // RFC 5771
-	{netip.MustParsePrefix("ff00::/8"), "multicast"},                                  // RFC 4291 2.7
+	{netip.MustParsePrefix("0.0.0.0/32"), "the unspecified address, which refers to this machine"}, // RFC 1122 3.2.1.3
+	{netip.MustParsePrefix("::/128"), "the unspecified address, which refers to this machine"},     // RFC 4291 2.5.2
+	{netip.MustParsePrefix("224.0.0.0/4"), "multicast"},                                            // RFC 5771
+	{netip.MustParsePrefix("ff00::/8"), "multicast"},                                               // RFC 4291 2.7
 
 	// RFC 3927. Nearly every cloud's metadata service is 169.254.169.254.
-	{netip.MustParsePrefix("169.254.0.0/16"), "link-local, where clouds give a machine's credentials to whoever asks"},
+	{netip.MustParsePrefix("169.254.0.0/16"), "link-local, where cloud metadata services expose a machine's credentials"},
 	{netip.MustParsePrefix("fe80::/10"), "link-local"}, // RFC 4291 2.5.6
 
 	// Amazon's services for an instance: metadata at ::254 (EC2 user guide, "Access instance
@@ -40,7 +40,7 @@ var places = []place{
 	{netip.MustParsePrefix("fd00:a9fe:a9fe::1/128"), "Akamai's metadata service"},
 }
 
-// carrier is a network of IPv6 whose addresses lead to the IPv4 address in them.
+// carrier is an IPv6 network whose addresses are routed to an embedded IPv4 address.
 type carrier struct {
 	network netip.Prefix
 	at      int // first byte of the IPv4 address
@@ -49,16 +49,15 @@ type carrier struct {
 var carriers = []carrier{
 	{netip.MustParsePrefix("::/96"), 12},          // IPv4-compatible, RFC 4291 2.5.5.1
 	{netip.MustParsePrefix("64:ff9b::/96"), 12},   // NAT64, RFC 6052 2.1
-	{netip.MustParsePrefix("64:ff9b:1::/96"), 12}, // NAT64 of one's own, RFC 8215, as it is set up mostly
+	{netip.MustParsePrefix("64:ff9b:1::/96"), 12}, // local-use NAT64 in its usual configuration, RFC 8215
 	{netip.MustParsePrefix("2002::/16"), 2},       // 6to4, RFC 3056 2
 }
 
-// Forbidden says what an address is that nobody may be sent to, such as "link-local"; empty is
-// a good address. An IPv4 address counts in its IPv6 forms too: mapped, compatible, NAT64 and
-// 6to4. Zones do not matter. The zero Addr is forbidden.
+// Forbidden describes why an address must not be dialed, for example "link-local", or returns "" if it is allowed. It also
+// recognizes IPv4 addresses in their IPv6 forms: mapped, compatible, NAT64 and 6to4. Zones are ignored. The zero Addr is forbidden.
 func Forbidden(a netip.Addr) (why string) {
 	if !a.IsValid() {
-		return "no address"
+		return "not a valid address"
 	}
 	a = plain(a)
 	for i := range places {
@@ -78,5 +77,5 @@ func Forbidden(a netip.Addr) (why string) {
 	return ""
 }
 
-// plain is the address as networks contain it: IPv4 as such, and without a zone.
+// plain normalizes an address for prefix matching by unmapping IPv4 and removing the zone.
 func plain(a netip.Addr) netip.Addr { return a.Unmap().WithZone("") }

@@ -36,8 +36,8 @@ func TestForbidden(t *testing.T) {
 	}
 }
 
-// FuzzForbidden: an IPv4 address is as good or bad in each of its IPv6 forms, and no zone
-// makes an address good.
+// FuzzForbidden checks that an IPv4 address gets the same result in each of its IPv6 forms, and that a zone never makes an address
+// allowed.
 func FuzzForbidden(f *testing.F) {
 	f.Add([]byte{169, 254, 169, 254}, "eth0")
 	f.Add([]byte{0, 0, 0, 0}, "")
@@ -71,7 +71,7 @@ func FuzzForbidden(f *testing.F) {
 	})
 }
 
-// carried is an IPv4 address at a place of an IPv6 address.
+// carried embeds an IPv4 address in an IPv6 address at byte offset at.
 func carried(a netip.Addr, prefix []byte, at int) (b [16]byte) {
 	copy(b[:], prefix)
 	copy(b[at:], a.AsSlice())

@@ -1,15 +1,12 @@
-// Package egress keeps connections to addresses that people configure away from places where
-// a machine is trusted for being there.
+// Package egress prevents connections to configured addresses from reaching services that trust any request from this machine.
 //
-// A cloud gives a machine's credentials to whoever asks from it, at a link-local address. An
-// engine's URL, an address of keys, or a name that somebody else's DNS resolves, must not make
-// an agent ask there for a stranger (server-side request forgery). Loopback and private
-// networks stay open, because engines live there.
+// Cloud metadata services, usually at a link-local address, give a machine's credentials to any local caller. An engine URL, a key
+// URL, or a name in a third party's DNS must not be able to make an agent query them (server-side request forgery). Loopback and
+// private networks stay allowed, because engines run there.
 //
-//	host:port --> look up once --> Forbidden? --> dial that address, not the name
+//	host:port --> resolve once --> Forbidden? --> dial that address, not the name
 //
-// The name is never given to the dialler: a second look-up might answer differently (DNS
-// rebinding).
+// The name is never passed to the dialer, because a second lookup could return a different address (DNS rebinding).
 //
 // Outgoing HTTP requests use [Guard.Transport], which also applies the cluster's proxy settings.
 package egress

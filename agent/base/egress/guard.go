@@ -12,7 +12,7 @@ import (
 // Setting is the cluster's setting that lists the exceptions. Errors name it.
 const Setting = "egress.allow_networks"
 
-// tryTime bounds one address of several, so that a black hole leaves time for the next.
+// tryTime limits the dial to one of several addresses, so that an unresponsive one leaves time for the next.
 const tryTime = 2 * time.Second
 
 // Network is what a Guard needs of transport.Network.
@@ -23,7 +23,7 @@ type Network interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
 
-// Guard dials where it is allowed to. It is safe for concurrent use.
+// Guard is a dialer that refuses forbidden addresses. It is safe for concurrent use.
 type Guard struct {
 	nw      Network
 	allowed atomic.Pointer[[]netip.Prefix]
@@ -38,27 +38,26 @@ func New(nw Network) *Guard {
 	return g
 }
 
-// ForbiddenError is a connection that was not tried.
+// ForbiddenError means that a connection was not attempted because its address is forbidden.
 type ForbiddenError struct {
-	Host string     // as it was asked for
-	Addr netip.Addr // that it leads to
-	Why  string     // what Forbidden says
+	Host string     // as given by the caller
+	Addr netip.Addr // what Host resolves to
+	Why  string     // result of Forbidden
 }
 
 func (e *ForbiddenError) Error() string {
 	at := e.Host
 	if at != e.Addr.String() {
-		at += " leads to " + e.Addr.String() + ", which"
+		at += " resolves to " + e.Addr.String() + ", which"
 	}
-	return fmt.Sprintf("%s is %s: not dialled; if it is meant, add its network to the setting %s", at, e.Why, Setting)
+	return fmt.Sprintf("%s is %s, so the connection is blocked; to allow it, add its network to the setting %s", at, e.Why, Setting)
 }
 
-// Allow replaces the networks that may be dialled although they are forbidden. Connections
-// that are open stay. An IPv4 address in an IPv6 one is allowed by a network of IPv6.
+// Allow replaces the list of networks that may be dialed despite being forbidden. Open connections are unaffected. An IPv6 address
+// with an embedded IPv4 address must be allowed by an IPv6 network.
 func (g *Guard) Allow(networks []netip.Prefix) { g.allowed.Store(&networks) }
 
-// Check returns a *ForbiddenError for a host that is an address, forbidden and not allowed.
-// Names are good until they are dialled.
+// Check returns a *ForbiddenError if host is an IP address that must not be dialed. Names are checked only when they are dialed.
 func (g *Guard) Check(host string) error {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return g.check(host, a)
@@ -79,9 +78,8 @@ func (g *Guard) check(host string, a netip.Addr) error {
 	return &ForbiddenError{Host: host, Addr: a, Why: why}
 }
 
-// DialContext is net.Dialer.DialContext for TCP. A name is looked up once; its addresses are
-// tried in their order, the forbidden ones left out. The error is that of the first address,
-// or a *ForbiddenError where nothing was left to try.
+// DialContext is like net.Dialer.DialContext for TCP. It resolves a name once and tries the allowed addresses in order. It returns
+// the error for the first address tried, or a *ForbiddenError if none is allowed.
 func (g *Guard) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	if network != "tcp" {
 		return nil, net.UnknownNetworkError(network)
@@ -116,7 +114,7 @@ func (g *Guard) DialContext(ctx context.Context, network, addr string) (net.Conn
 	return nil, first
 }
 
-// lookUp returns the addresses of a name that may be dialled, at least one.
+// lookUp returns the allowed addresses of a name, or an error if there are none.
 func (g *Guard) lookUp(ctx context.Context, host string) ([]string, error) {
 	found, err := g.nw.LookupHost(ctx, host)
 	if err != nil {
@@ -141,7 +139,7 @@ func (g *Guard) lookUp(ctx context.Context, host string) ([]string, error) {
 	return good, nil
 }
 
-// try dials one address; left is how many there are with it.
+// try dials one address. left is the number of remaining addresses, including this one.
 func (g *Guard) try(ctx context.Context, addr string, left int) (net.Conn, error) {
 	if left > 1 {
 		limit := tryTime

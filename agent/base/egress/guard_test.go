@@ -22,10 +22,10 @@ const (
 	harmless = "10.0.0.2"
 )
 
-// world is a network whose names answer differently each time, and who was reached there.
+// world is a network with scripted DNS results that records which addresses were reached.
 type world struct {
 	*memnet.Host
-	answers [][]string // of look-ups in order; the last one stays
+	answers [][]string // results of successive lookups; the last one repeats
 
 	mu      sync.Mutex
 	asked   int
@@ -52,7 +52,7 @@ func newWorld(t *testing.T, answers ...[]string) *world {
 				w.mu.Lock()
 				w.reached = append(w.reached, ip)
 				w.mu.Unlock()
-				_ = c.Close() // it was a test
+				_ = c.Close() // The connection is not needed.
 			}
 		})
 		t.Cleanup(func() { _ = ln.Close() })
@@ -68,14 +68,14 @@ func (w *world) LookupHost(context.Context, string) ([]string, error) {
 	return w.answers[i], nil
 }
 
-// DialContext looks a name up for itself, as net.Dialer does.
+// DialContext resolves names itself, as net.Dialer does.
 func (w *world) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := netip.ParseAddr(host); err != nil {
-		found, _ := w.LookupHost(ctx, host) // fails never
+		found, _ := w.LookupHost(ctx, host) // It never fails.
 		addr = net.JoinHostPort(found[0], port)
 	}
 	return w.Host.DialContext(ctx, network, addr)
@@ -144,8 +144,7 @@ func TestAllowIsTakenBack(t *testing.T) {
 	}
 }
 
-// TestNextAddress: an address that swallows everything leaves time for the next, and the
-// error is that of the first one.
+// TestNextAddress checks that an unresponsive address leaves time for the next, and that the first address's error is returned.
 func TestNextAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, []string{"10.0.0.99", harmless})
@@ -156,7 +155,7 @@ func TestNextAddress(t *testing.T) {
 		if err != nil || time.Since(began) != 1500*time.Millisecond {
 			t.Fatalf("after %v: %v", time.Since(began), err)
 		}
-		_ = conn.Close() // it was a test
+		_ = conn.Close() // The connection is not needed.
 
 		w.answers = [][]string{{harmless, "10.0.0.99"}}
 		if _, err = New(w).DialContext(ctx, "tcp", "engine:81"); !errors.Is(err, syscall.ECONNREFUSED) {
@@ -165,13 +164,13 @@ func TestNextAddress(t *testing.T) {
 	})
 }
 
-// nowhere accepts every dial and connects nobody.
+// nowhere is a network on which every dial succeeds without connecting.
 type nowhere struct{}
 
 func (nowhere) DialContext(context.Context, string, string) (net.Conn, error) { return nil, nil }
 func (nowhere) LookupHost(context.Context, string) ([]string, error)          { return nil, nil }
 
-// TestGuardCostsNothing: the door opens connections to engines through it.
+// TestGuardCostsNothing checks that the guard does not allocate, because the door dials engines through it.
 func TestGuardCostsNothing(t *testing.T) {
 	g, ctx := New(nowhere{}), t.Context()
 	for _, addr := range []string{"127.0.0.1:3838", "[::1]:3838"} {

@@ -89,12 +89,12 @@ func (b Bypass) hasAddr(a netip.Addr) bool {
 // UseProxy replaces the proxy for later requests, and reports whether it differs from the previous one.
 func (g *Guard) UseProxy(p Proxy) bool { return !reflect.DeepEqual(g.proxy.Swap(&p), &p) }
 
-// Transport returns the transport for requests to addresses that people configure. It connects through the guard, uses the
-// proxy of UseProxy, and keeps no connections. While there is no such proxy, fallback chooses one, unless it is nil.
+// Transport returns the transport for requests to configured URLs. It connects through the guard, uses the proxy set by UseProxy,
+// and keeps no idle connections. If no proxy is set and fallback is not nil, fallback chooses one.
 func (g *Guard) Transport(fallback func(*http.Request) (*url.URL, error)) *http.Transport {
 	return &http.Transport{
 		Proxy: func(r *http.Request) (*url.URL, error) {
-			if err := g.Check(r.URL.Hostname()); err != nil { // a proxy would go there for us
+			if err := g.Check(r.URL.Hostname()); err != nil { // Otherwise the proxy would connect to the forbidden address.
 				return nil, err
 			}
 			switch p := g.proxy.Load(); {

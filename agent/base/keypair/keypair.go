@@ -1,4 +1,5 @@
-// Package keypair reads a certificate with its private key as people and authorities save them in PEM files.
+// Package keypair parses a certificate chain and its private key from PEM files, tolerating the ways in which users and authorities
+// save them.
 package keypair
 
 import (
@@ -13,15 +14,15 @@ import (
 	"github.com/ushercluster/usher/agent/base/charset"
 )
 
-// Parse reads a chain and the private key of its leaf, whatever the order of the chain. The errors say which file to
-// correct and how, but not where it is.
+// Parse parses a chain, in any order, and the private key of its leaf. Errors say which of the two files to correct and how, but
+// contain no paths.
 func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
 	certs, keys, err := blocks(certFile, keyFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
 	var mismatch error
-	for i := range certs { // the leaf is the one that the key fits
+	for i := range certs { // The leaf is the certificate that matches the key.
 		chain := slices.Concat(certs[i:i+1], certs[:i], certs[i+1:])
 		pair, err := tls.X509KeyPair(encode(chain), encode(keys[:1]))
 		if err == nil {
@@ -32,12 +33,12 @@ func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
 		}
 	}
 	if len(certs) > 1 || strings.Contains(mismatch.Error(), "does not match") {
-		return tls.Certificate{}, errors.New("the private key belongs to none of the certificates in the file: are they of the same renewal?")
+		return tls.Certificate{}, errors.New("the private key matches none of the certificates in the file: are both files from the same renewal?")
 	}
 	return tls.Certificate{}, mismatch
 }
 
-// blocks are the certificates of one file and the keys of the other.
+// blocks returns the certificates in certFile and the private keys in keyFile.
 func blocks(certFile, keyFile []byte) (certs, keys []*pem.Block, err error) {
 	inCert, err := decode(certFile)
 	if err != nil {
@@ -51,20 +52,22 @@ func blocks(certFile, keyFile []byte) (certs, keys []*pem.Block, err error) {
 	certs = slices.DeleteFunc(certs, func(b *pem.Block) bool { return b.Type != "CERTIFICATE" })
 	switch {
 	case len(certs) == 0 && slices.ContainsFunc(inCert, isKey):
-		return nil, nil, errors.New("the file of the certificate holds a private key alone: were the two files mixed up?")
+		return nil, nil, errors.New("the certificate file contains only a private key: were the two files mixed up?")
 	case len(certs) == 0:
-		return nil, nil, errors.New("the file of the certificate holds none in PEM form, which begins with -----BEGIN CERTIFICATE-----: convert it with openssl x509 -inform der, or openssl pkcs12 for a .pfx")
+		return nil, nil, errors.New("the certificate file contains no PEM certificate, which begins with -----BEGIN " +
+			"CERTIFICATE-----: convert it with openssl x509 -inform der, or with openssl pkcs12 for a .pfx file")
 	case len(keys) == 0:
-		return nil, nil, errors.New("the file of the private key holds none in PEM form, which begins with -----BEGIN PRIVATE KEY-----")
+		return nil, nil, errors.New("the private key file contains no PEM key, which begins with -----BEGIN PRIVATE KEY-----")
 	case keys[0].Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(keys[0].Headers["Proc-Type"], "ENCRYPTED"):
-		return nil, nil, errors.New("the private key is encrypted, and an agent that starts by itself can ask nobody for the passphrase: decrypt it with openssl pkey -in KEY -out NEW, and let the agent's user alone read that")
+		return nil, nil, errors.New("the private key is encrypted, and the agent cannot prompt for a passphrase: decrypt it with " +
+			"openssl pkey -in KEY -out NEW, and make the new file readable only by the agent's user")
 	}
 	return certs, keys, nil
 }
 
 func isKey(b *pem.Block) bool { return strings.HasSuffix(b.Type, "PRIVATE KEY") }
 
-// decode is the blocks of a file in whatever encoding editors of Windows save it.
+// decode returns the PEM blocks of a file in any encoding that Windows editors use.
 func decode(file []byte) ([]*pem.Block, error) {
 	text, err := charset.Decode(file)
 	if err != nil {
@@ -83,7 +86,7 @@ func decode(file []byte) ([]*pem.Block, error) {
 func encode(blocks []*pem.Block) []byte {
 	var b bytes.Buffer
 	for _, one := range blocks {
-		_ = pem.Encode(&b, one) // a buffer takes all
+		_ = pem.Encode(&b, one) // Writing to a buffer cannot fail.
 	}
 	return b.Bytes()
 }

@@ -15,7 +15,7 @@ import (
 	"unicode/utf16"
 )
 
-// issue makes a certificate and its key; parent and by are nil for one that signs itself.
+// issue creates a certificate and its key. It is self-signed if parent and by are nil.
 func issue(t *testing.T, name string, parent *x509.Certificate, by *ecdsa.PrivateKey) (cert *x509.Certificate, key *ecdsa.PrivateKey, certPEM, keyPEM []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

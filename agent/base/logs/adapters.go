@@ -15,13 +15,14 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// HCLog returns a logger for raft and raft-wal that writes to l. Their messages
-// and key-value pairs are kept; their levels are mapped one to one, with trace
-// below debug dropped, and two exceptions. An error of the network is a warning: a
-// peer that is away needs nobody to act here. And a warning, or such an error, that
-// comes again about the same peer within a minute goes to debug; the next one that is
-// shown says in the field "repeated" how many did. Errors of our own closing, and
-// those named in quiet, go to debug.
+// HCLog returns a logger for raft and raft-wal that writes to l. It keeps their messages, key-value pairs and levels, with these
+// exceptions:
+//
+//   - Trace messages are dropped.
+//   - A network error becomes a warning, because an unreachable peer requires no action on this node.
+//   - A warning that repeats for the same peer within a minute is logged at debug level. The next one that is shown counts the
+//     repetitions in the field "repeated".
+//   - net.ErrClosed and the errors in quiet are logged at debug level.
 func HCLog(l zerolog.Logger, quiet ...error) hclog.Logger {
 	il := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Debug, Output: io.Discard})
 	il.RegisterSink(&sink{log: l, quiet: append(quiet, net.ErrClosed)})
@@ -50,7 +51,7 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 			continue
 		}
 		if slices.Contains([]string{Node, Component, zerolog.TimestampFieldName, zerolog.LevelFieldName, zerolog.MessageFieldName}, key) {
-			key = "raft-" + key // ours stands in every line
+			key = "raft-" + key // Avoid a clash with the keys that every line has.
 		}
 		switch v := args[i+1].(type) {
 		case hclog.Format:
@@ -66,7 +67,7 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	e.Msg(msg)
 }
 
-// level says how loud a line is, and how many like it were not shown.
+// level returns the log level for a line, and the number of similar lines that were suppressed before it.
 func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, uint64) {
 	switch level {
 	case hclog.Debug:
@@ -75,7 +76,7 @@ func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, 
 	default:
 		return zerolog.InfoLevel, 0
 	}
-	if holds(args, s.quiet) { // the library cannot tell that we closed it on purpose
+	if holds(args, s.quiet) { // The library cannot know that these errors are expected.
 		return zerolog.DebugLevel, 0
 	}
 	if level == hclog.Error && !network(args) {
@@ -120,7 +121,7 @@ func (w lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// holds reports whether the arguments of a line hold one of some errors.
+// holds reports whether any of a line's arguments matches one of the given errors.
 func holds(args []any, some []error) bool {
 	for _, a := range args {
 		err, ok := a.(error)

@@ -11,14 +11,13 @@ import (
 	"time"
 )
 
-// Bounds of damping.
+// Limits of a Damper.
 const (
 	dampFor   = time.Minute
 	dampKinds = 1024 // kinds of lines that are remembered
 )
 
-// Damper lets one line of a kind pass in a minute. The zero value is ready; it is
-// safe for concurrent use.
+// Damper limits each kind of log line to one per minute. The zero value is ready to use. It is safe for concurrent use.
 type Damper struct {
 	mu    sync.Mutex
 	kinds map[string]*dampened
@@ -29,8 +28,7 @@ type dampened struct {
 	hidden uint64
 }
 
-// See reports whether a line is shown now, and if so how many of its kind were not
-// since the last one that was.
+// See reports whether to show a line, and if so, how many of its kind were suppressed since the last one shown.
 func (d *Damper) See(kind string, now time.Time) (show bool, hidden uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -51,8 +49,7 @@ func (d *Damper) See(kind string, now time.Time) (show bool, hidden uint64) {
 	return true, hidden
 }
 
-// network reports whether the arguments of a line hold an error of the network: the
-// other side is away, slow, or has hung up.
+// network reports whether a line's arguments include a network error, meaning that the peer is unreachable, slow or disconnected.
 func network(args []any) bool {
 	for _, a := range args {
 		var ne net.Error
@@ -65,8 +62,7 @@ func network(args []any) bool {
 	return holds(args, []error{io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, context.DeadlineExceeded, os.ErrDeadlineExceeded})
 }
 
-// aboutPeer is the other node that a line of raft's is about, by the names that raft
-// gives to it; "" when it is about none.
+// aboutPeer returns the peer that a Raft log line refers to, or "" if there is none.
 func aboutPeer(args []any) string {
 	for i := 0; i+1 < len(args); i += 2 {
 		switch args[i] {

@@ -17,7 +17,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// levels are "level message" of every line, with "+n" for those it stands for.
+// levels returns "level message" for every line, with "+n" for n suppressed repetitions.
 func levels(t *testing.T, b *bytes.Buffer) []string {
 	t.Helper()
 	var out []string
@@ -98,7 +98,7 @@ func TestDamperIsBounded(t *testing.T) {
 	}
 }
 
-// decodeError is as that of raft's msgpack: it has a cause and does not unwrap.
+// decodeError imitates the errors of Raft's msgpack decoder, which have Cause but no Unwrap.
 type decodeError struct{ cause error }
 
 func (e decodeError) Error() string { return "decode: " + e.cause.Error() }

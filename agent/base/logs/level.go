@@ -12,7 +12,7 @@ import (
 // concurrent use. The zero value lets everything from debug up pass.
 type Level struct{ v atomic.Int32 }
 
-// ParseLevel reads one of debug, info, warn, error, in any case of letters.
+// ParseLevel parses debug, info, warn or error, ignoring case.
 func ParseLevel(s string) (zerolog.Level, error) {
 	switch l := strings.ToLower(s); l {
 	case "debug", "info", "warn", "error":

@@ -1,10 +1,8 @@
-// Package logs sets up the agent's structured logging: one zerolog root, a child
-// per component, constant field names, and adapters for the libraries that bring
-// a logging interface of their own (hclog for raft, *log.Logger for memberlist
-// and net/http).
+// Package logs sets up the agent's structured logging: one zerolog root, a child per component, constant field names, and adapters
+// for libraries that have their own logging interface (hclog for raft, *log.Logger for memberlist and net/http).
 //
-// Levels mean: error, a person must act; warn, degraded and heals itself; info,
-// what an operator wants to see; debug, per request.
+// The level error means that a person must act, warn that the system is degraded but recovers on its own, and info that an operator
+// would want to know. Single requests are logged at debug.
 package logs
 
 import (
@@ -15,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Field names. A message is a constant lower-case phrase, facts are fields.
+// Field names. Messages are constant lowercase phrases, and all variable data goes into fields.
 const (
 	Component = "component"
 	Node      = "node"
@@ -48,10 +46,8 @@ const (
 	Console Format = "console"
 )
 
-// New returns a root logger that writes to w. now stamps the lines, so that
-// clusters in fake time log fake time; nil means time.Now. The level lives in
-// the returned Level and may be changed while running. Each of also gets the same lines,
-// as JSON whatever the format is.
+// New returns a root logger that writes to w. now provides the timestamps, so that clusters in fake time log fake time, and
+// defaults to time.Now. level may be changed at any time. The writers in also receive the same lines, always as JSON.
 func New(w io.Writer, format Format, level *Level, now func() time.Time, also ...io.Writer) (zerolog.Logger, error) {
 	switch format {
 	case JSON, "":

@@ -5,19 +5,20 @@ import (
 	"sync/atomic"
 )
 
-// Names puts the names of nodes in place of their IDs in finished lines, also where a library wrote them. Until Use is
-// called, and for nodes that are not known, the IDs stay. It may be used concurrently.
+// Names replaces node IDs with node names in formatted log lines, including those from libraries. IDs stay unchanged until Use is
+// called, and for unknown nodes. It is safe for concurrent use.
 type Names struct {
 	of atomic.Pointer[func(id string) string]
 }
 
-// Use sets who knows the names; "" is for an unknown ID. It must not log, nor wait for a lock under which anybody logs.
+// Use sets the function that maps an ID to a name, or to "" if the ID is unknown. The function must not log, or take a lock that is
+// held while logging.
 func (n *Names) Use(of func(id string) string) { n.of.Store(&of) }
 
 // idLength is how long a node's ID is: see fsm/peer.
 const idLength = 16
 
-// Writer returns a writer that passes lines on with names. Each call of Write must bring whole lines.
+// Writer returns a writer that replaces IDs with names and writes to w. Each Write must contain whole lines.
 func (n *Names) Writer(w io.Writer) io.Writer { return namesWriter{n, w} }
 
 type namesWriter struct {
@@ -39,7 +40,7 @@ func (w namesWriter) Write(line []byte) (int, error) {
 // named replaces every word that is a known ID. A line without one is returned as it is.
 func named(line []byte, of func(id string) string) []byte {
 	var out []byte
-	kept := 0 // so much of the line is in out
+	kept := 0 // bytes of line already copied to out
 	for i := 0; i < len(line); {
 		end := i
 		for end < len(line) && wordByte(line[end]) {

@@ -24,7 +24,7 @@ type Drops struct {
 // Count returns the number of dropped lines.
 func (d *Drops) Count() uint64 { return d.count.Load() }
 
-// Notify has f called whenever lines are dropped. f must not block or log.
+// Notify registers f to be called whenever lines are dropped. f must not block or log.
 func (d *Drops) Notify(f func()) { d.notify.Store(&f) }
 
 // Queue is a writer that never blocks and never fails, so that a program does not depend on the reader of its log. It passes

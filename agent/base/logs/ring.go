@@ -8,20 +8,19 @@ import (
 // Bounds of a Ring.
 const (
 	RingLines = 2000
-	ringLine  = 4 << 10 // bytes; of a longer line the beginning is kept
+	ringLine  = 4 << 10 // bytes; longer lines are truncated
 )
 
-// Ring keeps the last lines that were written to it, for whoever looks into the agent
-// when nobody kept its log. It is safe for concurrent use; the zero value is ready.
+// Ring keeps the most recent log lines in memory, for diagnosing an agent whose log was not saved. It is safe for concurrent use,
+// and the zero value is ready to use.
 type Ring struct {
 	mu    sync.Mutex
 	lines [][]byte
-	next  int    // where the oldest is, once there are RingLines
+	next  int    // index of the oldest line once the ring is full
 	lost  uint64 // lines that were overwritten
 }
 
-// Write implements io.Writer: a call is a line, as zerolog writes them. It keeps a copy
-// and never fails.
+// Write implements io.Writer. Each call must be one line, as zerolog writes them. It stores a copy and never fails.
 func (r *Ring) Write(p []byte) (int, error) {
 	line := bytes.TrimRight(p, "\n")
 	line = line[:min(len(line), ringLine)]
@@ -33,7 +32,7 @@ func (r *Ring) Write(p []byte) (int, error) {
 	}
 	old := r.lines[r.next]
 	if cap(old) > 2*len(line)+256 {
-		old = nil // one long line must not hold its room for ever
+		old = nil // Release the memory of an unusually long line.
 	}
 	r.lines[r.next] = append(old[:0], line...)
 	r.next = (r.next + 1) % RingLines
@@ -41,8 +40,8 @@ func (r *Ring) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Lines are the last lines, the oldest first, each without its line break, and how many
-// came before them. The caller owns them.
+// Lines returns copies of the stored lines, oldest first and without line breaks, and the number of earlier lines that were
+// overwritten.
 func (r *Ring) Lines() (lines [][]byte, before uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -56,7 +56,7 @@ func TestRingIsSafeForConcurrentUse(t *testing.T) {
 	}
 }
 
-// Whatever people read, the ring gets JSON, and nothing below the level.
+// The ring receives JSON whatever the log format, and nothing below the log level.
 func TestLinesGoToTheRingAsJSON(t *testing.T) {
 	for _, format := range []Format{JSON, Console} {
 		var people bytes.Buffer

@@ -1,10 +1,8 @@
-// Package scrub takes secrets out of texts that leave the machine.
+// Package scrub removes secrets from text that leaves the machine.
 //
-// It knows two sorts: literals, which whoever makes a Scrubber hands in (the contents of
-// secret files, say), and forms that secrets have wherever they come from: usher's own
-// tokens, recovery keys and keys for licenses, private keys in PEM, passwords and queries in URLs, and the
-// values of headers and fields whose names say what they are. It would rather take out a
-// word too many than leave a secret in.
+// It finds literals that the caller supplies, such as the contents of secret files. It also finds known patterns: usher's tokens,
+// recovery keys and license signing keys, PEM private keys, passwords and queries in URLs, and the values of headers and fields
+// with names like "password". When in doubt, it removes too much rather than too little.
 package scrub
 
 import (
@@ -16,14 +14,13 @@ import (
 	"strings"
 )
 
-// Mark stands where a secret was.
+// Mark is the text that replaces a secret.
 const Mark = "(secret)"
 
-// leastLiteral is the shortest literal that is looked for: a shorter one would be found
-// in innocent words.
+// leastLiteral is the minimum length of a literal. Shorter ones would match harmless words.
 const leastLiteral = 6
 
-// Scrubber takes secrets out. It is immutable and safe for concurrent use.
+// Scrubber removes secrets from text. It is immutable and safe for concurrent use.
 type Scrubber struct {
 	literals []string // the longest first
 	forms    []form
@@ -32,11 +29,11 @@ type Scrubber struct {
 type form struct {
 	re    *regexp.Regexp
 	to    string
-	hints []string // in lower case: a text without any of them has no match, which is far quicker to find out; nil: any may
+	hints []string // lowercase substrings, one of which every match contains, as a fast prefilter; nil disables it
 }
 
-// New makes a Scrubber that knows the forms, and these literals as they are, in hex and
-// in Base64. Surrounding white space of a literal does not count.
+// New returns a Scrubber for the known patterns and the given literals, which it also finds in hex and Base64. White space around a
+// literal is ignored.
 func New(literals ...[]byte) *Scrubber {
 	s := &Scrubber{forms: forms()}
 	add := func(text string) {
@@ -56,7 +53,7 @@ func New(literals ...[]byte) *Scrubber {
 			add(enc.EncodeToString(l))
 			add(enc.EncodeToString(raw))
 		}
-		for line := range strings.Lines(string(l)) { // a key file is quoted line by line
+		for line := range strings.Lines(string(l)) { // Single lines of a key file may appear on their own.
 			if line = strings.TrimSpace(line); !strings.HasPrefix(line, "-----") {
 				add(line)
 			}
@@ -76,8 +73,9 @@ func forms() []form {
 	names := []string{"passw", "secret", "key", "credential", "token", "authorization", "cookie"}
 	return []form{
 		f(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)`, Mark, "-----begin"),
-		f(`\bush[a-z]_[A-Za-z0-9_-]+`, Mark, "ush"),                                                                   // API and join tokens
-		f(`\busher-license-key-[A-Za-z0-9_-]+`, Mark, "usher-license-key-"),                                           // private keys of those who sign licenses
+		f(`\bush[a-z]_[A-Za-z0-9_-]+`, Mark, "ush"), // API and join tokens
+		// license signing keys
+		f(`\busher-license-key-[A-Za-z0-9_-]+`, Mark, "usher-license-key-"),
 		f(`(?i)\b[a-z0-8]{5}(?:[- ]?[a-z0-8]{5}){11}\b`, Mark),                                                        // recovery keys: 12 groups of 5
 		f(`(?i)\b(bearer|basic)\s+[A-Za-z0-9._~+/=-]{6,}`, "$1 "+Mark, "bearer", "basic"),                             // Authorization
 		f(`([a-zA-Z][a-zA-Z0-9+.-]*://)[^/\s"'@]*@`, "${1}"+Mark+"@", "://"),                                          // user and password of a URL
@@ -87,7 +85,7 @@ func forms() []form {
 	}
 }
 
-// Text takes secrets out of a text.
+// Text returns text with its secrets replaced by Mark.
 func (s *Scrubber) Text(text string) string {
 	for _, l := range s.literals {
 		text = strings.ReplaceAll(text, l, Mark)
@@ -104,13 +102,13 @@ func (s *Scrubber) Text(text string) string {
 	return text
 }
 
-// fold takes the way by upper case, on which ſ becomes s as it does for (?i).
+// fold lowercases text by way of uppercase, so that ſ becomes s, as it does for (?i).
 func fold(text string) string { return strings.ToLower(strings.ToUpper(text)) }
 
-// Bytes takes secrets out of a text.
+// Bytes is like Text for a byte slice.
 func (s *Scrubber) Bytes(b []byte) []byte { return []byte(s.Text(string(b))) }
 
-// Found reports whether a literal stands in what may be no text, such as a profile.
+// Found reports whether b contains one of the literals. It is meant for binary data such as profiles.
 func (s *Scrubber) Found(b []byte) bool {
 	return slices.ContainsFunc(s.literals, func(l string) bool { return bytes.Contains(b, []byte(l)) })
 }

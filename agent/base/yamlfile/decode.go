@@ -12,13 +12,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Decode sets what into points to. The keys of structs are their names in JSON; what the file
-// leaves out, or says null of, stays as it is. One value stands for a list of one. A time that
-// names no offset is read by the clocks of zone. at is where n stands, such as "tasks.nightly",
-// for errors, which are *Error.
+// Decode stores the value of n in the variable that into points to. Struct fields are matched by their JSON names, and stay
+// unchanged if the file omits them or gives null. A single value is accepted for a list. A time without an offset is interpreted in
+// zone. at is the path of n for error messages, such as "tasks.nightly". Errors have the type *Error.
 //
-// It knows what files of ours hold: structs, maps and lists of text and whole numbers, times, and
-// what reads itself from text.
+// Only the types in usher's own files are supported: structs, maps, slices, strings, integers, times, and implementations of
+// encoding.TextUnmarshaler.
 func Decode(n *yaml.Node, into any, at string, zone *time.Location) error {
 	return decoder{zone}.value(n, reflect.ValueOf(into).Elem(), at)
 }
@@ -52,7 +51,7 @@ func (d decoder) value(n *yaml.Node, into reflect.Value, at string) error {
 	return nil
 }
 
-// scalar returns the next step with an error.
+// scalar decodes a scalar. On error, next tells the user how to fix it.
 func (d decoder) scalar(text string, into reflect.Value) (next string, err error) {
 	switch v := into.Addr().Interface().(type) {
 	case *time.Time:
@@ -104,10 +103,10 @@ func (d decoder) table(n *yaml.Node, into reflect.Value, at string) error {
 	return nil
 }
 
-// item is a value that cannot be left out: who typed null there may have meant the word.
+// item decodes an element of a list or map. It rejects an explicit null, because the user may have meant the word.
 func (d decoder) item(n *yaml.Node, into reflect.Value, at string) error {
 	if IsNull(n) && n.Value != "" {
-		return &Error{n.Line, fmt.Sprintf("%s: %s means nothing in YAML", at, n.Value), fmt.Sprintf(`write "%s" for the text, or "" for none`, n.Value)}
+		return &Error{n.Line, fmt.Sprintf("%s: %s means \"no value\" in YAML", at, n.Value), fmt.Sprintf(`write "%s" for the text, or "" for none`, n.Value)}
 	}
 	return d.value(n, into, at)
 }
@@ -117,14 +116,14 @@ func (d decoder) fields(n *yaml.Node, into reflect.Value, at string) error {
 	if err != nil {
 		return err
 	}
-	lines := map[int]int{} // of the fields that were there
+	lines := map[int]int{} // line of each field seen so far
 	for _, p := range pairs {
 		i, known := fieldOf(into.Type(), p.Key)
 		if i < 0 {
 			return &Error{p.Line, fmt.Sprintf("%s: %.64q is not known", at, p.Key), "use one of " + strings.Join(known, ", ")}
 		}
 		if lines[i] > 0 {
-			return &Error{p.Line, fmt.Sprintf("%s.%s is given in line %d already", at, p.Key, lines[i]), "keep one of the two"}
+			return &Error{p.Line, fmt.Sprintf("%s.%s is already set in line %d", at, p.Key, lines[i]), "keep one of the two"}
 		}
 		lines[i] = p.Line
 		if err := d.value(p.Value, into.Field(i), at+"."+p.Key); err != nil {
@@ -134,7 +133,8 @@ func (d decoder) fields(n *yaml.Node, into reflect.Value, at string) error {
 	return nil
 }
 
-// fieldOf finds a struct's field by its name in JSON, in small letters or not; -1 and all names if there is none.
+// fieldOf returns the index of the struct field with the given JSON name, ignoring case. If there is none, it returns -1 and all
+// valid names.
 func fieldOf(t reflect.Type, key string) (int, []string) {
 	var names []string
 	for i := range t.NumField() {
@@ -147,11 +147,11 @@ func fieldOf(t reflect.Type, key string) (int, []string) {
 	return -1, names
 }
 
-// whole reads a whole number as people mean it. What YAML has besides is read as it says: 0x1F, 0o17, 0b11,
-// 1_000, 1e3, 3.0. What one program takes for another number than the next is refused.
+// whole parses an integer. It accepts YAML's forms 0x1F, 0o17, 0b11, 1_000, 1e3 and 3.0, but rejects ambiguous ones such as 010 and
+// 1.000.
 func whole(text string) (n int, next string, err error) {
 	s := strings.ReplaceAll(text, "_", "")
-	if ten, err := strconv.Atoi(s); err == nil { // 010 is ten, and was eight until YAML 1.2
+	if ten, err := strconv.Atoi(s); err == nil { // 010 means ten in YAML 1.2, but eight in earlier versions.
 		eight, err := strconv.ParseInt(s, 8, 0)
 		if strings.HasPrefix(strings.TrimLeft(s, "+-"), "0") && err == nil && int(eight) != ten {
 			return 0, fmt.Sprintf("write %d or %d", ten, eight), fmt.Errorf("%.64s is %d to some programs and %d to others", text, ten, eight)
@@ -163,10 +163,10 @@ func whole(text string) (n int, next string, err error) {
 	}
 	f, err := strconv.ParseFloat(s, 64)
 	if err != nil || f != math.Trunc(f) || math.Abs(f) > 1<<31 {
-		return 0, "write it like 10", fmt.Errorf("%.64q is no whole number, or too large", text)
+		return 0, "use a number such as 10", fmt.Errorf("%.64q is not a whole number, or is too large", text)
 	}
 	if _, fraction, _ := strings.Cut(s, "."); len(fraction) == 3 {
-		return 0, "write it without a point", fmt.Errorf("%.64s is %.0f to some people and %s to others", text, f, strings.ReplaceAll(s, ".", ""))
+		return 0, "write it without a point", fmt.Errorf("%.64s is ambiguous: it could mean %.0f or %s", text, f, strings.ReplaceAll(s, ".", ""))
 	}
 	return int(f), "", nil
 }

@@ -1,10 +1,10 @@
-// Package yamlfile reads YAML that people write, and takes each value as it was typed.
+// Package yamlfile reads user-written YAML and preserves each value as it was typed.
 //
-//	file --Read--> nodes --Pairs--> keys and values, with their lines
-//	                  '---Decode--> a Go value: text stays text, whatever it looks like
+//	file --Read--> nodes --Pairs--> keys and values, with their line numbers
+//	                  '---Decode--> a Go value; strings stay strings, whatever they look like
 //
-// YAML itself makes a time of 2022-11-28 and eight of 010, where it is not told what is wanted.
-// Here that is known, or whoever reads the nodes takes their Value, which is the text.
+// Without type information, YAML turns 2022-11-28 into a time and 010 into eight. Here, either the Go type decides, or the caller
+// reads a node's Value, which is the original text.
 package yamlfile
 
 import (
@@ -22,11 +22,11 @@ import (
 	"github.com/ushercluster/usher/agent/base/charset"
 )
 
-// Error is what is wrong with a file.
+// Error describes a mistake in a file.
 type Error struct {
-	Line int    // from 1; 0: it is about the file as a whole
-	What string // with the key and the value, if it is about one
-	Next string // the step to take
+	Line int    // 1-based; 0 if it concerns the whole file
+	What string // the problem, including any key and value concerned
+	Next string // how to fix it
 }
 
 func (e *Error) Error() string {
@@ -36,16 +36,15 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("line %d: %s", e.Line, e.What)
 }
 
-// Read returns what stands in a file of YAML or JSON, in UTF-8 or in UTF-16 with a byte order
-// mark; nil if that is nothing. Aliases and merges are replaced by what they stand for.
-// A second document is refused, because half of a file would be ignored. Errors are *Error.
+// Read parses a YAML or JSON file in UTF-8, or in UTF-16 with a byte order mark. It returns nil for an empty file. Aliases and
+// merges are expanded. A second document is rejected, because it would otherwise be ignored. Errors have the type *Error.
 func Read(file []byte) (*yaml.Node, error) {
 	text, err := charset.Decode(file)
 	if err != nil {
 		return nil, &Error{What: err.Error(), Next: "save it as UTF-8"}
 	}
 	if line := charset.FaultyLine(text); line > 0 {
-		return nil, &Error{line, "this is no UTF-8", "save the file as UTF-8, or as UTF-16 with a byte order mark"}
+		return nil, &Error{line, "this line is not valid UTF-8", "save the file as UTF-8, or as UTF-16 with a byte order mark"}
 	}
 	if json.Valid([]byte(text)) {
 		text = joinSurrogates(text)
@@ -59,11 +58,11 @@ func Read(file []byte) (*yaml.Node, error) {
 		} else if err != nil {
 			return nil, syntaxError(text, err)
 		}
-		if IsNull(doc.Content[0]) { // nothing stands between two ---
+		if IsNull(doc.Content[0]) { // an empty document
 			continue
 		}
 		if found != nil {
-			return nil, &Error{doc.Line, "a second document begins here", "put all into the first one, or into a file of its own"}
+			return nil, &Error{doc.Line, "a second document begins here", "move its content into the first document or into a separate file"}
 		}
 		found = doc.Content[0]
 	}
@@ -73,15 +72,15 @@ func Read(file []byte) (*yaml.Node, error) {
 	return (&expander{left: len(text) + maxAliased}).node(found)
 }
 
-// syntaxError finds the line by itself: the parser counts some from 0 and leaves others out. It
-// is the first line up to which the text has the same fault as all of it.
+// syntaxError converts a parser error to an *Error. The parser's line numbers are sometimes 0-based or missing, so it searches for
+// the first line up to which the text produces the same error.
 func syntaxError(text string, fault error) *Error {
 	lines := strings.SplitAfter(text, "\n")
 	n := sort.Search(len(lines), func(i int) bool {
 		dec := yaml.NewDecoder(strings.NewReader(strings.Join(lines[:i+1], "")))
 		for {
 			if err := dec.Decode(new(yaml.Node)); err != nil {
-				return err.Error() == fault.Error() // the parser's errors have no other identity
+				return err.Error() == fault.Error() // The parser's errors can be compared only by their text.
 			}
 		}
 	})
@@ -90,38 +89,39 @@ func syntaxError(text string, fault error) *Error {
 		_, what, _ = strings.Cut(what, ": ")
 	}
 	n = min(n, len(lines)-1)
-	for _, i := range []int{n, max(n-1, 0)} { // a text may go on in the line in which it does not fit any more
+	for _, i := range []int{n, max(n-1, 0)} { // The cause may be in the line before the one where parsing failed.
 		if e := strayCharacter(lines[i]); e != nil {
 			e.Line = i + 1
 			return e
 		}
 	}
 	if quoted := inQuotes(lines, n); quoted != "" {
-		return &Error{n + 1, "a part of this text means something else in YAML", "put it in quotes: " + quoted}
+		return &Error{n + 1, "part of this text has a special meaning in YAML", "put it in quotes: " + quoted}
 	}
-	return &Error{n + 1, what, "mind the indentation: plain spaces, no tabs; quote texts that begin with one of *&!%@` or hold ': ' or ' #'"}
+	return &Error{n + 1, what, "check the indentation, which must use spaces and no tabs; quote values that begin with one of *&!%@` or contain ': ' or ' #'"}
 }
 
-// strayCharacter names what copying and editors leave in a line, and YAML does not take; nil if there is nothing.
+// strayCharacter detects invalid YAML that typically comes from copying and pasting or from editors. It returns nil if the line has
+// none.
 func strayCharacter(line string) *Error {
 	text := strings.TrimLeft(line, " ")
 	switch {
 	case strings.HasPrefix(text, "```"):
-		return &Error{What: "this line marks code in a web page or chat, and is no YAML", Next: "remove the lines that begin with ```"}
+		return &Error{What: "this line is a code fence from a web page or chat, not YAML", Next: "remove the lines that begin with ```"}
 	case strings.HasPrefix(text, "//"):
-		return &Error{What: "// begins no comment here", Next: "begin it with #"}
+		return &Error{What: "// does not start a comment in YAML", Next: "begin it with #"}
 	case strings.HasPrefix(text, "\t"):
-		return &Error{What: "a tab begins this line", Next: "indent with spaces"}
+		return &Error{What: "this line begins with a tab", Next: "indent with spaces"}
 	case strings.Contains(line, noBreakColon):
 		return &Error{What: "a no-break space follows the colon", Next: "write a plain space there"}
 	}
 	return nil
 }
 
-// noBreakColon is what text copied from web pages has in place of a colon with a space.
+// noBreakColon is a colon followed by a no-break space, which is common in text copied from web pages.
 const noBreakColon = ":\u00A0"
 
-// inQuotes is line n with its text in quotes, if that mends the fault; "" if it does not.
+// inQuotes returns line n with its value quoted if that fixes the syntax error, and otherwise "".
 func inQuotes(lines []string, n int) string {
 	parts := regexp.MustCompile(`^(\s*(?:- +)*[\w.-]+: +|\s*(?:- +)+)([^\s'"\[{|>#].*?)\s*$`).FindStringSubmatch(lines[n])
 	if parts == nil {
@@ -139,7 +139,7 @@ func inQuotes(lines []string, n int) string {
 	}
 }
 
-// joinSurrogates writes out what JSON has as two escapes, which YAML does not know: "\ud83d\ude00".
+// joinSurrogates replaces JSON surrogate pairs such as "\ud83d\ude00", which YAML does not support, with their characters.
 func joinSurrogates(text string) string {
 	escapes := regexp.MustCompile(`\\\\|\\u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}`)
 	return escapes.ReplaceAllStringFunc(text, func(s string) string {
@@ -151,7 +151,7 @@ func joinSurrogates(text string) string {
 	})
 }
 
-// IsNull reports whether a node says nothing: it is empty, ~ or null, without quotes.
+// IsNull reports whether a node is empty, or an unquoted ~ or null.
 func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
 // Pair is a key with its value.
@@ -161,7 +161,7 @@ type Pair struct {
 	Value *yaml.Node
 }
 
-// Pairs are the keys and values of a node, in their order. A key that is there twice is an error.
+// Pairs returns the keys and values of a mapping in order. A duplicate key is an error.
 func Pairs(n *yaml.Node) ([]Pair, error) {
 	if e := strayCharacter(n.Value); e != nil && n.Kind == yaml.ScalarNode {
 		e.Line = n.Line
@@ -178,7 +178,7 @@ func Pairs(n *yaml.Node) ([]Pair, error) {
 			return nil, &Error{k.Line, "a key must be a plain word", `write "key: value" lines`}
 		}
 		if first, twice := lines[k.Value]; twice {
-			return nil, &Error{k.Line, fmt.Sprintf("%.64s is given in line %d already", k.Value, first), "keep one of the two"}
+			return nil, &Error{k.Line, fmt.Sprintf("%.64s is already set in line %d", k.Value, first), "keep one of the two"}
 		}
 		lines[k.Value] = k.Line
 		out = append(out, Pair{k.Value, k.Line, n.Content[i+1]})
@@ -186,15 +186,15 @@ func Pairs(n *yaml.Node) ([]Pair, error) {
 	return out, nil
 }
 
-// maxAliased is how many nodes aliases may add to those of the file: each may stand for others.
+// maxAliased limits the number of nodes that alias expansion may add, because nested aliases grow exponentially.
 const maxAliased = 20_000
 
-// expander copies nodes, at most left.
+// expander copies a tree and expands its aliases. left is the number of nodes that it may still create.
 type expander struct{ left int }
 
 func (x *expander) node(n *yaml.Node) (*yaml.Node, error) {
 	if x.left--; x.left < 0 {
-		return nil, &Error{n.Line, "aliases make too much of this file", "write out what they stand for"}
+		return nil, &Error{n.Line, "the aliases in this file expand to too much data", "replace the aliases with their values"}
 	}
 	if n.Kind == yaml.AliasNode {
 		out, err := x.node(n.Alias)
@@ -210,7 +210,7 @@ func (x *expander) node(n *yaml.Node) (*yaml.Node, error) {
 	case n.Tag == "!!binary":
 		text, err := base64.StdEncoding.DecodeString(n.Value)
 		if err != nil {
-			return nil, &Error{n.Line, "this is no base64", "leave !!binary out, and write the text itself"}
+			return nil, &Error{n.Line, "this value is not valid base64", "leave !!binary out, and write the text itself"}
 		}
 		out.Value = string(text)
 	}
@@ -224,8 +224,7 @@ func (x *expander) node(n *yaml.Node) (*yaml.Node, error) {
 	return out, nil
 }
 
-// mapping copies keys and values. Those that are merged (<<) stand behind the others, which
-// they do not replace.
+// mapping copies keys and values. Merged keys (<<) come after the explicit ones and do not override them.
 func (x *expander) mapping(n, out *yaml.Node) error {
 	var merged []*yaml.Node
 	has := map[string]bool{}
@@ -249,7 +248,7 @@ func (x *expander) mapping(n, out *yaml.Node) error {
 	}
 	for _, from := range merged {
 		if from.Kind != yaml.MappingNode {
-			return &Error{from.Line, "only keys and values can be merged", "write <<: *NAME, where &NAME stands before keys and values"}
+			return &Error{from.Line, "only keys and values can be merged", "write <<: *NAME, where &NAME marks a block of keys and values"}
 		}
 		for i := 0; i+1 < len(from.Content); i += 2 {
 			if key := from.Content[i]; !has[key.Value] {

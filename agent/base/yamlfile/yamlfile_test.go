@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// row has one field of each kind that files of ours have.
+// row has one field of each type that usher's files use.
 type row struct {
 	Text   string            `json:"text,omitempty"`
 	Number int               `json:"number,omitempty"`
@@ -43,7 +43,7 @@ func decode(t testing.TB, file string) (row, error) {
 	return out, Decode(n, &out, "row", berlin(t))
 }
 
-// TestTextIsWhatWasTyped: whatever YAML would make of it.
+// TestTextIsWhatWasTyped checks that strings stay as typed, even if YAML would read them as another type.
 func TestTextIsWhatWasTyped(t *testing.T) {
 	for _, text := range []string{
 		"2022-11-28", "2022-11-28 06:00:00", "010", "0x1F", "0o17", "0b11", "1_000", "1e3", "1.10", "1.0", "+5", "-0", "007", "12345678901234567890",
@@ -92,7 +92,7 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-// said is an error with its next step.
+// said formats an error together with its advice.
 func said(err error) string {
 	var fault *Error
 	if errors.As(err, &fault) {
@@ -108,7 +108,7 @@ func TestTimes(t *testing.T) {
 		"2030-01-31t06:00:00.5z":      "2030-01-31T06:00:00.5Z",
 		"2030-01-31 06:00:00 +01:00":  "2030-01-31T05:00:00Z",
 		"2030-01-31 06:00:00+0100":    "2030-01-31T05:00:00Z",
-		"2030-1-31 6:00:00 -5":        "nothing", // one digit is no offset of ISO 8601
+		"2030-1-31 6:00:00 -5":        "nothing", // ISO 8601 has no one-digit offsets
 		"2030-01-31 06:00:00":         "2030-01-31T05:00:00Z",
 		"2030-01-31T06:00:00":         "2030-01-31T05:00:00Z",
 		"2030-07-31 06:00":            "2030-07-31T04:00:00Z",
@@ -139,7 +139,7 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-// TestForms: however a file was saved or begun, it says the same.
+// TestForms checks that a file has the same content however it is encoded or starts.
 func TestForms(t *testing.T) {
 	const text = "text: Größe 𝄞\nnumber: 3\ninner: {text: x}\n"
 	want := row{Text: "Größe 𝄞", Number: 3, Inner: &row{Text: "x"}}
@@ -225,7 +225,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// FuzzRead: no file breaks the reader, and a text that was read is read again as it was.
+// FuzzRead checks that no input crashes the reader, and that strings survive a round trip.
 func FuzzRead(f *testing.F) {
 	for _, seed := range []string{"text: a\nnumber: 010\n---\n", "inner: &a {inner: *a}", "<<: [{a: b}]", "{\"text\": \"\\ud834\\udd1e\"}", "start: 2030-10-27 02:30", "\xff\xfea\x00"} {
 		f.Add(seed)

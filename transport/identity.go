@@ -15,7 +15,7 @@ import (
 //	URI SAN  usher://CLUSTER/CLASS/NODE-ID
 //	DNS SANs NODE-ID.CLUSTER.usher, CLUSTER.usher
 //
-// The DNS names exist so that crypto/tls itself verifies whom we dialled.
+// The DNS names exist so that crypto/tls itself verifies the dialed node.
 type Identity struct {
 	Cluster string // UUID, lower case
 	Class   peer.Class

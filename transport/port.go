@@ -54,7 +54,7 @@ type Target struct {
 }
 
 // Port is the cluster port. Open binds it, Run serves it, Close ends it and every
-// connection, accepted or dialled.
+// connection, accepted or dialed.
 type Port struct {
 	nw      Network
 	ln      net.Listener
@@ -269,7 +269,7 @@ func (p *Port) handshake(raw net.Conn) (*Conn, error) {
 }
 
 // track registers a connection, so that Close ends it. It checks the certificate once more: a mistake in the
-// TLS configuration must not let anybody in.
+// TLS configuration must not let anyone in.
 func (p *Port) track(tc *tls.Conn, accepted bool) (*Conn, error) {
 	cs := tc.ConnectionState()
 	c := &Conn{Conn: tc, tls: tc, proto: Proto(cs.NegotiatedProtocol), accepted: accepted, onClose: p.untrack}

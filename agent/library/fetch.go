@@ -321,7 +321,7 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 		from = append(from, publisher)
 	}
 	var noting sync.WaitGroup
-	noting.Go(func() { f.SawRevision(v.Revision()) }) //nolint:errcheck // Keep does it again, then
+	noting.Go(func() { f.SawRevision(v.Revision()) }) //nolint:errcheck // Keep repeats it and reports the error
 	defer noting.Wait()
 	for try := 1; ; try++ {
 		if err := r.gather(ctx, f, wants, from, how); err != nil {

@@ -32,7 +32,7 @@ func TestStrayError(t *testing.T) {
 	}
 }
 
-// TestRunThatDidNotEnd: what it has made goes aside, and what others had there before stays.
+// TestRunThatDidNotEnd checks that files created by an unfinished run are set aside, and that older files of other programs stay.
 func TestRunThatDidNotEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -70,7 +70,7 @@ func TestRunThatDidNotEnd(t *testing.T) {
 	})
 }
 
-// TestSizeOfAChange: it is what the content has, whether it was given or not.
+// TestSizeOfAChange checks that a published file gets the real size of its content, whether or not a size was given.
 func TestSizeOfAChange(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -122,7 +122,7 @@ func sameCodes(a, b []fsm.CarrierWarning) bool {
 }
 
 // SetAside returns the versions of a file that nodes have set aside, by node. It asks only the nodes that report such files,
-// and leaves out those that do not answer in time.
+// and leaves out those that do not respond in time.
 func (l *Libraries) SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside {
 	r, err := l.copyOf(library)
 	if err != nil {

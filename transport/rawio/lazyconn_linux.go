@@ -207,7 +207,7 @@ func (r *lazyRaw) Write(f func(fd uintptr) bool) error {
 // failed converts a file error from package os to the error that package net would return.
 func (c *lazyConn) failed(op string, err error) error {
 	switch {
-	case err == nil, err == io.EOF: //nolint:errorlint // io.Reader has it bare
+	case err == nil, err == io.EOF: //nolint:errorlint // io.EOF must stay unwrapped
 		return err
 	case c.closed.Load() && !errors.Is(err, errNotPolled):
 		err = net.ErrClosed

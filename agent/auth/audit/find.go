@@ -132,7 +132,7 @@ func (s *search) in(path string) (over bool, err error) {
 		}
 		if s.left <= 0 || len(s.found.Records) >= s.Most {
 			s.found.Reached, err = time.Parse(timeForm, at)
-			return err == nil, nil //nolint:nilerr // a line that is none of ours
+			return err == nil, nil //nolint:nilerr // a line with an invalid time is not a record
 		}
 	}
 }

@@ -97,7 +97,7 @@ func ReadKeytab(file []byte, allowRC4 bool) (Keys, error) {
 		if size == 0 { // The rest is padding.
 			break
 		}
-		if left := int32(size); left < 0 { //nolint:gosec // a key that was deleted left a gap, whose size is written as a negative number
+		if left := int32(size); left < 0 { //nolint:gosec // a negative size marks the gap left by a deleted key
 			if left == -left || !s.Skip(int(-left)) {
 				return nil, errKeytab
 			}

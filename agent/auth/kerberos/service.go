@@ -90,7 +90,7 @@ func (s *Service) openTicket(t *messages.Ticket) error {
 // rank sorts the key version that a ticket names first. The other keys are tried too, because some keytabs have wrong version
 // numbers.
 func rank(k *Key, t *messages.Ticket) int {
-	if k.Version == uint32(t.EncPart.KVNO) { //nolint:gosec // a number that fits no key is as good as none
+	if k.Version == uint32(t.EncPart.KVNO) { //nolint:gosec // an overflow only affects the order
 		return 0
 	}
 	return 1

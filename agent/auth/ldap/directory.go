@@ -182,7 +182,7 @@ func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f
 			return nil, refused
 		}
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			d.first.CompareAndSwap(int32(at), int32((at+1)%n)) //nolint:gosec // there are few
+			d.first.CompareAndSwap(int32(at), int32((at+1)%n)) //nolint:gosec // the list of servers is short
 		}
 		tell("%s: %s", d.cfg.URLs[at], explain(err))
 		failed = append(failed, d.cfg.URLs[at]+": "+explain(err))

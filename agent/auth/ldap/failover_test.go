@@ -149,7 +149,7 @@ func TestOneLookupIsNoFault(t *testing.T) {
 	})
 }
 
-// TestServiceAccountOfACluster: nodes that find the password wrong at different times never add up to a lockout, although users
+// TestServiceAccountOfACluster checks that nodes that find the password wrong at different times never add up to a lockout, although users
 // keep signing in. The directory resets its counter 30 minutes after the last wrong password.
 func TestServiceAccountOfACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,7 @@ func sid(rid byte) string {
 	return "\x01\x02\x00\x00\x00\x00\x00\x05\x15\x00\x00\x00" + string([]byte{rid, 2, 0, 0})
 }
 
-// TestSecurityGroups: in Active Directory a user is in the groups that Windows puts into their token. These include the primary
+// TestSecurityGroups checks that in Active Directory a user is in the groups that Windows puts into their token. These include the primary
 // group and exclude distribution lists, whether or not the service account may read tokenGroups.
 func TestSecurityGroups(t *testing.T) {
 	for _, readable := range []bool{true, false} {
@@ -58,7 +58,7 @@ func TestSecurityGroups(t *testing.T) {
 	}
 }
 
-// TestAllKindsOfGroups: one kind of membership does not hide another.
+// TestAllKindsOfGroups checks that one kind of membership does not hide another.
 func TestAllKindsOfGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		posix := func(name, gid string, members ...string) *ldaptest.Entry {
@@ -116,7 +116,7 @@ func TestGroupsOfAUserNamedByCN(t *testing.T) {
 	})
 }
 
-// TestDomainBeforeTheName: DOMAIN\ada is ada only if DOMAIN is her domain. Otherwise the password is not sent.
+// TestDomainBeforeTheName checks that DOMAIN\ada is ada only if DOMAIN is her domain. Otherwise the password is not sent.
 func TestDomainBeforeTheName(t *testing.T) {
 	for _, c := range []struct {
 		netBIOS, typed string

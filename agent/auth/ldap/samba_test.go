@@ -83,7 +83,7 @@ func TestSamba(t *testing.T) {
 	survivesAnOldPassword(t, cfg)
 }
 
-// survivesAnOldPassword: a rush of sign-ins at three nodes with a wrong password does not lock the service account.
+// survivesAnOldPassword checks that a rush of sign-ins at three nodes with a wrong password does not lock the service account.
 func survivesAnOldPassword(t *testing.T, cfg ldap.Config) {
 	t.Helper()
 	right := cfg.BindPassword

@@ -56,7 +56,7 @@ func (p *Provider) exchangeError(err error) error {
 		return fail(Unbelieved, "the provider rejected the authorization code: %.256q", description)
 	case said.ErrorCode == "invalid_client" || said.ErrorCode == "unauthorized_client" || said.Response.StatusCode == http.StatusUnauthorized:
 		return p.unknownClient(said.ErrorDescription)
-	case said.Response.StatusCode > http.StatusInternalServerError: // some providers answer a made-up code with 400 or 500
+	case said.Response.StatusCode > http.StatusInternalServerError: // some providers respond to a made-up code with 400 or 500
 		return fault(Unreachable, "the provider's token endpoint is unavailable", details)
 	}
 	return fail(Unreachable, "the provider issued no tokens: %s", details)

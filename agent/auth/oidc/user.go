@@ -244,7 +244,7 @@ func (p *Provider) tryToRevoke(ctx context.Context, a *about) error {
 	}
 	resp, err := p.client.Do(r)
 	if err != nil {
-		return nil //nolint:nilerr // nobody needs this address to sign in
+		return nil //nolint:nilerr // sign-in does not need this endpoint
 	}
 	defer func() { _ = resp.Body.Close() }() // the rest is not needed
 	var said struct {

@@ -20,7 +20,7 @@ func (s *Sealer) OpenFrameAnswer(text string) (*Answer, error) {
 // EncodeFramed serializes the Pass for a frame, together with the time at which the frame receives it.
 func (p *Pass) EncodeFramed(handed time.Time) ([]byte, error) {
 	b, err := p.Encode()
-	return append(binary.BigEndian.AppendUint64(nil, uint64(handed.Unix())), b...), err //nolint:gosec // read back as it was
+	return append(binary.BigEndian.AppendUint64(nil, uint64(handed.Unix())), b...), err //nolint:gosec // decoding reverses the conversion
 }
 
 // OpenFramed opens a frame's sign-in cookie. It returns the encoded Pass, for Decode, and the time at which the frame received it.

@@ -117,7 +117,7 @@ func (s *Sealer) sealAnswer(kind Kind, a *Answer) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return s.Seal(kind, append(binary.BigEndian.AppendUint64(b, uint64(a.At.Unix())), p...)) //nolint:gosec // read back as it was
+	return s.Seal(kind, append(binary.BigEndian.AppendUint64(b, uint64(a.At.Unix())), p...)) //nolint:gosec // decoding reverses the conversion
 }
 
 // OpenAnswer opens the result of SealAnswer. The caller must then check it with Answer.For.

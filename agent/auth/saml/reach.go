@@ -51,7 +51,7 @@ func (p *Provider) probe(ctx context.Context, _ struct{}) (struct{}, error) {
 	return struct{}{}, nil
 }
 
-// head accepts any response but a gateway's error, because providers answer a request without SAMLRequest with 400, 405 or 500.
+// head accepts any response but a gateway's error, because providers respond to a request without SAMLRequest with 400, 405 or 500.
 func (p *Provider) head(ctx context.Context, address string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodHead, address, nil)
 	if err != nil {

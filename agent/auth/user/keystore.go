@@ -121,7 +121,7 @@ func (k *KeyStore) publish() {
 }
 
 // KeyNotFound reloads the keys because a token names an unknown one, but at most once a minute:
-// anybody can send such tokens.
+// anyone can send such tokens.
 func (k *KeyStore) KeyNotFound() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

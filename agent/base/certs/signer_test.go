@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestIssuedFollowsItsSigner: after the authority is replaced, a door does not keep presenting a certificate of the former one.
+// TestIssuedFollowsItsSigner checks that after the authority is replaced, a door does not keep presenting a certificate of the former one.
 func TestIssuedFollowsItsSigner(t *testing.T) {
 	var ca held
 	s := NewIssued(func(pub *ecdsa.PublicKey) ([][]byte, error) {

@@ -45,7 +45,7 @@ func (a *Archive) Link(f File) bool {
 	if a.makeDir(filepath.Dir(to)) != nil {
 		return false
 	}
-	os.Remove(to) //nolint:errcheck // then there is no link
+	os.Remove(to) //nolint:errcheck // if this fails, so does Link
 	if os.Link(a.in("", is.place()), to) != nil {
 		return false
 	}

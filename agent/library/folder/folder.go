@@ -133,7 +133,7 @@ func Open(cfg Config) (_ *Folder, err error) {
 	if cfg.space == nil {
 		cfg.space = diskSpace
 	}
-	if err := os.MkdirAll(cfg.Dir, 0o777); err != nil { //nolint:gosec // what may be done in it says the folder above
+	if err := os.MkdirAll(cfg.Dir, 0o777); err != nil { //nolint:gosec // the parent directory controls access
 		return nil, fmt.Errorf("create the folder of library %s: %w", cfg.Name, err)
 	}
 	root, err := os.OpenRoot(cfg.Dir)

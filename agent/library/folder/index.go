@@ -174,7 +174,7 @@ func (x *index) guard(do func() error) (err error) {
 func (x *index) Close() error { return x.guard(x.db.Close) }
 
 func (x *index) revision(name []byte) (rev uint64) {
-	//nolint:errcheck // it fails only when the index is closed, and nobody decides anything then
+	//nolint:errcheck // it fails only when the index is closed, and the result is not used then
 	x.view(func(t *bbolt.Tx) error {
 		rev = number(t.Bucket(bucketRevisions).Get(name))
 		return nil

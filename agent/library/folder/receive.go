@@ -193,7 +193,7 @@ func (in *Incoming) remove() {
 		in.file.Close()
 		in.file = nil
 	}
-	in.f.remove(in.name) //nolint:errcheck // a part that stays is summed again before it is used
+	in.f.remove(in.name) //nolint:errcheck // a leftover partial file is hashed again before use
 	in.release()
 }
 

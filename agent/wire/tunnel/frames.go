@@ -39,7 +39,7 @@ type frameScanner struct {
 	second  byte   // mask bit, short length
 	got     uint8  // header bytes read
 	payload bool   // the header is complete
-	open    bool   // a fragmented message is under way
+	open    bool   // a fragmented message is in progress
 }
 
 // atBoundary reports whether the scanner is between frames, where a control frame may be inserted.

@@ -22,7 +22,7 @@ func (x *exchange) Read(p []byte) (int, error) {
 	switch {
 	case err == nil:
 		return n, nil
-	case err == io.EOF: //nolint:errorlint // exactly: the body's own end, never a wrapped one
+	case err == io.EOF: //nolint:errorlint // only an unwrapped io.EOF ends the body
 		x.resp.Trailer = x.chunks.trailer
 		if x.resp.Trailer != nil {
 			RemoveHopByHop(x.resp.Trailer)

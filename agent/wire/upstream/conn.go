@@ -26,7 +26,7 @@ type conn struct {
 
 	br     *bufio.Reader // only during an exchange
 	reused bool          // has served an exchange before this one
-	busy   atomic.Bool   // an exchange is under way
+	busy   atomic.Bool   // an exchange is in progress
 	answer atomic.Int32  // state of the current response: awaited, begun or cut
 
 	beforeRead func() error // Response.BeforeWait, while the body is read

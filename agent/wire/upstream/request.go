@@ -31,7 +31,7 @@ type Request struct {
 	// io.EOF when ContentLength is -1 (chunked). Nil, or a length of 0, is no body.
 	// It is never closed. It is not touched any more once RoundTrip has failed, or
 	// once the Response's Body has ended or was closed: those calls wait for a Read
-	// that is under way, so give StopBody for a source that can block.
+	// that is in progress, so give StopBody for a source that can block.
 	Body          io.Reader
 	ContentLength int64
 	// StopBody, if not nil, makes a blocked Body.Read return soon (for a body of

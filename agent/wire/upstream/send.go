@@ -157,7 +157,7 @@ func (s *sender) sendSized(b []byte) error {
 		left -= int64(n)
 		if left == 0 {
 			s.last.Store(true)
-		} else if err == io.EOF { //nolint:errorlint // exactly: the source's own end
+		} else if err == io.EOF { //nolint:errorlint // only an unwrapped io.EOF ends the body
 			return &BodyError{Err: errBodyShort}
 		}
 		if werr := s.write(b[:n]); werr != nil {
@@ -188,7 +188,7 @@ func (s *sender) sendChunked(b []byte) error {
 				return werr
 			}
 		}
-		if err == io.EOF { //nolint:errorlint // exactly: the source's own end
+		if err == io.EOF { //nolint:errorlint // only an unwrapped io.EOF ends the body
 			break
 		}
 		if err != nil {

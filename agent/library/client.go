@@ -24,7 +24,7 @@ type client struct{ http *http.Client }
 
 const (
 	dialTimeout = 5 * time.Second
-	silence     = 10 * time.Second // a transfer is aborted after this long without data
+	idleTimeout = 10 * time.Second // a transfer is aborted after this long without data
 	connections = 4                // per node
 	readBuffer  = 256 << 10
 )
@@ -42,7 +42,7 @@ func newClient(dial func(context.Context, peer.ID) (net.Conn, error)) *client {
 				return dial(ctx, peer.ID(host))
 			},
 			MaxIdleConnsPerHost: connections, IdleConnTimeout: time.Minute, DisableCompression: true, ReadBufferSize: 64 << 10,
-			ResponseHeaderTimeout: silence,
+			ResponseHeaderTimeout: idleTimeout,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -51,10 +51,10 @@ func newClient(dial func(context.Context, peer.ID) (net.Conn, error)) *client {
 // Close closes idle connections.
 func (c *client) Close() { c.http.CloseIdleConnections() }
 
-// errSilent means that the other node sent no data for too long.
-var errSilent = errors.New("the other node has sent nothing for 10 seconds")
+// errIdleTimeout means that the other node sent no data for too long.
+var errIdleTimeout = errors.New("the other node has sent nothing for 10 seconds")
 
-// do sends a request. Reading the response body fails with errSilent if the other node stops sending.
+// do sends a request. Reading the response body fails with errIdleTimeout if the other node stops sending.
 func (c *client) do(ctx context.Context, node peer.ID, method, path string, in any, header http.Header) (*http.Response, error) {
 	var out io.Reader
 	if in != nil {
@@ -78,29 +78,29 @@ func (c *client) do(ctx context.Context, node peer.ID, method, path string, in a
 		cancel(nil)
 		return nil, fmt.Errorf("request to node %s: %w", node, err)
 	}
-	body := &watched{resp.Body, ctx, cancel, time.AfterFunc(silence, func() { cancel(errSilent) })}
+	body := &idleTimeoutBody{resp.Body, ctx, cancel, time.AfterFunc(idleTimeout, func() { cancel(errIdleTimeout) })}
 	body.timer.Stop()
 	resp.Body = body
 	if resp.StatusCode/100 != 2 {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) //nolint:errcheck // the status says enough
 		resp.Body.Close()
-		return nil, &answerError{node, resp.StatusCode, strings.TrimSpace(string(text))}
+		return nil, &responseError{node, resp.StatusCode, strings.TrimSpace(string(text))}
 	}
 	return resp, nil
 }
 
-// answerError is an error response from another node.
-type answerError struct {
+// responseError is an error response from another node.
+type responseError struct {
 	node   peer.ID
 	status int
 	text   string
 }
 
-func (e *answerError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
+func (e *responseError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
 
-// watched is a response body with an idle timeout. The timer runs only during Read, so time that the caller spends writing to a
+// idleTimeoutBody is a response body with an idle timeout. The timer runs only during Read, so time that the caller spends writing to a
 // slow disk does not count.
-type watched struct {
+type idleTimeoutBody struct {
 	io.ReadCloser
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -108,8 +108,8 @@ type watched struct {
 }
 
 // Read implements io.Reader.
-func (w *watched) Read(p []byte) (int, error) {
-	w.timer.Reset(silence)
+func (w *idleTimeoutBody) Read(p []byte) (int, error) {
+	w.timer.Reset(idleTimeout)
 	n, err := w.ReadCloser.Read(p)
 	w.timer.Stop()
 	if err != nil && !errors.Is(err, io.EOF) && w.ctx.Err() != nil {
@@ -119,7 +119,7 @@ func (w *watched) Read(p []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (w *watched) Close() error {
+func (w *idleTimeoutBody) Close() error {
 	w.timer.Stop()
 	err := w.ReadCloser.Close()
 	w.cancel(nil)
@@ -139,7 +139,7 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 		if n, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64); resp.StatusCode != http.StatusPartialContent || err != nil || n != left {
 			return fmt.Errorf("node %s has a file of the wrong size for content %s", node, id)
 		}
-		if _, err := io.CopyBuffer(struct{ io.Writer }{counted{in, progress}}, struct{ io.Reader }{io.LimitReader(resp.Body, left)}, make([]byte, readBuffer)); err != nil {
+		if _, err := io.CopyBuffer(struct{ io.Writer }{countingWriter{in, progress}}, struct{ io.Reader }{io.LimitReader(resp.Body, left)}, make([]byte, readBuffer)); err != nil {
 			return fmt.Errorf("fetch %s from node %s: %w", id, node, err)
 		}
 	}
@@ -147,16 +147,16 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 	return err
 }
 
-// counted is a writer that reports the size of each write to a callback.
-type counted struct {
+// countingWriter is a writer that reports the size of each write to a callback.
+type countingWriter struct {
 	io.Writer
-	tell func(int)
+	onProgress func(int)
 }
 
 // Write implements io.Writer.
-func (c counted) Write(p []byte) (int, error) {
+func (c countingWriter) Write(p []byte) (int, error) {
 	n, err := c.Writer.Write(p)
-	c.tell(n)
+	c.onProgress(n)
 	return n, err
 }
 
@@ -207,7 +207,7 @@ func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func
 		}
 		switch {
 		case line.Error != "":
-			return 0, &answerError{node, http.StatusOK, line.Error}
+			return 0, &responseError{node, http.StatusOK, line.Error}
 		case line.Disk != 0:
 			return line.Disk, nil
 		}

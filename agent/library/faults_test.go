@@ -241,7 +241,7 @@ func TestStopWhileOpening(t *testing.T) {
 			m.stop()
 		}
 		m.start(c)
-		c.eventually(time.Minute, "open folder", func() bool { _, err := m.copyOf(c.library().ID()); return err == nil })
+		c.eventually(time.Minute, "open folder", func() bool { _, err := m.replicaOf(c.library().ID()); return err == nil })
 		c.must(&fsm.RemoveLibrary{Name: "documents"})
 		time.Sleep(time.Minute)
 		m.mu.Lock()
@@ -423,8 +423,8 @@ func TestLargeFile(t *testing.T) {
 			t.Fatalf("%d bytes, %v", n, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		var looks sync.WaitGroup
-		looks.Go(func() {
+		var scans sync.WaitGroup
+		scans.Go(func() {
 			for ctx.Err() == nil {
 				look()
 				time.Sleep(time.Millisecond)
@@ -432,7 +432,7 @@ func TestLargeFile(t *testing.T) {
 		})
 		out, err := m.publishChanges([]fsm.FileChange{{Path: "large", Content: id, Size: n}})
 		cancel()
-		looks.Wait()
+		scans.Wait()
 		if err != nil || len(out.Nodes) != 2 {
 			t.Fatalf("%+v, %v", out, err)
 		}

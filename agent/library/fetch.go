@@ -36,8 +36,8 @@ func (p *progress) line() offerLine {
 // ErrNobodyHas means that no reachable node has a file's content.
 var ErrNobodyHas = errors.New("no reachable node has the file's content")
 
-// gather downloads the content that the folder lacks, trying the nodes of from in order.
-func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from []peer.ID, how *progress) error {
+// download downloads the content that the folder lacks, trying the nodes of from in order.
+func (r *replica) download(ctx context.Context, f *folder.Folder, all []want, from []peer.ID, received *progress) error {
 	if len(from) == 0 {
 		from = []peer.ID{""}
 	}
@@ -48,7 +48,7 @@ func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from
 	for range connections {
 		work.Go(func() {
 			for job := range jobs {
-				if err := r.gatherSome(ctx, f, job, from, how); err != nil {
+				if err := r.downloadJob(ctx, f, job, from, received); err != nil {
 					mu.Lock()
 					errs = append(errs, err)
 					mu.Unlock()
@@ -94,7 +94,7 @@ func split(all []want) (jobs [][]want) {
 	return jobs
 }
 
-func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, from []peer.ID, how *progress) error {
+func (r *replica) downloadJob(ctx context.Context, f *folder.Folder, job []want, from []peer.ID, received *progress) error {
 	var err error
 	for _, node := range from {
 		if ctx.Err() != nil {
@@ -104,9 +104,9 @@ func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, 
 			break
 		}
 		if len(job) == 1 {
-			err = r.gatherOne(ctx, f, job[0], node, how)
+			err = r.downloadOne(ctx, f, job[0], node, received)
 		} else {
-			err = r.gatherSmall(ctx, f, job, node, how)
+			err = r.downloadSmall(ctx, f, job, node, received)
 		}
 		if job = missingOf(f, job); len(job) == 0 {
 			return nil
@@ -115,38 +115,38 @@ func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, 
 	switch {
 	case err == nil:
 		err = ErrNobodyHas
-	case ctx.Err() == nil && !isOfDisk(err):
+	case ctx.Err() == nil && !isDiskError(err):
 		err = fmt.Errorf("%w: %w", ErrNobodyHas, err)
 	}
 	return fmt.Errorf("%d files: %w", len(job), err)
 }
 
-// isOfDisk reports whether err comes from storing a file locally rather than from downloading it.
-func isOfDisk(err error) bool {
+// isDiskError reports whether err comes from storing a file locally rather than from downloading it.
+func isDiskError(err error) bool {
 	return errors.As(err, new(*folder.SpaceError)) || errors.As(err, new(*fs.PathError))
 }
 
-func (r *replica) gatherOne(ctx context.Context, f *folder.Folder, w want, node peer.ID, how *progress) error {
+func (r *replica) downloadOne(ctx context.Context, f *folder.Folder, w want, node peer.ID, received *progress) error {
 	in, err := f.Receive(ctx, w.id, w.size)
 	if in == nil || err != nil {
 		return err
 	}
 	defer in.Close()
-	how.bytes.Add(in.Offset())
-	if err := r.all.client.fetch(ctx, node, r.id, in, w.id, w.size, func(n int) { how.bytes.Add(int64(n)) }); err != nil {
+	received.bytes.Add(in.Offset())
+	if err := r.libs.client.fetch(ctx, node, r.id, in, w.id, w.size, func(n int) { received.bytes.Add(int64(n)) }); err != nil {
 		return err
 	}
-	how.files.Add(1)
+	received.files.Add(1)
 	return nil
 }
 
-func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want, node peer.ID, how *progress) error {
+func (r *replica) downloadSmall(ctx context.Context, f *folder.Folder, job []want, node peer.ID, received *progress) error {
 	ids := make([]content.ID, len(job))
 	for i, w := range job {
 		ids[i] = w.id
 	}
 	var damaged error // One damaged file does not stop the others.
-	err := r.all.client.smallFiles(ctx, node, r.id, ids, func(id content.ID, b []byte) error {
+	err := r.libs.client.smallFiles(ctx, node, r.id, ids, func(id content.ID, b []byte) error {
 		in, err := f.Receive(ctx, id, int64(len(b)))
 		if in == nil || err != nil {
 			return err
@@ -162,8 +162,8 @@ func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want,
 		case err != nil:
 			return err
 		}
-		how.files.Add(1)
-		how.bytes.Add(int64(len(b)))
+		received.files.Add(1)
+		received.bytes.Add(int64(len(b)))
 		return nil
 	})
 	return errors.Join(err, damaged)
@@ -173,7 +173,7 @@ func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want,
 func (r *replica) sources(v fsm.View) []peer.ID {
 	var out []peer.ID
 	for _, c := range v.Carriers(r.id) {
-		if c.Node != r.all.cfg.Node.Self && r.all.cfg.Alive(c.Node) {
+		if c.Node != r.libs.cfg.Node.Self && r.libs.cfg.Alive(c.Node) {
 			out = append(out, c.Node)
 		}
 	}
@@ -189,7 +189,7 @@ func (r *replica) fetchAll(ctx context.Context) {
 	defer pause.Stop()
 	for {
 		select {
-		case <-r.fetch:
+		case <-r.wakeFetch:
 		case <-pause.C:
 		case <-ctx.Done():
 			return
@@ -203,9 +203,9 @@ func (r *replica) fetchAll(ctx context.Context) {
 		var errs []error
 		for rest := all; len(rest) > 0; { // Each batch is installed while the next one downloads.
 			var part []folder.File
-			part, rest = nextBatch(rest, r.all.inUse())
+			part, rest = nextBatch(rest, r.libs.inUse())
 			if wants := missingOf(f, r.stillWanted(part)); len(wants) > 0 {
-				if err := r.gather(ctx, f, wants, r.sources(r.all.cfg.Node.View()), new(progress)); err != nil {
+				if err := r.download(ctx, f, wants, r.sources(r.libs.cfg.Node.View()), new(progress)); err != nil {
 					r.log.Debug().Err(err).Int("files", len(wants)).Msg("some files are still missing")
 					errs = append(errs, err)
 				}
@@ -232,8 +232,8 @@ const pastEvery = time.Hour
 // fetchPast downloads past versions that this disk did not store when they were published, because it is new or its node was
 // unreachable. This lets them survive the loss of the disks that first stored them.
 func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
-	v := r.all.cfg.Node.View()
-	own := v.Carrier(r.id, r.all.cfg.Node.Self)
+	v := r.libs.cfg.Node.View()
+	own := v.Carrier(r.id, r.libs.cfg.Node.Self)
 	if own == nil {
 		return ErrNotHere
 	}
@@ -245,7 +245,7 @@ func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
 		if len(wants) == 0 {
 			return false
 		}
-		err := r.gather(ctx, f, wants, r.sources(v), new(progress))
+		err := r.download(ctx, f, wants, r.sources(v), new(progress))
 		ids := make([]content.ID, len(wants))
 		for i, w := range wants {
 			ids[i] = w.id
@@ -286,8 +286,8 @@ func (r *replica) setFull(err error) {
 	var full *folder.SpaceError
 	errors.As(err, &full)
 	r.mu.Lock()
-	was := r.full
-	r.full = full
+	was := r.spaceErr
+	r.spaceErr = full
 	r.mu.Unlock()
 	if (was == nil) != (full == nil) {
 		r.notify()
@@ -295,7 +295,7 @@ func (r *replica) setFull(err error) {
 }
 
 // keep downloads the content of a staged publication and stores it durably. It returns this node's disk number.
-func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *progress) (uint64, error) {
+func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, received *progress) (uint64, error) {
 	v, err := r.viewAt(ctx, o.Revision)
 	if err != nil {
 		return 0, err
@@ -304,7 +304,7 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 	if len(changes) == 0 {
 		return 0, errors.New("the publication was abandoned")
 	}
-	f, own := r.folder.Load(), v.Carrier(r.id, r.all.cfg.Node.Self)
+	f, own := r.folder.Load(), v.Carrier(r.id, r.libs.cfg.Node.Self)
 	if f == nil || own == nil || folder.Disk(own.Disk) != f.Disk() {
 		return 0, ErrNotHere
 	}
@@ -317,14 +317,14 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 		}
 	}
 	var from []peer.ID
-	if publisher != r.all.cfg.Node.Self {
+	if publisher != r.libs.cfg.Node.Self {
 		from = append(from, publisher)
 	}
 	var noting sync.WaitGroup
 	noting.Go(func() { f.SawRevision(v.Revision()) }) //nolint:errcheck // Keep repeats it and reports the error
 	defer noting.Wait()
 	for try := 1; ; try++ {
-		if err := r.gather(ctx, f, wants, from, how); err != nil {
+		if err := r.download(ctx, f, wants, from, received); err != nil {
 			return 0, err
 		}
 		noting.Wait()
@@ -346,7 +346,7 @@ func (r *replica) viewAt(ctx context.Context, revision uint64) (fsm.View, error)
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	for {
-		v := r.all.cfg.Node.View()
+		v := r.libs.cfg.Node.View()
 		if v.Revision() >= revision && !v.Cached() {
 			return v, nil
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// batchEnough is the target size of a download batch in bytes. After each batch, its files are installed and the documents in use
+// batchTarget is the target size of a download batch in bytes. After each batch, its files are installed and the documents in use
 // are checked again.
-const batchEnough = 256 << 20
+const batchTarget = 256 << 20
 
 // batchSize counts the files and bytes in a download batch.
 type batchSize struct {
@@ -23,7 +23,7 @@ type batchSize struct {
 func (s *batchSize) add(f folder.File) (full bool) {
 	s.files++
 	s.bytes += f.Size
-	return s.files == batchFiles || s.files >= connections && s.bytes >= batchEnough
+	return s.files == batchFiles || s.files >= connections && s.bytes >= batchTarget
 }
 
 // nextBatch picks the missing versions to download next: those of documents in use if there are any, otherwise the first ones. It

@@ -51,9 +51,9 @@ type Libraries struct {
 	client  *client
 	metrics *metrics
 
-	mu     sync.Mutex
-	copies map[uint64]*replica // by library ID
-	adopt  map[uint64]bool     // folders that an operator confirmed
+	mu       sync.Mutex
+	replicas map[uint64]*replica // by library ID
+	adopt    map[uint64]bool     // folders that an operator confirmed
 
 	memory sync.Mutex // held while Config.Memory is written
 	disks  map[uint64]folder.Disk
@@ -63,7 +63,7 @@ type Libraries struct {
 func Open(cfg Config) (*Libraries, error) {
 	l := &Libraries{
 		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer),
-		copies: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{},
+		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{},
 	}
 	b, err := os.ReadFile(cfg.Memory)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -154,7 +154,7 @@ func (l *Libraries) follow(ctx context.Context, v fsm.View) {
 	if self == nil {
 		return
 	}
-	for id, r := range l.carry(ctx, v, self) { // Retiring a replica is slow, so it happens without the lock.
+	for id, r := range l.startReplicas(ctx, v, self) { // Retiring a replica is slow, so it happens without the lock.
 		r.retire(v.LibraryByID(id) == nil)
 		if err := l.remember(id, folder.Disk{}); err != nil {
 			l.cfg.Node.Log.Warn().Err(err).Msg("cannot remove a retired replica from the list of this node's library folders")
@@ -178,8 +178,8 @@ func (l *Libraries) reportGone(ctx context.Context, v fsm.View, self *fsm.Node) 
 	}
 }
 
-// carry starts any missing replicas and wakes all that this node should keep. It unregisters and returns the others.
-func (l *Libraries) carry(ctx context.Context, v fsm.View, self *fsm.Node) (over map[uint64]*replica) {
+// startReplicas starts any missing replicas and wakes all that this node should keep. It unregisters and returns the others.
+func (l *Libraries) startReplicas(ctx context.Context, v fsm.View, self *fsm.Node) (over map[uint64]*replica) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	carried := map[uint64]bool{}
@@ -192,18 +192,18 @@ func (l *Libraries) carry(ctx context.Context, v fsm.View, self *fsm.Node) (over
 			dir = filepath.Join(l.cfg.Dir, row.Name)
 		}
 		carried[row.ID()] = true
-		r := l.copies[row.ID()]
+		r := l.replicas[row.ID()]
 		if r == nil {
 			r = newReplica(l, row, dir)
-			l.copies[row.ID()] = r
+			l.replicas[row.ID()] = r
 			r.start(ctx)
 		}
 		r.notify()
 	}
 	over = map[uint64]*replica{}
-	for id, r := range l.copies {
+	for id, r := range l.replicas {
 		if !carried[id] {
-			delete(l.copies, id)
+			delete(l.replicas, id)
 			over[id] = r
 		}
 	}
@@ -219,7 +219,7 @@ func Carries(row *fsm.Library, n *fsm.Node, own bool) bool {
 
 func (l *Libraries) closeAll() {
 	l.mu.Lock()
-	all := slices.Collect(maps.Values(l.copies))
+	all := slices.Collect(maps.Values(l.replicas))
 	l.mu.Unlock()
 	for _, r := range all {
 		r.cancel()
@@ -232,10 +232,10 @@ func (l *Libraries) closeAll() {
 // ErrNotHere means that this node has no replica of the library.
 var ErrNotHere = errors.New("this node has no replica of the library")
 
-// copyOf returns this node's replica of a library. It fails unless the replica's folder is open.
-func (l *Libraries) copyOf(id uint64) (*replica, error) {
+// replicaOf returns this node's replica of a library. It fails unless the replica's folder is open.
+func (l *Libraries) replicaOf(id uint64) (*replica, error) {
 	l.mu.Lock()
-	r := l.copies[id]
+	r := l.replicas[id]
 	l.mu.Unlock()
 	if r == nil {
 		return nil, ErrNotHere
@@ -258,12 +258,12 @@ func (l *Libraries) Confirm(library string, putBack bool) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := l.copies[row.ID()]
+	r := l.replicas[row.ID()]
 	if r == nil {
 		return ErrNotHere
 	}
 	if r.folder.Load() != nil {
-		r.answerGone(putBack)
+		r.resolveMassDeletion(putBack)
 		return nil
 	}
 	if !putBack { // Set the flag only when asked to: it disables the check for an unmounted disk.
@@ -289,7 +289,7 @@ const maxMissing = 1_000 // limit for the lists in Status
 // Status returns the status of this node's replica of a library.
 func (l *Libraries) Status(library uint64) (Status, error) {
 	l.mu.Lock()
-	r := l.copies[library]
+	r := l.replicas[library]
 	l.mu.Unlock()
 	if r == nil {
 		return Status{}, ErrNotHere
@@ -313,7 +313,7 @@ func (l *Libraries) Status(library uint64) (Status, error) {
 	if f == nil {
 		return out, nil
 	}
-	out.Free = f.Room()
+	out.Free = f.FreeSpace()
 	var err error
 	out.Aside, err = f.Aside()
 	return out, err

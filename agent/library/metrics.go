@@ -76,7 +76,7 @@ func (l *Libraries) countMissing() map[uint64]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := map[uint64]int{}
-	for id, r := range l.copies {
+	for id, r := range l.replicas {
 		out[id] = r.countMissing()
 	}
 	return out

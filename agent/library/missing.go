@@ -19,7 +19,7 @@ import (
 // Missing returns the content in all that neither this node nor any responding node has. silent lists the nodes with a replica that
 // did not respond and may therefore have it.
 func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
-	r, err := l.copyOf(library)
+	r, err := l.replicaOf(library)
 	if err != nil {
 		return nil, nil, err
 	}

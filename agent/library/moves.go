@@ -23,20 +23,20 @@ type moveKey struct {
 
 // moveClue is one way to recognize a rename. A weak one applies only to changes that were first seen at about the same time.
 type moveClue struct {
-	key  func(*sighting) moveKey
+	key  func(*pendingChange) moveKey
 	weak bool
 }
 
 // moveClues returns the clues, the most reliable first.
 func moveClues() []moveClue {
 	return []moveClue{
-		{key: func(s *sighting) moveKey { return moveKey{inode: s.lastStat().Inode} }},
+		{key: func(s *pendingChange) moveKey { return moveKey{inode: s.lastStat().Inode} }},
 		// An earlier scan has paired them, and an editor has replaced the file since.
-		{key: func(s *sighting) moveKey { return moveKey{name: cmp.Or(s.movedTo, s.Path)} }},
+		{key: func(s *pendingChange) moveKey { return moveKey{name: cmp.Or(s.movedTo, s.Path)} }},
 		// The system has no inode numbers, or the file was moved by copying it.
-		{key: (*sighting).stamp, weak: true},
+		{key: (*pendingChange).stamp, weak: true},
 		// The file was replaced just before its directory got a name that the library refuses.
-		{key: func(s *sighting) moveKey {
+		{key: func(s *pendingChange) moveKey {
 			if !s.Gone && !s.badName {
 				return moveKey{}
 			}
@@ -46,35 +46,35 @@ func moveClues() []moveClue {
 }
 
 // lastStat returns the metadata that a file has, or had before it was deleted.
-func (s *sighting) lastStat() folder.Stat {
+func (s *pendingChange) lastStat() folder.Stat {
 	if s.Gone {
 		return s.Was
 	}
 	return s.Stat
 }
 
-func (s *sighting) stamp() moveKey {
+func (s *pendingChange) stamp() moveKey {
 	return moveKey{size: s.lastStat().Size, changed: s.lastStat().Changed}
 }
 
 // pairMoves sets movedTo for each deletion that looks like half of a rename. A wrong guess, such as a reused inode number,
 // only ties that deletion to an unrelated file.
-func pairMoves(all []*sighting) {
-	gone := slices.DeleteFunc(slices.Clone(all), func(s *sighting) bool { return !s.Gone })
-	paired := map[*sighting]bool{}
+func pairMoves(all []*pendingChange) {
+	gone := slices.DeleteFunc(slices.Clone(all), func(s *pendingChange) bool { return !s.Gone })
+	paired := map[*pendingChange]bool{}
 	for _, clue := range moveClues() {
 		if len(gone) == 0 {
 			return
 		}
-		byKey := map[moveKey][]*sighting{}
+		byKey := map[moveKey][]*pendingChange{}
 		for _, s := range all {
 			if key := clue.key(s); key != (moveKey{}) && !s.Gone && !paired[s] {
 				byKey[key] = append(byKey[key], s)
 			}
 		}
-		gone = slices.DeleteFunc(gone, func(s *sighting) bool {
+		gone = slices.DeleteFunc(gone, func(s *pendingChange) bool {
 			key := clue.key(s)
-			if len(byKey[key]) == 0 || clue.weak && byKey[key][0].first.Sub(s.first).Abs() > goneFor {
+			if len(byKey[key]) == 0 || clue.weak && byKey[key][0].first.Sub(s.first).Abs() > stableDeleted {
 				return false
 			}
 			to := byKey[key][0]
@@ -90,10 +90,10 @@ func pairMoves(all []*sighting) {
 
 // groups pairs renames and divides changes into the groups that must be published together, in the order of their paths. It
 // leaves out files with names that the library refuses, and the deletions of their former names.
-func groups(seen map[string]*sighting) (out [][]*sighting) {
-	all := slices.SortedFunc(maps.Values(seen), func(a, b *sighting) int { return strings.Compare(a.Path, b.Path) })
+func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
+	all := slices.SortedFunc(maps.Values(seen), func(a, b *pendingChange) int { return strings.Compare(a.Path, b.Path) })
 	pairMoves(all)
-	all = slices.DeleteFunc(all, func(s *sighting) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
+	all = slices.DeleteFunc(all, func(s *pendingChange) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
 	sets := unions{}
 	for _, s := range all {
 		if s.movedTo != "" {
@@ -101,7 +101,7 @@ func groups(seen map[string]*sighting) (out [][]*sighting) {
 		}
 	}
 	joinNames(sets, all)
-	at := map[*sighting]int{}
+	at := map[*pendingChange]int{}
 	for _, s := range all {
 		root := sets.find(s)
 		if _, known := at[root]; !known {
@@ -129,8 +129,8 @@ func nameUses(name string) []nameUse {
 
 // joinNames joins each new file with the deletions that free its name: a file or directory whose name differs only in case,
 // a file that has become a directory, or the reverse.
-func joinNames(sets unions, all []*sighting) {
-	freed := map[string]map[nameUse][]*sighting{} // by folded name
+func joinNames(sets unions, all []*pendingChange) {
+	freed := map[string]map[nameUse][]*pendingChange{} // by folded name
 	for _, s := range all {
 		if !s.Gone {
 			continue
@@ -138,7 +138,7 @@ func joinNames(sets unions, all []*sighting) {
 		for _, use := range nameUses(s.Path) {
 			key := fsm.FoldPath(use.name)
 			if freed[key] == nil {
-				freed[key] = map[nameUse][]*sighting{}
+				freed[key] = map[nameUse][]*pendingChange{}
 			}
 			freed[key][use] = append(freed[key][use], s)
 		}
@@ -163,9 +163,9 @@ func joinNames(sets unions, all []*sighting) {
 }
 
 // unions is a disjoint-set forest. A sighting without an entry is the root of its set.
-type unions map[*sighting]*sighting
+type unions map[*pendingChange]*pendingChange
 
-func (u unions) find(s *sighting) *sighting {
+func (u unions) find(s *pendingChange) *pendingChange {
 	for u[s] != nil {
 		if above := u[u[s]]; above != nil {
 			u[s] = above
@@ -175,7 +175,7 @@ func (u unions) find(s *sighting) *sighting {
 	return s
 }
 
-func (u unions) join(a, b *sighting) {
+func (u unions) join(a, b *pendingChange) {
 	if a, b = u.find(a), u.find(b); a != b {
 		u[a] = b
 	}

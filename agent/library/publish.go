@@ -19,9 +19,9 @@ import (
 
 // Limits for a publication.
 const (
-	patience  = 30 * time.Second // how long to wait for further replicas once the desired number have the content
-	noBytes   = time.Minute      // stop waiting if no replica has made progress for this long
-	stageSize = 48 << 10         // approximate size of the changes in one command, in bytes
+	extraReplicasTimeout = 30 * time.Second // how long to wait for further replicas once the desired number have the content
+	stallTimeout         = time.Minute      // stop waiting if no replica has made progress for this long
+	stageSize            = 48 << 10         // approximate size of the changes in one command, in bytes
 )
 
 // Published is the result of a publication.
@@ -45,7 +45,7 @@ type Progress struct {
 // Upload stores content for a publication, which must follow within a day. size is the expected size in bytes, or -1 if it is
 // unknown.
 func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error) {
-	r, err := l.copyOf(library)
+	r, err := l.replicaOf(library)
 	if err != nil {
 		return fsm.Content{}, 0, err
 	}
@@ -70,12 +70,12 @@ func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Cont
 func (r *replica) protect(id content.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.uploads[id] = r.all.cfg.Node.Now()
+	r.uploads[id] = r.libs.cfg.Node.Now()
 }
 
 // Open opens the given content. It first downloads the content if this node lacks it, as it may for a past version.
 func (l *Libraries) Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error) {
-	r, err := l.copyOf(library)
+	r, err := l.replicaOf(library)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (r *replica) obtain(ctx context.Context, f *folder.Folder, all []want) erro
 	for _, w := range all {
 		r.protect(w.id)
 	}
-	return r.gather(ctx, f, all, r.sources(r.all.cfg.Node.View()), new(progress))
+	return r.download(ctx, f, all, r.sources(r.libs.cfg.Node.View()), new(progress))
 }
 
 // Commit proposes the command that makes a publication take effect, on behalf of the user or run that requested it.
@@ -101,8 +101,8 @@ type Commit func(context.Context, fsm.Publication) (fsm.Result, error)
 
 // Publish applies changes atomically once enough disks have stored their content, which must already be on this node or another
 // replica. It then waits, for at most stateTimeout, until they are installed on this node.
-func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit Commit, tell func(Progress)) (Published, error) {
-	r, err := l.copyOf(library)
+func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit Commit, onProgress func(Progress)) (Published, error) {
+	r, err := l.replicaOf(library)
 	if err != nil {
 		return Published{}, err
 	}
@@ -110,7 +110,7 @@ func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.F
 	if f == nil {
 		return Published{}, ErrNotHere
 	}
-	p := &publication{r: r, changes: slices.Clone(changes), tell: tell}
+	p := &publication{r: r, changes: slices.Clone(changes), onProgress: onProgress}
 	rand.Read(p.id[:]) //nolint:errcheck // it never fails
 	if err := r.obtain(ctx, f, wantsOf(changes)); err != nil {
 		return Published{}, err
@@ -171,12 +171,12 @@ func (p *publication) checkSizes(f *folder.Folder) error {
 
 // publication is a publication in progress.
 type publication struct {
-	r       *replica
-	id      fsm.PublicationID
-	changes []fsm.FileChange
-	wants   []want
-	bytes   int64
-	tell    func(Progress)
+	r          *replica
+	id         fsm.PublicationID
+	changes    []fsm.FileChange
+	wants      []want
+	bytes      int64
+	onProgress func(Progress)
 }
 
 func (p *publication) run(ctx context.Context, commit Commit) (Published, error) {
@@ -184,7 +184,7 @@ func (p *publication) run(ctx context.Context, commit Commit) (Published, error)
 	if err != nil {
 		return Published{}, err
 	}
-	row := p.r.all.cfg.Node.View().LibraryByID(p.r.id)
+	row := p.r.libs.cfg.Node.View().LibraryByID(p.r.id)
 	if row == nil {
 		return Published{}, errors.New("the library was removed")
 	}
@@ -211,7 +211,7 @@ func (p *publication) run(ctx context.Context, commit Commit) (Published, error)
 
 // stage adds the changes to the cluster state as a staged publication. It returns the first revision that contains all of them.
 func (p *publication) stage(ctx context.Context) (revision uint64, err error) {
-	n := p.r.all.cfg.Node
+	n := p.r.libs.cfg.Node
 	for i, part := range parts(p.changes) {
 		res, err := n.Propose(ctx, &fsm.StageFiles{Node: n.Self, Publication: p.id, Library: p.r.id, Part: i, Changes: part})
 		if err == nil {
@@ -253,76 +253,76 @@ type report struct {
 	ended bool
 }
 
-// ask offers the publication to one replica and sends reports until the replica has stored the content or failed.
-func (p *publication) ask(ctx context.Context, o offer, node peer.ID, reports chan<- report) {
-	tell := func(x report) {
+// offerTo offers the publication to one replica and sends reports until the replica has stored the content or failed.
+func (p *publication) offerTo(ctx context.Context, o offer, node peer.ID, reports chan<- report) {
+	onProgress := func(x report) {
 		select {
 		case reports <- x:
 		case <-ctx.Done():
 		}
 	}
-	l := p.r.all
+	l := p.r.libs
 	var number uint64
 	var err error
 	if node == l.cfg.Node.Self {
 		number, err = p.r.keep(ctx, o, node, new(progress))
 	} else {
-		number, err = l.client.offer(ctx, node, o, func(line offerLine) { tell(report{node: node, line: line}) })
+		number, err = l.client.offer(ctx, node, o, func(line offerLine) { onProgress(report{node: node, line: line}) })
 	}
-	tell(report{node: node, line: offerLine{Disk: number, Files: len(p.wants), Bytes: p.bytes}, err: err, ended: true})
+	onProgress(report{node: node, line: offerLine{Disk: number, Files: len(p.wants), Bytes: p.bytes}, err: err, ended: true})
 }
 
 // collect offers the publication to all replicas and returns the disks that stored it. It waits for the desired number of replicas
 // as long as they make progress, and then at most 30 seconds for the rest.
 func (p *publication) collect(ctx context.Context, revision uint64, copies int) ([]disk, error) {
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var offering sync.WaitGroup
+	defer offering.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	l, v := p.r.all, p.r.all.cfg.Node.View()
+	l, v := p.r.libs, p.r.libs.cfg.Node.View()
 	o := offer{Library: p.r.id, Publication: p.id, Revision: revision}
 	reports, open := make(chan report), 0
 	for _, c := range v.Carriers(p.r.id) {
 		if c.Node == l.cfg.Node.Self || l.cfg.Alive(c.Node) && c.Stopped() == "" {
 			open++
-			asking.Go(func() { p.ask(ctx, o, c.Node, reports) })
+			offering.Go(func() { p.offerTo(ctx, o, c.Node, reports) })
 		}
 	}
 	var disks []disk
 	var errs []error
 	limit := make(<-chan time.Time)
-	far := map[peer.ID]offerLine{}
-	stalled := time.NewTimer(noBytes)
+	progressOf := map[peer.ID]offerLine{}
+	stalled := time.NewTimer(stallTimeout)
 	defer stalled.Stop()
 	renew := time.NewTicker(fsm.StagedFor / 4)
 	defer renew.Stop()
 	for open > 0 {
 		select {
 		case x := <-reports:
-			if x.ended || far[x.node] != x.line {
-				stalled.Reset(noBytes)
+			if x.ended || progressOf[x.node] != x.line {
+				stalled.Reset(stallTimeout)
 			}
-			far[x.node] = x.line
+			progressOf[x.node] = x.line
 			switch {
 			case !x.ended:
 			case x.err != nil:
 				open--
-				delete(far, x.node)
+				delete(progressOf, x.node)
 				errs = append(errs, x.err)
 				p.r.log.Warn().Err(x.err).Str("node_name", nameOf(v, x.node)).Msg("a replica could not store the new files yet")
 			default:
 				open--
 				disks = append(disks, disk{x.node, x.line.Disk})
 				if len(disks) == copies {
-					limit = time.After(patience)
+					limit = time.After(extraReplicasTimeout)
 				}
 			}
-			p.tellProgress(far, copies)
+			p.reportProgress(progressOf, copies)
 		case <-limit:
 			open = 0
 		case <-stalled.C:
 			open = 0
-			errs = append(errs, fmt.Errorf("no replica has made progress for %s", noBytes))
+			errs = append(errs, fmt.Errorf("no replica has made progress for %s", stallTimeout))
 		case <-renew.C:
 			if _, err := p.renew(ctx); err != nil {
 				return nil, err
@@ -346,25 +346,25 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 
 // renew keeps the staged publication from expiring.
 func (p *publication) renew(ctx context.Context) (fsm.Result, error) {
-	n := p.r.all.cfg.Node
+	n := p.r.libs.cfg.Node
 	return n.Propose(ctx, &fsm.StageFiles{Node: n.Self, Publication: p.id, Library: p.r.id, Changes: parts(p.changes)[0]})
 }
 
-// tellProgress reports the progress of the slowest replica that the publication still needs.
-func (p *publication) tellProgress(far map[peer.ID]offerLine, copies int) {
-	if p.tell == nil {
+// reportProgress reports the progress of the slowest replica that the publication still needs.
+func (p *publication) reportProgress(progressOf map[peer.ID]offerLine, copies int) {
+	if p.onProgress == nil {
 		return
 	}
 	var bytes []int64
 	var files []int
-	for _, line := range far {
+	for _, line := range progressOf {
 		bytes, files = append(bytes, line.Bytes), append(files, line.Files)
 	}
 	slices.Sort(bytes)
 	slices.Sort(files)
 	at := max(0, len(bytes)-copies)
 	if len(bytes) > 0 {
-		p.tell(Progress{Files: files[at], AllFiles: len(p.wants), Bytes: bytes[at], AllBytes: p.bytes})
+		p.onProgress(Progress{Files: files[at], AllFiles: len(p.wants), Bytes: bytes[at], AllBytes: p.bytes})
 	}
 }
 
@@ -372,7 +372,7 @@ func (p *publication) tellProgress(far map[peer.ID]offerLine, copies int) {
 func (p *publication) giveUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, retryEvery)
 	defer cancel()
-	n := p.r.all.cfg.Node
+	n := p.r.libs.cfg.Node
 	if _, err := n.Propose(ctx, &fsm.UnstageFiles{Node: n.Self, Publication: p.id}); err != nil {
 		p.r.log.Debug().Err(err).Msg("cannot unstage a publication; it has either taken effect or will expire in an hour")
 		return false
@@ -387,9 +387,9 @@ func nameOf(v fsm.View, id peer.ID) string {
 	return string(id)
 }
 
-// publishAgain republishes the versions in this folder that were lost when the cluster state was restored from a backup.
-func (r *replica) publishAgain(ctx context.Context, f *folder.Folder) error {
-	v := r.all.cfg.Node.View()
+// republishLost republishes the versions in this folder that were lost when the cluster state was restored from a backup.
+func (r *replica) republishLost(ctx context.Context, f *folder.Folder) error {
+	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
 	if row == nil {
 		return nil
@@ -407,9 +407,9 @@ func (r *replica) publishAgain(ctx context.Context, f *folder.Folder) error {
 		after = all[len(all)-1].Path
 		for _, file := range all {
 			switch _, is := newerThanState(v, row, file); is {
-			case lacking:
+			case lostInRestore:
 				found = append(found, file)
-			case overtaken:
+			case superseded:
 				replaced = append(replaced, file.Path)
 			}
 		}
@@ -429,7 +429,7 @@ func (r *replica) publishAgain(ctx context.Context, f *folder.Folder) error {
 // rejection it checks again and retries. After a second rejection it bisects the list to find the rejected files, which are set
 // aside.
 func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []folder.File, refused bool) error {
-	v := r.all.cfg.Node.View()
+	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
 	if row == nil {
 		return nil
@@ -438,7 +438,7 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	var lacked []folder.File
 	for _, file := range found {
 		c, is := newerThanState(v, row, file)
-		if is == lacking && (file.Deleted || f.Has(file.Content)) { // Skip files that were overwritten locally.
+		if is == lostInRestore && (file.Deleted || f.Has(file.Content)) { // Skip files that were overwritten locally.
 			p.changes, lacked = append(p.changes, c), append(lacked, file)
 		}
 	}
@@ -447,7 +447,7 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	}
 	rand.Read(p.id[:]) //nolint:errcheck // it never fails
 	out, err := p.run(ctx, func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
-		return r.all.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.all.cfg.Node.Self, Library: r.id, Publication: is})
+		return r.libs.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.libs.cfg.Node.Self, Library: r.id, Publication: is})
 	})
 	if err != nil {
 		p.giveUp(context.WithoutCancel(ctx))
@@ -476,18 +476,18 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	return f.Disown([]string{lacked[0].Path})
 }
 
-// standing says how a local version relates to a cluster state that was restored from a backup.
-type standing int
+// restoreStatus says how a local version relates to a cluster state that was restored from a backup.
+type restoreStatus int
 
 const (
-	known     standing = iota // the state has this version or a later one
-	lacking                   // the version was lost in the restore
-	overtaken                 // the version was lost in the restore, and users have published another since
+	known         restoreStatus = iota // the state has this version or a later one
+	lostInRestore                      // the version was lost in the restore
+	superseded                         // the version was lost in the restore, and users have published another since
 )
 
 // newerThanState classifies a local version after a restore. If the restore lost the version, it also returns the change that
 // republishes it. Among replicas the newest version wins, but anything that users have published since the restore stays.
-func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileChange, standing) {
+func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileChange, restoreStatus) {
 	if file.Revision <= row.Until || file.Revision >= row.Restored {
 		return fsm.FileChange{}, known
 	}
@@ -497,9 +497,9 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	case !there && file.Deleted, there && !file.Deleted && now.Content == fsm.Content(file.Content):
 		return fsm.FileChange{}, known
 	case is == nil && row.Cleaned > row.Restored: // The file may have been deleted since, and its row purged.
-		return fsm.FileChange{}, overtaken
+		return fsm.FileChange{}, superseded
 	case is != nil && now.Revision > row.Restored && now.Was == 0 && !file.Deleted:
-		return fsm.FileChange{}, overtaken
+		return fsm.FileChange{}, superseded
 	case is != nil && now.Revision > row.Restored && (now.Was == 0 || now.Was >= file.Revision):
 		return fsm.FileChange{}, known
 	}
@@ -513,5 +513,5 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	if file.Deleted {
 		c.Content, c.Size, c.Changed, c.Executable = fsm.Content{}, 0, 0, false
 	}
-	return c, lacking
+	return c, lostInRestore
 }

@@ -22,66 +22,87 @@ import (
 // replica is this node's replica of one library. It has three goroutines: run installs versions, fetchAll downloads missing
 // content, and watch publishes local changes.
 type replica struct {
-	all  *Libraries
-	id   uint64
-	born fsm.Stamp
-	name string
-	dir  string
-	log  zerolog.Logger
+	// These fields do not change after start.
+	libs      *Libraries
+	id        uint64
+	born      fsm.Stamp
+	name      string
+	dir       string
+	log       zerolog.Logger
+	wake      chan struct{} // wakes run
+	wakeFetch chan struct{} // wakes fetchAll
+	wakeWatch chan struct{} // makes watch scan at once
+	cancel    context.CancelFunc
+	done      chan struct{}
 
-	folder atomic.Pointer[folder.Folder] // nil while it cannot be opened
-	wake   chan struct{}
-	cancel context.CancelFunc
-	done   chan struct{}
-	over   atomic.Bool // the library was removed: its folder belongs to nobody
+	folder         atomic.Pointer[folder.Folder] // nil while it cannot be opened
+	synced         atomic.Pointer[folder.Folder] // the folder on which follow last completed
+	shared         atomic.Bool                   // users may write to the folder
+	libraryRemoved atomic.Bool                   // the folder must be retired rather than just closed
 
-	mu      sync.Mutex
-	why     string // the folder is not kept up to date
-	applied uint64 // revision of the state that was put in place last, but for what is missing
-	moved   chan struct{}
-	uploads map[content.ID]time.Time // bytes that arrived for a publication which is still to come
-	missing map[string]folder.File   // versions whose bytes are not here, by path
-	fetch   chan struct{}            // wakes the one who fetches them
-	came    map[string]int           // those of them whose bytes are here now, and as which they came
-	arrives int                      // how many have come
-	blocked map[string]time.Time     // those that could not be put in place, and when they are tried again
-	barred  error                    // why
-	full    *folder.SpaceError       // the disk has no room for what is missing
-	held    map[string]folder.File   // versions that wait for the end of a run which writes them
+	// runsMu is held for reading while versions are installed, and for writing while task runs begin and end. It is locked before mu.
+	runsMu sync.RWMutex
+	runs   map[uint64]*runFiles // by fence
 
-	shared  atomic.Bool                   // people may write to the folder
-	settled atomic.Pointer[folder.Folder] // that has followed the state
-	changes changes                       // by people; guarded by mu, but for look
+	mu sync.Mutex
+	guardedState
 
-	writing sync.RWMutex // held for reading while versions are put in place, and for writing while runs begin and end
-	runs    map[uint64]*runFiles
-
-	// What follows is of the goroutine alone.
-	current   *folder.Folder // that the state is not older than
-	refusal   error          // why the cluster did not take the last report
-	tried     time.Time      // when that was
-	lacking   error          // why what a restored state lacks could not be published again
-	published time.Time      // when that was
-	told      time.Time
-	swept     time.Time
-
-	noneWaited  time.Time // when no version last waited for a program to close its file
-	aside       tally
-	listedAside time.Time
-
-	lookedIn *folder.Folder // for what runs have left, and when
-	looked   time.Time
-	left     map[uint64]time.Time // until when that is done for runs that did not end, by fence
+	loop loopState
 }
+
+// guardedState is the part of a replica that replica.mu guards.
+type guardedState struct {
+	problemText    string                   // why the folder is not kept up to date
+	applied        uint64                   // last revision that was installed, apart from missing and heldForRuns
+	appliedChanged chan struct{}            // closed and replaced when applied changes
+	uploads        map[content.ID]time.Time // content that must not be swept, and since when: see protect
+	changes        changes
+
+	missing     map[string]folder.File // versions that are not installed yet, by path
+	ready       map[string]int         // missing versions whose content has arrived, numbered in order of arrival
+	readyCount  int                    // the last number used in ready
+	retryAt     map[string]time.Time   // missing versions that could not be installed, and when to retry them
+	installErr  error                  // the last error from installing a version
+	spaceErr    *folder.SpaceError     // set if the missing content does not fit on the disk
+	heldForRuns map[string]folder.File // versions that wait for the end of a run that may write their paths
+}
+
+// loopState is the part of a replica that only the run goroutine uses, so it needs no lock.
+type loopState struct {
+	registered *folder.Folder // the folder for which catchUp has succeeded
+	report     attempt        // of sendReport
+	republish  attempt        // of republishLost
+	statusAt   time.Time      // when the replica's status was last reported
+	sweptAt    time.Time
+
+	noneWaitedAt time.Time // the last time that no version was waiting for a program to close its file
+	aside        tally     // files that were set aside, as counted at asideAt
+	asideAt      time.Time
+
+	runsFolder   *folder.Folder // the folder that cleanUpRuns last checked, at runsAt
+	runsAt       time.Time
+	recheckUntil map[uint64]time.Time // when to stop rechecking each unfinished run, by fence
+}
+
+// attempt is the result of the last try of an operation that proposes a command.
+type attempt struct {
+	err error
+	at  time.Time
+}
+
+// backingOff reports whether the operation has failed too recently to be retried.
+func (a attempt) backingOff() bool { return a.err != nil && time.Since(a.at) < retryEvery }
 
 func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 	return &replica{
-		all: l, id: row.ID(), born: row.At, name: row.Name, dir: dir, log: l.cfg.Node.Log.With().Str("library", row.Name).Logger(),
-		wake: make(chan struct{}, 1), done: make(chan struct{}), moved: make(chan struct{}),
-		uploads: map[content.ID]time.Time{}, missing: map[string]folder.File{}, fetch: make(chan struct{}, 1),
-		came: map[string]int{}, blocked: map[string]time.Time{},
-		changes: changes{look: make(chan struct{}, 1)},
-		held:    map[string]folder.File{}, runs: map[uint64]*runFiles{}, left: map[uint64]time.Time{},
+		libs: l, id: row.ID(), born: row.At, name: row.Name, dir: dir, log: l.cfg.Node.Log.With().Str("library", row.Name).Logger(),
+		wake: make(chan struct{}, 1), wakeFetch: make(chan struct{}, 1), wakeWatch: make(chan struct{}, 1), done: make(chan struct{}),
+		runs: map[uint64]*runFiles{},
+		guardedState: guardedState{
+			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]folder.File{},
+			ready: map[string]int{}, retryAt: map[string]time.Time{}, heldForRuns: map[string]folder.File{},
+		},
+		loop: loopState{recheckUntil: map[uint64]time.Time{}},
 	}
 }
 
@@ -96,7 +117,7 @@ func (r *replica) start(ctx context.Context) {
 		fetches.Wait()
 		if f := r.folder.Swap(nil); f != nil {
 			end := f.Close
-			if r.over.Load() {
+			if r.libraryRemoved.Load() {
 				end = f.Retire
 			}
 			if err := end(); err != nil {
@@ -113,10 +134,10 @@ func (r *replica) stop() {
 
 // retire stops the replica permanently. Its files stay on the disk.
 func (r *replica) retire(removed bool) {
-	r.over.Store(removed)
+	r.libraryRemoved.Store(removed)
 	r.stop()
-	r.all.cfg.Node.Notices.Clear(r.about())
-	r.all.cfg.Node.Notices.Clear(r.watchNotice())
+	r.libs.cfg.Node.Notices.Clear(r.problemNotice())
+	r.libs.cfg.Node.Notices.Clear(r.watchNotice())
 }
 
 func (r *replica) notify() {
@@ -146,13 +167,13 @@ func (r *replica) run(ctx context.Context) {
 	}
 }
 
-// about returns the key of the notice that says why the replica is not being updated.
-func (r *replica) about() string { return "library " + r.name }
+// problemNotice returns the key of the notice that says why the replica is not being updated.
+func (r *replica) problemNotice() string { return "library " + r.name }
 
 func (r *replica) problem() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.why
+	return r.problemText
 }
 
 func (r *replica) setProblem(err error) {
@@ -161,18 +182,18 @@ func (r *replica) setProblem(err error) {
 		why = err.Error()
 	}
 	r.mu.Lock()
-	was := r.why
-	r.why = why
+	was := r.problemText
+	r.problemText = why
 	r.mu.Unlock()
-	notices := r.all.cfg.Node.Notices
+	notices := r.libs.cfg.Node.Notices
 	switch {
 	case why == was:
 	case why == "":
 		r.log.Info().Msg("the folder is kept up to date again")
-		notices.Clear(r.about())
+		notices.Clear(r.problemNotice())
 	default:
 		r.log.Warn().Str("folder", r.dir).Err(err).Msg("the folder is not kept up to date")
-		notices.Keep(r.about(), fmt.Sprintf("library %s is not kept up to date here: %s", r.name, why), r.all.cfg.Node.Now())
+		notices.Keep(r.problemNotice(), fmt.Sprintf("library %s is not kept up to date here: %s", r.name, why), r.libs.cfg.Node.Now())
 	}
 }
 
@@ -198,7 +219,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 			return nil, fmt.Errorf("restore %s in folder %s: %w", fsm.OwnFolder, r.dir, err)
 		}
 	}
-	l := r.all
+	l := r.libs
 	l.mu.Lock()
 	adopt := l.adopt[r.id]
 	l.mu.Unlock()
@@ -234,7 +255,7 @@ func (r *replica) update(ctx context.Context) error {
 	if err := r.catchUp(ctx, f); err != nil {
 		return err
 	}
-	v := r.all.cfg.Node.View()
+	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
 	if row == nil || v.Revision() < f.Newest() {
 		return nil
@@ -242,14 +263,14 @@ func (r *replica) update(ctx context.Context) error {
 	r.shared.Store(row.Mode == fsm.ModeFolder)
 	if f.Unknown() {
 		r.setProblem(errSurvey) // While there is a problem, runs do not wait for this folder.
-		fits := func(folder.File) bool { return true }
+		matches := func(folder.File) bool { return true }
 		if r.shared.Load() && f.Given() { // Index only files that match the state. The watcher publishes the rest as new.
-			fits = func(file folder.File) bool {
+			matches = func(file folder.File) bool {
 				is, there := v.File(r.id, file.Path).Present()
 				return there && is.Content == fsm.Content(file.Content)
 			}
 		}
-		if err := f.Survey(ctx, fits); err != nil {
+		if err := f.Survey(ctx, matches); err != nil {
 			return fmt.Errorf("index the folder: %w", err)
 		}
 		if err := f.SetComplete(0); err != nil {
@@ -266,7 +287,7 @@ func (r *replica) update(ctx context.Context) error {
 		return err
 	}
 	// Sweep even if another step fails, because that step may need the space.
-	return errors.Join(r.lookAfterRuns(ctx, f), r.follow(ctx, f, v, row), r.sweep(ctx, f), r.stuck())
+	return errors.Join(r.cleanUpRuns(ctx, f), r.follow(ctx, f, v, row), r.sweep(ctx, f), r.stuck())
 }
 
 // forget resets the replica's progress, so that follow checks every file. A reopened folder may not be the same one as before.
@@ -275,39 +296,39 @@ func (r *replica) forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.missing)
-	clear(r.came)
-	clear(r.blocked)
-	r.barred, r.full = nil, nil
+	clear(r.ready)
+	clear(r.retryAt)
+	r.installErr, r.spaceErr = nil, nil
 }
 
 // catchUp ensures that this node's state is at least as new as the folder. After a restart the state comes from the last snapshot
 // until there is a leader, and a folder with a lost or outdated index cannot tell how new the state must be. So catchUp reports the
 // replica to the cluster, which is necessary anyway, and waits until the local state contains that report.
 func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
-	if r.current == f {
+	if r.loop.registered == f {
 		return nil
 	}
-	res, err := r.tell(ctx, r.carrier(f))
+	res, err := r.sendReport(ctx, r.statusReport(f))
 	if err != nil {
 		return fmt.Errorf("register this replica with the cluster: %w", err)
 	}
 	if _, err := r.viewAt(ctx, res.Revision); err != nil {
 		return err
 	}
-	r.current = f
+	r.loop.registered = f
 	return nil
 }
 
-// tell proposes a report. After a failure it returns the same error for retryEvery, because every proposal creates a new state that
+// sendReport proposes a report. After a failure it returns the same error for retryEvery, because every proposal creates a new state that
 // wakes the replica, which would cause a busy loop.
-func (r *replica) tell(ctx context.Context, is fsm.ReportCarrier) (fsm.Result, error) {
-	if r.refusal != nil && time.Since(r.tried) < retryEvery {
-		return fsm.Result{}, r.refusal
+func (r *replica) sendReport(ctx context.Context, is fsm.ReportCarrier) (fsm.Result, error) {
+	if r.loop.report.backingOff() {
+		return fsm.Result{}, r.loop.report.err
 	}
 	var res fsm.Result
-	res, r.refusal = r.all.cfg.Node.Propose(ctx, &is)
-	r.tried = time.Now()
-	return res, r.refusal
+	res, r.loop.report.err = r.libs.cfg.Node.Propose(ctx, &is)
+	r.loop.report.at = time.Now()
+	return res, r.loop.report.err
 }
 
 // follow applies the changes in v that the folder does not have yet.
@@ -315,14 +336,14 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 	from := max(r.appliedRevision(), f.Complete())
 	if from < row.Restored {
 		// Back off: every attempt creates a new state, which wakes the replica.
-		if r.lacking != nil && time.Since(r.published) < retryEvery {
-			return r.lacking
+		if r.loop.republish.backingOff() {
+			return r.loop.republish.err
 		}
-		r.lacking, r.published = r.publishAgain(ctx, f), time.Now()
-		if r.lacking != nil {
-			return r.lacking
+		r.loop.republish.err, r.loop.republish.at = r.republishLost(ctx, f), time.Now()
+		if r.loop.republish.err != nil {
+			return r.loop.republish.err
 		}
-		v = r.all.cfg.Node.View()
+		v = r.libs.cfg.Node.View()
 		if row = v.LibraryByID(r.id); row == nil {
 			return nil
 		}
@@ -348,10 +369,10 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		return context.Cause(ctx)
 	}
 	r.setApplied(v.Revision())
-	r.settled.Store(f)
+	r.synced.Store(f)
 	complete := v.Revision()
 	r.mu.Lock()
-	for _, lacking := range []map[string]folder.File{r.missing, r.held} {
+	for _, lacking := range []map[string]folder.File{r.missing, r.heldForRuns} {
 		for _, file := range lacking {
 			complete = min(complete, file.Revision-1)
 		}
@@ -393,10 +414,10 @@ func (r *replica) block(f *folder.Folder, batch []folder.File, err error) {
 	here := slices.DeleteFunc(slices.Clone(batch), func(file folder.File) bool { return !file.Deleted && !f.Has(file.Content) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.barred = err
+	r.installErr = err
 	for _, file := range here {
 		if _, left := r.missing[file.Path]; left {
-			r.blocked[file.Path] = time.Now().Add(retryEvery)
+			r.retryAt[file.Path] = time.Now().Add(retryEvery)
 		}
 	}
 }
@@ -406,19 +427,19 @@ func (r *replica) block(f *folder.Folder, batch []folder.File, err error) {
 func (r *replica) stuck() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	barred := false
-	for path := range r.blocked {
+	failed := false
+	for path := range r.retryAt {
 		file, left := r.missing[path]
 		if !left {
-			delete(r.blocked, path)
+			delete(r.retryAt, path)
 		}
-		barred = barred || left && !file.Waits
+		failed = failed || left && !file.Waits
 	}
-	if barred {
-		return r.barred
+	if failed {
+		return r.installErr
 	}
-	if r.full != nil {
-		return r.full
+	if r.spaceErr != nil {
+		return r.spaceErr
 	}
 	return nil
 }
@@ -437,8 +458,8 @@ func fileOf(row *fsm.File) folder.File {
 
 // put installs versions, except those whose paths a task run may be writing.
 func (r *replica) put(f *folder.Folder, batch []folder.File) error {
-	r.writing.RLock()
-	defer r.writing.RUnlock()
+	r.runsMu.RLock()
+	defer r.runsMu.RUnlock()
 	batch = r.withoutHeld(batch)
 	if !r.shared.Load() {
 		return r.putNow(f.Put, batch)
@@ -449,7 +470,7 @@ func (r *replica) put(f *folder.Folder, batch []folder.File) error {
 // putShared returns Folder.PutShared bound to this node's disk number.
 func (r *replica) putShared(f *folder.Folder) func([]folder.File) ([]folder.File, error) {
 	disk := uint64(0)
-	if c := r.all.cfg.Node.View().Carrier(r.id, r.all.cfg.Node.Self); c != nil {
+	if c := r.libs.cfg.Node.View().Carrier(r.id, r.libs.cfg.Node.Self); c != nil {
 		disk = c.Number
 	}
 	return func(files []folder.File) ([]folder.File, error) { return f.PutShared(files, disk) }
@@ -460,7 +481,7 @@ func (r *replica) putNow(put func([]folder.File) ([]folder.File, error), batch [
 		return nil
 	}
 	missing, err := put(batch)
-	r.tellChanged(batch, missing)
+	r.notifyChanged(batch, missing)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, file := range batch {
@@ -469,7 +490,7 @@ func (r *replica) putNow(put func([]folder.File) ([]folder.File, error), batch [
 	for _, file := range missing {
 		r.missing[file.Path] = file
 		if file.Waits {
-			r.blocked[file.Path] = time.Now().Add(retryEvery)
+			r.retryAt[file.Path] = time.Now().Add(retryEvery)
 		}
 	}
 	if len(missing) > 0 {
@@ -478,23 +499,23 @@ func (r *replica) putNow(put func([]folder.File) ([]folder.File, error), batch [
 	return err
 }
 
-// tellChanged calls Config.Changed with the files of batch that were installed.
-func (r *replica) tellChanged(batch, missing []folder.File) {
+// notifyChanged calls Config.Changed with the files of batch that were installed.
+func (r *replica) notifyChanged(batch, missing []folder.File) {
 	var paths []string
 	for _, file := range batch {
 		if !folder.IsDirEntry(file.Path) && !slices.ContainsFunc(missing, func(m folder.File) bool { return m.Path == file.Path }) {
 			paths = append(paths, file.Path)
 		}
 	}
-	if len(paths) > 0 && r.all.cfg.Changed != nil {
-		r.all.cfg.Changed(r.name, paths)
+	if len(paths) > 0 && r.libs.cfg.Changed != nil {
+		r.libs.cfg.Changed(r.name, paths)
 	}
 }
 
 // fetchMore wakes fetchAll.
 func (r *replica) fetchMore() {
 	select {
-	case r.fetch <- struct{}{}:
+	case r.wakeFetch <- struct{}{}:
 	default:
 	}
 }
@@ -505,15 +526,15 @@ func (r *replica) arrived() []folder.File {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ready := slices.SortedFunc(maps.Keys(r.came), func(a, b string) int { return cmp.Compare(r.came[a], r.came[b]) })
-	for path, until := range r.blocked {
+	ready := slices.SortedFunc(maps.Keys(r.ready), func(a, b string) int { return cmp.Compare(r.ready[a], r.ready[b]) })
+	for path, until := range r.retryAt {
 		if now.Before(until) {
 			continue
 		}
-		if r.came[path] == 0 {
+		if r.ready[path] == 0 {
 			ready = append(ready, path)
 		}
-		delete(r.blocked, path)
+		delete(r.retryAt, path)
 	}
 	if len(ready) > folder.MaxPut {
 		r.notify()
@@ -521,11 +542,11 @@ func (r *replica) arrived() []folder.File {
 	var out []folder.File
 	for _, path := range ready {
 		if len(out) == folder.MaxPut { // Leave the rest for the next call.
-			r.came[path] = max(r.came[path], 1)
+			r.ready[path] = max(r.ready[path], 1)
 			continue
 		}
-		delete(r.came, path)
-		if file, ok := r.missing[path]; ok && r.blocked[path].IsZero() {
+		delete(r.ready, path)
+		if file, ok := r.missing[path]; ok && r.retryAt[path].IsZero() {
 			out = append(out, file)
 		}
 	}
@@ -539,9 +560,9 @@ func (r *replica) noteArrived(f *folder.Folder, all []folder.File) {
 	defer r.mu.Unlock()
 	some := false
 	for _, file := range all {
-		if _, blocked := r.blocked[file.Path]; !blocked && r.missing[file.Path].Revision == file.Revision {
-			r.arrives++
-			r.came[file.Path], some = r.arrives, true
+		if _, blocked := r.retryAt[file.Path]; !blocked && r.missing[file.Path].Revision == file.Revision {
+			r.readyCount++
+			r.ready[file.Path], some = r.readyCount, true
 		}
 	}
 	if some {
@@ -607,8 +628,8 @@ func (r *replica) setApplied(rev uint64) {
 	defer r.mu.Unlock()
 	if rev != r.applied {
 		r.applied = rev
-		close(r.moved)
-		r.moved = make(chan struct{})
+		close(r.appliedChanged)
+		r.appliedChanged = make(chan struct{})
 	}
 }
 
@@ -616,7 +637,7 @@ func (r *replica) setApplied(rev uint64) {
 func (r *replica) waitFor(ctx context.Context, rev uint64) error {
 	for {
 		r.mu.Lock()
-		applied, moved := r.applied, r.moved
+		applied, moved := r.applied, r.appliedChanged
 		r.mu.Unlock()
 		if applied >= rev {
 			return nil
@@ -637,7 +658,7 @@ const reportEvery = time.Minute
 // report reports the replica's status to the cluster. Routine progress is rate-limited, but the start and end of a problem are
 // reported at once.
 func (r *replica) report(ctx context.Context) error {
-	n, now, f := r.all.cfg.Node, r.all.cfg.Node.Now(), r.folder.Load()
+	n, now, f := r.libs.cfg.Node, r.libs.cfg.Node.Now(), r.folder.Load()
 	known := n.View().Carrier(r.id, n.Self)
 	var is fsm.ReportCarrier
 	var warnings []fsm.CarrierWarning
@@ -646,8 +667,8 @@ func (r *replica) report(ctx context.Context) error {
 		r.showWarnings(warnings, now != nil && sameCodes(now.Warnings(), warnings))
 	}()
 	switch {
-	case f != nil && f == r.current:
-		is, warnings = r.carrier(f), r.warnings(f)
+	case f != nil && f == r.loop.registered:
+		is, warnings = r.statusReport(f), r.warnings(f)
 		if is.Problem == "" && atSharedLevel(n.View()) {
 			is.Problem = fsm.PackWarnings(warnings)
 		}
@@ -659,22 +680,22 @@ func (r *replica) report(ctx context.Context) error {
 		return nil // The cluster has not registered this replica, or has rejected it.
 	}
 	// The numbers in warnings change with every file, which is not worth a command each time.
-	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) && now.Sub(r.told) < overdue
+	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) && now.Sub(r.loop.statusAt) < overdue
 	urgent := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder ||
 		known.Problem != is.Problem && !onlyNumbers || (known.Missing == 0) != (is.Missing == 0) || known.Complete > is.Complete
-	if !urgent && (known.Complete >= is.Complete || now.Sub(r.told) < reportEvery) {
+	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {
 		return nil
 	}
-	r.told = now
-	_, err := r.tell(ctx, is)
+	r.loop.statusAt = now
+	_, err := r.sendReport(ctx, is)
 	return err
 }
 
-// carrier returns the status report for an open folder.
-func (r *replica) carrier(f *folder.Folder) fsm.ReportCarrier {
+// statusReport returns the status report for an open folder.
+func (r *replica) statusReport(f *folder.Folder) fsm.ReportCarrier {
 	disk := f.Disk()
 	return fsm.ReportCarrier{
-		Node: r.all.cfg.Node.Self, Library: r.id, Disk: disk[:], Folder: r.dir, Complete: f.Complete(), Missing: r.countMissing(), Problem: clip(r.problem(), 500),
+		Node: r.libs.cfg.Node.Self, Library: r.id, Disk: disk[:], Folder: r.dir, Complete: f.Complete(), Missing: r.countMissing(), Problem: clip(r.problem(), 500),
 	}
 }
 
@@ -691,7 +712,7 @@ const uploadLife = 24 * time.Hour
 // putBackLost restores files that were deleted from a folder that only usher should change.
 func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 	lost, err := f.Lost(ctx)
-	v := r.all.cfg.Node.View()
+	v := r.libs.cfg.Node.View()
 	f.Decide(v.Revision())
 	for some := range slices.Chunk(lost, folder.MaxPut) {
 		var batch []folder.File
@@ -707,18 +728,18 @@ func (r *replica) putBackLost(ctx context.Context, f *folder.Folder) error {
 
 // sweep periodically restores lost files and removes content that no version refers to.
 func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
-	now := r.all.cfg.Node.Now()
-	if now.Sub(r.swept) < sweepEvery {
+	now := r.libs.cfg.Node.Now()
+	if now.Sub(r.loop.sweptAt) < sweepEvery {
 		return nil
 	}
-	r.swept = now
-	if !r.shared.Load() && r.settled.Load() == f {
+	r.loop.sweptAt = now
+	if !r.shared.Load() && r.synced.Load() == f {
 		if err := r.putBackLost(ctx, f); err != nil {
 			return err
 		}
 	}
 	_, err := f.Sweep(func(unneeded map[content.ID]bool) {
-		v := r.all.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.
+		v := r.libs.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.
 		r.mu.Lock()
 		for id, at := range r.uploads {
 			if now.Sub(at) > uploadLife {

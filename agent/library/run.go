@@ -28,7 +28,7 @@ type RunConfig struct {
 
 // Run tracks the files of a task run. It is not safe for concurrent use.
 type Run struct {
-	all   *Libraries
+	libs  *Libraries
 	cfg   RunConfig
 	parts []*runFiles
 }
@@ -52,7 +52,7 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 	if err := l.waitForAll(ctx, cfg.Fence); err != nil {
 		return nil, err
 	}
-	run := &Run{all: l, cfg: cfg}
+	run := &Run{libs: l, cfg: cfg}
 	defer func() {
 		if err != nil {
 			run.Close(false)
@@ -77,15 +77,15 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 	return run, nil
 }
 
-// beginPatience is how long a run waits for earlier publications to be installed, which is slow if they have many files.
-const beginPatience = 5 * time.Minute
+// beginTimeout is how long a run waits for earlier publications to be installed, which is slow if they have many files.
+const beginTimeout = 5 * time.Minute
 
 // waitForAll waits until all local replicas have applied a revision. It skips replicas that have a problem.
 func (l *Libraries) waitForAll(ctx context.Context, revision uint64) error {
 	l.mu.Lock()
-	all := slices.Collect(maps.Values(l.copies))
+	all := slices.Collect(maps.Values(l.replicas))
 	l.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, beginPatience)
+	ctx, cancel := context.WithTimeout(ctx, beginTimeout)
 	defer cancel()
 	for _, r := range all {
 		for r.folder.Load() != nil && r.problem() == "" {
@@ -104,11 +104,11 @@ func (l *Libraries) waitForAll(ctx context.Context, revision uint64) error {
 }
 
 func (run *Run) begin(ctx context.Context, library string, writes []string) error {
-	row := run.all.cfg.Node.View().Library(library)
+	row := run.libs.cfg.Node.View().Library(library)
 	if row == nil {
 		return errors.New("it was removed")
 	}
-	r, err := run.all.copyOf(row.ID())
+	r, err := run.libs.replicaOf(row.ID())
 	if err != nil {
 		return err
 	}
@@ -141,8 +141,8 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 // addRun registers a run, so that no versions are installed at the paths that it may write. It fails if another run may write the
 // same paths.
 func (r *replica) addRun(p *runFiles) error {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.runsMu.Lock()
+	defer r.runsMu.Unlock()
 	for _, other := range r.runs {
 		for _, a := range p.writes {
 			if slices.ContainsFunc(other.writes, func(b string) bool { return rules.Overlap(a, b) }) {
@@ -168,7 +168,7 @@ func (r *replica) withoutHeld(batch []folder.File) []folder.File {
 		}
 		r.mu.Lock()
 		delete(r.missing, file.Path)
-		r.held[file.Path] = file
+		r.heldForRuns[file.Path] = file
 		r.mu.Unlock()
 	}
 	return out
@@ -218,8 +218,8 @@ func (p *runFiles) keep(ctx context.Context) error {
 }
 
 func (p *runFiles) putBack(file folder.File) error {
-	p.r.writing.RLock()
-	defer p.r.writing.RUnlock()
+	p.r.runsMu.RLock()
+	defer p.r.runsMu.RUnlock()
 	return p.r.putNow(p.f.Put, []folder.File{file})
 }
 
@@ -251,16 +251,16 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 	var changed []*runFiles
 	stray := &StrayError{}
 	for _, p := range run.parts {
-		wrote, strays, odd, err := p.changed(ctx)
+		wrote, strays, skipped, err := p.changed(ctx)
 		if err == nil {
-			err = p.checkVisible(odd)
+			err = p.checkVisible(skipped)
 		}
 		if err != nil {
 			return err
 		}
 		for _, path := range strays {
 			stray.Paths = append(stray.Paths, p.r.name+"/"+path)
-			stray.Beside = append(stray.Beside, p.beside()...)
+			stray.Beside = append(stray.Beside, p.concurrentTasks()...)
 		}
 		if len(strays) > 0 {
 			continue
@@ -291,7 +291,7 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 			}
 			return res, err
 		}
-		out, err := run.all.Publish(ctx, left[0].r.id, changes[left[0]], func(ctx context.Context, p fsm.Publication) (fsm.Result, error) {
+		out, err := run.libs.Publish(ctx, left[0].r.id, changes[left[0]], func(ctx context.Context, p fsm.Publication) (fsm.Result, error) {
 			return publish(ctx, left[1:], append(all, fsm.RunFiles{Library: left[0].r.id, Publication: p}))
 		}, nil)
 		return fsm.Result{Revision: out.Revision}, err
@@ -304,15 +304,15 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 
 // checkVisible fails if the run may have written files that the agent cannot see, because it would succeed without publishing
 // them. A place that the run's patterns match only through a wildcard counts if it has changed or holds files of the library.
-func (p *runFiles) checkVisible(odd folder.Odd) error {
-	for _, path := range slices.Sorted(maps.Keys(odd)) {
-		folded, place := fsm.FoldPath(path), folder.Odd{path: odd[path]}
+func (p *runFiles) checkVisible(skipped folder.Skipped) error {
+	for _, path := range slices.Sorted(maps.Keys(skipped)) {
+		folded, place := fsm.FoldPath(path), folder.Skipped{path: skipped[path]}
 		named := slices.ContainsFunc(p.writes, func(w string) bool { return strings.HasPrefix(w+"/", folded+"/") })
-		matched := odd[path] != folder.NotRegular &&
+		matched := skipped[path] != folder.NotRegular &&
 			(p.mayWrite(path) || slices.ContainsFunc(p.writes, func(w string) bool { return rules.Overlap(w, folded+"/*") }))
 		if named || matched && (p.f.ModifiedDuring(p.fence, path) || slices.ContainsFunc(slices.Collect(maps.Keys(p.kept)), place.Hides)) {
 			return fmt.Errorf("cannot publish what the run wrote to %s/%s (%s): it must be an ordinary file or directory that the agent's user can read",
-				p.r.name, path, odd[path])
+				p.r.name, path, skipped[path])
 		}
 	}
 	return nil
@@ -320,19 +320,19 @@ func (p *runFiles) checkVisible(odd folder.Odd) error {
 
 // changed returns the files that the run was allowed to change and did, those that it changed without permission, and the paths
 // that could not be examined and are not ignored.
-func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, odd folder.Odd, err error) {
-	now, odd, err := p.f.Stats(ctx)
+func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, skipped folder.Skipped, err error) {
+	now, skipped, err := p.f.Stats(ctx)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	paths := slices.DeleteFunc(differences(p.before, now), odd.Hides)
+	paths := slices.DeleteFunc(differences(p.before, now), skipped.Hides)
 	shared := p.r.shared.Load()
 	var ignore []string
-	if row := p.r.all.cfg.Node.View().LibraryByID(p.r.id); row != nil {
+	if row := p.r.libs.cfg.Node.View().LibraryByID(p.r.id); row != nil {
 		ignore = row.Ignore
 	}
-	p.r.writing.RLock() // With the lock, another run's files are either still reserved or already installed.
-	defer p.r.writing.RUnlock()
+	p.r.runsMu.RLock() // With the lock, another run's files are either still reserved or already installed.
+	defer p.r.runsMu.RUnlock()
 	untouched, err := p.f.Untouched(paths) // These differ only because a version was installed during the run.
 	if err != nil {
 		return nil, nil, nil, err
@@ -340,15 +340,15 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, odd fol
 	for _, path := range paths {
 		switch {
 		case untouched[path], rules.Ignores(ignore, path), p.r.isWritten(path, p):
-		case shared && (!p.mayWrite(path) || unfitName(path) != nil || p.f.IsSideFile(path)): // Treat it as a user's change.
+		case shared && (!p.mayWrite(path) || checkName(path) != nil || p.f.IsSideFile(path)): // Treat it as a user's change.
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		default:
 			strays = append(strays, path)
 		}
 	}
-	maps.DeleteFunc(odd, func(path, _ string) bool { return rules.Ignores(ignore, path) || rules.Ignores(ignore, path+"/") })
-	return wrote, strays, odd, nil
+	maps.DeleteFunc(skipped, func(path, _ string) bool { return rules.Ignores(ignore, path) || rules.Ignores(ignore, path+"/") })
+	return wrote, strays, skipped, nil
 }
 
 // differences returns the sorted paths that were added, changed or removed.
@@ -368,10 +368,10 @@ func differences(before, now map[string]folder.Stat) []string {
 	return out
 }
 
-// beside returns the other tasks that are running in the same folder.
-func (p *runFiles) beside() []string {
-	p.r.writing.RLock()
-	defer p.r.writing.RUnlock()
+// concurrentTasks returns the other tasks that are running in the same folder.
+func (p *runFiles) concurrentTasks() []string {
+	p.r.runsMu.RLock()
+	defer p.r.runsMu.RUnlock()
 	var out []string
 	for _, other := range p.r.runs {
 		if other != p {
@@ -385,7 +385,7 @@ func (p *runFiles) beside() []string {
 // run started with, so it cannot overwrite a concurrent publication.
 func (p *runFiles) take(ctx context.Context, wrote []string) ([]fsm.FileChange, error) {
 	var out []fsm.FileChange
-	v := p.r.all.cfg.Node.View()
+	v := p.r.libs.cfg.Node.View()
 	for _, path := range wrote {
 		was, there := p.kept[path]
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
@@ -429,7 +429,7 @@ func (run *Run) Close(later bool) {
 func (run *Run) end(revision uint64) {
 	for _, p := range run.parts {
 		if err := p.end(revision); err != nil {
-			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot clean up the files of a run yet") // lookAfterRuns tries again
+			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot clean up the files of a run yet") // cleanUpRuns tries again
 		}
 	}
 	run.parts = nil
@@ -485,15 +485,15 @@ func (p *runFiles) putOver(files []folder.File) ([]folder.File, error) {
 
 // removeRun unregisters a run and queues for installation any versions that are still held back for it.
 func (r *replica) removeRun(p *runFiles) {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.runsMu.Lock()
+	defer r.runsMu.Unlock()
 	delete(r.runs, p.fence)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for path, file := range r.held {
+	for path, file := range r.heldForRuns {
 		if p.mayWrite(path) {
-			delete(r.held, path)
-			r.missing[path], r.blocked[path] = file, time.Time{} // The zero time makes the retry due at once.
+			delete(r.heldForRuns, path)
+			r.missing[path], r.retryAt[path] = file, time.Time{} // The zero time makes the retry due at once.
 		}
 	}
 }
@@ -502,19 +502,19 @@ func (r *replica) removeRun(p *runFiles) {
 // aside, unless Folder.Note has recorded them. If last is set, the run's record is deleted and its files are not checked again.
 func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths []string, last bool) error {
 	r := p.r
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.runsMu.Lock()
+	defer r.runsMu.Unlock()
 	delete(r.runs, p.fence)
 	r.mu.Lock()
-	for path := range r.held {
+	for path := range r.heldForRuns {
 		if p.mayWrite(path) {
-			delete(r.held, path)
+			delete(r.heldForRuns, path)
 			paths = append(paths, path)
 		}
 	}
 	r.mu.Unlock()
 	slices.Sort(paths)
-	v := r.all.cfg.Node.View()
+	v := r.libs.cfg.Node.View()
 	var batch []folder.File
 	for _, path := range slices.Compact(paths) {
 		file := folder.File{Path: path, Revision: v.Revision(), Deleted: true}
@@ -542,28 +542,28 @@ func (p *runFiles) finish(put func([]folder.File) ([]folder.File, error), paths 
 // An engine may keep writing after its run has failed or this agent has stopped, so the files of such runs are rechecked for a
 // while.
 const (
-	lookEvery = time.Minute
-	lookFor   = time.Hour
+	recheckEvery = time.Minute
+	recheckFor   = time.Hour
 )
 
-// lookAfterRuns reverts the files that unfinished runs have left behind.
-func (r *replica) lookAfterRuns(ctx context.Context, f *folder.Folder) error {
-	now := r.all.cfg.Node.Now()
-	if r.lookedIn == f && now.Sub(r.looked) < lookEvery {
+// cleanUpRuns reverts the files that unfinished runs have left behind.
+func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
+	now := r.libs.cfg.Node.Now()
+	if r.loop.runsFolder == f && now.Sub(r.loop.runsAt) < recheckEvery {
 		return nil
 	}
-	r.lookedIn, r.looked = f, now
+	r.loop.runsFolder, r.loop.runsAt = f, now
 	begun, err := f.BegunRuns()
-	maps.DeleteFunc(r.left, func(fence uint64, _ time.Time) bool { return begun[fence] == nil })
+	maps.DeleteFunc(r.loop.recheckUntil, func(fence uint64, _ time.Time) bool { return begun[fence] == nil })
 	for fence, writes := range begun {
 		p := &runFiles{r: r, f: f, task: "that did not end", fence: fence, writes: writes}
 		if r.addRun(p) != nil { // The run is still active, or another run is writing these files.
 			continue
 		}
-		if r.left[fence].IsZero() {
-			r.left[fence] = now.Add(lookFor)
+		if r.loop.recheckUntil[fence].IsZero() {
+			r.loop.recheckUntil[fence] = now.Add(recheckFor)
 		}
-		err = errors.Join(err, p.lookAfter(ctx, r.shared.Load() || !now.Before(r.left[fence])))
+		err = errors.Join(err, p.cleanUp(ctx, r.shared.Load() || !now.Before(r.loop.recheckUntil[fence])))
 		r.removeRun(p)
 	}
 	if err != nil {
@@ -572,14 +572,14 @@ func (r *replica) lookAfterRuns(ctx context.Context, f *folder.Folder) error {
 	return nil
 }
 
-// lookAfter is like end, for when the folder's state before the run is unknown. It checks only the files that the run was allowed
+// cleanUp is like end, for when the folder's state before the run is unknown. It checks only the files that the run was allowed
 // to write.
-func (p *runFiles) lookAfter(ctx context.Context, last bool) error {
+func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 	there, _, err := p.f.Stats(ctx)
 	if err != nil {
 		return err
 	}
-	v := p.r.all.cfg.Node.View()
+	v := p.r.libs.cfg.Node.View()
 	p.kept = map[string]folder.File{}
 	var wrote []string
 	for after := ""; ; {
@@ -614,28 +614,28 @@ func (p *runFiles) lookAfter(ctx context.Context, last bool) error {
 			return err
 		}
 	}
-	strangers, err := p.strangers(there)
-	if err != nil || len(wrote)+len(strangers) == 0 && !last {
+	unindexedOutput, err := p.unindexedOutput(there)
+	if err != nil || len(wrote)+len(unindexedOutput) == 0 && !last {
 		return err
 	}
-	return p.finish(p.putOver, append(wrote, strangers...), last)
+	return p.finish(p.putOver, append(wrote, unindexedOutput...), last)
 }
 
-// strangers returns the unindexed files that the run may have created, judging by their modification times. They are not recorded,
+// unindexedOutput returns the unindexed files that the run may have created, judging by their modification times. They are not recorded,
 // so they will be set aside. In a shared folder, older files count too, because programs preserve times when they copy: every
 // publishable file was published before the run began, and these would otherwise be published now.
-func (p *runFiles) strangers(there map[string]folder.Stat) ([]string, error) {
+func (p *runFiles) unindexedOutput(there map[string]folder.Stat) ([]string, error) {
 	began, err := p.f.RunBegan(p.fence)
 	if err != nil {
 		return nil, err
 	}
 	var ignore []string
-	if row := p.r.all.cfg.Node.View().LibraryByID(p.r.id); row != nil {
+	if row := p.r.libs.cfg.Node.View().LibraryByID(p.r.id); row != nil {
 		ignore = row.Ignore
 	}
 	var out []string
 	for path, is := range there {
-		made := is.Changed >= began.UnixNano() || p.r.shared.Load() && unfitName(path) == nil
+		made := is.Changed >= began.UnixNano() || p.r.shared.Load() && checkName(path) == nil
 		if made && p.mayWrite(path) && !rules.Ignores(ignore, path) {
 			out = append(out, path)
 		}

@@ -30,12 +30,12 @@ import (
 //	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
 const (
-	smallFile   = 1 << 20 // largest file that is sent in a batch
-	batchFiles  = 1_000
-	batchBytes  = 4 << 20
-	notHere     = 1<<32 - 1
-	maxRequest  = 1 << 20
-	progressing = time.Second
+	smallFile     = 1 << 20 // largest file that is sent in a batch
+	batchFiles    = 1_000
+	batchBytes    = 4 << 20
+	notHere       = 1<<32 - 1
+	maxRequest    = 1 << 20
+	progressEvery = time.Second
 )
 
 // offer identifies a staged publication.
@@ -66,7 +66,7 @@ func (l *Libraries) Serve(ctx context.Context) error {
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	s := &http.Server{
-		Handler: mux, ReadHeaderTimeout: silence, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
+		Handler: mux, ReadHeaderTimeout: idleTimeout, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
 		BaseContext: func(net.Listener) context.Context { return base },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, peerKey{}, l.cfg.Remote(c))
@@ -91,7 +91,7 @@ func (l *Libraries) admit(w http.ResponseWriter, r *http.Request, library uint64
 		http.Error(w, "only nodes with a replica of the library may fetch its files", http.StatusForbidden)
 		return nil, false
 	}
-	c, err := l.copyOf(library)
+	c, err := l.replicaOf(library)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return nil, false
@@ -122,19 +122,19 @@ func (l *Libraries) serveContent(w http.ResponseWriter, r *http.Request) {
 	}
 	defer file.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(slow{w, http.NewResponseController(w)}, r, "", time.Time{}, file)
+	http.ServeContent(deadlineWriter{w, http.NewResponseController(w)}, r, "", time.Time{}, file)
 }
 
-// slow sets a new deadline for each write, because the duration of the whole response depends on its size.
-type slow struct {
+// deadlineWriter sets a new deadline for each write, because the duration of the whole response depends on its size.
+type deadlineWriter struct {
 	http.ResponseWriter
 	rc *http.ResponseController
 }
 
 // Write implements io.Writer.
-func (s slow) Write(p []byte) (int, error) {
+func (s deadlineWriter) Write(p []byte) (int, error) {
 	//nolint:errcheck // without deadlines the writing itself fails
-	s.rc.SetWriteDeadline(time.Now().Add(3 * silence))
+	s.rc.SetWriteDeadline(time.Now().Add(3 * idleTimeout))
 	return s.ResponseWriter.Write(p)
 }
 
@@ -152,7 +152,7 @@ func (l *Libraries) serveContents(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	out := bufio.NewWriterSize(slow{w, http.NewResponseController(w)}, readBuffer)
+	out := bufio.NewWriterSize(deadlineWriter{w, http.NewResponseController(w)}, readBuffer)
 	for _, id := range ids {
 		if c.writeSmall(out, id) != nil {
 			panic(http.ErrAbortHandler) // A partial response must not look complete.
@@ -188,7 +188,7 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "malformed", http.StatusBadRequest)
 		return
 	}
-	if c, err := l.copyOf(o.Library); err == nil { // After a restart, this node's state may not list the publisher's replica yet.
+	if c, err := l.replicaOf(o.Library); err == nil { // After a restart, this node's state may not list the publisher's replica yet.
 		if _, err := c.viewAt(r.Context(), o.Revision); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -200,10 +200,10 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	}
 	publisher, _ := r.Context().Value(peerKey{}).(peer.ID)
 	ctx, cancel := context.WithCancel(r.Context())
-	done, how := make(chan offerLine, 1), &progress{}
+	done, received := make(chan offerLine, 1), &progress{}
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		disk, err := c.keep(ctx, o, publisher, how)
+		disk, err := c.keep(ctx, o, publisher, received)
 		if err != nil {
 			done <- offerLine{Error: err.Error()}
 			return
@@ -212,7 +212,7 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	})
 	defer keeping.Wait()
 	defer cancel()
-	tick := time.NewTicker(progressing)
+	tick := time.NewTicker(progressEvery)
 	defer tick.Stop()
 	enc, rc := json.NewEncoder(w), http.NewResponseController(w)
 	for {
@@ -220,10 +220,10 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 		select {
 		case line = <-done:
 		case <-tick.C:
-			line = how.line()
+			line = received.line()
 		}
 		//nolint:errcheck // without deadlines the writing itself fails
-		rc.SetWriteDeadline(time.Now().Add(silence))
+		rc.SetWriteDeadline(time.Now().Add(idleTimeout))
 		if enc.Encode(line) != nil || rc.Flush() != nil || line.Disk != 0 || line.Error != "" {
 			return
 		}

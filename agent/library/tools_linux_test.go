@@ -101,7 +101,7 @@ func TestSaveWithSameSizeAndTime(t *testing.T) {
 }
 
 func TestSameSizeAndTimeDoesNotEnterHistory(t *testing.T) {
-	for _, how := range []string{"in place", "replaced", "through a link"} {
+	for _, received := range []string{"in place", "replaced", "through a link"} {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 2)
 			a, b := c.machine(1), c.machine(2)
@@ -113,19 +113,19 @@ func TestSameSizeAndTimeDoesNotEnterHistory(t *testing.T) {
 				a.check(err)
 			}
 			publish("0.19")
-			if how == "through a link" {
+			if received == "through a link" {
 				a.check(os.Link(a.at("vat"), a.at("link")))
 				publish("0.23")
 				a.saveKeepingTime("link", "0.21", false)
 			} else {
-				a.saveKeepingTime("vat", "0.21", how == "replaced")
+				a.saveKeepingTime("vat", "0.21", received == "replaced")
 				publish("0.23")
 				if got := a.aside(); !slices.Equal(got, []string{"vat=0.21"}) {
-					t.Errorf("%s: set aside %q", how, got)
+					t.Errorf("%s: set aside %q", received, got)
 				}
 			}
 			if got := a.version(c.View().File(c.library().ID(), "vat").Versions()[1]); got != "0.19" {
-				t.Errorf("%s: the past version is %q", how, got)
+				t.Errorf("%s: the past version is %q", received, got)
 			}
 		})
 	}
@@ -288,7 +288,7 @@ func TestMovingNearTheRowLimit(t *testing.T) {
 		}
 		a.wantReport("3 files are not published")
 		c.must(&fsm.RemoveLibrary{Name: "ballast"})
-		rest(2 * refuseFor)
+		rest(2 * firstBackoff)
 		a.equals(b)
 		a.wantReport("")
 	})
@@ -443,16 +443,16 @@ func TestOlderFeatureLevel(t *testing.T) {
 // TestScansAreRare checks that an idle folder is seldom scanned, and that a save is still published at once.
 func TestScansAreRare(t *testing.T) {
 	inFolders(t, nil, func(t *testing.T, a, b *machine) {
-		r, err := b.copyOf(b.c.library().ID())
+		r, err := b.replicaOf(b.c.library().ID())
 		b.check(err)
-		looks := func() int {
+		scans := func() int {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			return r.changes.looks
+			return r.changes.scans
 		}
-		before := looks()
+		before := scans()
 		rest(10 * time.Second)
-		if n := looks() - before; n > 5 {
+		if n := scans() - before; n > 5 {
 			t.Errorf("%d scans of an idle folder in 10 seconds", n)
 		}
 		for _, name := range []string{"a", "new/dir/b", "new/dir/c"} {

@@ -22,7 +22,7 @@ import (
 
 const (
 	overdue     = 15 * time.Second // is how long a change may stay unpublished without a warning
-	overdueOpen = 2 * restless     // applies instead while a program is still writing the file
+	overdueOpen = 2 * maxUnstable  // applies instead while a program is still writing the file
 
 	// sharedLevel is the feature level from which replicas report warnings and publish directory entries. Older agents would
 	// mistake the warnings for a stopped replica, and write the entries as files.
@@ -65,7 +65,7 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	var waiting tally
 	r.mu.Lock()
 	unpublished := r.changes.unpublished
-	for path := range r.blocked {
+	for path := range r.retryAt {
 		if r.missing[path].Waits {
 			waiting.add(path, "a program on that node is still writing its own version")
 		}
@@ -77,22 +77,22 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryUnpublished, Text: unpublished.text("not published")})
 	}
 	if waiting.files == 0 {
-		r.noneWaited = now
-	} else if now.Sub(r.noneWaited) >= overdue {
+		r.loop.noneWaitedAt = now
+	} else if now.Sub(r.loop.noneWaitedAt) >= overdue {
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: waiting.text("out of date")})
 	}
-	if now.Sub(r.listedAside) >= retryEvery {
+	if now.Sub(r.loop.asideAt) >= retryEvery {
 		all, err := f.Aside()
 		if err != nil {
 			r.log.Debug().Err(err).Msg("cannot list all files that were set aside")
 		}
-		r.aside, r.listedAside = tally{}, now
+		r.loop.aside, r.loop.asideAt = tally{}, now
 		for _, a := range all {
-			r.aside.add(a.Path, "")
+			r.loop.aside.add(a.Path, "")
 		}
 	}
-	if r.aside.files > 0 {
-		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: r.aside.text("set aside")})
+	if r.loop.aside.files > 0 {
+		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: r.loop.aside.text("set aside")})
 	}
 	return out
 }
@@ -100,7 +100,7 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 // showWarnings shows warnings as a notice on this node while the cluster does not have them: it has no quorum, or its feature
 // level is too low.
 func (r *replica) showWarnings(all []fsm.CarrierWarning, reported bool) {
-	n := r.all.cfg.Node
+	n := r.libs.cfg.Node
 	if len(all) == 0 || reported {
 		n.Notices.Clear(r.watchNotice())
 		return
@@ -124,7 +124,7 @@ func sameCodes(a, b []fsm.CarrierWarning) bool {
 // SetAside returns the versions of a file that nodes have set aside, by node. It asks only the nodes that report such files,
 // and leaves out those that do not respond in time.
 func (l *Libraries) SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside {
-	r, err := l.copyOf(library)
+	r, err := l.replicaOf(library)
 	if err != nil {
 		return nil
 	}

@@ -30,35 +30,35 @@ import (
 
 // How long a change must stay stable before it is published.
 const (
-	quiet   = 5 * time.Second  // if the system cannot tell whether the file is open for writing
-	quieter = 5 * time.Minute  // if the file is open for writing, because some programs keep saved files open
-	goneFor = 10 * time.Second // for a deletion, because many programs save by deleting and renaming
-	moved   = 2 * time.Second  // for a rename, because editors move the old version away before they write the new one
+	stableUnknown = 5 * time.Second  // if the system cannot tell whether the file is open for writing
+	stableOpen    = 5 * time.Minute  // if the file is open for writing, because some programs keep saved files open
+	stableDeleted = 10 * time.Second // for a deletion, because many programs save by deleting and renaming
+	stableRenamed = 2 * time.Second  // for a rename, because editors move the old version away before they write the new one
 
-	restless = time.Minute // a file that keeps changing for this long is published when it is closed, and a log at once
+	maxUnstable = time.Minute // a file that keeps changing for this long is published when it is closed, and a log at once
 )
 
 // Bounds of the pause between two scans.
 const (
-	lookLeast    = 250 * time.Millisecond
-	lookNotified = 2 * time.Second  // minimum while idle, if the system announces changes
-	lookBusy     = 3 * time.Second  // maximum while changes are pending or announced
-	lookMost     = 15 * time.Second // maximum while idle
+	scanMin         = 250 * time.Millisecond
+	scanMinNotified = 2 * time.Second  // minimum while idle, if the system announces changes
+	scanMaxBusy     = 3 * time.Second  // maximum while changes are pending or announced
+	scanMax         = 15 * time.Second // maximum while idle
 )
 
 // pauses returns how long to wait after a scan if something is happening, and if nothing is.
 func pauses(took time.Duration, notifies bool) (busy, idle time.Duration) {
-	least := lookLeast
+	least := scanMin
 	if notifies {
-		least = lookNotified
+		least = scanMinNotified
 	}
-	return min(max(10*took, lookLeast), lookBusy), min(max(100*took, least), lookMost)
+	return min(max(10*took, scanMin), scanMaxBusy), min(max(100*took, least), scanMax)
 }
 
 // Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
 const (
-	manyGone  = 20
-	goneCount = 10 * time.Minute // how long published deletions count toward that limit
+	manyGone       = 20
+	deletionWindow = 10 * time.Minute // how long published deletions count toward that limit
 )
 
 // GoneError means that so many files were deleted from the folder that an operator must confirm the deletion.
@@ -74,8 +74,7 @@ type Refused struct{ Path, Why string }
 
 // changes summarizes the changes that users have made to a shared folder. It is guarded by replica.mu.
 type changes struct {
-	look        chan struct{}
-	looks       int
+	scans       int
 	pending     []string // files that are not published yet
 	refused     []Refused
 	unpublished tally // changes that are overdue or refused
@@ -86,12 +85,12 @@ type changes struct {
 	putBack     []string        // deleted files that an operator wants restored
 }
 
-// sighting tracks an unpublished local change across scans.
-type sighting struct {
+// pendingChange tracks an unpublished local change across scans.
+type pendingChange struct {
 	folder.Change
 	first time.Time // when a scan first found the file changed
 	since time.Time // when a scan first found the file in its current state
-	looks int
+	scans int
 	result
 	again   time.Time // when to retry
 	tries   int
@@ -118,8 +117,8 @@ type watcher struct {
 	r        *replica
 	f        *folder.Folder
 	from     *folder.Watcher
-	seen     map[string]*sighting
-	odd      map[string]time.Time // when each path that cannot be replicated was first seen
+	seen     map[string]*pendingChange
+	skipped  map[string]time.Time // when each path that cannot be replicated was first seen
 	limits   uint64               // revision at which the library's limits last changed, or rows were freed
 	revision uint64               // revision of the library's latest publication at the last scan
 	soonest  time.Time            // time of the next scan if the system announces a change
@@ -139,8 +138,8 @@ type watcher struct {
 
 // batch is a set of changes that are published together.
 type batch struct {
-	all     []*sighting
-	work    []sighting // copies of all, owned by the worker
+	all     []*pendingChange
+	work    []pendingChange // copies of all, owned by the worker
 	results []result
 	err     error
 }
@@ -163,7 +162,7 @@ func (r *replica) watch(ctx context.Context) {
 		}
 	}
 	defer stop()
-	for pause := lookLeast; ; {
+	for pause := scanMin; ; {
 		var sent chan batch
 		asked := false
 		if w != nil {
@@ -171,7 +170,7 @@ func (r *replica) watch(ctx context.Context) {
 		}
 		select {
 		case <-time.After(pause):
-		case <-r.changes.look:
+		case <-r.wakeWatch:
 			asked = true
 		case b := <-sent:
 			w.settle(b)
@@ -179,7 +178,7 @@ func (r *replica) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		f := r.settled.Load()
+		f := r.synced.Load()
 		if f == nil || f != r.folder.Load() || !r.shared.Load() {
 			stop()
 			pause = retryEvery
@@ -201,7 +200,7 @@ func (r *replica) watch(ctx context.Context) {
 }
 
 func newWatcher(ctx context.Context, r *replica, f *folder.Folder) *watcher {
-	w := &watcher{r: r, f: f, seen: map[string]*sighting{}, sent: make(chan batch, maxBatches), busy: map[string]bool{}}
+	w := &watcher{r: r, f: f, seen: map[string]*pendingChange{}, sent: make(chan batch, maxBatches), busy: map[string]bool{}}
 	w.ctx, w.cancel = context.WithCancel(ctx)
 	return w
 }
@@ -221,7 +220,7 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 		}
 	}
 	if now := time.Now(); asked || !now.Before(w.latest) || !now.Before(w.soonest) && w.from.Notified() {
-		due, err := w.look()
+		due, err := w.scan()
 		if err != nil {
 			w.closeFrom() // Start over, because the failed scan may have missed changes.
 			w.latest = time.Time{}
@@ -232,12 +231,12 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 		}
 	}
 	if time.Now().Before(w.full) {
-		return lookLeast, nil
+		return scanMin, nil
 	}
 	if more, err := w.hold(); more || err != nil {
 		return 0, err
 	}
-	return lookLeast, nil
+	return scanMin, nil
 }
 
 // hold makes a batch of second copies. If the disk is full, it suspends copying for sweepEvery.
@@ -279,35 +278,35 @@ func (r *replica) watchProblem() error {
 	return r.changes.err
 }
 
-// look scans the folder, schedules the next scan, and returns the groups of changes that are ready to publish.
-func (w *watcher) look() ([][]*sighting, error) {
-	look, err := w.from.Look(w.ctx)
+// scan scans the folder, schedules the next scan, and returns the groups of changes that are ready to publish.
+func (w *watcher) scan() ([][]*pendingChange, error) {
+	scan, err := w.from.Scan(w.ctx)
 	if err != nil {
 		return nil, err
 	}
-	v := w.r.all.cfg.Node.View()
+	v := w.r.libs.cfg.Node.View()
 	row := cmp.Or(v.LibraryByID(w.r.id), &fsm.Library{})
 	entries := atSharedLevel(v)
-	look.Changes = slices.DeleteFunc(look.Changes, func(c folder.Change) bool {
+	scan.Changes = slices.DeleteFunc(scan.Changes, func(c folder.Change) bool {
 		return rules.Ignores(row.Ignore, c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
-	maps.DeleteFunc(look.Odd, func(path, _ string) bool {
+	maps.DeleteFunc(scan.Skipped, func(path, _ string) bool {
 		return rules.Ignores(row.Ignore, path) || rules.Ignores(row.Ignore, path+"/")
 	})
 	now := time.Now()
-	w.seen = see(w.seen, look.Changes, now)
-	odd := map[string]time.Time{}
-	for path := range look.Odd {
-		odd[path] = cmp.Or(w.odd[path], now)
+	w.seen = trackChanges(w.seen, scan.Changes, now)
+	skipped := map[string]time.Time{}
+	for path := range scan.Skipped {
+		skipped[path] = cmp.Or(w.skipped[path], now)
 	}
-	w.odd = odd
+	w.skipped = skipped
 	w.retrySooner(row)
-	w.deleted = slices.DeleteFunc(w.deleted, func(at time.Time) bool { return now.Sub(at) > goneCount })
-	due := w.r.noteChanges(w.seen, look.Rest, due(w.seen, now, w.f.Writers), len(w.deleted))
-	w.r.noteUnpublished(w.seen, look.Odd, w.odd)
-	busy, idle := pauses(look.Took, look.Notifies)
+	w.deleted = slices.DeleteFunc(w.deleted, func(at time.Time) bool { return now.Sub(at) > deletionWindow })
+	due := w.r.noteChanges(w.seen, scan.Rest, due(w.seen, now, w.f.Writers), len(w.deleted))
+	w.r.noteUnpublished(w.seen, scan.Skipped, w.skipped)
+	busy, idle := pauses(scan.Took, scan.Notifies)
 	for _, s := range w.seen {
-		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*goneFor) { // A change is pending, so scan again soon.
+		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*stableDeleted) { // A change is pending, so scan again soon.
 			idle = busy
 			break
 		}
@@ -319,7 +318,7 @@ func (w *watcher) look() ([][]*sighting, error) {
 // retrySooner shortens the backoff of rejected changes if the library has changed, because they may be accepted now. Other
 // publications are frequent, so they cause only one retry every few seconds.
 func (w *watcher) retrySooner(row *fsm.Library) {
-	var resting []*sighting
+	var resting []*pendingChange
 	for _, s := range w.seen {
 		if s.tries > 0 {
 			resting = append(resting, s)
@@ -337,9 +336,9 @@ func (w *watcher) retrySooner(row *fsm.Library) {
 	w.limits, w.revision = limits, row.Latest
 }
 
-// see merges the changes that a scan found with those tracked so far, and returns the new set.
-func see(before map[string]*sighting, found []folder.Change, now time.Time) map[string]*sighting {
-	after := make(map[string]*sighting, len(found))
+// trackChanges merges the changes that a scan found with those tracked so far, and returns the new set.
+func trackChanges(before map[string]*pendingChange, found []folder.Change, now time.Time) map[string]*pendingChange {
+	after := make(map[string]*pendingChange, len(found))
 	for _, c := range found {
 		s := before[c.Path]
 		if s == nil || !s.Same(c) {
@@ -347,12 +346,12 @@ func see(before map[string]*sighting, found []folder.Change, now time.Time) map[
 			if s != nil && s.Gone == c.Gone && s.Base.Revision == c.Base.Revision {
 				first = s.first
 			}
-			s = &sighting{Change: c, first: first, since: now}
-			if why := unfitName(c.Path); why != nil && !c.Gone {
+			s = &pendingChange{Change: c, first: first, since: now}
+			if why := checkName(c.Path); why != nil && !c.Gone {
 				s.badName, s.refused = true, why.Error()
 			}
 		}
-		s.looks++
+		s.scans++
 		after[c.Path] = s
 	}
 	return after
@@ -360,14 +359,14 @@ func see(before map[string]*sighting, found []folder.Change, now time.Time) map[
 
 // due returns the groups whose changes have all been stable for long enough. Groups that were rejected before come last, and so do
 // files that have probably only been touched, because there may be thousands of either.
-func due(seen map[string]*sighting, now time.Time, writers func(path string) folder.Writers) [][]*sighting {
-	var changed, doubtful [][]*sighting
+func due(seen map[string]*pendingChange, now time.Time, writers func(path string) folder.Writers) [][]*pendingChange {
+	var changed, doubtful [][]*pendingChange
 	for _, group := range groups(seen) {
 		// A rejected group waits for its backoff to end, unless it has changed since.
-		tried := !slices.ContainsFunc(group, func(s *sighting) bool { return !now.Before(s.again) || s.with != len(group) })
+		tried := !slices.ContainsFunc(group, func(s *pendingChange) bool { return !now.Before(s.again) || s.with != len(group) })
 		switch {
-		case tried || slices.ContainsFunc(group, func(s *sighting) bool { return !s.lasted(now, writers) }):
-		case group[0].tries > 0, len(group) == 1 && group[0].Doubtful():
+		case tried || slices.ContainsFunc(group, func(s *pendingChange) bool { return !s.lasted(now, writers) }):
+		case group[0].tries > 0, len(group) == 1 && group[0].NeedsHash():
 			doubtful = append(doubtful, group)
 		default:
 			changed = append(changed, group)
@@ -376,36 +375,36 @@ func due(seen map[string]*sighting, now time.Time, writers func(path string) fol
 	return append(changed, doubtful...)
 }
 
-func (s *sighting) lasted(now time.Time, writers func(path string) folder.Writers) bool {
-	lasted, long := now.Sub(s.since), now.Sub(s.first) >= restless
+func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.Writers) bool {
+	lasted, long := now.Sub(s.since), now.Sub(s.first) >= maxUnstable
 	switch {
 	case s.Gone:
-		return s.looks > 1 && (lasted >= goneFor || s.movedTo != "" && lasted >= moved)
+		return s.scans > 1 && (lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
 	case long && folder.IsLog(s.Path):
 		return true
-	case s.looks == 1 && !long:
+	case s.scans == 1 && !long:
 		return false
 	}
 	who := writers(s.Path)
 	s.open = who == folder.SomeWriters
 	switch who {
 	case folder.SomeWriters:
-		return lasted >= quieter
+		return lasted >= stableOpen
 	case folder.NoWriters:
 		// Wait longer for an empty file, which is often about to be filled, and if timestamps have whole seconds, because another
 		// save could get the same timestamp.
-		return s.Stat.Size > 0 && cmp.Or(s.Stat.Touched, s.Stat.Changed)%int64(time.Second) != 0 || lasted >= quiet
+		return s.Stat.Size > 0 && cmp.Or(s.Stat.Touched, s.Stat.Changed)%int64(time.Second) != 0 || lasted >= stableUnknown
 	}
-	return lasted >= quiet
+	return lasted >= stableUnknown
 }
 
 // noteChanges updates r.changes after a scan and returns due without the deletions that need confirmation. rest is the number of
 // unchanged files, and deleted the number of recently published deletions.
-func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sighting, deleted int) [][]*sighting {
+func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]*pendingChange, deleted int) [][]*pendingChange {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := &r.changes
-	c.looks++
+	c.scans++
 	c.pending, c.lost = nil, nil
 	for path, s := range seen {
 		if s.movedTo != "" { // Count a renamed file as remaining. Scans do not count it until the rename is published.
@@ -415,7 +414,7 @@ func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sigh
 		case s.survives:
 		case s.Gone:
 			c.lost = append(c.lost, path)
-		case s.Doubtful() && s.Was.Touched == 0: // After an upgrade every file is hashed once, and no run should wait for that.
+		case s.NeedsHash() && s.Was.Touched == 0: // After an upgrade every file is hashed once, and no run should wait for that.
 		case !s.idle && s.refused == "":
 			c.pending = append(c.pending, path)
 		}
@@ -425,8 +424,8 @@ func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sigh
 	c.gone = nil
 	if n := len(c.lost) - len(c.confirmed) + deleted; len(c.lost) > len(c.confirmed) && n >= manyGone && n > rest {
 		c.gone = &GoneError{n, n + rest}
-		unconfirmed := func(s *sighting) bool { return s.Gone && !s.survives && !c.confirmed[s.Path] }
-		due = slices.DeleteFunc(due, func(group []*sighting) bool { return slices.ContainsFunc(group, unconfirmed) })
+		unconfirmed := func(s *pendingChange) bool { return s.Gone && !s.survives && !c.confirmed[s.Path] }
+		due = slices.DeleteFunc(due, func(group []*pendingChange) bool { return slices.ContainsFunc(group, unconfirmed) })
 	}
 	if asked != (c.gone != nil) {
 		r.notify()
@@ -434,12 +433,12 @@ func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sigh
 	return due
 }
 
-// noteUnpublished records the rejected files and counts the overdue ones. since holds the time at which each path in odd was first
+// noteUnpublished records the rejected files and counts the overdue ones. since holds the time at which each path in skipped was first
 // seen.
-func (r *replica) noteUnpublished(seen map[string]*sighting, odd folder.Odd, since map[string]time.Time) {
+func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder.Skipped, since map[string]time.Time) {
 	var refused []Refused
 	var late tally
-	for path, why := range odd {
+	for path, why := range skipped {
 		if refused = append(refused, Refused{path, why}); time.Since(since[path]) >= overdue {
 			late.add(path, why)
 		}
@@ -452,7 +451,7 @@ func (r *replica) noteUnpublished(seen map[string]*sighting, odd folder.Odd, sin
 		if why == "" && (s.open || s.since != s.first) {
 			why, limit = "a program is still writing it", overdueOpen
 		}
-		if !s.idle && s.movedTo == "" && (s.refused != "" || !s.Doubtful()) && time.Since(s.first) >= limit {
+		if !s.idle && s.movedTo == "" && (s.refused != "" || !s.NeedsHash()) && time.Since(s.first) >= limit {
 			late.add(path, why)
 		}
 	}
@@ -463,7 +462,7 @@ func (r *replica) noteUnpublished(seen map[string]*sighting, odd folder.Odd, sin
 }
 
 // begin starts publishing groups of changes while workers are available. The remaining groups are due again at the next scan.
-func (w *watcher) begin(due [][]*sighting) error {
+func (w *watcher) begin(due [][]*pendingChange) error {
 	if len(due) == 0 || time.Now().Before(w.next) {
 		return nil
 	}
@@ -485,7 +484,7 @@ func (w *watcher) begin(due [][]*sighting) error {
 		b, bytes = batch{}, 0
 	}
 	for number, group := range due {
-		if slices.ContainsFunc(group, func(s *sighting) bool { return w.busy[s.Path] }) {
+		if slices.ContainsFunc(group, func(s *pendingChange) bool { return w.busy[s.Path] }) {
 			continue
 		}
 		size, alone := int64(0), false
@@ -512,8 +511,8 @@ func (w *watcher) begin(due [][]*sighting) error {
 
 // Initial and maximum backoff for a change that the library rejects.
 const (
-	refuseFor  = time.Minute
-	refuseMost = time.Hour
+	firstBackoff = time.Minute
+	maxBackoff   = time.Hour
 )
 
 // settle records the results of a finished batch.
@@ -529,7 +528,7 @@ func (w *watcher) settle(b batch) {
 		s.result = b.results[i]
 		switch {
 		case refused[s.group]:
-			s.tried, s.again = now, now.Add(min(refuseFor<<min(s.tries, 10), refuseMost))
+			s.tried, s.again = now, now.Add(min(firstBackoff<<min(s.tries, 10), maxBackoff))
 			s.tries++
 		case b.err == nil && s.Gone && !s.survives && !s.idle && !w.r.isConfirmed(s.Path):
 			w.deleted = append(w.deleted, now)
@@ -551,7 +550,7 @@ func (r *replica) isConfirmed(path string) bool {
 }
 
 // publish publishes those changes that are real and still current, and returns a result for each change.
-func (w *watcher) publish(all []sighting) ([]result, error) {
+func (w *watcher) publish(all []pendingChange) ([]result, error) {
 	results := make([]result, len(all))
 	changes := make([]folder.Change, len(all))
 	for i := range all {
@@ -567,7 +566,7 @@ func (w *watcher) publish(all []sighting) ([]result, error) {
 		if same[all[i].Path] {
 			continue
 		}
-		p := proposal{sighting: &all[i], result: &results[i]}
+		p := proposal{pendingChange: &all[i], result: &results[i]}
 		ok, err := w.propose(&p)
 		if err != nil {
 			return results, err
@@ -601,7 +600,7 @@ func filesOf(all []proposal) []folder.File {
 
 // proposal is a local change that has been prepared for publishing.
 type proposal struct {
-	*sighting
+	*pendingChange
 	*result
 	file   folder.File
 	change fsm.FileChange
@@ -609,11 +608,11 @@ type proposal struct {
 
 // propose copies the changed file and fills in p. It returns false if the change should not be published now.
 func (w *watcher) propose(p *proposal) (ok bool, err error) {
-	v := w.r.all.cfg.Node.View()
+	v := w.r.libs.cfg.Node.View()
 	is := v.File(w.r.id, p.Path)
-	w.r.writing.RLock()
+	w.r.runsMu.RLock()
 	written := w.r.isWritten(p.Path, nil)
-	w.r.writing.RUnlock()
+	w.r.runsMu.RUnlock()
 	if written || outdated(p.Base, is) {
 		p.result.idle = true
 		return false, nil
@@ -651,7 +650,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	return true, nil
 }
 
-func unfitName(path string) error {
+func checkName(path string) error {
 	if err := fsm.CheckPath(path); err != nil {
 		return err
 	}
@@ -688,7 +687,7 @@ func (w *watcher) send(all []proposal) error {
 		p.bytes += want.size
 	}
 	out, err := p.run(w.ctx, func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
-		return r.all.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.all.cfg.Node.Self, Library: r.id, Publication: is})
+		return r.libs.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.libs.cfg.Node.Self, Library: r.id, Publication: is})
 	})
 	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // Withdraw only if it can no longer take effect.
 		if err := w.f.Withdraw(filesOf(all)); err != nil {
@@ -724,7 +723,7 @@ func (w *watcher) published(all []proposal, revision uint64) error {
 
 // sendFitting retries a rejected batch without its outdated changes, or in halves, until the rejected groups are isolated.
 func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
-	v := w.r.all.cfg.Node.View()
+	v := w.r.libs.cfg.Node.View()
 	row := v.LibraryByID(w.r.id)
 	if row == nil || row.Mode != fsm.ModeFolder { // The watch loop handles this.
 		return nil
@@ -777,16 +776,16 @@ func growth(all []proposal) (bytes int64) {
 	return bytes
 }
 
-// askForLook makes the watcher scan the folder as soon as it can.
-func (r *replica) askForLook() {
+// requestScan makes the watcher scan the folder as soon as it can.
+func (r *replica) requestScan() {
 	select {
-	case r.changes.look <- struct{}{}:
+	case r.wakeWatch <- struct{}{}:
 	default:
 	}
 }
 
-// answerGone applies an operator's decision on a mass deletion: it confirms the deletion, or restores the files if putBack is set.
-func (r *replica) answerGone(putBack bool) {
+// resolveMassDeletion applies an operator's decision on a mass deletion: it confirms the deletion, or restores the files if putBack is set.
+func (r *replica) resolveMassDeletion(putBack bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := &r.changes
@@ -800,7 +799,7 @@ func (r *replica) answerGone(putBack bool) {
 		for _, path := range c.lost {
 			c.confirmed[path] = true
 		}
-		r.askForLook()
+		r.requestScan()
 	}
 	r.notify()
 }
@@ -821,20 +820,20 @@ func (r *replica) bringBack(f *folder.Folder) error {
 	return f.Forget(paths)
 }
 
-// publishPatience is how long a run waits for users' changes to its files to be published.
-const publishPatience = 30 * time.Second
+// publishTimeout is how long a run waits for users' changes to its files to be published.
+const publishTimeout = 30 * time.Second
 
-// awaitPublished waits until all local changes to paths that satisfy fits are published, so that a run does not overwrite them.
-func (r *replica) awaitPublished(ctx context.Context, fits func(path string) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, publishPatience)
+// awaitPublished waits until all local changes to paths that satisfy matches are published, so that a run does not overwrite them.
+func (r *replica) awaitPublished(ctx context.Context, matches func(path string) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	r.mu.Lock()
-	begin := r.changes.looks
+	begin := r.changes.scans
 	r.mu.Unlock()
 	for {
 		r.mu.Lock()
 		// Wait for two scans, because the first may have started before the call.
-		looked, at := r.changes.looks > begin+1, slices.IndexFunc(r.changes.pending, fits)
+		looked, at := r.changes.scans > begin+1, slices.IndexFunc(r.changes.pending, matches)
 		path := ""
 		if at >= 0 {
 			path = r.changes.pending[at]
@@ -843,9 +842,9 @@ func (r *replica) awaitPublished(ctx context.Context, fits func(path string) boo
 		if looked && at < 0 {
 			return nil
 		}
-		r.askForLook()
+		r.requestScan()
 		select {
-		case <-time.After(lookLeast):
+		case <-time.After(scanMin):
 		case <-ctx.Done():
 			return fmt.Errorf("a local change to the folder is not published yet: %s", path)
 		}

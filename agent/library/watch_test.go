@@ -30,7 +30,7 @@ func TestDue(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name    string
-		looks   [][]folder.Change // one scan per second
+		scans   [][]folder.Change // one scan per second
 		writers folder.Writers
 		want    string
 	}{
@@ -48,12 +48,12 @@ func TestDue(t *testing.T) {
 		{"deleted for good", slices.Repeat([][]folder.Change{{gone}}, 11), folder.UnknownWriters, "gone"},
 		{"saved by deleting", append(slices.Repeat([][]folder.Change{{gone}}, 9), nil, []folder.Change{gone}), folder.UnknownWriters, ""},
 	} {
-		var seen map[string]*sighting
-		for i, found := range c.looks {
-			seen = see(seen, found, at(time.Duration(i)*time.Second))
+		var seen map[string]*pendingChange
+		for i, found := range c.scans {
+			seen = trackChanges(seen, found, at(time.Duration(i)*time.Second))
 		}
 		var got []string
-		for _, s := range slices.Concat(due(seen, at(time.Duration(len(c.looks)-1)*time.Second), func(string) folder.Writers { return c.writers })...) {
+		for _, s := range slices.Concat(due(seen, at(time.Duration(len(c.scans)-1)*time.Second), func(string) folder.Writers { return c.writers })...) {
 			got = append(got, s.Path)
 		}
 		if strings.Join(got, " ") != c.want {

@@ -286,7 +286,7 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer in.Close()
-	if _, err := io.Copy(struct{ io.Writer }{in}, io.LimitReader(zeros{}, 1<<30)); !errors.As(err, &full) || in.Offset() > 2*lookEvery {
+	if _, err := io.Copy(struct{ io.Writer }{in}, io.LimitReader(zeros{}, 1<<30)); !errors.As(err, &full) || in.Offset() > 2*checkSpaceEvery {
 		t.Errorf("after %d bytes: %v", in.Offset(), err)
 	}
 }
@@ -404,7 +404,7 @@ func TestIndexFails(t *testing.T) {
 	}
 	b.cfg.step = func() {}
 	var err error
-	if b.idx, err = openIndex(b.root.Root, knowsAll); err != nil {
+	if b.idx, err = openIndex(b.root.Root, indexValid); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := b.Put(files); err != nil || len(left) != 0 || len(b.moved) != 0 {
@@ -526,7 +526,7 @@ func TestIndexOfAnOlderRelease(t *testing.T) {
 	if err := os.Chtimes(filepath.Join(b.dir, "changed"), when, when); err != nil {
 		t.Fatal(err)
 	}
-	had, err := b.idx.look([]string{"same", "changed", "replaced"})
+	had, err := b.idx.lookup([]string{"same", "changed", "replaced"})
 	for i := range had {
 		had[i].Inode, had[i].Touched = 0, 0
 	}
@@ -541,10 +541,10 @@ func TestIndexOfAnOlderRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	var look Look
+	var examine Scan
 	for range 2 {
-		if look, err = w.Look(t.Context()); err == nil {
-			_, err = b.Verify(look.Changes)
+		if examine, err = w.Scan(t.Context()); err == nil {
+			_, err = b.Verify(examine.Changes)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -554,8 +554,8 @@ func TestIndexOfAnOlderRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if statOf(info).Inode != 0 && (len(look.Changes) != 1 || look.Changes[0].Path != "changed") {
-		t.Errorf("changes: %+v", look.Changes)
+	if statOf(info).Inode != 0 && (len(examine.Changes) != 1 || examine.Changes[0].Path != "changed") {
+		t.Errorf("changes: %+v", examine.Changes)
 	}
 }
 

@@ -112,8 +112,8 @@ type Folder struct {
 	unsynced  []string                     // files in incoming that may not be durable yet
 }
 
-// mark is the content of the marker file.
-type mark struct {
+// markerFile is the content of the marker file.
+type markerFile struct {
 	Note    string `json:"note"`
 	Library string `json:"library"`
 	ID      uint64 `json:"id"`
@@ -165,7 +165,7 @@ func Open(cfg Config) (_ *Folder, err error) {
 	}
 	if takes { // The index is locked now, so no other agent is using the folder.
 		f.disk = newDisk()
-		if err := f.writeMark(f.disk); err != nil {
+		if err := f.writeMarker(f.disk); err != nil {
 			return nil, err
 		}
 	}
@@ -174,48 +174,48 @@ func Open(cfg Config) (_ *Folder, err error) {
 
 // identify checks which library owns the folder. takes reports whether Open must claim it for this library, and know says how far
 // an existing index can be trusted.
-func (f *Folder) identify() (takes bool, know knowledge, err error) {
-	m, err := f.readMark()
+func (f *Folder) identify() (takes bool, know indexTrust, err error) {
+	m, err := f.readMarker()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case f.cfg.Adopt:
 	case err != nil:
-		return false, knowsAll, err
+		return false, indexValid, err
 	case m.ID != f.cfg.Library || m.Born != f.cfg.Born:
-		return false, knowsAll, fmt.Errorf("%w, %s", ErrOther, m.Library)
+		return false, indexValid, fmt.Errorf("%w, %s", ErrOther, m.Library)
 	default:
 		disk, err := hex.DecodeString(m.Disk)
 		if err != nil || len(disk) != len(f.disk) {
-			return false, knowsAll, fmt.Errorf("%s is damaged: confirm the folder with usher library confirm", marker)
+			return false, indexValid, fmt.Errorf("%s is damaged: confirm the folder with usher library confirm", marker)
 		}
 		copy(f.disk[:], disk)
-		return false, knowsAll, nil
+		return false, indexValid, nil
 	}
 	given := errors.Is(err, fs.ErrNotExist) && f.cfg.Disk == Disk{} // The folder has never held a library.
 	empty, err := f.isEmpty()
 	switch {
 	case err != nil:
-		return false, knowsAll, err
+		return false, indexValid, err
 	case f.cfg.Adopt:
 	case !empty && !given:
-		return false, knowsAll, fmt.Errorf("%w, because %s is missing: confirming it sets aside what differs from the library, "+
+		return false, indexValid, fmt.Errorf("%w, because %s is missing: confirming it sets aside what differs from the library, "+
 			"so repeat any deployment afterwards, and exclude %[2]s from it", ErrNotEmpty, own)
 	case !empty:
-		return false, knowsAll, ErrNotEmpty
+		return false, indexValid, ErrNotEmpty
 	case f.cfg.Disk != Disk{}:
-		return false, knowsAll, ErrNotMounted
+		return false, indexValid, ErrNotMounted
 	}
 	switch {
 	case empty:
-		return true, knowsNothing, nil
+		return true, indexEmpty, nil
 	case given:
-		return true, knowsGiven, nil
+		return true, indexGiven, nil
 	}
-	return true, knowsWrong, nil
+	return true, indexLost, nil
 }
 
-func (f *Folder) readMark() (mark, error) {
-	var m mark
+func (f *Folder) readMarker() (markerFile, error) {
+	var m markerFile
 	b, err := f.root.ReadFile(marker)
 	if err != nil {
 		return m, err
@@ -226,8 +226,8 @@ func (f *Folder) readMark() (mark, error) {
 	return m, nil
 }
 
-func (f *Folder) writeMark(disk Disk) error {
-	b, err := json.MarshalIndent(mark{
+func (f *Folder) writeMarker(disk Disk) error {
+	b, err := json.MarshalIndent(markerFile{
 		Note: "This folder is a copy of a library that usher keeps. See usher library show.", Library: f.cfg.Name, ID: f.cfg.Library, Born: f.cfg.Born, Disk: disk.String(),
 	}, "", "  ")
 	if err != nil {
@@ -310,7 +310,7 @@ func (f *Folder) Rebuild() error {
 		err = f.writeSynced(indexDB, saved.Bytes())
 	}
 	if err == nil {
-		err = f.writeMark(newDisk())
+		err = f.writeMarker(newDisk())
 	}
 	return errors.Join(err, f.close())
 }

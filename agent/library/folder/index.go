@@ -67,21 +67,21 @@ const (
 	isGiven = 2 // files that the cluster does not list are new
 )
 
-// knowledge says how far an existing index can be trusted.
-type knowledge int
+// indexTrust says how far an existing index can be trusted.
+type indexTrust int
 
 const (
-	knowsAll     knowledge = iota // the index describes this folder
-	knowsWrong                    // the index does not apply, and the folder contains files
-	knowsGiven                    // the index does not apply, and an operator is adding the folder's files to the library
-	knowsNothing                  // the index does not apply, and the folder is empty
+	indexValid indexTrust = iota // the index describes this folder
+	indexLost                    // the index does not apply, and the folder contains files
+	indexGiven                   // the index does not apply, and an operator is adding the folder's files to the library
+	indexEmpty                   // the index does not apply, and the folder is empty
 )
 
 // openIndex opens the index and clears it if it does not describe this folder. A damaged index is renamed and replaced with an
 // empty one, which causes the files to be indexed again.
-func openIndex(root *os.Root, know knowledge) (*index, error) {
-	if _, err := root.Lstat(indexDB); errors.Is(err, os.ErrNotExist) && know == knowsAll {
-		know = knowsWrong
+func openIndex(root *os.Root, know indexTrust) (*index, error) {
+	if _, err := root.Lstat(indexDB); errors.Is(err, os.ErrNotExist) && know == indexValid {
+		know = indexLost
 	}
 	x, err := readIndex(root, know)
 	if err == nil || errors.Is(err, ErrInUse) {
@@ -90,13 +90,13 @@ func openIndex(root *os.Root, know knowledge) (*index, error) {
 	if e := root.Rename(indexDB, indexDB+damaged); e != nil {
 		return nil, errors.Join(err, e)
 	}
-	return readIndex(root, max(know, knowsWrong))
+	return readIndex(root, max(know, indexLost))
 }
 
 // damaged is the suffix given to an unreadable index file.
 const damaged = ".damaged"
 
-func readIndex(root *os.Root, know knowledge) (*index, error) {
+func readIndex(root *os.Root, know indexTrust) (*index, error) {
 	x := new(index)
 	err := x.guard(func() (err error) {
 		// NoFreelistSync stays off. With it, bbolt would rebuild the free list in a goroutine of its own, where a panic on a
@@ -117,7 +117,7 @@ func readIndex(root *os.Root, know knowledge) (*index, error) {
 	}
 	err = x.update(func(t *bbolt.Tx) error {
 		for _, name := range [][]byte{bucketFiles, bucketContents, bucketSwaps, bucketProposed, bucketRevisions} {
-			if know != knowsAll && t.Bucket(name) != nil {
+			if know != indexValid && t.Bucket(name) != nil {
 				if err := t.DeleteBucket(name); err != nil {
 					return err
 				}
@@ -126,7 +126,7 @@ func readIndex(root *os.Root, know knowledge) (*index, error) {
 				return err
 			}
 		}
-		why := map[knowledge]uint64{knowsWrong: isLost, knowsGiven: isGiven}[know]
+		why := map[indexTrust]uint64{indexLost: isLost, indexGiven: isGiven}[know]
 		if why != 0 {
 			return t.Bucket(bucketRevisions).Put(unknown, binary.BigEndian.AppendUint64(nil, why))
 		}
@@ -195,10 +195,10 @@ func (x *index) setRevision(name []byte, rev uint64) error {
 	})
 }
 
-// look returns the record for each path, or a zero record if there is none.
-func (x *index) look(paths []string) ([]record, error) { return x.lookIn(bucketFiles, paths) }
+// lookup returns the record for each path, or a zero record if there is none.
+func (x *index) lookup(paths []string) ([]record, error) { return x.lookupIn(bucketFiles, paths) }
 
-func (x *index) lookIn(bucket []byte, keys []string) (out []record, err error) {
+func (x *index) lookupIn(bucket []byte, keys []string) (out []record, err error) {
 	err = x.view(func(t *bbolt.Tx) error {
 		for _, p := range keys {
 			var r record
@@ -342,7 +342,7 @@ func (x *index) end(numbers []uint64, now []record) error {
 			}
 		}
 		for _, r := range now {
-			if err := errors.Join(put(t, r), decided(t, r.Path)); err != nil {
+			if err := errors.Join(put(t, r), dropProposals(t, r.Path)); err != nil {
 				return err
 			}
 		}
@@ -386,8 +386,8 @@ func (x *index) withdraw(all []File) error {
 	})
 }
 
-// decided deletes all proposals for a path. It is called when a version is installed there.
-func decided(t *bbolt.Tx, path string) error {
+// dropProposals deletes all proposals for a path. It is called when a version is installed there.
+func dropProposals(t *bbolt.Tx, path string) error {
 	b, begin := t.Bucket(bucketProposed), []byte(path+"\x00")
 	var old [][]byte
 	c := b.Cursor()

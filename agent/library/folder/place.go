@@ -32,7 +32,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 	for i := range files {
 		paths[i] = files[i].Path
 	}
-	had, err := f.idx.look(paths)
+	had, err := f.idx.lookup(paths)
 	if err != nil {
 		return files, err
 	}
@@ -88,7 +88,7 @@ func (f *Folder) adopt(files []File, had []record, disk uint64) error {
 	for i := range files {
 		keys[i] = proposalKey(files[i])
 	}
-	proposed, err := f.idx.lookIn(bucketProposed, keys)
+	proposed, err := f.idx.lookupIn(bucketProposed, keys)
 	for i := range proposed {
 		if files[i].From == disk && proposed[i].is(files[i]) {
 			had[i] = proposed[i]
@@ -168,7 +168,7 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 			return
 		}
 		if !away {
-			if err := r.f.putAway(swapName(r.numbers[i]), todo[i]); err != nil { // The new version is installed anyway.
+			if err := r.f.storeDisplaced(swapName(r.numbers[i]), todo[i]); err != nil { // The new version is installed anyway.
 				errs = append(errs, fmt.Errorf("%s: store the replaced file: %w", todo[i].Want.Path, err))
 				return
 			}
@@ -260,7 +260,7 @@ func (r *putRun) makeDirectory(want File) error {
 
 // keepsDirectory reports whether the library has an entry for a directory, which then stays when its last file goes.
 func (r *putRun) keepsDirectory(dir string) bool {
-	had, err := r.f.idx.look([]string{DirEntryOf(dir)})
+	had, err := r.f.idx.lookup([]string{DirEntryOf(dir)})
 	return err != nil || had[0].Path != "" && !had[0].Deleted && !r.released[dir]
 }
 
@@ -567,7 +567,7 @@ func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := f.checkRoom(info.Size()); err != nil {
+	if err := f.checkSpace(info.Size()); err != nil {
 		return err
 	}
 	temp := name + copying
@@ -645,9 +645,9 @@ func (f *Folder) keepPast(name string, had record, intact bool) bool {
 	return same && !f.isLinked(name) && f.retire(name, had) == nil
 }
 
-// putAway hashes a displaced file to decide where it goes. The previously installed version goes to past, a duplicate of the new
+// storeDisplaced hashes a displaced file to decide where it goes. The previously installed version goes to past, a duplicate of the new
 // version is removed, and anything else is set aside.
-func (f *Folder) putAway(name string, e exchange) error {
+func (f *Folder) storeDisplaced(name string, e exchange) error {
 	info, err := f.root.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -729,7 +729,7 @@ func (f *Folder) undo(n uint64, e exchange) error {
 	return nil
 }
 
-// undoOne handles one file in swap. The new version goes back to incoming, and a displaced file is passed to putAway.
+// undoOne handles one file in swap. The new version goes back to incoming, and a displaced file is passed to storeDisplaced.
 func (f *Folder) undoOne(name string, e exchange) error {
 	info, err := f.root.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -744,14 +744,14 @@ func (f *Folder) undoOne(name string, e exchange) error {
 			return err
 		}
 		if id == e.Want.Content {
-			return f.giveBack(name, e.Want)
+			return f.returnToIncoming(name, e.Want)
 		}
 	}
-	return f.putAway(name, e)
+	return f.storeDisplaced(name, e)
 }
 
-// giveBack moves a new version back to incoming, unless it is already installed.
-func (f *Folder) giveBack(name string, want File) error {
+// returnToIncoming moves a new version back to incoming, unless it is already installed.
+func (f *Folder) returnToIncoming(name string, want File) error {
 	f.moving.Lock()
 	defer f.moving.Unlock()
 	delete(f.moved, want.Content)

@@ -17,12 +17,12 @@ const (
 	copying   = ".copy" // suffix of an incomplete local copy, which is safe to delete
 	uploading = "new-"  // prefix of a file whose content ID is not known yet
 
-	bufferSize   = 256 << 10
-	syncAlone    = 1 << 20  // files of at least this size are synced individually, smaller ones in batches
-	syncTogether = 16       // for this many files or more, syncing the whole file system is faster
-	lookEvery    = 64 << 20 // bytes between checks of the free space, which other programs also use
-	leastFree    = 256 << 20
-	leastShare   = 50 // at least a fiftieth of the disk also stays free
+	bufferSize      = 256 << 10
+	syncAlone       = 1 << 20  // files of at least this size are synced individually, smaller ones in batches
+	syncTogether    = 16       // for this many files or more, syncing the whole file system is faster
+	checkSpaceEvery = 64 << 20 // bytes between checks of the free space, which other programs also use
+	leastFree       = 256 << 20
+	leastShare      = 50 // at least a fiftieth of the disk also stays free
 )
 
 // SpaceError means that the disk has too little free space for a file.
@@ -49,7 +49,7 @@ type Incoming struct {
 
 // Create starts receiving a file whose content ID is not known in advance.
 func (f *Folder) Create(size int64) (*Incoming, error) {
-	if err := f.checkRoom(size); err != nil {
+	if err := f.checkSpace(size); err != nil {
 		return nil, err
 	}
 	name := fmt.Sprintf("%s/%s%s%s", incoming, uploading, randomText(), partial)
@@ -99,7 +99,7 @@ func (in *Incoming) resume(size int64) (err error) {
 	if info, err := in.file.Stat(); err != nil {
 		return err
 	} else if info.Size() == 0 { // The usual case. Skip the buffer, which costs more than a small file.
-		return in.f.checkRoom(size)
+		return in.f.checkSpace(size)
 	}
 	if _, err := io.CopyBuffer(struct{ io.Writer }{in.sum}, struct{ io.Reader }{in.file}, make([]byte, bufferSize)); err != nil {
 		return err
@@ -113,7 +113,7 @@ func (in *Incoming) resume(size int64) (err error) {
 			return err
 		}
 	}
-	return in.f.checkRoom(size - in.Offset())
+	return in.f.checkSpace(size - in.Offset())
 }
 
 // Offset returns the number of bytes received so far.
@@ -123,9 +123,9 @@ func (in *Incoming) Offset() int64 { return in.sum.Size() }
 func (in *Incoming) Write(p []byte) (int, error) {
 	n, err := in.file.Write(p)
 	in.sum.Write(p[:n]) //nolint:errcheck // it never fails
-	if in.since += int64(n); err == nil && in.since >= lookEvery {
+	if in.since += int64(n); err == nil && in.since >= checkSpaceEvery {
 		in.since = 0
-		err = in.f.checkRoom(1)
+		err = in.f.checkSpace(1)
 	}
 	if isFull(err) {
 		err = &SpaceError{in.f.cfg.Dir, in.Offset() + int64(len(p)), 0}
@@ -309,7 +309,7 @@ func (f *Folder) Open(id content.ID) (*os.File, error) {
 	file, doubtful := f.find(id)
 	f.moving.RUnlock()
 	for _, d := range doubtful {
-		if file == nil && f.isStill(id, d) {
+		if file == nil && f.stillHas(id, d) {
 			file = d.file
 			continue
 		}
@@ -389,8 +389,8 @@ func (f *Folder) openRegular(name string) (*os.File, fs.FileInfo) {
 	return file, info
 }
 
-// isStill hashes a file and reports whether it still has the content. It records the result in the index to avoid hashing again.
-func (f *Folder) isStill(id content.ID, d found) bool {
+// stillHas hashes a file and reports whether it still has the content. It records the result in the index to avoid hashing again.
+func (f *Folder) stillHas(id content.ID, d found) bool {
 	is, _, err := content.Sum(reader{d.file, f})
 	if err != nil {
 		return false
@@ -411,17 +411,17 @@ func (f *Folder) isStill(id content.ID, d found) bool {
 	return is == id && err == nil
 }
 
-// checkRoom returns a *SpaceError if writing size more bytes would leave the disk nearly full.
-func (f *Folder) checkRoom(size int64) error {
-	if room := f.Room(); size > room {
+// checkSpace returns a *SpaceError if writing size more bytes would leave the disk nearly full.
+func (f *Folder) checkSpace(size int64) error {
+	if room := f.FreeSpace(); size > room {
 		return &SpaceError{f.cfg.Dir, size, room}
 	}
 	return nil
 }
 
-// Room returns the number of bytes that the library may still write. It leaves a reserve, because a full disk would also break
+// FreeSpace returns the number of bytes that the library may still write. It leaves a reserve, because a full disk would also break
 // other services.
-func (f *Folder) Room() int64 {
+func (f *Folder) FreeSpace() int64 {
 	free, total, err := f.cfg.space(f.cfg.Dir)
 	if err != nil { // Assume that there is space, and let the write fail otherwise.
 		return math.MaxInt64

@@ -88,7 +88,7 @@ func (f *Folder) ModifiedDuring(fence uint64, name string) bool {
 func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	had, err := f.idx.look(paths)
+	had, err := f.idx.lookup(paths)
 	out := map[string]bool{}
 	for _, r := range had {
 		if r.Path != "" && f.untouched(r) {
@@ -98,13 +98,13 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	return out, err
 }
 
-// KeepPast copies the installed versions whose paths satisfy fits to past, so that they survive being overwritten. It returns all
+// KeepPast copies the installed versions whose paths satisfy matches to past, so that they survive being overwritten. It returns all
 // matching versions, and those that it could not copy because another program had already changed them.
-func (f *Folder) KeepPast(fits func(path string) bool) (all, changed []File, err error) {
+func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err = f.idx.each("", func(r record) bool {
-		if !r.Deleted && !IsDirEntry(r.Path) && fits(r.Path) {
+		if !r.Deleted && !IsDirEntry(r.Path) && matches(r.Path) {
 			all = append(all, r.File)
 		}
 		return true
@@ -212,7 +212,7 @@ func (r readerUntil) Read(p []byte) (int, error) {
 func (f *Folder) Note(paths []string, known map[string]File) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	had, err := f.idx.look(paths)
+	had, err := f.idx.lookup(paths)
 	if err != nil {
 		return err
 	}
@@ -228,7 +228,7 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 		case r.Path != "" && statOf(info) == r.Taken:
 			r = recordOf(r.File, r.Taken)
 		default:
-			if r, err = f.look(name); errors.Is(err, content.ErrChanged) {
+			if r, err = f.examine(name); errors.Is(err, content.ErrChanged) {
 				continue // It is still being written, so it will be set aside.
 			} else if err != nil {
 				return err
@@ -248,7 +248,7 @@ func (f *Folder) DropSpare(files []File) error {
 	for i := range files {
 		paths[i] = files[i].Path
 	}
-	had, err := f.idx.look(paths)
+	had, err := f.idx.lookup(paths)
 	if err != nil {
 		return err
 	}

@@ -88,20 +88,20 @@ func (f *Folder) read(name string) (record, error) {
 }
 
 // Stats returns the metadata of all files in the folder by path, and the places that could not be examined.
-func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Odd, error) {
-	s := scan{files: map[string]Stat{}, odd: Odd{}, dirs: map[string]bool{}, enter: func(string) {}}
-	return s.files, s.odd, s.walk(ctx, f.root.Root, ".")
+func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Skipped, error) {
+	s := scan{files: map[string]Stat{}, skipped: Skipped{}, dirs: map[string]bool{}, enter: func(string) {}}
+	return s.files, s.skipped, s.walk(ctx, f.root.Root, ".")
 }
 
 // scan is one pass over the folder.
 type scan struct {
-	files map[string]Stat
-	dirs  map[string]bool // true if the directory is empty
-	odd   Odd
-	enter func(dir string) // is called before a directory is listed
+	files   map[string]Stat
+	dirs    map[string]bool // true if the directory is empty
+	skipped Skipped
+	enter   func(dir string) // is called before a directory is listed
 }
 
-// NotRegular is the reason that Odd gives for a link, pipe, socket or device.
+// NotRegular is the reason that Skipped gives for a link, pipe, socket or device.
 const NotRegular = "only regular files are replicated, not links or special files"
 
 // walk scans a directory. Unlike fs.WalkDir it enters directories whose names are not UTF-8: files that were moved there
@@ -130,12 +130,12 @@ func (s *scan) walk(ctx context.Context, parent *os.Root, at string) error {
 		case info.Mode().IsRegular():
 			s.files[name] = statOf(info)
 		case !info.IsDir():
-			s.odd[name] = NotRegular
+			s.skipped[name] = NotRegular
 		case name != own && name != "lost+found":
 			err = s.walk(ctx, dir, name)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.odd[name] = "it cannot be read: " + reason(err)
+			s.skipped[name] = "it cannot be read: " + reason(err)
 		}
 	}
 	return context.Cause(ctx)

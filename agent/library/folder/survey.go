@@ -57,8 +57,8 @@ func (f *Folder) Disown(paths []string) error {
 // surveySize is the number of files that Survey records per transaction.
 const surveySize = 500
 
-// Survey finds and hashes the files that are not in the index, and records those that satisfy fits.
-func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
+// Survey finds and hashes the files that are not in the index, and records those that satisfy matches.
+func (f *Folder) Survey(ctx context.Context, matches func(File) bool) error {
 	var found []record
 	note := func() error {
 		err := f.idx.end(nil, found)
@@ -78,7 +78,7 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 		case !d.Type().IsRegular():
 			return nil
 		}
-		r, err := f.look(name)
+		r, err := f.examine(name)
 		switch {
 		case errors.Is(err, content.ErrChanged), errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist):
 			f.cfg.Log.Warn().Err(err).Msg("cannot read a file in the library's folder; it will be set aside if a version replaces it")
@@ -86,7 +86,7 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 		case err != nil:
 			return err
 		}
-		if !fits(r.File) {
+		if !matches(r.File) {
 			return nil
 		}
 		if found = append(found, r); len(found) < surveySize {
@@ -105,9 +105,9 @@ func (f *Folder) Survey(ctx context.Context, fits func(File) bool) error {
 	})
 }
 
-// look returns a record for the file on disk. The record has a revision only if the file is unchanged since it was installed.
-func (f *Folder) look(name string) (record, error) {
-	had, err := f.idx.look([]string{name})
+// examine returns a record for the file on disk. The record has a revision only if the file is unchanged since it was installed.
+func (f *Folder) examine(name string) (record, error) {
+	had, err := f.idx.lookup([]string{name})
 	if err != nil {
 		return record{}, err
 	}

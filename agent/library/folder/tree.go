@@ -63,7 +63,7 @@ func (t *tree) split(name string) (keptDir, string) {
 func (t *tree) OpenFile(name string, flag int, mode fs.FileMode) (*os.File, error) {
 	root, base := t.at(name)
 	file, err := root.OpenFile(base, flag, mode)
-	return file, about(name, err)
+	return file, withPath(name, err)
 }
 
 // Open opens a file for reading.
@@ -73,25 +73,25 @@ func (t *tree) Open(name string) (*os.File, error) { return t.OpenFile(name, os.
 func (t *tree) Lstat(name string) (fs.FileInfo, error) {
 	root, base := t.at(name)
 	info, err := root.Lstat(base)
-	return info, about(name, err)
+	return info, withPath(name, err)
 }
 
 // Chtimes sets a file's times.
 func (t *tree) Chtimes(name string, accessed, changed time.Time) error {
 	root, base := t.at(name)
-	return about(name, root.Chtimes(base, accessed, changed))
+	return withPath(name, root.Chtimes(base, accessed, changed))
 }
 
 // Chmod sets a file's mode.
 func (t *tree) Chmod(name string, mode fs.FileMode) error {
 	root, base := t.at(name)
-	return about(name, root.Chmod(base, mode))
+	return withPath(name, root.Chmod(base, mode))
 }
 
 // Remove removes a file.
 func (t *tree) Remove(name string) error {
 	root, base := t.at(name)
-	return about(name, root.Remove(base))
+	return withPath(name, root.Remove(base))
 }
 
 // Rename renames a file, replacing any existing target.
@@ -106,8 +106,8 @@ func (t *tree) Rename(from, to string) error {
 	return t.Root.Rename(from, to)
 }
 
-// about replaces the path in a *fs.PathError with name, which is relative to the folder.
-func about(name string, err error) error {
+// withPath replaces the path in a *fs.PathError with name, which is relative to the folder.
+func withPath(name string, err error) error {
 	var at *fs.PathError
 	if errors.As(err, &at) {
 		at.Path = name

@@ -30,8 +30,8 @@ type Change struct {
 	Was  Stat // metadata when Base was recorded
 }
 
-// Doubtful reports whether only the file's bytes can tell if it has changed, for example after chown or a new hard link.
-func (c Change) Doubtful() bool { return c.alike() && c.Stat.Changed == c.Was.Changed }
+// NeedsHash reports whether only the file's bytes can tell if it has changed, for example after chown or a new hard link.
+func (c Change) NeedsHash() bool { return c.alike() && c.Stat.Changed == c.Was.Changed }
 
 // alike reports whether the file has the size and mode of the version that was agreed on.
 func (c Change) alike() bool {
@@ -77,21 +77,21 @@ func (f *Folder) Watch() (*Watcher, error) {
 	return w, nil
 }
 
-// Look is the result of scanning a folder.
-type Look struct {
+// Scan is the result of scanning a folder.
+type Scan struct {
 	Changes []Change // sorted by path
 	Rest    int      // number of unchanged files
-	Odd     Odd
+	Skipped Skipped
 
 	Took     time.Duration // duration of the scan, excluding waits for locks
 	Notifies bool          // the system announces changes in every directory
 }
 
-// Look scans the folder for changes. It consults the index only for files that have changed since the previous scan.
-func (w *Watcher) Look(ctx context.Context) (Look, error) {
-	out, began := Look{Odd: Odd{}, Notifies: true}, time.Now()
+// Scan scans the folder for changes. It consults the index only for files that have changed since the previous scan.
+func (w *Watcher) Scan(ctx context.Context) (Scan, error) {
+	out, began := Scan{Skipped: Skipped{}, Notifies: true}, time.Now()
 	there := make(map[string]Stat, len(w.agreed))
-	s := scan{files: there, odd: out.Odd, dirs: map[string]bool{}, enter: func(dir string) {
+	s := scan{files: there, skipped: out.Skipped, dirs: map[string]bool{}, enter: func(dir string) {
 		out.Notifies = w.events.add(filepath.Join(w.f.cfg.Dir, dir)) && out.Notifies
 	}}
 	w.events.drain()
@@ -121,12 +121,12 @@ func (w *Watcher) Look(ctx context.Context) (Look, error) {
 	}
 	paths := make([]string, 0, len(doubtful))
 	for path := range doubtful {
-		if !out.Odd.Hides(path) { // Skip paths that could not be examined.
+		if !out.Skipped.Hides(path) { // Skip paths that could not be examined.
 			paths = append(paths, path)
 		}
 	}
 	slices.Sort(paths)
-	had, err := w.f.idx.look(paths)
+	had, err := w.f.idx.lookup(paths)
 	if err != nil {
 		return out, err
 	}
@@ -176,12 +176,12 @@ func (f *Folder) compare(name string, had record) (c Change, changed bool) {
 	return c, had.Path == "" || had.Deleted || !had.describes(info)
 }
 
-// Odd maps the paths that a scan had to skip, such as links and unreadable directories, to the reason. The state of the files below
+// Skipped maps the paths that a scan had to skip, such as links and unreadable directories, to the reason. The state of the files below
 // them is unknown.
-type Odd map[string]string
+type Skipped map[string]string
 
 // Hides reports whether name is a skipped path or lies below one.
-func (o Odd) Hides(name string) bool {
+func (o Skipped) Hides(name string) bool {
 	if len(o) == 0 {
 		return false
 	}

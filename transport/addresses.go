@@ -22,18 +22,18 @@ import (
 const (
 	occupantFor  = 5 * time.Second        // short, because another node may take over the address
 	silentAfter  = 500 * time.Millisecond // shorter timeouts do not count as failures
-	firstRest    = 100 * time.Millisecond
-	longestRest  = 2 * time.Second
+	firstBackoff = 100 * time.Millisecond
+	maxBackoff   = 2 * time.Second
 	maxAddresses = 4096
 )
 
-// restAfter returns the backoff after a number of consecutive timeouts. chance, from 0 to 1, adds jitter so that agents do not
+// backoffAfter returns the backoff after a number of consecutive timeouts. chance, from 0 to 1, adds jitter so that agents do not
 // retry in lockstep.
-func restAfter(failures int, chance float64) time.Duration {
+func backoffAfter(failures int, chance float64) time.Duration {
 	if failures < 2 {
 		return 0
 	}
-	rest := min(firstRest<<min(failures-2, 10), longestRest)
+	rest := min(firstBackoff<<min(failures-2, 10), maxBackoff)
 	return rest/2 + time.Duration(chance*float64(rest/2))
 }
 
@@ -49,7 +49,7 @@ type address struct {
 
 	failures int // consecutive timeouts
 	failed   time.Time
-	rests    time.Time // end of the backoff
+	retryAt  time.Time // end of the backoff
 	err      error     // error of the last timeout
 }
 
@@ -63,7 +63,7 @@ func (a *addresses) refusal(to Target, u urgency, now time.Time) error {
 		return nil
 	case to.ID != "" && at.occupant != "" && at.occupant != to.ID && now.Sub(at.met) < occupantFor:
 		return &RefusedError{Identity{ID: at.occupant}, "not the expected node"}
-	case u != urgent && now.Before(at.rests):
+	case u != urgent && now.Before(at.retryAt):
 		return fmt.Errorf("backing off after %d failed attempts: %w", at.failures, at.err)
 	}
 	return nil
@@ -110,7 +110,7 @@ func (a *addresses) failed(to Target, began, now time.Time, err error) {
 	}
 	at.failures++
 	at.failed, at.err = now, err
-	at.rests = now.Add(restAfter(at.failures, rand.Float64()))
+	at.retryAt = now.Add(backoffAfter(at.failures, rand.Float64()))
 }
 
 // occupantIn returns the node that a handshake found instead of the expected one, or "" if err has another cause. Its certificate
@@ -133,13 +133,13 @@ func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &ne) && ne.Timeout()
 }
 
-// heard clears the backoff for a node that has just connected to this port.
-func (a *addresses) heard(id peer.ID) {
+// resetBackoff clears the backoff for a node that has just connected to this port.
+func (a *addresses) resetBackoff(id peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, at := range a.seen {
 		if at.occupant == id {
-			at.failures, at.rests = 0, time.Time{}
+			at.failures, at.retryAt = 0, time.Time{}
 		}
 	}
 }

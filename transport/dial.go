@@ -28,8 +28,8 @@ const (
 	keptFor      = 3 * time.Second  // how long an unclaimed connection is kept
 )
 
-// dialling is a dial in progress, or its result.
-type dialling struct {
+// pendingDial is a dial in progress, or its result.
+type pendingDial struct {
 	done chan struct{} // closed when conn or err is set
 	conn *Conn
 	err  error
@@ -43,11 +43,11 @@ type dialKey struct {
 // abandoned holds the dials whose callers have given up. The zero value is ready to use.
 type abandoned struct {
 	mu    sync.Mutex
-	dials map[dialKey][]*dialling
+	dials map[dialKey][]*pendingDial
 }
 
 // takeOldest removes and returns the oldest abandoned dial for k, or nil.
-func (a *abandoned) takeOldest(k dialKey) *dialling {
+func (a *abandoned) takeOldest(k dialKey) *pendingDial {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := a.dials[k]
@@ -60,11 +60,11 @@ func (a *abandoned) takeOldest(k dialKey) *dialling {
 }
 
 // leave adds a dial whose caller has stopped waiting.
-func (a *abandoned) leave(k dialKey, d *dialling) {
+func (a *abandoned) leave(k dialKey, d *pendingDial) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.dials == nil {
-		a.dials = map[dialKey][]*dialling{}
+		a.dials = map[dialKey][]*pendingDial{}
 	}
 	a.dials[k] = append(a.dials[k], d)
 	select {
@@ -75,7 +75,7 @@ func (a *abandoned) leave(k dialKey, d *dialling) {
 }
 
 // finish records the result of a dial.
-func (a *abandoned) finish(k dialKey, d *dialling, c *Conn, err error) {
+func (a *abandoned) finish(k dialKey, d *pendingDial, c *Conn, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	d.conn, d.err = c, err
@@ -87,7 +87,7 @@ func (a *abandoned) finish(k dialKey, d *dialling, c *Conn, err error) {
 
 // settle handles an abandoned dial that has finished: it drops a failure, and keeps a connection for keptFor. The caller holds the
 // lock.
-func (a *abandoned) settle(k dialKey, d *dialling) {
+func (a *abandoned) settle(k dialKey, d *pendingDial) {
 	if d.err != nil {
 		a.remove(k, d)
 		return
@@ -103,7 +103,7 @@ func (a *abandoned) settle(k dialKey, d *dialling) {
 }
 
 // remove removes d and reports whether it was present. The caller holds the lock.
-func (a *abandoned) remove(k dialKey, d *dialling) bool {
+func (a *abandoned) remove(k dialKey, d *pendingDial) bool {
 	all := a.dials[k]
 	i := slices.Index(all, d)
 	if i < 0 {
@@ -155,7 +155,7 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 		}
 		select {
 		case <-d.done:
-			if left && d.err == nil && hasLeft(d.conn.tls.NetConn()) { // The peer has closed it since, for example by restarting.
+			if left && d.err == nil && peerClosed(d.conn.tls.NetConn()) { // The peer has closed it since, for example by restarting.
 				d.conn.Close()
 				continue
 			}
@@ -168,18 +168,18 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 }
 
 // startDial starts a dial in a goroutine that Close waits for. It returns nil if the port is closed.
-func (p *Port) startDial(k dialKey, u urgency) *dialling {
+func (p *Port) startDial(k dialKey, u urgency) *pendingDial {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil
 	}
-	d := &dialling{done: make(chan struct{})}
+	d := &pendingDial{done: make(chan struct{})}
 	p.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(p.life, dialLife)
 		defer cancel()
 		began := time.Now()
-		c, result, err := p.carryOut(ctx, k, u)
+		c, result, err := p.establish(ctx, k, u)
 		p.metrics.dials.WithLabelValues(string(k.proto), result).Inc()
 		if err == nil {
 			p.addresses.met(k.to.Addr, c.peer.ID, time.Now())
@@ -194,8 +194,8 @@ func (p *Port) startDial(k dialKey, u urgency) *dialling {
 // errOwnDelay means that a dial timed out while it was queued locally.
 var errOwnDelay = errors.New("too many connections are being opened")
 
-// carryOut connects and performs the handshake, waiting for its turn before each step. result is the label for the metrics.
-func (p *Port) carryOut(ctx context.Context, k dialKey, u urgency) (c *Conn, result string, err error) {
+// establish connects and performs the handshake, waiting for its turn before each step. result is the label for the metrics.
+func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, result string, err error) {
 	cfg, err := p.creds.client(k.to, k.proto)
 	if err != nil {
 		return nil, "refused", err

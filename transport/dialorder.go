@@ -11,10 +11,10 @@ import (
 // dozens of connections, and starting them all at once would make all of them slow. An agent therefore limits its concurrent
 // handshakes and its dials per address, and prioritizes the dials that leader election needs.
 const (
-	maxHandshaking  = 12 // at a time
-	keptForUrgent   = 4  // handshake slots reserved so that an election never waits
-	maxSameAddress  = 2  // concurrent dials per address, except for urgent ones
-	patientFallsOff = 500 * time.Millisecond
+	maxHandshaking = 12 // at a time
+	keptForUrgent  = 4  // handshake slots reserved so that an election never waits
+	maxSameAddress = 2  // concurrent dials per address, except for urgent ones
+	gossipDelay    = 500 * time.Millisecond
 )
 
 // urgency is the priority of a queued dial.
@@ -48,13 +48,13 @@ type turn struct {
 	extra   bool          // it began although its address had maxSameAddress dials, which only an urgent one does
 }
 
-// underWay counts the steps in progress.
-type underWay struct {
+// inProgress counts the steps in progress.
+type inProgress struct {
 	handshakes int
 	dials      map[string]int // by address
 }
 
-func (w underWay) allows(t *turn) bool {
+func (w inProgress) allows(t *turn) bool {
 	switch {
 	case t.addr != "":
 		return t.urgency == urgent || w.dials[t.addr] < maxSameAddress
@@ -65,7 +65,7 @@ func (w underWay) allows(t *turn) bool {
 }
 
 // nextTurn returns the index of the waiting step that may start now, or -1.
-func nextTurn(waiting []*turn, now underWay) int {
+func nextTurn(waiting []*turn, now inProgress) int {
 	next := -1
 	for i, t := range waiting {
 		if now.allows(t) && (next < 0 || t.before(waiting[next])) {
@@ -86,7 +86,7 @@ func (t *turn) before(o *turn) bool {
 
 func (t *turn) asIfSince() time.Time {
 	if t.urgency == patient {
-		return t.since.Add(patientFallsOff)
+		return t.since.Add(gossipDelay)
 	}
 	return t.since
 }
@@ -95,7 +95,7 @@ func (t *turn) asIfSince() time.Time {
 type dialOrder struct {
 	mu      sync.Mutex
 	waiting []*turn
-	now     underWay
+	now     inProgress
 }
 
 // await waits for a turn. The caller must pass it to end after the step.

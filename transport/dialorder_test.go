@@ -11,24 +11,24 @@ func TestNextTurn(t *testing.T) {
 	}
 	for name, tc := range map[string]struct {
 		waiting []*turn
-		now     underWay
+		now     inProgress
 		want    int
 	}{
-		"nobody waits":                          {nil, underWay{}, -1},
-		"who came first":                        {[]*turn{at(prompt, "", 20), at(prompt, "", 10)}, underWay{}, 1},
-		"an election before all":                {[]*turn{at(prompt, "", 10), at(urgent, "", 9000)}, underWay{}, 1},
-		"gossip lets others pass":               {[]*turn{at(patient, "", 10), at(prompt, "", 400)}, underWay{}, 1},
-		"but not for ever":                      {[]*turn{at(patient, "", 10), at(prompt, "", 600)}, underWay{}, 0},
-		"some places are kept":                  {[]*turn{at(prompt, "", 10)}, underWay{handshakes: maxHandshaking - keptForUrgent}, -1},
-		"for elections":                         {[]*turn{at(prompt, "", 10), at(urgent, "", 20)}, underWay{handshakes: maxHandshaking - 1}, 1},
-		"all are taken":                         {[]*turn{at(urgent, "", 10)}, underWay{handshakes: maxHandshaking}, -1},
-		"an address that does not answer":       {[]*turn{at(prompt, "a", 10)}, underWay{dials: map[string]int{"a": maxSameAddress}}, -1},
-		"keeps nobody from another":             {[]*turn{at(prompt, "a", 10), at(prompt, "b", 20)}, underWay{dials: map[string]int{"a": maxSameAddress}}, 1},
-		"nor from handshakes":                   {[]*turn{at(prompt, "", 10)}, underWay{dials: map[string]int{"a": 1000}}, 0},
-		"a voter is dialled all the same":       {[]*turn{at(urgent, "a", 10)}, underWay{dials: map[string]int{"a": maxSameAddress}}, 0},
-		"to connect waits for no handshake":     {[]*turn{at(prompt, "a", 10)}, underWay{handshakes: maxHandshaking}, 0},
-		"who may not begin holds nobody up":     {[]*turn{at(urgent, "", 10), at(prompt, "a", 20)}, underWay{handshakes: maxHandshaking}, 1},
-		"one protocol's queue is not another's": {[]*turn{at(patient, "a", 10), at(patient, "", 20)}, underWay{dials: map[string]int{"a": 2}}, 1},
+		"nobody waits":                          {nil, inProgress{}, -1},
+		"who came first":                        {[]*turn{at(prompt, "", 20), at(prompt, "", 10)}, inProgress{}, 1},
+		"an election before all":                {[]*turn{at(prompt, "", 10), at(urgent, "", 9000)}, inProgress{}, 1},
+		"gossip lets others pass":               {[]*turn{at(patient, "", 10), at(prompt, "", 400)}, inProgress{}, 1},
+		"but not for ever":                      {[]*turn{at(patient, "", 10), at(prompt, "", 600)}, inProgress{}, 0},
+		"some places are kept":                  {[]*turn{at(prompt, "", 10)}, inProgress{handshakes: maxHandshaking - keptForUrgent}, -1},
+		"for elections":                         {[]*turn{at(prompt, "", 10), at(urgent, "", 20)}, inProgress{handshakes: maxHandshaking - 1}, 1},
+		"all are taken":                         {[]*turn{at(urgent, "", 10)}, inProgress{handshakes: maxHandshaking}, -1},
+		"an address that does not answer":       {[]*turn{at(prompt, "a", 10)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, -1},
+		"keeps nobody from another":             {[]*turn{at(prompt, "a", 10), at(prompt, "b", 20)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, 1},
+		"nor from handshakes":                   {[]*turn{at(prompt, "", 10)}, inProgress{dials: map[string]int{"a": 1000}}, 0},
+		"a voter is dialled all the same":       {[]*turn{at(urgent, "a", 10)}, inProgress{dials: map[string]int{"a": maxSameAddress}}, 0},
+		"to connect waits for no handshake":     {[]*turn{at(prompt, "a", 10)}, inProgress{handshakes: maxHandshaking}, 0},
+		"who may not begin holds nobody up":     {[]*turn{at(urgent, "", 10), at(prompt, "a", 20)}, inProgress{handshakes: maxHandshaking}, 1},
+		"one protocol's queue is not another's": {[]*turn{at(patient, "a", 10), at(patient, "", 20)}, inProgress{dials: map[string]int{"a": 2}}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := nextTurn(tc.waiting, tc.now); got != tc.want {
@@ -60,10 +60,10 @@ func TestRestAfter(t *testing.T) {
 		chance   float64
 		want     time.Duration
 	}{
-		{0, 1, 0}, {1, 1, 0}, {2, 1, firstRest}, {2, 0, firstRest / 2}, {3, 1, 2 * firstRest}, {4, 0.5, 3 * firstRest},
-		{7, 1, longestRest}, {1_000_000, 1, longestRest}, {1_000_000, 0, longestRest / 2},
+		{0, 1, 0}, {1, 1, 0}, {2, 1, firstBackoff}, {2, 0, firstBackoff / 2}, {3, 1, 2 * firstBackoff}, {4, 0.5, 3 * firstBackoff},
+		{7, 1, maxBackoff}, {1_000_000, 1, maxBackoff}, {1_000_000, 0, maxBackoff / 2},
 	} {
-		if got := restAfter(tc.failures, tc.chance); got != tc.want {
+		if got := backoffAfter(tc.failures, tc.chance); got != tc.want {
 			t.Errorf("after %d failures, chance %v: %v, want %v", tc.failures, tc.chance, got, tc.want)
 		}
 	}

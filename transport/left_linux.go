@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hasLeft reports whether the peer has closed a socket, even if unread data remains.
-func hasLeft(c net.Conn) bool {
+// peerClosed reports whether the peer has closed a socket, even if unread data remains.
+func peerClosed(c net.Conn) bool {
 	s, ok := c.(syscall.Conn)
 	if !ok {
 		return false
@@ -19,8 +19,8 @@ func hasLeft(c net.Conn) bool {
 	}
 	left := false
 	err = raw.Control(func(fd uintptr) {
-		ask := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
-		n, err := unix.Poll(ask, 0)
+		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
+		n, err := unix.Poll(fds, 0)
 		left = n > 0 && err == nil
 	})
 	return err == nil && left

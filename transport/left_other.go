@@ -4,4 +4,4 @@ package transport
 
 import "net"
 
-func hasLeft(net.Conn) bool { return false }
+func peerClosed(net.Conn) bool { return false }

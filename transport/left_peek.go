@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// hasLeft reports whether the peer has closed a socket. On this system, that is detected only if no unread data remains.
-func hasLeft(c net.Conn) bool {
+// peerClosed reports whether the peer has closed a socket. On this system, that is detected only if no unread data remains.
+func peerClosed(c net.Conn) bool {
 	s, ok := c.(syscall.Conn)
 	if !ok {
 		return false

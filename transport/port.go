@@ -222,7 +222,7 @@ func (p *Port) serve(raw net.Conn) {
 		return
 	}
 	p.metrics.handshakes.WithLabelValues("ok").Inc()
-	p.addresses.heard(c.peer.ID)
+	p.addresses.resetBackoff(c.peer.ID)
 	l := p.listener(c.proto)
 	if l == nil {
 		c.Close()
@@ -241,8 +241,8 @@ func (p *Port) serve(raw net.Conn) {
 	}
 }
 
-// errLeft means that a client disconnected before its handshake was processed.
-var errLeft = errors.New("the client has disconnected")
+// errClientClosed means that a client disconnected before its handshake was processed.
+var errClientClosed = errors.New("the client has disconnected")
 
 func (p *Port) handshake(raw net.Conn) (*Conn, error) {
 	cfg := &tls.Config{
@@ -250,8 +250,8 @@ func (p *Port) handshake(raw net.Conn) (*Conn, error) {
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			// Check before the expensive part of the handshake. On an overloaded machine many clients will have given up, and
 			// serving them would add to the load.
-			if hasLeft(raw) {
-				return nil, errLeft
+			if peerClosed(raw) {
+				return nil, errClientClosed
 			}
 			return p.creds.server(h, func(proto Proto) bool {
 				l := p.listener(proto)

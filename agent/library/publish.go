@@ -255,7 +255,7 @@ type report struct {
 
 // offerTo offers the publication to one replica and sends reports until the replica has stored the content or failed.
 func (p *publication) offerTo(ctx context.Context, o offer, node peer.ID, reports chan<- report) {
-	onProgress := func(x report) {
+	send := func(x report) {
 		select {
 		case reports <- x:
 		case <-ctx.Done():
@@ -267,9 +267,9 @@ func (p *publication) offerTo(ctx context.Context, o offer, node peer.ID, report
 	if node == l.cfg.Node.Self {
 		number, err = p.r.keep(ctx, o, node, new(progress))
 	} else {
-		number, err = l.client.offer(ctx, node, o, func(line offerLine) { onProgress(report{node: node, line: line}) })
+		number, err = l.client.offer(ctx, node, o, func(line offerLine) { send(report{node: node, line: line}) })
 	}
-	onProgress(report{node: node, line: offerLine{Disk: number, Files: len(p.wants), Bytes: p.bytes}, err: err, ended: true})
+	send(report{node: node, line: offerLine{Disk: number, Files: len(p.wants), Bytes: p.bytes}, err: err, ended: true})
 }
 
 // collect offers the publication to all replicas and returns the disks that stored it. It waits for the desired number of replicas

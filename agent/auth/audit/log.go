@@ -22,8 +22,8 @@ import (
 const (
 	// writeEvery is the minimum interval between writes.
 	writeEvery = time.Second
-	// lookEvery is the interval between checks for expired files.
-	lookEvery = time.Hour
+	// expireEvery is the interval between checks for expired files.
+	expireEvery = time.Hour
 	// maxQueue limits the number of records waiting to be written.
 	maxQueue = 10_000
 	// One day's file may use 1/shareOfDay of the total space.
@@ -84,8 +84,8 @@ func (l *Log) Add(r Record) {
 
 // Run writes queued records until ctx is canceled, and then flushes the queue. It reports disk errors and continues.
 func (l *Log) Run(ctx context.Context) error {
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	expiry := time.NewTicker(expireEvery)
+	defer expiry.Stop()
 	l.removeOld()
 	for {
 		select {
@@ -95,7 +95,7 @@ func (l *Log) Run(ctx context.Context) error {
 			case <-time.After(writeEvery):
 			case <-ctx.Done():
 			}
-		case <-look.C:
+		case <-expiry.C:
 			l.flush() // Write any pending count of lost records.
 			l.removeOld()
 		case <-ctx.Done():

@@ -17,7 +17,7 @@ func Closed(application, pattern string, keys, applications []string) []string {
 		if before, rest, ok := strings.Cut(key, ":"); ok && slices.Contains(applications, before) {
 			of, name = before, rest
 		}
-		if of == application && !fits(pattern, []byte(name), false) {
+		if of == application && !matches(pattern, []byte(name), false) {
 			out = append(out, name)
 		}
 	}

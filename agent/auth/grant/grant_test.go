@@ -152,7 +152,7 @@ func FuzzFits(f *testing.F) {
 		if !utf8.ValidString(pattern) || !utf8.ValidString(name) {
 			return
 		}
-		if got, want := fits(pattern, []byte(name), false), rules.Matches(pattern, name); got != want {
+		if got, want := matches(pattern, []byte(name), false), rules.Matches(pattern, name); got != want {
 			t.Errorf("%q fits %q: %v, and for rules %v", name, pattern, got, want)
 		}
 	})
@@ -175,7 +175,7 @@ func TestIndex(t *testing.T) {
 			x.add("b*", &grant{name: "other"})
 			x.add(pattern, &grant{name: "this"})
 			for _, name := range names {
-				if got, want := x.find([]byte(name)) != "", pattern != "" && fits(pattern, []byte(name), anyCase); got != want {
+				if got, want := x.find([]byte(name)) != "", pattern != "" && matches(pattern, []byte(name), anyCase); got != want {
 					t.Errorf("%q finds %q, any case %v: %v, want %v", pattern, name, anyCase, got, want)
 				}
 			}

@@ -43,7 +43,7 @@ func (h *Holder) document(name []byte) string {
 		return h.many.documents.find(name)
 	}
 	for i := h.next(0); i < len(h.set.all); i = h.next(i + 1) {
-		if g := &h.set.all[i]; g.fitsDocument(name) {
+		if g := &h.set.all[i]; g.matchesDocument(name) {
 			return g.name
 		}
 	}
@@ -55,7 +55,7 @@ func (h *Holder) path(path []byte) string {
 		return h.many.paths.find(path)
 	}
 	for i := h.next(0); i < len(h.set.all); i = h.next(i + 1) {
-		if g := &h.set.all[i]; g.fitsPath(path, false) {
+		if g := &h.set.all[i]; g.matchesPath(path, false) {
 			return g.name
 		}
 	}
@@ -72,26 +72,26 @@ func (h *Holder) namesPath(path []byte) bool {
 		return h.many.named.find(path) != ""
 	}
 	for i := range h.set.all {
-		if h.set.all[i].fitsPath(path, true) {
+		if h.set.all[i].matchesPath(path, true) {
 			return true
 		}
 	}
 	return false
 }
 
-// fitsDocument reports whether the grant matches a document. It compares the literal prefix first, because most patterns are a
+// matchesDocument reports whether the grant matches a document. It compares the literal prefix first, because most patterns are a
 // plain name, optionally followed by *.
-func (g *grant) fitsDocument(name []byte) bool {
+func (g *grant) matchesDocument(name []byte) bool {
 	n := g.literal
 	if g.document == "" || len(name) < n || string(name[:n]) != g.document[:n] {
 		return false
 	}
-	return g.document[n:] == "*" || fits(g.document[n:], name[n:], false)
+	return g.document[n:] == "*" || matches(g.document[n:], name[n:], false)
 }
 
-// fitsPath reports whether the grant matches a path. The pattern /reports/* also matches /reports itself.
-func (g *grant) fitsPath(path []byte, anyCase bool) bool {
-	return g.path != "" && fits(g.path, path, anyCase) || g.folder != "" && fits(g.folder, path, anyCase)
+// matchesPath reports whether the grant matches a path. The pattern /reports/* also matches /reports itself.
+func (g *grant) matchesPath(path []byte, anyCase bool) bool {
+	return g.path != "" && matches(g.path, path, anyCase) || g.folder != "" && matches(g.folder, path, anyCase)
 }
 
 // trimSlashes removes leading and trailing slashes. bytes.Trim would cost more than the matching that follows.
@@ -113,8 +113,8 @@ func withoutSlash[T string | []byte](path T) T {
 	return path
 }
 
-// fits is an allocation-free version of rules.Matches for UTF-8 bytes. * matches any number of characters, and ? matches one.
-func fits(pattern string, name []byte, anyCase bool) bool {
+// matches is an allocation-free version of rules.Matches for UTF-8 bytes. * matches any number of characters, and ? matches one.
+func matches(pattern string, name []byte, anyCase bool) bool {
 	i, j, star, taken := 0, 0, -1, 0 // star is the position of the last *, and taken the end of its match in name.
 	for j < len(name) {
 		if i < len(pattern) && pattern[i] == '*' {
@@ -125,7 +125,7 @@ func fits(pattern string, name []byte, anyCase bool) bool {
 			i++
 			continue
 		}
-		switch p, n := fitsOne(pattern[i:], name[j:], anyCase); {
+		switch p, n := matchOne(pattern[i:], name[j:], anyCase); {
 		case n > 0:
 			i, j = i+p, j+n
 		case star >= 0:
@@ -141,8 +141,8 @@ func fits(pattern string, name []byte, anyCase bool) bool {
 	return i == len(pattern)
 }
 
-// fitsOne matches the start of pattern against the start of name. It returns the bytes consumed from each, or zeros on a mismatch.
-func fitsOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) {
+// matchOne matches the start of pattern against the start of name. It returns the bytes consumed from each, or zeros on a mismatch.
+func matchOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) {
 	switch {
 	case pattern == "":
 		return 0, 0

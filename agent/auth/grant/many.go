@@ -77,7 +77,7 @@ func (x *index) find(name []byte) string {
 			continue
 		}
 		for _, i := range x.begins[string(folded[:n])] {
-			if fits(i.pattern, name, x.anyCase) {
+			if matches(i.pattern, name, x.anyCase) {
 				return i.grant
 			}
 		}

@@ -272,7 +272,7 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 // covers reports whether a pattern with * and ? matches everything that another one does.
 func covers(pattern, other string) bool {
 	// No pattern is long enough to match the stand-in for * with anything but a *.
-	return fits(pattern, []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257))), false)
+	return matches(pattern, []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257))), false)
 }
 
 // handedOver reports whether an engine moves to an application that admits more users than its previous one.
@@ -297,7 +297,7 @@ func handedOver(before, after fsm.View, engine string) (api.Widening, bool) {
 	}
 	// Every application takes its engines from the default one. But a pattern that begins with a wildcard and leaves the default
 	// one's grants without any engine is probably mistyped.
-	spelled := func(pattern string) bool { return pattern[0] == engine[0] && fits(pattern, []byte(engine), false) }
+	spelled := func(pattern string) bool { return pattern[0] == engine[0] && matches(pattern, []byte(engine), false) }
 	named := from.app == nil && (len(from.grants) == 0 || slices.ContainsFunc(to.app.Engines, spelled) || served(after)[fsm.DefaultApplication])
 	text := fmt.Sprintf("engine %s moves from application %s to %s: %s", engine, from.name, to.name, strings.Join(reasons, "; "))
 	return api.Widening{Text: text, Named: named}, len(reasons) > 0
@@ -316,7 +316,7 @@ func PatternsToClose(before, after fsm.View, application string) []string {
 	})
 	return slices.DeleteFunc(slices.Clone(a.Engines), func(pattern string) bool {
 		return next != nil && slices.Contains(next.Engines, pattern) ||
-			!slices.ContainsFunc(exposed, func(engine string) bool { return fits(pattern, []byte(engine), false) })
+			!slices.ContainsFunc(exposed, func(engine string) bool { return matches(pattern, []byte(engine), false) })
 	})
 }
 

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	connectTime = 4 * time.Second // for each step until a server has accepted the service account
-	answerTime  = 6 * time.Second // for each later request; servers are asked to end a search after five seconds
-	totalTime   = 12 * time.Second
-	maxAnswers  = 8 << 20 // bytes from a server in one connection
+	connectTime      = 4 * time.Second // for each step until a server has accepted the service account
+	responseTime     = 6 * time.Second // for each later request; servers are asked to end a search after five seconds
+	totalTime        = 12 * time.Second
+	maxResponseBytes = 8 << 20 // bytes from a server in one connection
 )
 
 // Config describes a directory.
@@ -86,8 +86,8 @@ func Check(cfg Config) error {
 		}
 	}
 	if cfg.Filter != "" {
-		if _, err := wire.CompileFilter(insert(cfg.Filter, "a")); err != nil || !strings.Contains(cfg.Filter, nameMark) {
-			errs = append(errs, fmt.Errorf("%.128q is not a valid user filter: use one such as (mail=%s), where %[2]s stands for the name that the user enters", cfg.Filter, nameMark))
+		if _, err := wire.CompileFilter(insert(cfg.Filter, "a")); err != nil || !strings.Contains(cfg.Filter, namePlaceholder) {
+			errs = append(errs, fmt.Errorf("%.128q is not a valid user filter: use one such as (mail=%s), where %[2]s stands for the name that the user enters", cfg.Filter, namePlaceholder))
 		}
 	}
 	for _, allow := range cfg.Allow {
@@ -125,11 +125,11 @@ func parse(text string) (server, error) {
 	return server{text, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)), u.Scheme == "ldaps", u.Scheme == "ldap" && loopback}, nil
 }
 
-// look runs f in a session with the first server that responds. It describes each step to trace.
-func (d *Directory) look(ctx context.Context, tell func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
+// withSession runs f in a session with the first server that responds. It describes each step to trace.
+func (d *Directory) withSession(ctx context.Context, trace func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
 	ctx, cancel := context.WithTimeout(ctx, totalTime)
 	defer cancel()
-	u, err := d.askServers(ctx, tell, f)
+	u, err := d.tryServers(ctx, trace, f)
 	if d.failing.Store(isUnreachable(err)); !isUnreachable(err) {
 		d.down.Store(false)
 	}
@@ -157,20 +157,20 @@ func isUnreachable(err error) bool {
 	return errors.As(err, &e) && e.Kind == account.Unreachable
 }
 
-// askServers runs f, and restarts it on the next server whenever one fails at any step. A failed server moves to the end of the
+// tryServers runs f, and restarts it on the next server whenever one fails at any step. A failed server moves to the end of the
 // order even if there is no time left to try another, so that the next lookup skips it.
-func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
+func (d *Directory) tryServers(ctx context.Context, trace func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
 	if err := d.service.refusal(d.cfg.Now()); err != nil {
 		return nil, err
 	}
 	var failed []string
 	first, n := int(d.first.Load()), len(d.cfg.URLs)
 	for i := 0; i < n && (i == 0 || ctx.Err() == nil); i++ {
-		at, patience := (first+i)%n, connectTime
+		at, timeout := (first+i)%n, connectTime
 		if until, _ := ctx.Deadline(); i < n-1 {
-			patience = min(patience, time.Until(until)/2)
+			timeout = min(timeout, time.Until(until)/2)
 		}
-		s, err := d.connect(ctx, at, patience, tell)
+		s, err := d.connect(ctx, at, timeout, trace)
 		if err == nil {
 			var u *account.User
 			u, err = f(s)
@@ -184,50 +184,50 @@ func (d *Directory) askServers(ctx context.Context, tell func(string, ...any), f
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			d.first.CompareAndSwap(int32(at), int32((at+1)%n)) //nolint:gosec // the list of servers is short
 		}
-		tell("%s: %s", d.cfg.URLs[at], explain(err))
+		trace("%s: %s", d.cfg.URLs[at], explain(err))
 		failed = append(failed, d.cfg.URLs[at]+": "+explain(err))
 	}
 	return nil, account.Fail(account.Unreachable, "none of the directory's servers can be used: %.1024s", strings.Join(failed, "; "))
 }
 
 // connect opens a session with one server and binds as the service account. timeout limits each step.
-func (d *Directory) connect(ctx context.Context, at int, patience time.Duration, tell func(string, ...any)) (*session, error) {
-	s, err := d.open(ctx, d.cfg.URLs[at], patience)
+func (d *Directory) connect(ctx context.Context, at int, timeout time.Duration, trace func(string, ...any)) (*session, error) {
+	s, err := d.open(ctx, d.cfg.URLs[at], timeout)
 	if err != nil {
 		return nil, err
 	}
-	s.tell = tell
-	tell("%s responds%s", d.cfg.URLs[at], s.secured)
-	if err = s.firstBind(ctx, at, patience); err == nil {
+	s.trace = trace
+	trace("%s responds%s", d.cfg.URLs[at], s.secured)
+	if err = s.firstBind(ctx, at, timeout); err == nil {
 		err = s.begin()
 	}
 	if err != nil {
 		s.close()
 		return nil, err
 	}
-	s.raw.patience.Store(int64(answerTime))
+	s.raw.timeout.Store(int64(responseTime))
 	return s, nil
 }
 
 // open connects to one server, with TLS unless it is on this machine.
-func (d *Directory) open(ctx context.Context, address string, patience time.Duration) (*session, error) {
+func (d *Directory) open(ctx context.Context, address string, timeout time.Duration) (*session, error) {
 	to, err := parse(address)
 	if err != nil {
 		return nil, err
 	}
-	dialling, cancel := context.WithTimeout(ctx, patience)
+	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	nc, err := d.cfg.Dial(dialling, "tcp", to.address)
+	nc, err := d.cfg.Dial(dialCtx, "tcp", to.address)
 	if err != nil {
 		return nil, err
 	}
-	raw := &limited{Conn: nc, left: maxAnswers}
-	raw.patience.Store(int64(patience))
+	raw := &limited{Conn: nc, left: maxResponseBytes}
+	raw.timeout.Store(int64(timeout))
 	nc = raw
 	config := &tls.Config{ServerName: to.host, RootCAs: d.roots, MinVersion: tls.VersionTLS12, Time: d.cfg.Now}
 	if to.tls {
 		c := tls.Client(nc, config)
-		if err := c.HandshakeContext(dialling); err != nil {
+		if err := c.HandshakeContext(dialCtx); err != nil {
 			_ = raw.Close()
 			return nil, fmt.Errorf("no TLS: %w", err)
 		}
@@ -252,12 +252,12 @@ func (d *Directory) open(ctx context.Context, address string, patience time.Dura
 // limited ends a connection whose server sends too much, or takes too long to respond.
 type limited struct {
 	net.Conn
-	left     int
-	patience atomic.Int64 // a time.Duration, counted from the last request
+	left    int
+	timeout atomic.Int64 // a time.Duration, counted from the last request
 }
 
 func (l *limited) Write(p []byte) (int, error) {
-	_ = l.SetDeadline(time.Now().Add(time.Duration(l.patience.Load()))) // Without deadlines, the context still ends the connection.
+	_ = l.SetDeadline(time.Now().Add(time.Duration(l.timeout.Load()))) // Without deadlines, the context still ends the connection.
 	return l.Conn.Write(p)
 }
 

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	maxGroups = 1000 // per user
-	maxDepth  = 10   // levels of nested groups
-	together  = 50   // filters per search
+	maxGroups        = 1000 // per user
+	maxDepth         = 10   // levels of nested groups
+	filtersPerSearch = 50   // filters per search
 )
 
 // group is a group that a user belongs to, directly or through another group.
@@ -61,7 +61,7 @@ func (s *session) groupsOf(e *wire.Entry) ([]group, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.climb(append(direct, found...))
+	return s.withParents(append(direct, found...))
 }
 
 // securityGroups returns the groups that Windows puts into a user's token: they include the primary group and exclude distribution
@@ -80,12 +80,12 @@ func (s *session) securityGroups(e *wire.Entry) ([]group, error) {
 	if len(filters) > 0 {
 		return s.findGroups(filters[:min(len(filters), maxGroups)])
 	}
-	s.tell("the service account cannot read tokenGroups, so groups are searched step by step")
+	s.trace("the service account cannot read tokenGroups, so groups are searched step by step")
 	direct, err := s.findGroups([]string{membersOf(e.DN) + primaryGroupOf(e)})
 	if err != nil {
 		return nil, err
 	}
-	return s.climb(direct)
+	return s.withParents(direct)
 }
 
 // primaryGroupOf returns a filter for the primary group, or "" if it is unknown. Its SID is the user's with another last number.
@@ -101,7 +101,7 @@ func primaryGroupOf(e *wire.Entry) string {
 // findGroups returns the groups that match any of the filters.
 func (s *session) findGroups(filters []string) ([]group, error) {
 	var all []group
-	for some := range slices.Chunk(filters, together) {
+	for some := range slices.Chunk(filters, filtersPerSearch) {
 		found, err := s.search(s.root, wire.ScopeWholeSubtree, maxGroups, "(|"+strings.Join(some, "")+")", []string{"sAMAccountName", "groupType"})
 		if err != nil && !wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded) {
 			return nil, err
@@ -111,8 +111,8 @@ func (s *session) findGroups(filters []string) ([]group, error) {
 	return all, nil
 }
 
-// climb returns the given groups together with all groups that contain them, directly or indirectly.
-func (s *session) climb(next []group) ([]group, error) {
+// withParents returns the given groups together with all groups that contain them, directly or indirectly.
+func (s *session) withParents(next []group) ([]group, error) {
 	var all []group
 	known := map[string]bool{}
 	for depth := 0; depth < maxDepth && len(next) > 0; depth++ {

@@ -53,10 +53,10 @@ func (a *serviceAccount) note(now time.Time, refused error) {
 
 // firstBind binds a new session as the service account. Sessions take turns unless the password is known to work, because a rush of
 // sign-ins would otherwise send a wrong password many times before the first refusal arrives.
-func (s *session) firstBind(ctx context.Context, server int, patience time.Duration) error {
+func (s *session) firstBind(ctx context.Context, server int, timeout time.Duration) error {
 	a, cfg := &s.d.service, &s.d.cfg
 	if !a.justAccepted(cfg.Now()) {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		select {
 		case a.turns[server] <- struct{}{}:

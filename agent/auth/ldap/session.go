@@ -24,7 +24,7 @@ type session struct {
 	conn    *wire.Conn
 	stop    func() bool // detaches the connection from its context
 	secured string      // describes the encryption, for the trace
-	tell    func(format string, args ...any)
+	trace   func(format string, args ...any)
 
 	active bool   // the server is Active Directory
 	root   string // the server's naming context
@@ -41,7 +41,7 @@ func (s *session) close() {
 // begin detects the kind of directory and its base DN. The session must be bound as the service account.
 func (s *session) begin() error {
 	if s.d.cfg.BindName != "" {
-		s.tell("it accepts the service account %s", s.d.cfg.BindName)
+		s.trace("it accepts the service account %s", s.d.cfg.BindName)
 	}
 	about, err := s.conn.Search(wire.NewSearchRequest("", wire.ScopeBaseObject, wire.NeverDerefAliases, 1, 5, false, "(objectClass=*)",
 		[]string{"defaultNamingContext", "namingContexts", "supportedCapabilities", "configurationNamingContext"}, nil))
@@ -73,14 +73,14 @@ func (s *session) begin() error {
 	if s.active {
 		kind = "Active Directory"
 	}
-	s.tell("it is %s, with users below %s", kind, s.base)
+	s.trace("it is %s, with users below %s", kind, s.base)
 	return nil
 }
 
 // isServerFailure reports whether a request failed because of the server or the network, and not because of what it asked for.
 func isServerFailure(err error) bool {
-	var said *wire.Error
-	return err != nil && (!errors.As(err, &said) ||
+	var ldapErr *wire.Error
+	return err != nil && (!errors.As(err, &ldapErr) ||
 		wire.IsErrorAnyOf(err, wire.ErrorNetwork, wire.LDAPResultBusy, wire.LDAPResultUnavailable, wire.LDAPResultTimeLimitExceeded))
 }
 
@@ -131,16 +131,16 @@ func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 			}
 		}
 	}
-	var said *wire.Error
+	var ldapErr *wire.Error
 	switch {
 	case err == nil:
 		return 0, ""
-	case !errors.As(err, &said):
+	case !errors.As(err, &ldapErr):
 		return account.Unreachable, explain(err)
 	}
-	switch said.ResultCode {
+	switch ldapErr.ResultCode {
 	case wire.LDAPResultInvalidCredentials:
-		if code := subcode.FindStringSubmatch(said.Error()); code != nil {
+		if code := subcode.FindStringSubmatch(ldapErr.Error()); code != nil {
 			return activeRefusal(code[1])
 		}
 		return account.Wrong, "the password is wrong"
@@ -178,7 +178,7 @@ func activeRefusal(code string) (account.Kind, string) {
 // explain describes an error for operators. The result contains nothing that was sent to the server.
 func explain(err error) string {
 	var unknown x509.UnknownAuthorityError
-	var said *wire.Error
+	var ldapErr *wire.Error
 	text := err.Error()
 	switch {
 	case errors.As(err, &unknown), strings.Contains(text, "unknown authority"): // StartTLS returns only the error's text.
@@ -187,9 +187,9 @@ func explain(err error) string {
 		return "it did not respond in time"
 	case strings.Contains(text, "response channel closed"), strings.Contains(text, "connection closed"):
 		return "it has closed the connection"
-	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultReferral:
+	case errors.As(err, &ldapErr) && ldapErr.ResultCode == wire.LDAPResultReferral:
 		return "it returned a referral, which usher does not follow: specify the server that holds the users, or another base DN"
-	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultStrongAuthRequired:
+	case errors.As(err, &ldapErr) && ldapErr.ResultCode == wire.LDAPResultStrongAuthRequired:
 		return "it requires TLS"
 	}
 	return fmt.Sprintf("%.512s", text)

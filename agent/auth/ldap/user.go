@@ -17,14 +17,14 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// nameMark is the placeholder in a filter for the name that the user entered.
-const nameMark = "{name}"
+// namePlaceholder is the placeholder in a filter for the name that the user entered.
+const namePlaceholder = "{name}"
 
 const maxName = 256
 
 // insert substitutes a name into a filter. It escapes every byte (RFC 4515 3), so that none is interpreted as filter syntax.
 func insert(filter, name string) string {
-	return strings.ReplaceAll(filter, nameMark, escape(name))
+	return strings.ReplaceAll(filter, namePlaceholder, escape(name))
 }
 
 func escape(value string) string {
@@ -36,7 +36,7 @@ func escape(value string) string {
 	return string(b)
 }
 
-// filter returns the user search filter, with nameMark in place of the name.
+// filter returns the user search filter, with namePlaceholder in place of the name.
 func (s *session) filter() string {
 	switch {
 	case s.d.cfg.Filter != "":
@@ -64,7 +64,7 @@ func (d *Directory) SignIn(ctx context.Context, name, password string, try func(
 	if password == "" {
 		return nil, account.Fail(account.Wrong, "the password is empty")
 	}
-	return d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
+	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.find(name)
 		if err != nil {
 			return nil, err
@@ -88,7 +88,7 @@ func (d *Directory) SignIn(ctx context.Context, name, password string, try func(
 
 // Again looks up a signed-in user without a password, because the groups may have changed or the account may have been disabled.
 func (d *Directory) Again(ctx context.Context, subject string) (*account.User, error) {
-	return d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
+	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.bySubject(subject)
 		if err != nil {
 			return nil, err
@@ -102,7 +102,7 @@ func (d *Directory) Again(ctx context.Context, subject string) (*account.User, e
 
 // Known looks up a user who was authenticated by a Kerberos ticket. It admits only users who could also sign in with a password.
 func (d *Directory) Known(ctx context.Context, name, realm string) (*account.User, error) {
-	return d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
+	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		if own := realmOf(s.root); s.active && !strings.EqualFold(own, realm) {
 			return nil, account.Fail(account.NotAllowed, "the ticket is from the domain %.128q, but the directory holds the users of %.128q", realm, own)
 		}
@@ -110,7 +110,7 @@ func (d *Directory) Known(ctx context.Context, name, realm string) (*account.Use
 		if s.active {
 			attribute = "sAMAccountName"
 		}
-		e, err := s.one(s.base, wire.ScopeWholeSubtree, "(&("+attribute+"="+escape(name)+")"+strings.ReplaceAll(s.filter(), nameMark, "*")+")")
+		e, err := s.one(s.base, wire.ScopeWholeSubtree, "(&("+attribute+"="+escape(name)+")"+strings.ReplaceAll(s.filter(), namePlaceholder, "*")+")")
 		switch {
 		case err != nil:
 			return nil, err
@@ -151,7 +151,7 @@ const AES = 8 + 16
 // Service returns the account for a service such as HTTP/bi.corp.example, or nil if there is none. known is false unless the
 // directory is Active Directory, because no other directory has this information.
 func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount, known bool, err error) {
-	_, err = d.look(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
+	_, err = d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		if known = s.active; !known {
 			return nil, nil
 		}
@@ -173,8 +173,8 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 
 // Try tests the directory and describes each step to trace. It looks up a user if name is set, and checks the password if that is
 // set too.
-func (d *Directory) Try(ctx context.Context, name, password string, tell func(format string, args ...any)) error {
-	_, err := d.look(ctx, tell, func(s *session) (*account.User, error) {
+func (d *Directory) Try(ctx context.Context, name, password string, trace func(format string, args ...any)) error {
+	_, err := d.withSession(ctx, trace, func(s *session) (*account.User, error) {
 		if name == "" {
 			if _, err := s.search(s.base, wire.ScopeBaseObject, 1, "(objectClass=*)", nil); err != nil {
 				return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", s.base, explain(err))
@@ -186,18 +186,18 @@ func (d *Directory) Try(ctx context.Context, name, password string, tell func(fo
 			return nil, err
 		}
 		if e == nil {
-			return nil, account.Fail(account.Wrong, "no user matches %s", strings.ReplaceAll(s.filter(), nameMark, fmt.Sprintf("%.256s", name)))
+			return nil, account.Fail(account.Wrong, "no user matches %s", strings.ReplaceAll(s.filter(), namePlaceholder, fmt.Sprintf("%.256s", name)))
 		}
-		tell("%s is %s", name, e.DN)
+		trace("%s is %s", name, e.DN)
 		if password != "" {
 			if err := s.checkPassword(e.DN, password); err != nil {
 				return nil, err
 			}
-			tell("the password is correct")
+			trace("the password is correct")
 		}
 		u, err := s.admit(e)
 		if err == nil {
-			tell("the user's name in usher is %s, and sign-in is allowed by %s", u.Name, u.By)
+			trace("the user's name in usher is %s, and sign-in is allowed by %s", u.Name, u.By)
 		}
 		return u, err
 	})
@@ -262,7 +262,7 @@ func subjectOf(e *wire.Entry) string {
 
 // bySubject returns the user with the given subject, provided that the user filter still matches them.
 func (s *session) bySubject(subject string) (*wire.Entry, error) {
-	still := strings.ReplaceAll(s.filter(), nameMark, "*")
+	still := strings.ReplaceAll(s.filter(), namePlaceholder, "*")
 	if guid, ok := strings.CutPrefix(subject, byGUID); ok {
 		b, err := hex.DecodeString(guid)
 		if err != nil {
@@ -322,7 +322,7 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	if err != nil {
 		return nil, account.Fail(account.Unreachable, "the groups of %.256q cannot be read: %s", e.DN, explain(err))
 	}
-	s.tell("groups: %s", describe(groups))
+	s.trace("groups: %s", describe(groups))
 	for _, g := range groups {
 		u.Groups = append(u.Groups, g.name, g.dn)
 	}

@@ -45,18 +45,18 @@ func tokenError(token string, err error) error {
 
 // exchangeError explains why exchanging an authorization code for tokens failed.
 func (p *Provider) exchangeError(err error) error {
-	var said *oauth2.RetrieveError
-	if !errors.As(err, &said) {
+	var remote *oauth2.RetrieveError
+	if !errors.As(err, &remote) {
 		return fault(Unreachable, "the provider's token endpoint does not respond", err)
 	}
-	description := p.redact(said.ErrorDescription)
-	details := fmt.Sprintf("%s %.64q %.256q", said.Response.Status, said.ErrorCode, description)
+	description := p.redact(remote.ErrorDescription)
+	details := fmt.Sprintf("%s %.64q %.256q", remote.Response.Status, remote.ErrorCode, description)
 	switch {
-	case said.ErrorCode == "invalid_grant":
+	case remote.ErrorCode == "invalid_grant":
 		return fail(Unbelieved, "the provider rejected the authorization code: %.256q", description)
-	case said.ErrorCode == "invalid_client" || said.ErrorCode == "unauthorized_client" || said.Response.StatusCode == http.StatusUnauthorized:
-		return p.unknownClient(said.ErrorDescription)
-	case said.Response.StatusCode > http.StatusInternalServerError: // some providers respond to a made-up code with 400 or 500
+	case remote.ErrorCode == "invalid_client" || remote.ErrorCode == "unauthorized_client" || remote.Response.StatusCode == http.StatusUnauthorized:
+		return p.unknownClient(remote.ErrorDescription)
+	case remote.Response.StatusCode > http.StatusInternalServerError: // some providers respond to a made-up code with 400 or 500
 		return fault(Unreachable, "the provider's token endpoint is unavailable", details)
 	}
 	return fail(Unreachable, "the provider issued no tokens: %s", details)

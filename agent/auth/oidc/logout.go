@@ -15,7 +15,7 @@ const logoutAge = 10 * time.Minute
 
 // ReadLogout verifies the token with which the provider announces a sign-out (OpenID Connect Back-Channel Logout 1.0, 2.6).
 func (p *Provider) ReadLogout(ctx context.Context, token string) (account.Logout, error) {
-	a, err := p.about.Answer(ctx)
+	a, err := p.metadata.Get(ctx)
 	if err != nil {
 		return account.Logout{}, err
 	}

@@ -60,9 +60,9 @@ type Provider struct {
 	cfg    Config
 	client *http.Client
 
-	about *discovery.Inquiry[*about]
-	last  atomic.Pointer[attempt]
-	down  atomic.Pointer[attempt] // the last failure to begin a sign-in; nil once one has begun
+	metadata *discovery.Cache[*metadata]
+	last     atomic.Pointer[attempt]
+	down     atomic.Pointer[attempt] // the last failure to begin a sign-in; nil once one has begun
 
 	suspect atomic.Pointer[attempt] // the last attempt with a fault; nil after a success
 	failed  atomic.Pointer[attempt] // the same, if the fault concerns all users
@@ -70,8 +70,8 @@ type Provider struct {
 	userInfoHasGroups atomic.Bool // the userinfo endpoint has supplied groups that an ID token lacked
 }
 
-// about is a provider's discovery document (OpenID Connect Discovery 1.0, RFC 9207).
-type about struct {
+// metadata is a provider's discovery document (OpenID Connect Discovery 1.0, RFC 9207).
+type metadata struct {
 	provider    *oidc.Provider
 	raw         string
 	NamesIssuer bool     `json:"authorization_response_iss_parameter_supported"`
@@ -84,7 +84,7 @@ type about struct {
 // New returns a Provider. It sends no requests yet.
 func New(cfg Config) *Provider {
 	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client)}
-	p.about = discovery.New("the provider at "+cfg.Issuer, cfg.Now, p.ask)
+	p.metadata = discovery.New("the provider at "+cfg.Issuer, cfg.Now, p.loadMetadata)
 	return p
 }
 
@@ -110,8 +110,8 @@ func tenantAdvice(issuer string) string {
 		issuer, strings.ReplaceAll(issuer, anyTenant, "TENANT-ID"))
 }
 
-// ask fetches the discovery document. If it is unchanged, former is returned, because that has the signing keys cached.
-func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
+// loadMetadata fetches the discovery document. If it is unchanged, former is returned, because that has the signing keys cached.
+func (p *Provider) loadMetadata(ctx context.Context, former *metadata) (*metadata, error) {
 	found, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer)
 	var other *oidc.IssuerMismatchError
 	if errors.As(err, &other) {
@@ -123,7 +123,7 @@ func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
 	if err != nil {
 		return nil, fail(Unreachable, "cannot load the configuration of the provider at %s (/.well-known/openid-configuration): %.512s", p.cfg.Issuer, err)
 	}
-	a := &about{provider: found}
+	a := &metadata{provider: found}
 	var raw rawJSON
 	if err := errors.Join(found.Claims(a), found.Claims(&raw)); err != nil {
 		return nil, fail(Unreachable, "cannot parse the configuration of the provider at %s: %.512s", p.cfg.Issuer, err)
@@ -151,7 +151,7 @@ type rawJSON []byte
 func (r *rawJSON) UnmarshalJSON(b []byte) error { *r = slices.Clone(b); return nil }
 
 // oauth returns this cluster's OAuth client configuration with the given redirect URI.
-func (p *Provider) oauth(a *about, redirect string) *oauth2.Config {
+func (p *Provider) oauth(a *metadata, redirect string) *oauth2.Config {
 	c := &oauth2.Config{
 		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.Secret, Endpoint: a.provider.Endpoint(), RedirectURL: redirect,
 		Scopes: append([]string{oidc.ScopeOpenID}, p.cfg.Scopes...),
@@ -166,7 +166,7 @@ func (p *Provider) oauth(a *about, redirect string) *oauth2.Config {
 
 // Address returns the URL to which the browser is redirected to sign in.
 func (p *Provider) Address(ctx context.Context, redirect string, l Login) (string, error) {
-	a, err := p.about.Answer(ctx)
+	a, err := p.metadata.Get(ctx)
 	if err == nil {
 		p.down.Store(nil)
 	} else if !errors.Is(ctx.Err(), context.Canceled) { // Ignore the failure if the browser has disconnected.
@@ -178,11 +178,11 @@ func (p *Provider) Address(ctx context.Context, redirect string, l Login) (strin
 // AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the
 // provider.
 func (p *Provider) AddressSoon(ctx context.Context, redirect string, l Login) (string, error) {
-	a, err := p.about.Soon(ctx)
+	a, err := p.metadata.Soon(ctx)
 	return p.address(a, err, redirect, l)
 }
 
-func (p *Provider) address(a *about, err error, redirect string, l Login) (string, error) {
+func (p *Provider) address(a *metadata, err error, redirect string, l Login) (string, error) {
 	if err != nil {
 		return "", err
 	}
@@ -191,7 +191,7 @@ func (p *Provider) address(a *about, err error, redirect string, l Login) (strin
 
 // SignOutAddress returns the URL of the provider's sign-out page, or "" if it has none or is unreachable.
 func (p *Provider) SignOutAddress(ctx context.Context) string {
-	a, err := p.about.Answer(ctx)
+	a, err := p.metadata.Get(ctx)
 	if err != nil {
 		return ""
 	}

@@ -19,29 +19,29 @@ import (
 
 // Finish completes a sign-in when the browser returns. response holds the parameters that the provider added to the redirect URI.
 // The caller must have matched the state parameter to l, using the browser's own cookie.
-func (p *Provider) Finish(ctx context.Context, redirect string, answer url.Values, l Login) (*User, error) {
+func (p *Provider) Finish(ctx context.Context, redirect string, response url.Values, l Login) (*User, error) {
 	t := &attempt{}
-	u, err := p.finish(ctx, redirect, answer, l, t)
+	u, err := p.finish(ctx, redirect, response, l, t)
 	if !errors.Is(ctx.Err(), context.Canceled) { // A browser that disconnects says nothing about the provider.
 		p.record(t, u, err)
 	}
 	return u, err
 }
 
-func (p *Provider) finish(ctx context.Context, redirect string, answer url.Values, l Login, t *attempt) (*User, error) {
-	a, err := p.about.Answer(ctx)
+func (p *Provider) finish(ctx context.Context, redirect string, response url.Values, l Login, t *attempt) (*User, error) {
+	a, err := p.metadata.Get(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if iss := answer.Get("iss"); iss != p.cfg.Issuer && (iss != "" || a.NamesIssuer) { // RFC 9207
+	if iss := response.Get("iss"); iss != p.cfg.Issuer && (iss != "" || a.NamesIssuer) { // RFC 9207
 		return nil, fail(Unbelieved, "the response is from %.128q, but the sign-in request was sent to %s", iss, p.cfg.Issuer)
 	}
-	if code := answer.Get("error"); code != "" {
+	if code := response.Get("error"); code != "" {
 		t.normal = code == "access_denied"
-		return nil, fail(Refused, "the provider says %.64q: %.256q", code, answer.Get("error_description"))
+		return nil, fail(Refused, "the provider says %.64q: %.256q", code, response.Get("error_description"))
 	}
 	ctx = oidc.ClientContext(ctx, p.client)
-	token, err := p.oauth(a, redirect).Exchange(ctx, answer.Get("code"), oauth2.VerifierOption(l.Verifier))
+	token, err := p.oauth(a, redirect).Exchange(ctx, response.Get("code"), oauth2.VerifierOption(l.Verifier))
 	if err != nil {
 		return nil, p.blame(ctx, a, redirect, err)
 	}
@@ -85,12 +85,12 @@ func (p *Provider) finish(ctx context.Context, redirect string, answer url.Value
 	return u, err
 }
 
-func (p *Provider) verifier(a *about) *oidc.IDTokenVerifier {
+func (p *Provider) verifier(a *metadata) *oidc.IDTokenVerifier {
 	return a.provider.Verifier(&oidc.Config{ClientID: p.cfg.ClientID, Now: p.cfg.Now})
 }
 
 // complete asks the provider for claims that the ID token lacks (OpenID Connect Core 5.3).
-func (p *Provider) complete(ctx context.Context, a *about, token *oauth2.Token, subject string, c claims) error {
+func (p *Provider) complete(ctx context.Context, a *metadata, token *oauth2.Token, subject string, c claims) error {
 	lacksGroups := p.cfg.GroupsClaim != "" && c.get(p.cfg.GroupsClaim) == nil
 	lacks := lacksGroups || c.get(p.cfg.NameClaim) == nil || p.cfg.needsEmail() && !c.describesEmail()
 	if !lacks || a.provider.UserInfoEndpoint() == "" {
@@ -187,7 +187,7 @@ func (p *Provider) inDomain(domain string, c claims) bool {
 
 // Try checks, without involving a user, that the provider accepts this cluster's client credentials. redirect is the redirect URI.
 func (p *Provider) Try(ctx context.Context, redirect string) error {
-	a, err := p.about.Answer(ctx)
+	a, err := p.metadata.Get(ctx)
 	if err != nil {
 		return err
 	}
@@ -198,8 +198,8 @@ func (p *Provider) Try(ctx context.Context, redirect string) error {
 }
 
 // tryExchange sends a made-up code, and returns an error unless the provider refuses only that code.
-func (p *Provider) tryExchange(ctx context.Context, a *about, redirect string) error {
-	_, err := p.oauth(a, redirect).Exchange(oidc.ClientContext(ctx, p.client), notOurs, oauth2.VerifierOption(oauth2.GenerateVerifier()))
+func (p *Provider) tryExchange(ctx context.Context, a *metadata, redirect string) error {
+	_, err := p.oauth(a, redirect).Exchange(oidc.ClientContext(ctx, p.client), fakeCode, oauth2.VerifierOption(oauth2.GenerateVerifier()))
 	if err == nil {
 		return nil
 	}
@@ -211,7 +211,7 @@ func (p *Provider) tryExchange(ctx context.Context, a *about, redirect string) e
 
 // blame is exchangeError for a code that a visitor has sent. A firewall or gateway may drop a request because of what that code
 // contains, so the provider is at fault only if a harmless code fails as well, or if it has refused the client.
-func (p *Provider) blame(ctx context.Context, a *about, redirect string, err error) error {
+func (p *Provider) blame(ctx context.Context, a *metadata, redirect string, err error) error {
 	e := asError(p.exchangeError(err))
 	if e.Reason != "" && e.Reason != clientRefused && asError(p.tryExchange(ctx, a, redirect)).Reason == "" {
 		e.Reason = ""
@@ -219,16 +219,16 @@ func (p *Provider) blame(ctx context.Context, a *about, redirect string, err err
 	return e
 }
 
-// notOurs is the made-up authorization code and token that Try sends.
-const notOurs = "usher-provider-test"
+// fakeCode is the made-up authorization code and token that Try sends.
+const fakeCode = "usher-provider-test"
 
 // tryToRevoke tests the client secret at providers that reject a wrong code before they check the client. A provider must
 // authenticate the client before it revokes a token (RFC 7009 2.1).
-func (p *Provider) tryToRevoke(ctx context.Context, a *about) error {
+func (p *Provider) tryToRevoke(ctx context.Context, a *metadata) error {
 	if u, err := url.Parse(a.Revocation); err != nil || !discovery.IsSafe(u) || p.cfg.Secret == "" {
 		return nil
 	}
-	form := url.Values{"token": {notOurs}}
+	form := url.Values{"token": {fakeCode}}
 	inHeader := p.oauth(a, "").Endpoint.AuthStyle == oauth2.AuthStyleInHeader
 	if !inHeader {
 		form.Set("client_id", p.cfg.ClientID)
@@ -247,13 +247,13 @@ func (p *Provider) tryToRevoke(ctx context.Context, a *about) error {
 		return nil //nolint:nilerr // sign-in does not need this endpoint
 	}
 	defer func() { _ = resp.Body.Close() }() // the rest is not needed
-	var said struct {
+	var remote struct {
 		Error       string `json:"error"`
 		Description string `json:"error_description"`
 	}
-	_ = json.NewDecoder(resp.Body).Decode(&said) // A body that is not JSON is ignored.
-	if resp.StatusCode == http.StatusUnauthorized || said.Error == "invalid_client" {
-		return p.unknownClient(said.Description)
+	_ = json.NewDecoder(resp.Body).Decode(&remote) // A body that is not JSON is ignored.
+	if resp.StatusCode == http.StatusUnauthorized || remote.Error == "invalid_client" {
+		return p.unknownClient(remote.Description)
 	}
 	return nil
 }

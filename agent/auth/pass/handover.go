@@ -46,21 +46,21 @@ type Ask struct {
 
 // Remember records the browser's current Pass at the requesting host, so that its successor gets the same ID and one sign-out ends
 // both.
-func (a *Ask) Remember(p *Pass) { a.pass, a.user, a.name = p.ID, p.whose(p.ID), p.Name }
+func (a *Ask) Remember(p *Pass) { a.pass, a.user, a.name = p.ID, p.userHash(p.ID), p.Name }
 
 // Remembered returns the ID and user name that Remember recorded. The ID is 0 if there is none.
 func (a *Ask) Remembered() (id uint64, name string) { return a.pass, a.name }
 
 // Former returns the ID of the remembered Pass if it belongs to the same user as p, and otherwise 0.
 func (a *Ask) Former(p *Pass) uint64 {
-	if a.pass == 0 || a.user != p.whose(a.pass) {
+	if a.pass == 0 || a.user != p.userHash(a.pass) {
 		return 0
 	}
 	return a.pass
 }
 
-// whose returns an 8-byte hash of the user's identity, salted with id.
-func (p *Pass) whose(id uint64) uint64 {
+// userHash returns an 8-byte hash of the user's identity, salted with id.
+func (p *Pass) userHash(id uint64) uint64 {
 	return (&Pass{ID: id}).mark(p.Provider + "\x00" + p.Subject + "\x00" + p.Name)
 }
 

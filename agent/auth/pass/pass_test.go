@@ -135,7 +135,7 @@ func TestKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	later := sealer(key(1))
-	later.now = func() time.Time { return now.Add(2 * keyTravels) }
+	later.now = func() time.Time { return now.Add(2 * keyPropagation) }
 	for _, c := range []struct {
 		name string
 		s    *Sealer

@@ -59,8 +59,8 @@ func (k Kind) maxText() int {
 	return MaxText
 }
 
-// keyTravels is how long a new key may take to reach all doors.
-const keyTravels = time.Minute
+// keyPropagation is how long a new key may take to reach all doors.
+const keyPropagation = time.Minute
 
 var (
 	errForm   = errors.New("it is malformed")
@@ -193,7 +193,7 @@ func (s *Sealer) unknown(key uint64, sealed time.Time) error {
 			return errKey
 		}
 	}
-	if age := s.now().Sub(sealed); age > keyTravels || age < -keyTravels {
+	if age := s.now().Sub(sealed); age > keyPropagation || age < -keyPropagation {
 		return errKey
 	}
 	return ErrNewKey

@@ -35,20 +35,20 @@ type Config struct {
 
 // Provider is a client for one identity provider. It is safe for concurrent use.
 type Provider struct {
-	cfg    Config
-	client *http.Client
-	about  *discovery.Inquiry[*metadata]
-	reach  reachability
+	cfg           Config
+	client        *http.Client
+	metadataCache *discovery.Cache[*metadata]
+	reach         reachability
 
-	mu    sync.Mutex
-	taken map[string]time.Time // expiry times of used assertions, by ID
-	last  *Answer              // the last response, for troubleshooting
+	mu      sync.Mutex
+	usedIDs map[string]time.Time // expiry times of used assertions, by ID
+	last    *Answer              // the last response, for troubleshooting
 }
 
 // New returns a Provider. It sends no requests yet.
 func New(cfg Config) *Provider {
-	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client), taken: map[string]time.Time{}}
-	p.about = discovery.New(p.name(), cfg.Now, p.ask)
+	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client), usedIDs: map[string]time.Time{}}
+	p.metadataCache = discovery.New(p.name(), cfg.Now, p.loadMetadata)
 	p.reach.probes = discovery.New("the provider's sign-in page", cfg.Now, p.probe)
 	return p
 }
@@ -85,8 +85,8 @@ func (p *Provider) name() string {
 	return "the provider with metadata at " + p.cfg.MetadataURL
 }
 
-// ask loads and parses the provider's metadata.
-func (p *Provider) ask(ctx context.Context, _ *metadata) (*metadata, error) {
+// loadMetadata loads and parses the provider's metadata.
+func (p *Provider) loadMetadata(ctx context.Context, _ *metadata) (*metadata, error) {
 	text := []byte(p.cfg.Metadata)
 	if p.cfg.MetadataURL != "" {
 		var err error
@@ -119,7 +119,7 @@ func (p *Provider) fetch(ctx context.Context) ([]byte, error) {
 
 // known returns the latest metadata even if refreshing it fails, because browsers may still reach a provider that this node cannot.
 func (p *Provider) known(ctx context.Context) (*metadata, error) {
-	m, err := p.about.Answer(ctx)
+	m, err := p.metadataCache.Get(ctx)
 	if m != nil {
 		return m, nil
 	}
@@ -187,7 +187,7 @@ func (p *Provider) Address(ctx context.Context, redirect string, l account.Login
 // AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the
 // provider.
 func (p *Provider) AddressSoon(ctx context.Context, redirect string, l account.Login) (string, error) {
-	m, err := p.about.Soon(ctx)
+	m, err := p.metadataCache.Soon(ctx)
 	if err == nil {
 		err = p.reach.check(ctx)
 	}
@@ -217,27 +217,27 @@ func (p *Provider) address(m *metadata, redirect string, l account.Login) (strin
 // SignOutAddress returns "", because a SAML sign-out needs a request that names the session.
 func (p *Provider) SignOutAddress(context.Context) string { return "" }
 
-// maxTaken limits the size of the replay cache. Only assertions that the provider has signed enter it.
-const maxTaken = 100_000
+// maxUsedIDs limits the size of the replay cache. Only assertions that the provider has signed enter it.
+const maxUsedIDs = 100_000
 
 // Consume implements wire.AssertionReplayCache.
 func (p *Provider) Consume(id string, until time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.cfg.Now()
-	if end, ok := p.taken[id]; ok && now.Before(end) {
+	if end, ok := p.usedIDs[id]; ok && now.Before(end) {
 		return wire.ErrAssertionReplayed
 	}
-	if len(p.taken) >= maxTaken {
-		for old, end := range p.taken {
+	if len(p.usedIDs) >= maxUsedIDs {
+		for old, end := range p.usedIDs {
 			if !now.Before(end) {
-				delete(p.taken, old)
+				delete(p.usedIDs, old)
 			}
 		}
-		if len(p.taken) >= maxTaken {
+		if len(p.usedIDs) >= maxUsedIDs {
 			return errors.New("too many responses from the provider within two minutes")
 		}
 	}
-	p.taken[id] = until
+	p.usedIDs[id] = until
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 // reachability decides whether signed-in users can be sent to the provider for a recheck. With SAML only browsers have to reach
 // the provider, so a failed probe can also mean that this node is behind a firewall. Rechecks must not stop in that case.
 type reachability struct {
-	probes   *discovery.Inquiry[struct{}]
+	probes   *discovery.Cache[struct{}]
 	reached  atomic.Bool // a probe has received a response at least once
 	signedIn atomic.Bool // a browser has brought a valid response at least once
 }

@@ -26,8 +26,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/keypair"
 )
 
-// lookEvery is how often the files are checked for changes.
-const lookEvery = 10 * time.Second
+// reloadEvery is how often the files are checked for changes.
+const reloadEvery = 10 * time.Second
 
 // maxFile is the maximum size of a PEM file.
 const maxFile = 1 << 20
@@ -75,15 +75,15 @@ func Open(files []Files, now func() time.Time, log zerolog.Logger) (*Store, erro
 		if err != nil {
 			return nil, err
 		}
-		s.judge(f, h)
+		s.logValidity(f, h)
 		all[i] = h
 	}
 	s.held.Store(&all)
 	return s, nil
 }
 
-// judge logs a certificate that has expired or is not valid yet.
-func (s *Store) judge(f Files, h held) {
+// logValidity logs a certificate that has expired or is not valid yet.
+func (s *Store) logValidity(f Files, h held) {
 	switch now := s.now(); {
 	case now.After(h.cert.Leaf.NotAfter):
 		s.log.Error().Str("file", f.Cert).Time("ended", h.cert.Leaf.NotAfter).Msg("the certificate has expired: replace it")
@@ -228,7 +228,7 @@ func has(names []string, name string) bool {
 
 // Run reloads changed files until ctx is canceled.
 func (s *Store) Run(ctx context.Context) error {
-	t := time.NewTicker(lookEvery)
+	t := time.NewTicker(reloadEvery)
 	defer t.Stop()
 	for {
 		select {
@@ -256,7 +256,7 @@ func (s *Store) Look() {
 			continue
 		}
 		s.log.Info().Str("file", f.Cert).Strs("names", h.names).Time("ends", h.cert.Leaf.NotAfter).Msg("loaded a new certificate")
-		s.judge(f, h)
+		s.logValidity(f, h)
 		all[i], changed = h, true
 	}
 	if changed {

@@ -36,23 +36,23 @@ func Move(from, to string) error {
 	if err := checkName(to); err != nil {
 		return err
 	}
-	return patiently(func() error { return rename(from, to) })
+	return retryWhileOpen(func() error { return rename(from, to) })
 }
 
 // Remove removes a file or an empty directory, and does not wait for the disk.
 func Remove(path string) error {
-	return patiently(func() error { return remove(path) })
+	return retryWhileOpen(func() error { return remove(path) })
 }
 
-// patience is how long to retry while a virus scanner, a backup or one of usher's own readers has a file open.
-const patience = 2 * time.Second
+// openFileTimeout is how long to retry while a virus scanner, a backup or one of usher's own readers has a file open.
+const openFileTimeout = 2 * time.Second
 
-// patiently retries change for as long as it fails because a file is open, up to a time limit.
-func patiently(change func() error) error {
+// retryWhileOpen retries change for as long as it fails because a file is open, up to a time limit.
+func retryWhileOpen(change func() error) error {
 	pause := 5 * time.Millisecond
 	for began := time.Now(); ; pause *= 2 {
 		err := change()
-		if err == nil || !heldOpen(err) || time.Since(began)+pause > patience {
+		if err == nil || !heldOpen(err) || time.Since(began)+pause > openFileTimeout {
 			return err
 		}
 		time.Sleep(pause)
@@ -62,7 +62,7 @@ func patiently(change func() error) error {
 // checkName rejects, under the rules of Windows, a name with reserved characters. For example, a colon would address an alternate
 // data stream.
 func checkName(path string) error {
-	if name := filepath.Base(path); lawsOfWindows() && strings.ContainsAny(name, `\:*?"<>|`) {
+	if name := filepath.Base(path); windowsRules() && strings.ContainsAny(name, `\:*?"<>|`) {
 		return fmt.Errorf("%q is not a valid file name on Windows", name)
 	}
 	return nil

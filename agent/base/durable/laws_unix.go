@@ -23,7 +23,7 @@ func LikeWindows() (restore func()) {
 	return func() { imitated.Store(false) }
 }
 
-func lawsOfWindows() bool { return imitated.Load() }
+func windowsRules() bool { return imitated.Load() }
 
 // errOpen stands for ERROR_SHARING_VIOLATION.
 var errOpen = errors.New("a file is open, and Windows would refuse this")
@@ -31,22 +31,22 @@ var errOpen = errors.New("a file is open, and Windows would refuse this")
 func heldOpen(err error) bool { return errors.Is(err, errOpen) }
 
 func rename(from, to string) error {
-	if err := errors.Join(nobodyHas(from), nobodyHas(to)); err != nil {
+	if err := errors.Join(checkNotOpen(from), checkNotOpen(to)); err != nil {
 		return err
 	}
 	return os.Rename(from, to)
 }
 
 func remove(path string) error {
-	if err := nobodyHas(path); err != nil {
+	if err := checkNotOpen(path); err != nil {
 		return err
 	}
 	return os.Remove(path)
 }
 
-// nobodyHas returns errOpen if Windows is being imitated and this process has a file open at or below path.
-func nobodyHas(path string) error {
-	if !lawsOfWindows() {
+// checkNotOpen returns errOpen if Windows is being imitated and this process has a file open at or below path.
+func checkNotOpen(path string) error {
+	if !windowsRules() {
 		return nil
 	}
 	path, err := filepath.Abs(path)

@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-func lawsOfWindows() bool { return true }
+func windowsRules() bool { return true }
 
 func rename(from, to string) error { return os.Rename(from, to) }
 

@@ -11,7 +11,7 @@ import (
 // SyncDir makes the renames, links and removals in a directory durable. It succeeds on a file system that cannot sync directories,
 // because nothing more can be done there.
 func SyncDir(path string) error {
-	if lawsOfWindows() {
+	if windowsRules() {
 		return nil
 	}
 	d, err := os.Open(path)

@@ -2,14 +2,14 @@ package egress
 
 import "net/netip"
 
-// place is a network that must not be dialed, with a description for error messages.
-type place struct {
+// forbiddenNetwork is a network that must not be dialed, with a description for error messages.
+type forbiddenNetwork struct {
 	network netip.Prefix
 	why     string
 }
 
-// places lists the forbidden networks. They do not overlap, so their order does not matter.
-var places = []place{
+// forbiddenNetworks lists the forbidden networks. They do not overlap, so their order does not matter.
+var forbiddenNetworks = []forbiddenNetwork{
 	{netip.MustParsePrefix("0.0.0.0/32"), "the unspecified address, which refers to this machine"}, // RFC 1122 3.2.1.3
 	{netip.MustParsePrefix("::/128"), "the unspecified address, which refers to this machine"},     // RFC 4291 2.5.2
 	{netip.MustParsePrefix("224.0.0.0/4"), "multicast"},                                            // RFC 5771
@@ -40,13 +40,13 @@ var places = []place{
 	{netip.MustParsePrefix("fd00:a9fe:a9fe::1/128"), "Akamai's metadata service"},
 }
 
-// carrier is an IPv6 network whose addresses are routed to an embedded IPv4 address.
-type carrier struct {
+// embedding is an IPv6 network whose addresses are routed to an embedded IPv4 address.
+type embedding struct {
 	network netip.Prefix
 	at      int // first byte of the IPv4 address
 }
 
-var carriers = []carrier{
+var embeddings = []embedding{
 	{netip.MustParsePrefix("::/96"), 12},          // IPv4-compatible, RFC 4291 2.5.5.1
 	{netip.MustParsePrefix("64:ff9b::/96"), 12},   // NAT64, RFC 6052 2.1
 	{netip.MustParsePrefix("64:ff9b:1::/96"), 12}, // local-use NAT64 in its usual configuration, RFC 8215
@@ -60,15 +60,15 @@ func Forbidden(a netip.Addr) (why string) {
 		return "not a valid address"
 	}
 	a = plain(a)
-	for i := range places {
-		if places[i].network.Contains(a) {
-			return places[i].why
+	for i := range forbiddenNetworks {
+		if forbiddenNetworks[i].network.Contains(a) {
+			return forbiddenNetworks[i].why
 		}
 	}
 	if a.Is4() {
 		return ""
 	}
-	for _, c := range carriers {
+	for _, c := range embeddings {
 		if c.network.Contains(a) {
 			b := a.As16()
 			return Forbidden(netip.AddrFrom4([4]byte(b[c.at : c.at+4])))

@@ -55,7 +55,7 @@ func (d decoder) value(n *yaml.Node, into reflect.Value, at string) error {
 func (d decoder) scalar(text string, into reflect.Value) (next string, err error) {
 	switch v := into.Addr().Interface().(type) {
 	case *time.Time:
-		*v, next, err = instant(text, d.zone)
+		*v, next, err = parseTime(text, d.zone)
 		return next, err
 	case encoding.TextUnmarshaler:
 		return "correct the value", v.UnmarshalText([]byte(text))
@@ -65,7 +65,7 @@ func (d decoder) scalar(text string, into reflect.Value) (next string, err error
 		into.SetString(text)
 	case reflect.Int:
 		var n int
-		n, next, err = whole(text)
+		n, next, err = parseInt(text)
 		into.SetInt(int64(n))
 	default:
 		return "", fmt.Errorf("a %s cannot be read from a file", into.Type())
@@ -147,9 +147,9 @@ func fieldOf(t reflect.Type, key string) (int, []string) {
 	return -1, names
 }
 
-// whole parses an integer. It accepts YAML's forms 0x1F, 0o17, 0b11, 1_000, 1e3 and 3.0, but rejects ambiguous ones such as 010 and
+// parseInt parses an integer. It accepts YAML's forms 0x1F, 0o17, 0b11, 1_000, 1e3 and 3.0, but rejects ambiguous ones such as 010 and
 // 1.000.
-func whole(text string) (n int, next string, err error) {
+func parseInt(text string) (n int, next string, err error) {
 	s := strings.ReplaceAll(text, "_", "")
 	if ten, err := strconv.Atoi(s); err == nil { // 010 means ten in YAML 1.2, but eight in earlier versions.
 		eight, err := strconv.ParseInt(s, 8, 0)

@@ -8,25 +8,25 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// answer parses the HTTP/1.1 response that is written to a Conn and converts it to frames.
-type answer struct {
-	stage    answerStage
+// response parses the HTTP/1.1 response that is written to a Conn and converts it to frames.
+type response struct {
+	stage    responseStage
 	stream   uint32
 	bodiless bool // the request was a HEAD
 	connect  bool
 	head     http1.Response
 	body     http1.Body
 	chunked  bool   // the end of the body is known only after its last data
-	call     bool   // it is a gRPC response
+	isGRPC   bool   // it is a gRPC response
 	rest     []byte // input that cannot be parsed until more arrives
 	out      []byte // frames that were not written yet
 	data     int    // body bytes in out
 }
 
-type answerStage uint8
+type responseStage uint8
 
 const (
-	inHead answerStage = iota
+	inHead responseStage = iota
 	inBody
 	inTunnel // after a WebSocket handshake, bytes pass unchanged
 	complete
@@ -34,15 +34,15 @@ const (
 
 // Sizes of the buffer for frames.
 const (
-	gather  = 32 << 10 // the buffer is flushed at this size
-	maxKept = 64 << 10 // a larger buffer is not reused
+	flushSize = 32 << 10 // the buffer is flushed at this size
+	maxKept   = 64 << 10 // a larger buffer is not reused
 )
 
 var limits = http1.Limits{Head: 1<<16 - 1, Fields: 1 << 10, Trailer: 1<<16 - 1}
 
-func (a *answer) begin(stream uint32, bodiless, connect bool) {
+func (a *response) begin(stream uint32, bodiless, connect bool) {
 	a.stage, a.stream, a.bodiless, a.connect, a.rest, a.out, a.data = inHead, stream, bodiless, connect, a.rest[:0], a.out[:0], 0
-	a.call = false
+	a.isGRPC = false
 	a.head.Reset()
 	if cap(a.out) > maxKept {
 		a.out = nil
@@ -51,7 +51,7 @@ func (a *answer) begin(stream uint32, bodiless, connect bool) {
 
 // Write implements net.Conn. It expects an HTTP/1.1 response.
 func (x *Conn) Write(p []byte) (int, error) {
-	a, n := &x.answer, len(p)
+	a, n := &x.response, len(p)
 	if len(a.rest) > 0 {
 		p = append(a.rest, p...)
 		a.rest = p[:0]
@@ -72,7 +72,7 @@ func (x *Conn) Write(p []byte) (int, error) {
 
 // translate converts the start of p to frames. It returns the number of bytes consumed, or 0 if it needs more.
 func (x *Conn) translate(p []byte) (int, error) {
-	a := &x.answer
+	a := &x.response
 	switch a.stage {
 	case inHead:
 		n, err := a.head.Parse(p, limits)
@@ -110,7 +110,7 @@ func (x *Conn) translate(p []byte) (int, error) {
 
 // writeHead converts the parsed status line and headers to a HEADERS frame.
 func (x *Conn) writeHead() error {
-	a := &x.answer
+	a := &x.response
 	r, status := &a.head, a.head.Status
 	if over := x.c.s.cfg.OverHTTP1; over != nil && over(r) {
 		x.c.endStream(x, http11Required)
@@ -136,7 +136,7 @@ func (x *Conn) writeHead() error {
 		a.body.Start(framing, limits)
 		a.stage, a.chunked = inBody, framing.Kind == http1.Chunked
 		kind, _ := r.Get("content-type")
-		a.call = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc")) &&
+		a.isGRPC = status == 200 && bytes.HasPrefix(kind, []byte("application/grpc")) &&
 			!bytes.HasPrefix(kind, []byte("application/grpc-web")) // gRPC-Web clients cannot see trailers.
 	}
 	begin := len(a.out)
@@ -154,7 +154,7 @@ func (x *Conn) beginTunnel() {
 	x.readable.Broadcast()
 }
 
-func (a *answer) appendFields(f *http1.Fields) {
+func (a *response) appendFields(f *http1.Fields) {
 	for i := range f.Len() {
 		name := f.Name(i)
 		if f.HopByHop(i) || http1.EqualFold(name, "sec-websocket-accept") {
@@ -166,7 +166,7 @@ func (a *answer) appendFields(f *http1.Fields) {
 
 // writeTrailers ends a chunked body.
 func (x *Conn) writeTrailers(f *http1.Fields) {
-	a := &x.answer
+	a := &x.response
 	if f.Len() == 0 {
 		a.out = appendHeader(a.out, 0, frameData, flagEndStream, a.stream)
 		return
@@ -180,7 +180,7 @@ func (x *Conn) writeTrailers(f *http1.Fields) {
 // frameHead completes the HEADERS frame that starts at begin in out. If the header block is too large, it moves the excess to
 // CONTINUATION frames.
 func (x *Conn) frameHead(begin int) {
-	a := &x.answer
+	a := &x.response
 	block := a.out[begin+headerLen:]
 	flags, stream := a.out[begin+4], a.stream
 	if len(block) <= maxFrame {
@@ -201,13 +201,13 @@ func (x *Conn) frameHead(begin int) {
 
 // writeData converts part of the body to DATA frames, subject to flow control.
 func (x *Conn) writeData(p []byte, last bool) error {
-	a := &x.answer
+	a := &x.response
 	for len(p) > 0 {
-		n, err := x.allow(len(p), len(a.out) > 0)
+		n, err := x.reserve(len(p), len(a.out) > 0)
 		if err != nil {
 			return err
 		}
-		if n == 0 || len(a.out)+n > gather {
+		if n == 0 || len(a.out)+n > flushSize {
 			if err := x.flush(); err != nil {
 				return err
 			}
@@ -226,9 +226,9 @@ func (x *Conn) writeData(p []byte, last bool) error {
 	return nil
 }
 
-// allow reserves up to n bytes of the stream's and the connection's send windows, and waits if either is exhausted. If noWait is
+// reserve reserves up to n bytes of the stream's and the connection's send windows, and waits if either is exhausted. If noWait is
 // set, it returns 0 instead, so that the caller can flush first.
-func (x *Conn) allow(n int, impatient bool) (int, error) {
+func (x *Conn) reserve(n int, noWait bool) (int, error) {
 	c := x.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -245,43 +245,43 @@ func (x *Conn) allow(n int, impatient bool) (int, error) {
 		case x.writeBy.Passed(c.s.cfg.Now):
 			x.stalled = true
 			return 0, os.ErrDeadlineExceeded
-		case impatient:
+		case noWait:
 			return 0, nil
 		}
-		c.room.Wait()
+		c.windowOpened.Wait()
 	}
 }
 
 // flush writes the frames.
 func (x *Conn) flush() error {
-	a, c := &x.answer, x.c
+	a, c := &x.response, x.c
 	if len(a.out) == 0 {
 		return nil
 	}
 	err := errGone
-	c.turn <- struct{}{}
-	if x.departs() { // Check while holding the token, so that no frame follows a reset.
+	c.writeToken <- struct{}{}
+	if x.markSent() { // Check while holding the token, so that no frame follows a reset.
 		err = c.put(a.out)
 	}
-	<-c.turn
-	c.writeAsides()
+	<-c.writeToken
+	c.flushControl()
 	a.out, a.data = a.out[:0], 0
 	return err
 }
 
-// departs records that the buffered frames are being sent, and ends the stream if they are the last. This must precede the write,
+// markSent records that the buffered frames are being sent, and ends the stream if they are the last. This must precede the write,
 // because the client may react before the write returns. It returns false if the frames are no longer wanted. The caller holds the
 // write token.
-func (x *Conn) departs() bool {
+func (x *Conn) markSent() bool {
 	x.c.mu.Lock()
 	defer x.c.mu.Unlock()
 	if x.gone || x.closed || x.c.over {
 		return false
 	}
-	x.charged -= x.answer.data
-	x.call = x.answer.call
-	x.c.answered.Add(1)
-	if x.answer.stage == complete {
+	x.charged -= x.response.data
+	x.isGRPC = x.response.isGRPC
+	x.c.responded.Add(1)
+	if x.response.stage == complete {
 		x.sent = true
 		x.settle()
 	}
@@ -294,10 +294,10 @@ func (c *client) endStream(x *Conn, why code) {
 	stream, open := x.stream, x.stream != 0 && !x.gone
 	if open {
 		c.drop(stream)
-		c.remember(stream)
+		c.noteReset(stream)
 	}
 	c.mu.Unlock()
 	if open {
-		c.aside(appendReset(nil, stream, why))
+		c.sendControl(appendReset(nil, stream, why))
 	}
 }

@@ -12,9 +12,9 @@ import (
 // The real amount is unknown, so the estimate assumes a slow link. The methods are safe for concurrent use, except that add and end
 // each allow only one caller at a time.
 type backlog struct {
-	until atomic.Int64  // when a slow link would have delivered everything, in Unix nanoseconds
-	asked atomic.Bool   // lastPing was sent
-	taken chan struct{} // closed when lastPing is acknowledged or the connection ends
+	until    atomic.Int64  // when a slow link would have delivered everything, in Unix nanoseconds
+	pingSent atomic.Bool   // lastPing was sent
+	taken    chan struct{} // closed when lastPing is acknowledged or the connection ends
 }
 
 const (
@@ -39,9 +39,9 @@ func (b *backlog) left(now time.Time) time.Duration {
 	}
 }
 
-// ask appends lastPing, unless it was sent before. Its acknowledgment proves that the client has received everything.
-func (b *backlog) ask(dst []byte) []byte {
-	if b.asked.Swap(true) {
+// appendLastPing appends lastPing, unless it was sent before. Its acknowledgment proves that the client has received everything.
+func (b *backlog) appendLastPing(dst []byte) []byte {
+	if b.pingSent.Swap(true) {
 		return dst
 	}
 	return append(appendHeader(dst, len(lastPing), framePing, 0, 0), lastPing...)

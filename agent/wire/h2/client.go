@@ -24,14 +24,14 @@ const (
 	maxIdleFrames  = 1000 // frames per second that carry no request data
 	idleFrameBurst = 5 * maxIdleFrames
 	// extra allowance per response write: gRPC clients send a ping for each, and many end a body with an empty frame
-	framesOfAnswer = 2
-	smallOpening   = 1 << 10 // smaller updates to a nearly exhausted window are also rate-limited
+	framesPerResponse = 2
+	smallOpening      = 1 << 10 // smaller updates to a nearly exhausted window are also rate-limited
 
-	silence      = 30 * time.Second // a client that is silent for this long is pinged
-	pingTime     = 15 * time.Second // time to acknowledge a ping
-	writeTimeout = 30 * time.Second // for one write to a client
-	connRest     = 2 * time.Second  // an idle Conn is closed after this time
-	lastWords    = time.Second      // time to deliver the GOAWAY after a connection error
+	pingAfter       = 30 * time.Second // a client that is silent for this long is pinged
+	pingTime        = 15 * time.Second // time to acknowledge a ping
+	writeTimeout    = 30 * time.Second // for one write to a client
+	connIdleTimeout = 2 * time.Second  // an idle Conn is closed after this time
+	goAwayTimeout   = time.Second      // time to deliver the GOAWAY after a connection error
 )
 
 // client is an HTTP/2 connection. Only the run goroutine reads from it.
@@ -39,43 +39,43 @@ type client struct {
 	s  *Server
 	nc net.Conn
 
-	fields  *hpack.Decoder // only run uses the fields in this group
-	head    head
-	block   []byte // the header block so far, awaiting CONTINUATION frames
-	of      frameHeader
-	pieces  int    // frames in block; 0 between header blocks
-	budget  budget // limits frames that carry no request data
-	dribble budget // limits tiny window updates
+	fields      *hpack.Decoder // only run uses the fields in this group
+	head        head
+	block       []byte // the header block so far, awaiting CONTINUATION frames
+	of          frameHeader
+	pieces      int    // frames in block; 0 between header blocks
+	budget      budget // limits frames that carry no request data
+	tinyUpdates budget // limits tiny window updates
 
-	turn    chan struct{} // held while writing to nc
-	late    time.Time     // guarded by the write token
-	asides  asides
-	backlog backlog
+	writeToken    chan struct{} // held while writing to nc
+	writeDeadline time.Time     // guarded by the write token
+	controlQueue  controlQueue
+	backlog       backlog
 
-	heard    atomic.Int64 // when the last frame arrived, in Unix seconds
-	pinged   atomic.Int64 // when the last ping was sent; 0 if none
-	answered atomic.Int64 // response writes not yet credited to budget
+	lastFrameAt atomic.Int64 // when the last frame arrived, in Unix seconds
+	pinged      atomic.Int64 // when the last ping was sent; 0 if none
+	responded   atomic.Int64 // response writes not yet credited to budget
 
 	idleLimit atomic.Int64 // a time.Duration; see Conn.Admit
 	extraTime atomic.Int64 // a time.Duration added to writeTimeout and pingTime; see Conn.Admit
 
-	mu      sync.Mutex
-	room    sync.Cond          // signaled when a window opens, or a stream or the connection ends
-	streams map[uint32]*Conn   // open streams; nil if only the client's END_STREAM is outstanding
-	resting []*Conn            // Conns that wait for a request, most recently used last
-	last    uint32             // highest stream ID that the client has used
-	taken   uint32             // highest stream ID that was not ignored
-	ended   [maxStreams]uint32 // recently reset streams, whose frames may still arrive
-	endings int
-	window  int    // send window
-	first   int    // send window of a new stream
-	frame   int    // maximum size of a frame to the client
-	held    int    // received bytes not yet returned to the connection's window
-	freed   int    // the part of held that can be returned
-	news    []byte // control frames queued under mu, for flushPending to write
-	leaving leaving
-	idle    time.Time // when the last request ended
-	over    bool
+	mu           sync.Mutex
+	windowOpened sync.Cond          // signaled when a window opens, or a stream or the connection ends
+	streams      map[uint32]*Conn   // open streams; nil if only the client's END_STREAM is outstanding
+	idleConns    []*Conn            // Conns that wait for a request, most recently used last
+	last         uint32             // highest stream ID that the client has used
+	taken        uint32             // highest stream ID that was not ignored
+	ended        [maxStreams]uint32 // recently reset streams, whose frames may still arrive
+	endings      int
+	window       int    // send window
+	first        int    // send window of a new stream
+	frame        int    // maximum size of a frame to the client
+	held         int    // received bytes not yet returned to the connection's window
+	freed        int    // the part of held that can be returned
+	pending      []byte // control frames queued under mu, for flushPending to write
+	leaving      leaving
+	idle         time.Time // when the last request ended
+	over         bool
 }
 
 // leaving is the state of a graceful shutdown (RFC 9113 6.8).
@@ -89,16 +89,16 @@ const (
 
 func newClient(s *Server, nc net.Conn) *client {
 	c := &client{
-		s: s, nc: nc, turn: make(chan struct{}, 1), streams: map[uint32]*Conn{}, idle: s.cfg.Now(),
+		s: s, nc: nc, writeToken: make(chan struct{}, 1), streams: map[uint32]*Conn{}, idle: s.cfg.Now(),
 		window: firstWindow, first: firstWindow, frame: maxFrame,
 	}
-	c.room.L = &c.mu
+	c.windowOpened.L = &c.mu
 	c.backlog.taken = make(chan struct{})
-	c.asides.frames = appendGreeting(nil, s.cfg.MaxHead) // The first write sends it.
+	c.controlQueue.frames = appendGreeting(nil, s.cfg.MaxHead) // The first write sends it.
 	c.head.most = s.cfg.MaxHead
 	c.fields = hpack.NewDecoder(4<<10, func(f hpack.HeaderField) { c.head.field(f) })
 	c.fields.SetMaxStringLength(decodedHeads * s.cfg.MaxHead)
-	c.heard.Store(c.idle.Unix())
+	c.lastFrameAt.Store(c.idle.Unix())
 	c.idleLimit.Store(int64(s.cfg.Idle))
 	return c
 }
@@ -108,30 +108,30 @@ func (c *client) run() {
 	var f *fault
 	if errors.As(err, &f) {
 		c.s.cfg.Log.Debug().Str("client", c.nc.RemoteAddr().String()).Str("reason", f.reason).Msg("HTTP/2 connection ended")
-		c.lastWord(f.code)
+		c.sendFatalGoAway(f.code)
 		c.drain()
 	}
 	c.end()
 }
 
-// lastWord sends a GOAWAY with an error code. Only writes in progress continue.
-func (c *client) lastWord(why code) {
+// sendFatalGoAway sends a GOAWAY with an error code. Only writes in progress continue.
+func (c *client) sendFatalGoAway(why code) {
 	c.mu.Lock()
 	c.over = true
 	last := c.taken
-	c.room.Broadcast()
+	c.windowOpened.Broadcast()
 	c.mu.Unlock()
-	_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(lastWords)) // On failure, the write below fails too or takes longer.
-	c.turn <- struct{}{}
-	_, _ = c.nc.Write(appendGoAway(c.asides.take(), last, why)) // A client that misses it still sees the connection close.
-	<-c.turn
+	_ = c.nc.SetWriteDeadline(c.s.cfg.Now().Add(goAwayTimeout)) // On failure, the write below fails too or takes longer.
+	c.writeToken <- struct{}{}
+	_, _ = c.nc.Write(appendGoAway(c.controlQueue.take(), last, why)) // A client that misses it still sees the connection close.
+	<-c.writeToken
 }
 
 // drain discards input for a moment so that the client can read the GOAWAY. Closing with unread data would reset the connection and
 // lose that frame.
 func (c *client) drain() {
 	w, ok := c.nc.(interface{ CloseWrite() error })
-	if !ok || w.CloseWrite() != nil || c.nc.SetReadDeadline(c.s.cfg.Now().Add(lastWords)) != nil {
+	if !ok || w.CloseWrite() != nil || c.nc.SetReadDeadline(c.s.cfg.Now().Add(goAwayTimeout)) != nil {
 		return
 	}
 	buf := payloads.Get().(*[]byte)
@@ -160,11 +160,11 @@ func (c *client) end() {
 		}
 	}
 	clear(c.streams)
-	for _, x := range append(all, c.resting...) {
+	for _, x := range append(all, c.idleConns...) {
 		x.gone = true
 		x.readable.Broadcast()
 	}
-	c.room.Broadcast()
+	c.windowOpened.Broadcast()
 	c.mu.Unlock()
 	for _, x := range all {
 		x.by.Gone()
@@ -176,7 +176,7 @@ var payloads = sync.Pool{New: func() any { b := make([]byte, maxFrame); return &
 
 // read processes frames until the connection ends.
 func (c *client) read() error {
-	if err := c.greet(); err != nil {
+	if err := c.readPreface(); err != nil {
 		return err
 	}
 	var h [headerLen]byte
@@ -204,9 +204,9 @@ func (c *client) readFrame(f frameHeader) error {
 	if _, err := io.ReadFull(c.nc, p); err != nil {
 		return err
 	}
-	c.heard.Store(c.s.cfg.Now().Unix())
+	c.lastFrameAt.Store(c.s.cfg.Now().Unix())
 	bad := c.take(f, p)
-	c.tell()
+	c.flushPending()
 	switch {
 	case bad == nil:
 		return nil
@@ -217,8 +217,8 @@ func (c *client) readFrame(f frameHeader) error {
 	return nil
 }
 
-// greet reads the client's preface and sends the server's settings.
-func (c *client) greet() error {
+// readPreface reads the client's preface and sends the server's settings.
+func (c *client) readPreface() error {
 	b := make([]byte, len(preface))
 	if _, err := io.ReadFull(c.nc, b); err != nil {
 		return err
@@ -226,7 +226,7 @@ func (c *client) greet() error {
 	if string(b) != preface {
 		return connectionFault(protocolError, "missing HTTP/2 preface")
 	}
-	c.writeAsides()
+	c.flushControl()
 	return nil
 }
 
@@ -242,25 +242,25 @@ func (c *client) take(f frameHeader, p []byte) *fault {
 		return connectionFault(protocolError, "expected a CONTINUATION frame")
 	}
 	if f.kind != frameHeaders && f.kind != frameData && f.kind != frameContinuation || f.kind == frameData && len(p) == 0 {
-		if f.kind != frameWindowUpdate && !c.budget.take(c.s.cfg.Now(), framesOfAnswer*c.answered.Swap(0)) {
+		if f.kind != frameWindowUpdate && !c.budget.take(c.s.cfg.Now(), framesPerResponse*c.responded.Swap(0)) {
 			return connectionFault(enhanceYourCalm, "too many control or empty frames")
 		}
 	}
 	switch f.kind {
 	case frameData:
-		return c.takeData(f, p)
+		return c.handleData(f, p)
 	case frameHeaders:
-		return c.takeHeaders(f, p)
+		return c.handleHeaders(f, p)
 	case frameContinuation:
-		return c.takeMore(f, p)
+		return c.handleContinuation(f, p)
 	case frameReset:
-		return c.takeReset(f, p)
+		return c.handleReset(f, p)
 	case frameWindowUpdate:
-		return c.takeWindow(f, p)
+		return c.handleWindowUpdate(f, p)
 	case frameSettings:
-		return c.takeSettings(f, p)
+		return c.handleSettings(f, p)
 	case framePing:
-		return c.takePing(f, p)
+		return c.handlePing(f, p)
 	case framePriority:
 		switch {
 		case f.stream == 0:
@@ -287,7 +287,7 @@ func (c *client) checkPriority(stream uint32, p []byte) *fault {
 	return nil
 }
 
-func (c *client) takeSettings(f frameHeader, p []byte) *fault {
+func (c *client) handleSettings(f frameHeader, p []byte) *fault {
 	switch {
 	case f.stream != 0:
 		return connectionFault(protocolError, "SETTINGS on a stream other than 0")
@@ -299,7 +299,7 @@ func (c *client) takeSettings(f frameHeader, p []byte) *fault {
 	if bad := c.setAll(p); bad != nil {
 		return bad
 	}
-	c.aside(appendHeader(nil, 0, frameSettings, flagAck, 0))
+	c.sendControl(appendHeader(nil, 0, frameSettings, flagAck, 0))
 	return nil
 }
 
@@ -323,7 +323,7 @@ func (c *client) setAll(p []byte) *fault {
 			return connectionFault(flowControlError, "window is too large")
 		}
 	}
-	c.room.Broadcast()
+	c.windowOpened.Broadcast()
 	return nil
 }
 
@@ -348,21 +348,21 @@ func (c *client) set(name uint16, value uint32) *fault {
 	return nil
 }
 
-func (c *client) takePing(f frameHeader, p []byte) *fault {
+func (c *client) handlePing(f frameHeader, p []byte) *fault {
 	switch {
 	case f.stream != 0:
 		return connectionFault(protocolError, "PING on a stream other than 0")
 	case len(p) != 8:
 		return connectionFault(frameSizeError, "PING has the wrong length")
 	case !f.has(flagAck):
-		c.aside(append(appendHeader(nil, 8, framePing, flagAck, 0), p...))
-	case string(p) == lastPing && c.backlog.asked.Load():
+		c.sendControl(append(appendHeader(nil, 8, framePing, flagAck, 0), p...))
+	case string(p) == lastPing && c.backlog.pingSent.Load():
 		c.backlog.end()
 	}
 	return nil
 }
 
-func (c *client) takeWindow(f frameHeader, p []byte) *fault {
+func (c *client) handleWindowUpdate(f frameHeader, p []byte) *fault {
 	if len(p) != 4 {
 		return connectionFault(frameSizeError, "WINDOW_UPDATE has the wrong length")
 	}
@@ -384,7 +384,7 @@ func (c *client) takeWindow(f frameHeader, p []byte) *fault {
 		window = &x.window
 	}
 	// Each tiny update makes the server send a frame (CVE-2019-9511).
-	if *window < smallOpening && n < smallOpening && !c.dribble.take(c.s.cfg.Now(), 0) {
+	if *window < smallOpening && n < smallOpening && !c.tinyUpdates.take(c.s.cfg.Now(), 0) {
 		return connectionFault(enhanceYourCalm, "too many tiny window updates")
 	}
 	shut := *window <= 0
@@ -392,7 +392,7 @@ func (c *client) takeWindow(f frameHeader, p []byte) *fault {
 		return &fault{flowControlError, f.stream, "WINDOW_UPDATE overflows the window"}
 	}
 	if shut { // Only then can writers be waiting. Otherwise one small frame could wake a hundred goroutines.
-		c.room.Broadcast()
+		c.windowOpened.Broadcast()
 	}
 	return nil
 }
@@ -406,41 +406,41 @@ func (c *client) goAway() {
 	}
 	c.mu.Unlock()
 	if begin {
-		c.s.beside(func() { c.aside(appendGoAway(nil, maxStreamID, noError)) })
+		c.s.spawn(func() { c.sendControl(appendGoAway(nil, maxStreamID, noError)) })
 	}
 }
 
-// look does the periodic work: it closes idle Conns, advances a graceful shutdown, and pings or disconnects a silent client.
-func (c *client) look(now time.Time) {
+// sweep does the periodic work: it closes idle Conns, advances a graceful shutdown, and pings or disconnects a silent client.
+func (c *client) sweep(now time.Time) {
 	c.mu.Lock()
 	var send []byte
-	for len(c.resting) > 0 && now.Sub(c.resting[0].since) > connRest {
-		c.resting[0].rest()
+	for len(c.idleConns) > 0 && now.Sub(c.idleConns[0].since) > connIdleTimeout {
+		c.idleConns[0].closeIdle()
 	}
 	busy := c.busy()
 	if !busy && now.Sub(c.idle) > time.Duration(c.idleLimit.Load()) && c.leaving == staying {
 		c.leaving = announced
 	}
-	done := c.leaving == left && !busy && len(c.turn) == 0 // The last response may still be being written.
+	done := c.leaving == left && !busy && len(c.writeToken) == 0 // The last response may still be being written.
 	if c.leaving == announced {
 		c.leaving = left
 		send = appendGoAway(send, c.taken, noError)
 	}
 	c.mu.Unlock()
-	quiet, reading := now.Unix()-c.heard.Load(), c.backlog.left(now) > 0
-	switch asked := c.pinged.Load(); {
+	quiet, reading := now.Unix()-c.lastFrameAt.Load(), c.backlog.left(now) > 0
+	switch pingSent := c.pinged.Load(); {
 	case done && reading:
-		send = c.backlog.ask(send)
+		send = c.backlog.appendLastPing(send)
 	case reading: // A ping would queue behind the unread data.
-	case done, asked > c.heard.Load() && now.Unix()-asked > int64((pingTime+time.Duration(c.extraTime.Load()))/time.Second):
-		c.s.beside(c.cut)
+	case done, pingSent > c.lastFrameAt.Load() && now.Unix()-pingSent > int64((pingTime+time.Duration(c.extraTime.Load()))/time.Second):
+		c.s.spawn(c.cut)
 		return
-	case quiet > int64(silence/time.Second) && asked <= c.heard.Load():
+	case quiet > int64(pingAfter/time.Second) && pingSent <= c.lastFrameAt.Load():
 		c.pinged.Store(now.Unix())
 		send = append(appendHeader(send, 8, framePing, 0, 0), "usher..."...)
 	}
 	if len(send) > 0 {
-		c.s.beside(func() { c.aside(send) })
+		c.s.spawn(func() { c.sendControl(send) })
 	}
 }
 

@@ -17,7 +17,7 @@ type Conn struct {
 	c  *client
 	by Exchange // serves this Conn; set before the next frame is read
 
-	answer answer // owned by the writing goroutine
+	response response // owned by the writing goroutine
 
 	// c.mu guards the fields below.
 	readable sync.Cond
@@ -31,7 +31,7 @@ type Conn struct {
 	bodiless bool   // the response has no body, whatever its headers say
 	connect  bool   // an extended CONNECT
 	tunnel   bool   // the WebSocket was accepted
-	call     bool   // the headers of a gRPC response were sent
+	isGRPC   bool   // the headers of a gRPC response were sent
 	left     int64  // body bytes still expected; negative without Content-Length
 
 	received int // body bytes received, including padding
@@ -40,14 +40,14 @@ type Conn struct {
 	window   int // send window
 	charged  int // bytes reserved in the send windows but not written yet
 
-	assigned bool // a request is waiting for NextRequest
-	admitted bool // see Admit
-	touched  bool // part of the request was read, so it may have been acted on
-	came     bool // the client has ended the stream
-	sent     bool // the server has ended the stream
-	stalled  bool // the client has not opened its window in time
-	gone     bool // the client has canceled the request or disconnected
-	closed   bool
+	assigned    bool // a request is waiting for NextRequest
+	admitted    bool // see Admit
+	touched     bool // part of the request was read, so it may have been acted on
+	clientEnded bool // the client has ended the stream
+	sent        bool // the server has ended the stream
+	stalled     bool // the client has not opened its window in time
+	gone        bool // the client has canceled the request or disconnected
+	closed      bool
 
 	readBy, writeBy deadline.Deadline
 	begins          deadline.Deadline // the request is delayed until then
@@ -56,7 +56,7 @@ type Conn struct {
 func newConn(c *client) *Conn {
 	x := &Conn{c: c}
 	x.readable.L = &c.mu
-	x.readBy.Wake, x.writeBy.Wake, x.begins.Wake = &x.readable, &c.room, &x.readable
+	x.readBy.Wake, x.writeBy.Wake, x.begins.Wake = &x.readable, &c.windowOpened, &x.readable
 	return x
 }
 
@@ -75,7 +75,7 @@ func (x *Conn) Admit(idle, stalled time.Duration) {
 	if extra := int64(stalled - writeTimeout); extra > x.c.extraTime.Load() {
 		x.c.extraTime.Store(extra)
 	}
-	defer x.c.tell()
+	defer x.c.flushPending()
 	x.c.mu.Lock()
 	defer x.c.mu.Unlock()
 	x.admitted = true
@@ -92,7 +92,7 @@ func (x *Conn) RemoteAddr() net.Addr { return x.c.nc.RemoteAddr() }
 // request, after it has read the previous body and written the previous response.
 func (x *Conn) NextRequest() bool {
 	c := x.c
-	defer c.tell()
+	defer c.flushPending()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !x.assigned {
@@ -100,12 +100,12 @@ func (x *Conn) NextRequest() bool {
 			return false
 		}
 		x.since = c.s.cfg.Now()
-		c.resting = append(c.resting, x)
+		c.idleConns = append(c.idleConns, x)
 		for !x.assigned && !x.gone && !x.closed && !x.readBy.Passed(c.s.cfg.Now) {
 			x.readable.Wait()
 		}
 		if !x.assigned {
-			x.stopResting()
+			x.removeIdle()
 			return false
 		}
 	}
@@ -114,7 +114,7 @@ func (x *Conn) NextRequest() bool {
 			return false // It was canceled during the delay, before any work was done.
 		}
 	}
-	x.answer.begin(x.stream, x.bodiless, x.connect)
+	x.response.begin(x.stream, x.bodiless, x.connect)
 	return true
 }
 
@@ -131,17 +131,17 @@ func (x *Conn) finish() {
 	}
 }
 
-// rest closes a Conn that has been idle for too long. The caller holds the lock.
-func (x *Conn) rest() {
-	x.stopResting()
+// closeIdle closes a Conn that has been idle for too long. The caller holds the lock.
+func (x *Conn) closeIdle() {
+	x.removeIdle()
 	x.closed = true
 	x.readable.Broadcast()
 }
 
-func (x *Conn) stopResting() {
-	for i, other := range x.c.resting {
+func (x *Conn) removeIdle() {
+	for i, other := range x.c.idleConns {
 		if other == x {
-			x.c.resting = append(x.c.resting[:i], x.c.resting[i+1:]...)
+			x.c.idleConns = append(x.c.idleConns[:i], x.c.idleConns[i+1:]...)
 			return
 		}
 	}
@@ -149,7 +149,7 @@ func (x *Conn) stopResting() {
 
 // Read implements net.Conn.
 func (x *Conn) Read(p []byte) (int, error) {
-	defer x.c.tell()
+	defer x.c.flushPending()
 	x.c.mu.Lock()
 	defer x.c.mu.Unlock()
 	for {
@@ -174,7 +174,7 @@ func (x *Conn) Read(p []byte) (int, error) {
 			}
 			x.openWindows()
 			return n, nil
-		case x.connect && x.came && x.at == len(x.in):
+		case x.connect && x.clientEnded && x.at == len(x.in):
 			return 0, io.EOF
 		}
 		x.readable.Wait()
@@ -197,9 +197,9 @@ func (x *Conn) openWindows() {
 	}
 	free := x.received - (len(x.in) - x.at) // Chunk framing makes this slightly too low.
 	x.freeUpTo(free)
-	if n := free - x.opened; n >= streamWindow/4 && !x.came {
+	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded {
 		x.opened = free
-		x.c.news = appendWindowUpdate(x.c.news, x.stream, n)
+		x.c.pending = appendWindowUpdate(x.c.pending, x.stream, n)
 	}
 }
 
@@ -211,14 +211,14 @@ func (x *Conn) freeUpTo(n int) {
 	}
 }
 
-// tell writes the control frames that were queued while the lock was held.
-func (c *client) tell() {
+// flushPending writes the control frames that were queued while the lock was held.
+func (c *client) flushPending() {
 	c.mu.Lock()
-	news := c.news
-	c.news = nil
+	pending := c.pending
+	c.pending = nil
 	c.mu.Unlock()
-	if len(news) > 0 {
-		c.aside(news)
+	if len(pending) > 0 {
+		c.sendControl(pending)
 	}
 }
 
@@ -237,7 +237,7 @@ func (x *Conn) CloseWrite() error {
 		x.settle()
 	case x.sent:
 		c.forget(stream)
-		c.remember(stream)
+		c.noteReset(stream)
 		x.stream, x.gone = 0, true
 	}
 	c.mu.Unlock()
@@ -247,7 +247,7 @@ func (x *Conn) CloseWrite() error {
 	case tunnel:
 		return c.write(appendHeader(nil, 0, frameData, flagEndStream, stream))
 	}
-	c.aside(appendReset(nil, stream, noError))
+	c.sendControl(appendReset(nil, stream, noError))
 	return nil
 }
 
@@ -255,7 +255,7 @@ func (x *Conn) CloseWrite() error {
 // retry it.
 func (x *Conn) Close() error {
 	c := x.c
-	defer c.tell()
+	defer c.flushPending()
 	c.mu.Lock()
 	if x.tunnel && !x.sent && !x.gone {
 		c.mu.Unlock()
@@ -267,7 +267,7 @@ func (x *Conn) Close() error {
 		return nil
 	}
 	x.closed = true
-	x.stopResting()
+	x.removeIdle()
 	x.readBy.Stop()
 	x.writeBy.Stop()
 	x.begins.Stop()
@@ -281,25 +281,25 @@ func (x *Conn) Close() error {
 		why = noError
 	case !x.touched:
 		why = refusedStream
-	case x.call:
+	case x.isGRPC:
 		why = noError
 		last = appendUnavailable(nil, stream)
 	}
 	if stream != 0 {
 		c.forget(stream)
-		c.remember(stream)
+		c.noteReset(stream)
 	}
-	if stream != 0 && !(last != nil && x.came) { // No reset is needed if both sides have ended the stream.
+	if stream != 0 && !(last != nil && x.clientEnded) { // No reset is needed if both sides have ended the stream.
 		last = appendReset(last, stream, why)
 	}
 	c.free(x.received - x.freed)
 	c.window += x.charged
 	x.in, x.stream, x.received, x.freed, x.charged = nil, 0, 0, 0, 0
 	x.readable.Broadcast()
-	c.room.Broadcast()
+	c.windowOpened.Broadcast()
 	c.mu.Unlock()
 	if len(last) > 0 {
-		c.aside(last)
+		c.sendControl(last)
 	}
 	if stalled {
 		c.s.cfg.TakenBack(c.nc)

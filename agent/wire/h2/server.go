@@ -94,7 +94,7 @@ func (s *Server) AwaitReading(ctx context.Context) {
 	for _, c := range s.all() {
 		if c.backlog.left(s.cfg.Now()) > 0 {
 			reading = append(reading, c)
-			s.beside(func() { c.aside(c.backlog.ask(nil)) })
+			s.spawn(func() { c.sendControl(c.backlog.appendLastPing(nil)) })
 		}
 	}
 	for _, c := range reading {
@@ -123,8 +123,8 @@ func (s *Server) Close() {
 	}
 }
 
-// beside runs do in a new goroutine, so that one slow client cannot delay the others.
-func (s *Server) beside(do func()) {
+// spawn runs do in a new goroutine, so that one slow client cannot delay the others.
+func (s *Server) spawn(do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closed {
@@ -165,7 +165,7 @@ func (s *Server) sweepLoop() {
 		case <-cadence.Next(sweepEvery):
 			now := s.cfg.Now()
 			for _, c := range s.all() {
-				c.look(now)
+				c.sweep(now)
 			}
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// takeHeaders handles a HEADERS frame, which starts a request or carries its trailers.
-func (c *client) takeHeaders(f frameHeader, p []byte) *fault {
+// handleHeaders handles a HEADERS frame, which starts a request or carries its trailers.
+func (c *client) handleHeaders(f frameHeader, p []byte) *fault {
 	if f.stream%2 == 0 {
 		return connectionFault(protocolError, "client used an even stream ID")
 	}
@@ -26,13 +26,13 @@ func (c *client) takeHeaders(f frameHeader, p []byte) *fault {
 		p = p[5:]
 	}
 	if f.has(flagEndHeaders) {
-		return c.takeHead(f, p)
+		return c.handleHeaderBlock(f, p)
 	}
 	c.of, c.pieces, c.block = f, 1, append(c.block[:0], p...)
 	return nil
 }
 
-func (c *client) takeMore(f frameHeader, p []byte) *fault {
+func (c *client) handleContinuation(f frameHeader, p []byte) *fault {
 	c.block = append(c.block, p...)
 	switch c.pieces++; {
 	case c.pieces == 1:
@@ -47,12 +47,12 @@ func (c *client) takeMore(f frameHeader, p []byte) *fault {
 	if cap(c.block) > maxFrame {
 		c.block = nil
 	}
-	return c.takeHead(c.of, block)
+	return c.handleHeaderBlock(c.of, block)
 }
 
-// takeHead handles a complete header block. It always decodes the block, even for a rejected stream, to keep the HPACK state in
+// handleHeaderBlock handles a complete header block. It always decodes the block, even for a rejected stream, to keep the HPACK state in
 // sync.
-func (c *client) takeHead(f frameHeader, block []byte) *fault {
+func (c *client) handleHeaderBlock(f frameHeader, block []byte) *fault {
 	c.mu.Lock()
 	known := f.stream <= c.last
 	c.mu.Unlock()
@@ -67,20 +67,20 @@ func (c *client) takeHead(f frameHeader, block []byte) *fault {
 	case !known:
 		return c.begin(f.stream, f.has(flagEndStream))
 	}
-	return c.takeTrailers(f)
+	return c.handleTrailers(f)
 }
 
-// takeTrailers ends the body of a request.
-func (c *client) takeTrailers(f frameHeader) *fault {
+// handleTrailers ends the body of a request.
+func (c *client) handleTrailers(f frameHeader) *fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	x, open := c.streams[f.stream]
 	switch {
-	case !open && c.leftAlone(f.stream):
+	case !open && c.ignoresStream(f.stream):
 		return nil
 	case !open:
 		return connectionFault(streamClosed, "HEADERS on a closed stream")
-	case x != nil && x.came:
+	case x != nil && x.clientEnded:
 		return streamFault(f.stream, streamClosed, "HEADERS after the end of the request")
 	case !f.has(flagEndStream) || c.head.problem != "":
 		return streamFault(f.stream, protocolError, "malformed trailers")
@@ -109,8 +109,8 @@ func (c *client) begin(stream uint32, ended bool) *fault {
 		return streamFault(stream, refusedStream, "too many streams")
 	}
 	var x *Conn
-	if n := len(c.resting); n > 0 {
-		x, c.resting = c.resting[n-1], c.resting[:n-1]
+	if n := len(c.idleConns); n > 0 {
+		x, c.idleConns = c.idleConns[n-1], c.idleConns[:n-1]
 	}
 	fresh := x == nil
 	if fresh {
@@ -128,7 +128,7 @@ func (c *client) begin(stream uint32, ended bool) *fault {
 	return nil
 }
 
-func (c *client) takeData(f frameHeader, p []byte) *fault {
+func (c *client) handleData(f frameHeader, p []byte) *fault {
 	if f.stream == 0 {
 		return connectionFault(protocolError, "DATA on stream 0")
 	}
@@ -148,7 +148,7 @@ func (c *client) takeData(f frameHeader, p []byte) *fault {
 	case x == nil:
 		c.free(whole)
 		switch {
-		case !open && c.leftAlone(f.stream):
+		case !open && c.ignoresStream(f.stream):
 		case !open || len(p) > 0:
 			return streamFault(f.stream, streamClosed, "DATA after the end of the request")
 		case f.has(flagEndStream):
@@ -166,7 +166,7 @@ func (c *client) takeData(f frameHeader, p []byte) *fault {
 	return bad
 }
 
-func (c *client) takeReset(f frameHeader, p []byte) *fault {
+func (c *client) handleReset(f frameHeader, p []byte) *fault {
 	if len(p) != 4 {
 		return connectionFault(frameSizeError, "RST_STREAM has the wrong length")
 	}
@@ -175,7 +175,7 @@ func (c *client) takeReset(f frameHeader, p []byte) *fault {
 		c.mu.Unlock()
 		return connectionFault(protocolError, "RST_STREAM for a stream that was never opened")
 	}
-	c.takeBack(f.stream) // This releases the lock.
+	c.cancelStream(f.stream) // This releases the lock.
 	return nil
 }
 
@@ -183,20 +183,20 @@ func (c *client) takeReset(f frameHeader, p []byte) *fault {
 // errors to evade the limit on cancellations (CVE-2025-8671).
 func (c *client) refuse(bad *fault) {
 	c.mu.Lock()
-	c.remember(bad.stream)
-	c.takeBack(bad.stream)
-	c.aside(appendReset(nil, bad.stream, bad.code))
+	c.noteReset(bad.stream)
+	c.cancelStream(bad.stream)
+	c.sendControl(appendReset(nil, bad.stream, bad.code))
 }
 
-// takeBack cancels a stream and notifies its Exchange and Config.TakenBack. The caller holds the lock, which takeBack releases.
-func (c *client) takeBack(stream uint32) {
+// cancelStream cancels a stream and notifies its Exchange and Config.TakenBack. The caller holds the lock, which cancelStream releases.
+func (c *client) cancelStream(stream uint32) {
 	x := c.drop(stream)
-	answered := x == nil || x.sent
+	responded := x == nil || x.sent
 	c.mu.Unlock()
 	if x != nil {
 		x.by.Gone()
 	}
-	if !answered {
+	if !responded {
 		c.s.cfg.TakenBack(c.nc)
 	}
 }
@@ -208,7 +208,7 @@ func (c *client) drop(stream uint32) *Conn {
 	if x != nil {
 		x.gone = true
 		x.readable.Broadcast()
-		c.room.Broadcast()
+		c.windowOpened.Broadcast()
 	}
 	return x
 }
@@ -220,14 +220,14 @@ func (c *client) forget(stream uint32) {
 	}
 }
 
-// leftAlone reports whether frames on a closed stream should be ignored, because the client may have sent them before it saw the
+// ignoresStream reports whether frames on a closed stream should be ignored, because the client may have sent them before it saw the
 // reset or GOAWAY. The caller holds the lock.
-func (c *client) leftAlone(stream uint32) bool {
+func (c *client) ignoresStream(stream uint32) bool {
 	return c.leaving == left && stream > c.taken || slices.Contains(c.ended[:], stream)
 }
 
-// remember records that the server has reset a stream. The caller holds the lock.
-func (c *client) remember(stream uint32) {
+// noteReset records that the server has reset a stream. The caller holds the lock.
+func (c *client) noteReset(stream uint32) {
 	c.ended[c.endings%len(c.ended)] = stream
 	c.endings++
 }
@@ -236,7 +236,7 @@ func (c *client) remember(stream uint32) {
 // or exceed what the client may still send. The caller holds the lock.
 func (c *client) free(n int) {
 	if c.freed += n; c.freed >= connWindow/4 || c.freed > max(0, connWindow-c.held) {
-		c.news = appendWindowUpdate(c.news, 0, c.freed)
+		c.pending = appendWindowUpdate(c.pending, 0, c.freed)
 		c.held -= c.freed
 		c.freed = 0
 	}
@@ -244,7 +244,7 @@ func (c *client) free(n int) {
 
 // assign gives a Conn its next request. The caller holds the lock.
 func (x *Conn) assign(stream uint32, h *head, ended bool) {
-	x.stream, x.assigned, x.came, x.sent, x.touched, x.tunnel, x.stalled, x.call = stream, true, ended, false, false, false, false, false
+	x.stream, x.assigned, x.clientEnded, x.sent, x.touched, x.tunnel, x.stalled, x.isGRPC = stream, true, ended, false, false, false, false, false
 	x.window, x.left, x.admitted = x.c.first, h.length, false
 	x.bodiless, x.connect = h.method == "HEAD", h.isConnect()
 	x.in, x.chunked = h.appendRequest(x.in[:0], ended)
@@ -261,7 +261,7 @@ func (x *Conn) assign(stream uint32, h *head, ended bool) {
 // add buffers part of a request body. whole is its size for flow control, including padding. The caller holds the lock.
 func (x *Conn) add(p []byte, whole int) *fault {
 	switch x.received += whole; {
-	case x.came:
+	case x.clientEnded:
 		return streamFault(x.stream, streamClosed, "DATA after the end of the request")
 	case x.received-x.opened > streamWindow:
 		return streamFault(x.stream, flowControlError, "DATA exceeds the stream's window")
@@ -290,7 +290,7 @@ func (x *Conn) complete(trailers []byte) *fault {
 	if x.left > 0 {
 		return streamFault(x.stream, protocolError, "body is shorter than its Content-Length")
 	}
-	if x.came = true; x.chunked {
+	if x.clientEnded = true; x.chunked {
 		x.in = http1.AppendEnd(append(http1.AppendLastChunk(x.in), trailers...))
 	}
 	x.readable.Broadcast()
@@ -300,7 +300,7 @@ func (x *Conn) complete(trailers []byte) *fault {
 
 // settle removes the stream if both sides have ended it. The caller holds the lock.
 func (x *Conn) settle() {
-	if x.came && x.sent && x.stream != 0 {
+	if x.clientEnded && x.sent && x.stream != 0 {
 		x.c.forget(x.stream)
 		x.stream = 0
 	}

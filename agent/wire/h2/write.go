@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// asides queues the frames that no stream waits for: acknowledgments of settings and pings, window updates, resets and GOAWAY. The
+// controlQueue queues the frames that no stream waits for: acknowledgments of settings and pings, window updates, resets and GOAWAY. The
 // current or next writer sends them. The read loop thus never waits for a writer that is blocked on the client, which could
 // deadlock if that client is itself blocked in a write.
-type asides struct {
+type controlQueue struct {
 	mu     sync.Mutex
 	frames []byte
 }
 
-const maxAsides = 64 << 10
+const maxControlBytes = 64 << 10
 
-func (a *asides) take() []byte {
+func (a *controlQueue) take() []byte {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	b := a.frames
@@ -23,33 +23,33 @@ func (a *asides) take() []byte {
 	return b
 }
 
-func (a *asides) any() bool {
+func (a *controlQueue) any() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.frames) > 0
 }
 
-// aside queues control frames, and writes them unless another goroutine is writing.
-func (c *client) aside(frames []byte) {
-	c.asides.mu.Lock()
-	c.asides.frames = append(c.asides.frames, frames...)
-	tooMany := len(c.asides.frames) > maxAsides
-	c.asides.mu.Unlock()
+// sendControl queues control frames, and writes them unless another goroutine is writing.
+func (c *client) sendControl(frames []byte) {
+	c.controlQueue.mu.Lock()
+	c.controlQueue.frames = append(c.controlQueue.frames, frames...)
+	tooMany := len(c.controlQueue.frames) > maxControlBytes
+	c.controlQueue.mu.Unlock()
 	if tooMany {
 		_ = c.nc.Close() // The client keeps provoking replies without reading them.
 		return
 	}
-	c.writeAsides()
+	c.flushControl()
 }
 
-// writeAsides writes the queued control frames, unless another goroutine is writing. That goroutine checks the queue when it is
+// flushControl writes the queued control frames, unless another goroutine is writing. That goroutine checks the queue when it is
 // done.
-func (c *client) writeAsides() {
-	for c.asides.any() {
+func (c *client) flushControl() {
+	for c.controlQueue.any() {
 		select {
-		case c.turn <- struct{}{}:
-			_ = c.put(c.asides.take()) // The read loop notices a broken connection.
-			<-c.turn
+		case c.writeToken <- struct{}{}:
+			_ = c.put(c.controlQueue.take()) // The read loop notices a broken connection.
+			<-c.writeToken
 		default:
 			return
 		}
@@ -58,10 +58,10 @@ func (c *client) writeAsides() {
 
 // write writes complete frames without interleaving those of other goroutines.
 func (c *client) write(b []byte) error {
-	c.turn <- struct{}{}
+	c.writeToken <- struct{}{}
 	err := c.put(b)
-	<-c.turn
-	c.writeAsides()
+	<-c.writeToken
+	c.flushControl()
 	return err
 }
 
@@ -73,9 +73,9 @@ func (c *client) put(b []byte) error {
 	}
 	now := c.s.cfg.Now()
 	c.backlog.add(len(b), now)
-	if limit := writeTimeout + time.Duration(c.extraTime.Load()); c.late.Sub(now) < limit {
-		c.late = now.Add(limit + 5*time.Second)
-		if err := c.nc.SetWriteDeadline(c.late); err != nil {
+	if limit := writeTimeout + time.Duration(c.extraTime.Load()); c.writeDeadline.Sub(now) < limit {
+		c.writeDeadline = now.Add(limit + 5*time.Second)
+		if err := c.nc.SetWriteDeadline(c.writeDeadline); err != nil {
 			return err
 		}
 	}

@@ -34,14 +34,14 @@ func (r *Reader) wait() error {
 	if r.direct.raw == nil {
 		return r.waitByte()
 	}
-	hopeful := r.yield.ShouldYield()
-	if hopeful {
+	yields := r.yield.ShouldYield()
+	if yields {
 		runtime.Gosched()
 	}
 	q := &r.direct
 	q.got, q.err, q.tries = 0, nil, 0
 	err := q.raw.Read(q.attempt)
-	if hopeful {
+	if yields {
 		r.yield.Record(q.tries == 1)
 	}
 	switch {

@@ -56,14 +56,14 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// directly is the minimum buffer size for which Read reads straight from the connection, without copying.
-const directly = 16 << 10
+// minDirectRead is the minimum buffer size for which Read reads straight from the connection, without copying.
+const minDirectRead = 16 << 10
 
 // direct reads from the connection straight into p, if p is large and no body data is buffered. Otherwise it returns 0 and no
 // error.
 func (b *body) direct(p []byte) (int, error) {
 	r := b.c.reader
-	if b.early != nil || len(p) < directly || r.Chunked() { // After an early read, watchClient may be using the reader.
+	if b.early != nil || len(p) < minDirectRead || r.Chunked() { // After an early read, watchClient may be using the reader.
 		return 0, nil
 	}
 	left := r.Remaining()

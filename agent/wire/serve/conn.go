@@ -23,20 +23,20 @@ const (
 // Conn is a client connection. Unless stated otherwise, its methods may be called only from the goroutine that runs Server.Answer,
 // or through a Handler's ResponseWriter.
 type Conn struct {
-	s      *Server
-	nc     net.Conn // as it was accepted
-	direct net.Conn // nc, or the connection inside it if nc is a transparent wrapper
-	reader *http1.Reader
-	writer *rawio.Writer
-	turns  turns  // nil for a network connection
-	remote string // see remoteAddr
+	s             *Server
+	nc            net.Conn // as it was accepted
+	direct        net.Conn // nc, or the connection inside it if nc is a transparent wrapper
+	reader        *http1.Reader
+	writer        *rawio.Writer
+	requestSource requestSource // nil for a network connection
+	remote        string        // see remoteAddr
 
-	state atomic.Int64 // the current stage and deadline: see packState
-	watch atomic.Pointer[watch]
-	at    stage // the stage that the serving goroutine last set
-	began int64 // tick at which the current request's headers were read
-	rest  int64 // idle timeout in ticks
-	over  bool  // timed out, aborted, or the client has disconnected
+	state     atomic.Int64 // the current stage and deadline: see packState
+	watch     atomic.Pointer[watch]
+	at        stage // the stage that the serving goroutine last set
+	began     int64 // tick at which the current request's headers were read
+	idleTicks int64 // idle timeout in ticks
+	over      bool  // timed out, aborted, or the client has disconnected
 
 	mu         sync.Mutex // held while another goroutine aborts the connection
 	late       bool       // the abort was a timeout
@@ -55,18 +55,18 @@ type Conn struct {
 // once, from any goroutine, and must not block.
 type Cutter interface{ Cut() }
 
-// turns is an in-memory connection that delivers requests one at a time. NextRequest waits for the next one, and returns false if
+// requestSource is an in-memory connection that delivers requests one at a time. NextRequest waits for the next one, and returns false if
 // there will be no more.
-type turns interface{ NextRequest() bool }
+type requestSource interface{ NextRequest() bool }
 
 func newConn(s *Server, nc net.Conn) *Conn {
-	c := &Conn{s: s, nc: nc, direct: nc, rest: s.idle}
+	c := &Conn{s: s, nc: nc, direct: nc, idleTicks: s.idle}
 	if w, ok := nc.(interface{ Direct() net.Conn }); ok {
 		c.direct = w.Direct()
 	}
 	c.reader, c.writer = http1.NewReader(c.direct, s.cfg.Buffers), rawio.NewWriter(c.direct)
-	if c.turns, _ = c.direct.(turns); c.turns != nil {
-		c.rest = 0
+	if c.requestSource, _ = c.direct.(requestSource); c.requestSource != nil {
+		c.idleTicks = 0
 	}
 	return c
 }
@@ -114,8 +114,8 @@ func (c *Conn) Cut() {
 // Rest replaces Config.Idle for this connection. It has no effect on an in-memory connection, which costs only memory and is closed
 // by its creator.
 func (c *Conn) Rest(limit time.Duration) {
-	if c.turns == nil {
-		c.rest = Ticks(limit)
+	if c.requestSource == nil {
+		c.idleTicks = Ticks(limit)
 	}
 }
 
@@ -152,7 +152,7 @@ func (c *Conn) run() {
 			return
 		}
 	}
-	for ok := c.enter(idle, c.rest); ok && !c.s.isClosing(); {
+	for ok := c.enter(idle, c.idleTicks); ok && !c.s.isClosing(); {
 		ok = c.next()
 	}
 	if c.s.Farewell != "" && !c.busy && c.s.isClosing() {
@@ -193,7 +193,7 @@ func (c *Conn) end() {
 
 // next serves one request and reports whether another may come.
 func (c *Conn) next() bool {
-	if c.turns != nil && !c.turns.NextRequest() {
+	if c.requestSource != nil && !c.requestSource.NextRequest() {
 		return false
 	}
 	if err := c.reader.Wait(); err != nil || !c.enter(inHead, c.s.head) {
@@ -205,13 +205,13 @@ func (c *Conn) next() bool {
 		c.malformed(err)
 		return false
 	}
-	wished := q.KeepAlive
-	c.keep, c.began = wished, c.s.tick.Load()
+	wantsKeepAlive := q.KeepAlive
+	c.keep, c.began = wantsKeepAlive, c.s.tick.Load()
 	begin := awaiting
 	if q.Chunked || q.ContentLength > 0 {
 		begin = working
 	}
-	c.final = !wished && begin == awaiting
+	c.final = !wantsKeepAlive && begin == awaiting
 	if !c.enter(begin, 0) {
 		return false
 	}
@@ -220,7 +220,7 @@ func (c *Conn) next() bool {
 		return false
 	}
 	c.endRequest()
-	c.linger = c.linger || wished && !c.keep // The client may already have sent another request.
+	c.linger = c.linger || wantsKeepAlive && !c.keep // The client may already have sent another request.
 	c.busy = !c.keep || c.over
 	return !c.busy
 }

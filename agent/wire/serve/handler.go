@@ -21,7 +21,7 @@ func (c *Conn) Handle(q *http1.Request, h http.Handler) {
 		c.refuse(&http1.Error{Status: http.StatusBadRequest, Reason: "the request target is not a valid URL"})
 		return
 	}
-	c.Attach(canceller(cancel))
+	c.Attach(canceler(cancel))
 	if !c.enter(c.at, 0) {
 		return
 	}
@@ -49,10 +49,10 @@ func (c *Conn) Handle(q *http1.Request, h http.Handler) {
 	w.resetDeadline()
 }
 
-type canceller context.CancelFunc
+type canceler context.CancelFunc
 
 // Cut implements Cutter.
-func (f canceller) Cut() { f() }
+func (f canceler) Cut() { f() }
 
 // call runs h. If h panics, it aborts the connection and returns false.
 func (c *Conn) call(h http.Handler, w *writer, r *http.Request) (ok bool) {

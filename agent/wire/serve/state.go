@@ -95,7 +95,7 @@ func (c *Conn) check(now int64) {
 	case stageOf(w) == ended:
 	case due > 0 && now > due:
 		c.expire(w, true)
-	case c.turns != nil: // The creator of an in-memory connection calls Gone.
+	case c.requestSource != nil: // The creator of an in-memory connection calls Gone.
 	case stageOf(w) == awaiting && now > sinceOf(w)+1 && c.watch.Load() == nil:
 		c.watchClient(w)
 	}
@@ -171,7 +171,7 @@ func (c *Conn) watchClient(w int64) {
 // endRequest finishes a request and stops watching its client.
 func (c *Conn) endRequest() {
 	c.attached = false
-	c.enter(idle, c.rest) // No new watch can start after this.
+	c.enter(idle, c.idleTicks) // No new watch can start after this.
 	c.attachment = nil
 	o := c.watch.Load()
 	if o == nil {

@@ -28,7 +28,7 @@ func (w *workers) serve(c *Conn, running *sync.WaitGroup) {
 func (w *workers) run(c *Conn) {
 	for c != nil {
 		c.run()
-		if !w.rest(+1) {
+		if !w.addIdle(+1) {
 			return
 		}
 		select {
@@ -36,12 +36,12 @@ func (w *workers) run(c *Conn) {
 		case <-w.stop:
 			c = nil
 		}
-		w.rest(-1)
+		w.addIdle(-1)
 	}
 }
 
-// rest adds n to the number of idle workers. It returns false if that would exceed the limit.
-func (w *workers) rest(n int) bool {
+// addIdle adds n to the number of idle workers. It returns false if that would exceed the limit.
+func (w *workers) addIdle(n int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.idle+n > maxIdleWorkers {

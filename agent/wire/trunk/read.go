@@ -54,7 +54,7 @@ func nextFrame(r *bufio.Reader) (head, []byte, error) {
 func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.heard, t.checks, t.alone = true, 0, 0
+	t.peerResponded, t.checks, t.alone = true, 0, 0
 	switch h.kind {
 	case kindOpen:
 		if t.accept == nil || h.stream <= t.last || len(t.streams) >= maxStreams {
@@ -63,7 +63,7 @@ func (t *Trunk) handle(h head, data []byte) (opened *Stream, err error) {
 		opened = t.add(h.stream)
 	case kindData, kindCredit, kindClose:
 		if h.kind == kindData && h.n == maxData {
-			t.laden = time.Now()
+			t.lastFullFrame = time.Now()
 		}
 		if s := t.streams[h.stream]; s != nil {
 			err = s.handle(h, data)

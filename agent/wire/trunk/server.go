@@ -59,15 +59,15 @@ func (s *Server) retire() (all []*Trunk) {
 	return all
 }
 
-// lastWords is the time allowed for a response to reach the peer.
-const lastWords = 10 * time.Second
+// deliveryTimeout is the time allowed for a response to reach the peer.
+const deliveryTimeout = 10 * time.Second
 
 // Shutdown retires all trunks and waits until the peers have closed them, which shows that the last responses have arrived. It
-// waits no longer than lastWords after a trunk's last write, or until ctx is canceled.
+// waits no longer than deliveryTimeout after a trunk's last write, or until ctx is canceled.
 func (s *Server) Shutdown(ctx context.Context) {
 	for _, t := range s.retire() {
 		t.mu.Lock()
-		left := time.Until(t.spoke.Add(lastWords))
+		left := time.Until(t.lastWrite.Add(deliveryTimeout))
 		t.mu.Unlock()
 		select {
 		case <-t.ended:

@@ -25,13 +25,13 @@ type Stream struct {
 	t  *Trunk
 	id uint32
 
-	changed sync.Cond     // signaled when a field below changes or the trunk ends
-	in      *bytes.Buffer // nil when all is read
-	room    int           // bytes that the peer may still send
-	owed    int           // bytes read for which no credit has been sent yet
-	credit  int           // bytes that this side may still send
-	left    bool          // the peer has closed the stream
-	closed  bool
+	changed    sync.Cond     // signaled when a field below changes or the trunk ends
+	in         *bytes.Buffer // nil when all is read
+	recvWindow int           // bytes that the peer may still send
+	owed       int           // bytes read for which no credit has been sent yet
+	credit     int           // bytes that this side may still send
+	left       bool          // the peer has closed the stream
+	closed     bool
 
 	readBy, writeBy deadline.Deadline
 }
@@ -39,7 +39,7 @@ type Stream struct {
 var _ net.Conn = (*Stream)(nil)
 
 func newStream(t *Trunk, id uint32) *Stream {
-	s := &Stream{t: t, id: id, room: window, credit: window}
+	s := &Stream{t: t, id: id, recvWindow: window, credit: window}
 	s.changed.L = &t.mu
 	s.readBy.Wake, s.writeBy.Wake = &s.changed, &s.changed
 	return s
@@ -55,14 +55,14 @@ func (s *Stream) handle(h head, data []byte) error {
 		if s.credit += h.n; s.credit > window {
 			return fmt.Errorf("stream %d received more credit than it has used", s.id)
 		}
-	case len(data) > s.room:
+	case len(data) > s.recvWindow:
 		return fmt.Errorf("stream %d received more data than its window allows", s.id)
 	case len(data) > 0:
 		if s.in == nil {
 			s.in = buffers.Get().(*bytes.Buffer)
 		}
 		s.in.Write(data)
-		s.room -= len(data)
+		s.recvWindow -= len(data)
 	}
 	s.changed.Broadcast()
 	return nil
@@ -95,7 +95,7 @@ func (s *Stream) take(p []byte) int {
 	}
 	if s.owed += n; s.owed >= creditStep && !s.left {
 		s.t.send(head{kind: kindCredit, n: s.owed, stream: s.id}, nil)
-		s.room, s.owed = s.room+s.owed, 0
+		s.recvWindow, s.owed = s.recvWindow+s.owed, 0
 	}
 	return n
 }
@@ -131,7 +131,7 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 		s.credit -= n
 		written += n
 		if s.t.accept != nil {
-			s.t.spoke = time.Now()
+			s.t.lastWrite = time.Now()
 		}
 	}
 	return written, nil

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	ladenFor  = 100 * time.Millisecond  // how long after a full-size frame more of a large body is expected
-	lostAfter = 10                      // calls of Check, enough for TCP to recover from a brief outage
-	keptOut   = 64 << 10                // a larger buffer is not used again
-	maxOut    = 2 * maxStreams * window // limits out, because windows do not bound the data that closed streams leave queued
+	busyAfterFullFrame = 100 * time.Millisecond  // how long after a full-size frame more of a large body is expected
+	lostAfter          = 10                      // calls of Check, enough for TCP to recover from a brief outage
+	keptOut            = 64 << 10                // a larger buffer is not used again
+	maxOut             = 2 * maxStreams * window // limits out, because windows do not bound the data that closed streams leave queued
 )
 
 // Reasons for a trunk to end, other than connection errors.
@@ -30,19 +30,19 @@ type Trunk struct {
 	accept func(*Stream) // nil on the dialing side
 	ended  chan struct{}
 
-	mu      sync.Mutex // also guards the streams
-	streams map[uint32]*Stream
-	last    uint32    // the newest stream's ID
-	out     []byte    // frames queued for the write goroutine
-	writing int       // size of the write in progress
-	filled  sync.Cond // signaled when out becomes non-empty or the trunk ends
-	spoke   time.Time // when a stream was last written to; at the accepting side
-	laden   time.Time // when the last full-size frame arrived
-	heard   bool      // at least one frame has arrived
-	checks  int       // calls of Check since the last frame
-	alone   int       // those calls at which the peer was active on other connections
-	retired bool
-	err     error // why it has ended
+	mu            sync.Mutex // also guards the streams
+	streams       map[uint32]*Stream
+	last          uint32    // the newest stream's ID
+	out           []byte    // frames queued for the write goroutine
+	writing       int       // size of the write in progress
+	filled        sync.Cond // signaled when out becomes non-empty or the trunk ends
+	lastWrite     time.Time // when a stream was last written to; at the accepting side
+	lastFullFrame time.Time // when the last full-size frame arrived
+	peerResponded bool      // at least one frame has arrived
+	checks        int       // calls of Check since the last frame
+	alone         int       // those calls at which the peer was active on other connections
+	retired       bool
+	err           error // why it has ended
 }
 
 // New returns the dialing side of a trunk on nc, which it takes over. No data flows until Run is called.
@@ -144,10 +144,10 @@ func (t *Trunk) State() State {
 	switch {
 	case t.retired:
 		return Retired
-	case !t.heard, len(t.out)+t.writing > window, !t.laden.IsZero() && time.Since(t.laden) < ladenFor:
+	case !t.peerResponded, len(t.out)+t.writing > window, !t.lastFullFrame.IsZero() && time.Since(t.lastFullFrame) < busyAfterFullFrame:
 		return Busy
 	}
-	t.laden = time.Time{}
+	t.lastFullFrame = time.Time{}
 	return Ready
 }
 
@@ -155,7 +155,7 @@ func (t *Trunk) State() State {
 func (t *Trunk) Answered() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.heard
+	return t.peerResponded
 }
 
 // Retire prevents new streams. Existing streams continue, and the trunk ends with the last of them.

@@ -28,8 +28,8 @@ type ends struct {
 	ran      chan error
 }
 
-func join(dialled, accepted net.Conn) *ends {
-	e := &ends{New(dialled), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
+func join(dialed, accepted net.Conn) *ends {
+	e := &ends{New(dialed), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
 	e.server.Serve(accepted, func(s *Stream) { e.accepted <- s })
 	go func() { e.ran <- e.Run() }()
 	return e
@@ -72,7 +72,7 @@ func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		dialled, err := w.a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
+		dialed, err := w.a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := join(countedConn{dialled, &w.writes}, accepted)
+		e := join(countedConn{dialed, &w.writes}, accepted)
 		defer e.stop()
 		if e.State() != Busy {
 			t.Error("it takes work before it is answered")
@@ -250,7 +250,7 @@ func TestLaden(t *testing.T) {
 			bytes int
 			later time.Duration
 			want  State
-		}{{maxData - 1, ladenFor / 2, Ready}, {maxData, ladenFor / 2, Busy}, {1, ladenFor, Ready}} {
+		}{{maxData - 1, busyAfterFullFrame / 2, Ready}, {maxData, busyAfterFullFrame / 2, Busy}, {1, busyAfterFullFrame, Ready}} {
 			write(t, there, make([]byte, step.bytes))
 			if time.Sleep(step.later); e.State() != step.want {
 				t.Errorf("%v after %d bytes: state %d, want %d", step.later, step.bytes, e.State(), step.want)
@@ -293,11 +293,11 @@ func TestShutdownWaitsForTheLastAnswer(t *testing.T) {
 		w.Cut(w.a, w.b)
 		write(t, there, make([]byte, window))
 		there.Close()
-		time.AfterFunc(lastWords/2, w.HealAll)
+		time.AfterFunc(deliveryTimeout/2, w.HealAll)
 		began := time.Now()
 		e.server.Shutdown(context.Background())
 		e.server.Close()
-		if took := time.Since(began); took < lastWords/2 || took > lastWords/2+time.Second {
+		if took := time.Since(began); took < deliveryTimeout/2 || took > deliveryTimeout/2+time.Second {
 			t.Errorf("it took %v", took)
 		}
 		if got, err := io.ReadAll(here); len(got) != window || err != nil {
@@ -310,7 +310,7 @@ func TestShutdownWaitsForNoIdleTrunk(t *testing.T) {
 	bubble(t, func(t *testing.T, e *ends, w *wire) {
 		_, there := e.open()
 		write(t, there, []byte("long ago"))
-		time.Sleep(lastWords)
+		time.Sleep(deliveryTimeout)
 		w.Cut(w.a, w.b)
 		began := time.Now()
 		if e.server.Shutdown(context.Background()); time.Since(began) > 0 {

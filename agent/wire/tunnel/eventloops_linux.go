@@ -16,8 +16,8 @@ import (
 // maxLoops limits the number of event loops, each of which can keep a core busy.
 const maxLoops = 4
 
-// lookEvery is how often polled tunnels are checked.
-const lookEvery = time.Second
+// checkEvery is how often polled tunnels are checked.
+const checkEvery = time.Second
 
 // eventLoops spreads tunnels over event loops, which it starts when the first tunnel comes.
 type eventLoops struct {
@@ -101,7 +101,7 @@ func tick(loops []*loop, stop <-chan struct{}) {
 		select {
 		case <-stop:
 			return
-		case <-cadence.Next(lookEvery):
+		case <-cadence.Next(checkEvery):
 			for _, lp := range loops {
 				lp.checkAll()
 			}

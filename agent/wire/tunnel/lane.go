@@ -54,7 +54,7 @@ func (l *lane) name(client bool) string {
 func (l *lane) forward(p []byte) error {
 	now := l.t.now().UnixNano()
 	if l.fromClient {
-		l.t.heard.Store(now)
+		l.t.lastRead.Store(now)
 		l.t.unanswered.Store(0)
 	}
 	from := 0 // p[from:at] has been scanned and not written

@@ -4,7 +4,7 @@ import "time"
 
 const (
 	closeGoingAway = 1001
-	mostSilence    = time.Minute      // how long a client may be silent, unless three ping intervals are longer
+	maxSilence     = time.Minute      // how long a client may be silent, unless three ping intervals are longer
 	closeWait      = 30 * time.Second // from the first close frame to the connections' end
 	idleGrace      = 5 * time.Second  // for both ends to acknowledge the close of an idle tunnel
 	linger         = 2 * time.Second  // for data still in transit after one end has closed
@@ -12,7 +12,7 @@ const (
 
 // activity is what the lanes of a tunnel have noticed.
 type activity struct {
-	heard        time.Time // when the client last sent anything
+	lastRead     time.Time // when the client last sent anything
 	user         time.Time // when the client last sent message data
 	unanswered   time.Time // time of the first ping since the client last sent anything; zero if none
 	clientClosed bool      // the client has sent a close frame
@@ -45,7 +45,7 @@ type lifecycle struct {
 }
 
 func newLifecycle(cfg *Config) lifecycle {
-	f := lifecycle{ping: cfg.Ping, silence: max(2*cfg.Ping, mostSilence-cfg.Ping), idle: cfg.IdleTimeout}
+	f := lifecycle{ping: cfg.Ping, silence: max(2*cfg.Ping, maxSilence-cfg.Ping), idle: cfg.IdleTimeout}
 	if cfg.Warn != nil && cfg.WarnBefore < cfg.IdleTimeout {
 		f.warn = cfg.WarnBefore
 	}
@@ -119,7 +119,7 @@ func (l *lifecycle) nextOpen(v activity, now time.Time) (action, time.Time) {
 		return warnIdle, now
 	}
 	if l.ping > 0 {
-		last := max(v.heard.UnixNano(), l.pinged)
+		last := max(v.lastRead.UnixNano(), l.pinged)
 		if due(time.Unix(0, last).Add(l.ping)) {
 			l.pinged = now.UnixNano()
 			return pingClient, now

@@ -40,9 +40,9 @@ type loop struct {
 
 // loopWork holds requests from other goroutines, which the loop handles between two waits.
 type loopWork struct {
-	arrivals      []arrival
-	nudged        []*polledTunnel
-	look, closing bool
+	arrivals          []arrival
+	nudged            []*polledTunnel
+	checkAll, closing bool
 }
 
 func newLoop(l *Group) (*loop, error) {
@@ -150,7 +150,7 @@ func (lp *loop) do(e loopWork) {
 			p.step()
 		}
 	}
-	if e.look {
+	if e.checkAll {
 		for _, p := range lp.slots {
 			if p != nil && !p.gone {
 				p.check(lp.group.now())
@@ -194,7 +194,7 @@ func (lp *loop) nudge(p *polledTunnel) {
 func (lp *loop) checkAll() {
 	lp.mu.Lock()
 	defer lp.mu.Unlock()
-	lp.work.look = true
+	lp.work.checkAll = true
 	lp.wake()
 }
 

@@ -38,21 +38,21 @@ func (s shell) Close() error {
 }
 
 // sockets are the two ends of a connection over loopback.
-func sockets(tb testing.TB) (dialled, accepted net.Conn) {
+func sockets(tb testing.TB) (dialed, accepted net.Conn) {
 	tb.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		tb.Fatal(err)
 	}
 	defer ln.Close()
-	if dialled, err = net.Dial("tcp", ln.Addr().String()); err != nil {
+	if dialed, err = net.Dial("tcp", ln.Addr().String()); err != nil {
 		tb.Fatal(err)
 	}
 	if accepted, err = ln.Accept(); err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(func() { dialled.Close(); accepted.Close() })
-	return dialled, accepted
+	tb.Cleanup(func() { dialed.Close(); accepted.Close() })
+	return dialed, accepted
 }
 
 // clock moves only when the test advances it, so a busy machine cannot make a timeout expire.

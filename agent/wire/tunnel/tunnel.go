@@ -45,9 +45,9 @@ type Config struct {
 
 // Observer follows the messages of tunnels. Many tunnels may call it concurrently, and it must not block.
 type Observer interface {
-	// Replied is called for the first data frame from the server after a message from the client. asked is the time of the client's
+	// Replied is called for the first data frame from the server after a message from the client. requestAt is the time of the client's
 	// latest message, and previous is that of the reply before, or of the tunnel's start. Times are Unix nanoseconds.
-	Replied(previous, asked, now int64)
+	Replied(previous, requestAt, now int64)
 }
 
 // counters count the forwarded traffic, including frame headers but not the tunnel's own control frames and their pongs.
@@ -73,10 +73,10 @@ type Tunnel struct {
 	marker       [8]byte       // in the payload of our pings
 	pings        atomic.Uint32 // number of pings written or about to be
 	shutdownDone bool          // takeShutdown has returned shutdown; guarded by mu
-	heard        atomic.Int64  // when the client last sent anything, in Unix nanoseconds
+	lastRead     atomic.Int64  // when the client last sent anything, in Unix nanoseconds
 	user         atomic.Int64  // when the client last sent message data
 	unanswered   atomic.Int64  // time of the first ping since then; 0 if none
-	asked        atomic.Int64  // time of the client's latest message if it has no reply yet; otherwise 0
+	requestAt    atomic.Int64  // time of the client's latest message if it has no reply yet; otherwise 0
 	replied      int64         // time of the last reply; only the lane to the client uses it
 
 	mu       sync.Mutex
@@ -122,7 +122,7 @@ func (t *Tunnel) Shutdown(code uint16, grace time.Duration) {
 // begin records the tunnel's start time. wake must trigger a call of step.
 func (t *Tunnel) begin(wake func()) {
 	now := t.now().UnixNano()
-	t.heard.Store(now)
+	t.lastRead.Store(now)
 	t.user.Store(now)
 	t.replied = now
 	t.mu.Lock()
@@ -135,9 +135,9 @@ func (t *Tunnel) noteData(fromClient bool, now int64) {
 	switch {
 	case fromClient:
 		t.user.Store(now)
-		t.asked.Store(now)
-	case t.observer != nil && t.asked.Load() != 0:
-		t.observer.Replied(t.replied, t.asked.Swap(0), now)
+		t.requestAt.Store(now)
+	case t.observer != nil && t.requestAt.Load() != 0:
+		t.observer.Replied(t.replied, t.requestAt.Swap(0), now)
 		t.replied = now
 	}
 }
@@ -221,7 +221,7 @@ func (t *Tunnel) sendClose(code uint16) {
 }
 
 func (t *Tunnel) activity() activity {
-	v := activity{heard: time.Unix(0, t.heard.Load()), user: time.Unix(0, t.user.Load()),
+	v := activity{lastRead: time.Unix(0, t.lastRead.Load()), user: time.Unix(0, t.user.Load()),
 		clientClosed: t.up.sawClose.Load(), serverClosed: t.down.sawClose.Load()}
 	if u := t.unanswered.Load(); u != 0 {
 		v.unanswered = time.Unix(0, u)

@@ -55,20 +55,20 @@ func inRig(t *testing.T, cfg Config, fn func(r *rig)) {
 	})
 }
 
-func tcpPair(t *testing.T, h *memnet.Host) (dialled, accepted net.Conn) {
+func tcpPair(t *testing.T, h *memnet.Host) (dialed, accepted net.Conn) {
 	t.Helper()
 	ln, err := h.Listen(t.Context(), "tcp", ":0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	if dialled, err = h.DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
+	if dialed, err = h.DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
 	if accepted, err = ln.Accept(); err != nil {
 		t.Fatal(err)
 	}
-	return dialled, accepted
+	return dialed, accepted
 }
 
 func (r *rig) send(c net.Conn, b []byte) {

@@ -17,10 +17,10 @@ const (
 	maxInformational = 32
 )
 
-var answerLimits = http1.Limits{Head: maxHead, Fields: maxFields, Trailer: maxTrailer}
+var responseLimits = http1.Limits{Head: maxHead, Fields: maxFields, Trailer: maxTrailer}
 
-// answerHead is the parsed status line and header section of a response. Its header strings share one allocation.
-type answerHead struct {
+// responseHead is the parsed status line and header section of a response. Its header strings share one allocation.
+type responseHead struct {
 	status    int
 	reason    string
 	header    http.Header
@@ -31,21 +31,21 @@ type answerHead struct {
 }
 
 // readHead reads a status line and header section. It uses b as its buffer and returns it, possibly grown.
-func readHead(br *bufio.Reader, b []byte, method string) (answerHead, []byte, error) {
+func readHead(br *bufio.Reader, b []byte, method string) (responseHead, []byte, error) {
 	var r http1.Response
 	for {
 		if _, err := br.Peek(1); err != nil {
 			if errors.Is(err, io.EOF) && len(b) > 0 {
 				err = io.ErrUnexpectedEOF
 			}
-			return answerHead{}, b, err
+			return responseHead{}, b, err
 		}
 		before := len(b)
 		piece, _ := br.Peek(br.Buffered()) // Peeking at buffered bytes cannot fail.
 		b = append(b, piece...)
-		n, err := r.Parse(b, answerLimits)
+		n, err := r.Parse(b, responseLimits)
 		if err != nil {
-			return answerHead{}, b, notHTTP(err)
+			return responseHead{}, b, notHTTP(err)
 		}
 		if n > 0 {
 			_, _ = br.Discard(n - before)
@@ -64,8 +64,8 @@ func notHTTP(err error) error {
 	return err
 }
 
-func headOf(r *http1.Response, method string) answerHead {
-	h := answerHead{
+func headOf(r *http1.Response, method string) responseHead {
+	h := responseHead{
 		status: r.Status, reason: string(r.Reason), length: r.ContentLength, body: r.Framing([]byte(method)), websocket: r.WebSocket,
 		header: headerOf(&r.Fields),
 	}

@@ -7,17 +7,17 @@ import (
 
 // authenticates reports whether an exchange involves connection-based authentication: the request has NTLM or Negotiate
 // credentials, or the response asks for them.
-func authenticates(request http.Header, answer answerHead) bool {
+func authenticates(request http.Header, response responseHead) bool {
 	for _, v := range request["Authorization"] {
 		if connectionScheme(v) {
 			return true
 		}
 	}
-	switch answer.status {
+	switch response.status {
 	case http.StatusUnauthorized:
-		return offersConnectionAuth(answer.header["Www-Authenticate"])
+		return offersConnectionAuth(response.header["Www-Authenticate"])
 	case http.StatusProxyAuthRequired:
-		return offersConnectionAuth(answer.header["Proxy-Authenticate"])
+		return offersConnectionAuth(response.header["Proxy-Authenticate"])
 	}
 	return false
 }

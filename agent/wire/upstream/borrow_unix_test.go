@@ -12,10 +12,10 @@ import (
 // Stray bytes after a response must never reach the next user, however soon the connection is reused.
 func TestBorrowAsksAboutHealth(t *testing.T) {
 	for _, tc := range []struct {
-		name   string
-		fault  func(theirs net.Conn) // nil for none
-		rested time.Duration
-		taken  bool
+		name  string
+		fault func(theirs net.Conn) // nil for none
+		idle  time.Duration
+		taken bool
 	}{
 		{"well", nil, 0, true},
 		{"well, later", nil, time.Minute - 1, true},
@@ -39,7 +39,7 @@ func TestBorrowAsksAboutHealth(t *testing.T) {
 				waitReadable(t, ours)
 			}
 			p.release(c)
-			now = now.Add(tc.rested)
+			now = now.Add(tc.idle)
 			w := p.Borrow(true)
 			if got := w != nil; got != tc.taken {
 				t.Errorf("taken: %v, want %v", got, tc.taken)

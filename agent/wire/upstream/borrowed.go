@@ -83,7 +83,7 @@ func (w *BorrowedConn) Received(n int) { w.c.received(n) }
 // Answered must be called once the response headers have been read. If it returns ErrCut, the exchange has failed and no part of
 // the response may be forwarded.
 func (w *BorrowedConn) Answered() error {
-	if err := w.c.beginAnswer(); err != nil {
+	if err := w.c.beginResponse(); err != nil {
 		return err
 	}
 	w.c.pool.cfg.Metrics.countAnswered()
@@ -124,7 +124,7 @@ func (w *BorrowedConn) Drop() {
 // stale means that the connection appears to have died while idle, so the request may be retried if it was not sent or is
 // idempotent.
 func (w *BorrowedConn) Failed(ctx context.Context, err error, sent bool) (reason error, stale bool) {
-	wasCut, answered := w.c.answer.Load() == cut, len(w.reader.Buffered()) > 0
+	wasCut, answered := w.c.response.Load() == cut, len(w.reader.Buffered()) > 0
 	p := w.c.pool
 	w.silent(false)
 	w.Drop()

@@ -28,7 +28,7 @@ type Buffers struct {
 // responseBuffers returns the buffer pool for the Readers of BorrowedConns.
 func (b *Buffers) responseBuffers() *http1.Buffers {
 	b.once.Do(func() {
-		b.responses = http1.NewBuffers(answerLimits)
+		b.responses = http1.NewBuffers(responseLimits)
 	})
 	return b.responses
 }

@@ -24,10 +24,10 @@ type conn struct {
 	shared *trunk.Stream // the underlying trunk stream, if any
 	trunk  *trunk.Trunk  // the trunk of that stream
 
-	br     *bufio.Reader // only during an exchange
-	reused bool          // has served an exchange before this one
-	busy   atomic.Bool   // an exchange is in progress
-	answer atomic.Int32  // state of the current response: awaited, begun or cut
+	br       *bufio.Reader // only during an exchange
+	reused   bool          // has served an exchange before this one
+	busy     atomic.Bool   // an exchange is in progress
+	response atomic.Int32  // state of the current response: awaited, begun or cut
 
 	beforeRead func() error // Response.BeforeWait, while the body is read
 
@@ -61,11 +61,11 @@ const (
 )
 
 // answered reports whether the current response has begun.
-func (c *conn) answered() bool { return c.answer.Load() == begun }
+func (c *conn) answered() bool { return c.response.Load() == begun }
 
-// beginAnswer records that the response has begun. It returns ErrCut if the exchange has already been cut.
-func (c *conn) beginAnswer() error {
-	if c.answer.CompareAndSwap(awaited, begun) || c.answered() {
+// beginResponse records that the response has begun. It returns ErrCut if the exchange has already been cut.
+func (c *conn) beginResponse() error {
+	if c.response.CompareAndSwap(awaited, begun) || c.answered() {
 		return nil
 	}
 	return ErrCut
@@ -90,7 +90,7 @@ func (c *conn) prepare() {
 // beginExchange notes that an exchange begins.
 func (c *conn) beginExchange() {
 	c.exchange.Store(c.exchange.Load() + 1)
-	c.answer.Store(awaited)
+	c.response.Store(awaited)
 	c.busy.Store(true)
 }
 
@@ -106,7 +106,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	n, err := c.nc.Read(p)
 	if n > 0 && !c.answered() {
-		if err := c.beginAnswer(); err != nil {
+		if err := c.beginResponse(); err != nil {
 			return 0, err
 		}
 	}

@@ -82,7 +82,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	if r.hasBody() {
 		x.send = startSender(c, r)
 	}
-	if err := x.readAnswer(); err != nil {
+	if err := x.readResponse(); err != nil {
 		answered := c.answered()
 		x.finish(false)
 		return nil, !answered && x.stale(err), x.explain(err, PhaseHead)
@@ -92,7 +92,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 
 // ours reports whether this side caused err, by a cancellation, timeout or abort.
 func (x *exchange) ours(err error) bool {
-	return x.ctx.Err() != nil || isTimeout(err) || x.c.answer.Load() == cut || x.c.ended.Load()
+	return x.ctx.Err() != nil || isTimeout(err) || x.c.response.Load() == cut || x.c.ended.Load()
 }
 
 // stale reports whether a failure without a response looks like the engine closing an idle connection, and the request may be
@@ -144,8 +144,8 @@ func pick(own, def time.Duration) time.Duration {
 	return def
 }
 
-// readAnswer reads any interim responses and the final response's headers, and prepares to read the body.
-func (x *exchange) readAnswer() error {
+// readResponse reads any interim responses and the final response's headers, and prepares to read the body.
+func (x *exchange) readResponse() error {
 	bufs := x.c.pool.cfg.Buffers
 	b := bufs.head()
 	defer bufs.putHead(b)
@@ -166,7 +166,7 @@ func (x *exchange) readAnswer() error {
 	return bad("too many interim (1xx) responses")
 }
 
-func (x *exchange) informational(h answerHead) {
+func (x *exchange) informational(h responseHead) {
 	if h.status == http.StatusContinue {
 		x.send.proceed()
 	}
@@ -176,9 +176,9 @@ func (x *exchange) informational(h answerHead) {
 	}
 }
 
-func (x *exchange) final(h answerHead) {
+func (x *exchange) final(h responseHead) {
 	x.plan, x.left, x.keep = h.body, h.body.Length, h.keep
-	x.chunks.body.Start(h.body, answerLimits)
+	x.chunks.body.Start(h.body, responseLimits)
 	x.c.setBodyIdle(x.req.AnswerIdle)
 	if v := h.header["Content-Type"]; len(v) == 1 {
 		x.c.stream.Store(EventStream([]byte(x.req.Method), []byte(v[0])))
@@ -210,7 +210,7 @@ func (x *exchange) final(h answerHead) {
 }
 
 // upgraded hands the connection over after a 101.
-func (x *exchange) upgraded(h answerHead) error {
+func (x *exchange) upgraded(h responseHead) error {
 	switch {
 	case !x.req.Upgrade:
 		return bad("unexpected 101 Switching Protocols")
@@ -234,7 +234,7 @@ func (x *exchange) upgraded(h answerHead) error {
 
 // explain returns the root cause of a failed exchange, which is whichever side gave up first.
 func (x *exchange) explain(err error, phase Phase) error {
-	var answer *BadAnswerError
+	var response *BadAnswerError
 	switch cause := x.send.failure(); {
 	case x.ctx.Err() != nil:
 		return fmt.Errorf("request canceled: %w", context.Cause(x.ctx))
@@ -242,10 +242,10 @@ func (x *exchange) explain(err error, phase Phase) error {
 		return ErrEnded
 	case cause != nil:
 		return cause
-	case x.c.answer.Load() == cut:
+	case x.c.response.Load() == cut:
 		return ErrCut
-	case errors.As(err, &answer):
-		return answer
+	case errors.As(err, &response):
+		return response
 	case isTimeout(err) && phase == PhaseHead && !x.send.isSent():
 		return &TimeoutError{Phase: PhaseSend}
 	case isTimeout(err):

@@ -33,7 +33,7 @@ func ours(b []byte, method string) (read, error) {
 		return read{}, err
 	}
 	x := exchange{plan: h.body, left: h.body.Length, c: &conn{br: br}}
-	x.chunks.body.Start(h.body, answerLimits)
+	x.chunks.body.Start(h.body, responseLimits)
 	var body bytes.Buffer
 	for buf := make([]byte, 100); h.body.Kind != http1.NoBody; {
 		n, err := x.readBody(buf)
@@ -162,7 +162,7 @@ func FuzzChunks(f *testing.F) {
 		}
 		br := bufio.NewReaderSize(bytes.NewReader(b), readerSize)
 		var c chunkReader
-		c.body.Start(http1.Framing{Kind: http1.Chunked, Loose: true}, answerLimits)
+		c.body.Start(http1.Framing{Kind: http1.Chunked, Loose: true}, responseLimits)
 		var body bytes.Buffer
 		buf := make([]byte, portion)
 		for {

@@ -77,7 +77,7 @@ func (m *Metrics) countAnswered() {
 
 func outcome(ctx context.Context, err error) string {
 	var notSent *NotSentError
-	var answer *BadAnswerError
+	var response *BadAnswerError
 	var limit *TimeoutError
 	switch {
 	case err == nil:
@@ -88,7 +88,7 @@ func outcome(ctx context.Context, err error) string {
 		return "not_sent"
 	case errors.As(err, &limit):
 		return "timeout"
-	case errors.As(err, &answer):
+	case errors.As(err, &response):
 		return "bad_answer"
 	}
 	return "failed"

@@ -15,7 +15,7 @@ type peeker struct {
 	raw   syscall.RawConn
 	one   [1]byte
 	empty bool             // there was nothing to read
-	ask   func(fd uintptr) // peeker.read, bound once to avoid allocations
+	probe func(fd uintptr) // peeker.read, bound once to avoid allocations
 }
 
 // newPeeker returns nil for a connection that is not itself a socket. One that wraps
@@ -30,7 +30,7 @@ func newPeeker(nc net.Conn) *peeker {
 		return nil
 	}
 	p := &peeker{raw: raw}
-	p.ask = p.read
+	p.probe = p.read
 	return p
 }
 
@@ -43,6 +43,6 @@ func (p *peeker) read(fd uintptr) {
 // returns false, it may have consumed a byte.
 func (p *peeker) quiet() bool {
 	p.empty = false
-	err := p.raw.Control(p.ask) // Read would fail on an expired deadline from the last exchange.
+	err := p.raw.Control(p.probe) // Read would fail on an expired deadline from the last exchange.
 	return err == nil && p.empty
 }

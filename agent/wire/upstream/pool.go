@@ -67,8 +67,8 @@ func (c Config) withDefaults() Config {
 type Pool struct {
 	cfg Config
 
-	silence silence
-	rested  atomic.Int64 // longest idle time that a connection has survived: see learnRest
+	silence      silence
+	survivedIdle atomic.Int64 // longest idle time that a connection has survived: see learnIdleTimeout
 
 	mu        sync.Mutex
 	idle      []*conn // oldest first
@@ -184,7 +184,7 @@ func (p *Pool) takeIdle(repeatable bool) *conn {
 		}
 		c := p.idle[n-1]
 		idle := p.cfg.Now().Sub(c.idleSince)
-		if !repeatable && idle >= p.mayRest(c, false) {
+		if !repeatable && idle >= p.maxIdleTime(c, false) {
 			p.mu.Unlock()
 			return nil
 		}
@@ -193,7 +193,7 @@ func (p *Pool) takeIdle(repeatable bool) *conn {
 		p.mu.Unlock()
 		p.cfg.Metrics.addIdle(-1)
 		alive := c.leaveIdle()
-		if p.learnRest(idle, alive); alive && idle < p.mayRest(c, repeatable) {
+		if p.learnIdleTimeout(idle, alive); alive && idle < p.maxIdleTime(c, repeatable) {
 			c.reused = true
 			return c
 		}
@@ -286,7 +286,7 @@ func (p *Pool) dropIdle(c *conn) {
 		if other == c && !p.closed { // In a closed pool, CloseAll ended it rather than the destination.
 			p.idle = append(p.idle[:i], p.idle[i+1:]...)
 			p.mu.Unlock()
-			p.learnRest(p.cfg.Now().Sub(c.idleSince), false)
+			p.learnIdleTimeout(p.cfg.Now().Sub(c.idleSince), false)
 			p.cfg.Metrics.countStale()
 			p.discard([]*conn{c})
 			return

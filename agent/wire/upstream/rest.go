@@ -11,12 +11,12 @@ import (
 // repeatable request is simply resent. Any other request uses only a connection that has been idle for less than the engine is
 // known to allow.
 const (
-	restMargin  = time.Second // safety margin before the engine's idle timeout
-	restUnknown = time.Second // idle time that every engine is assumed to allow
+	idleMargin   = time.Second // safety margin before the engine's idle timeout
+	safeIdleTime = time.Second // idle time that every engine is assumed to allow
 )
 
-// mayRest returns the longest time that c may have been idle and still be reused.
-func (p *Pool) mayRest(c *conn, repeatable bool) time.Duration {
+// maxIdleTime returns the longest time that c may have been idle and still be reused.
+func (p *Pool) maxIdleTime(c *conn, repeatable bool) time.Duration {
 	most := p.cfg.IdleTimeout
 	if c.keepAlive > 0 {
 		most = min(most, c.keepAlive)
@@ -25,19 +25,19 @@ func (p *Pool) mayRest(c *conn, repeatable bool) time.Duration {
 	case repeatable || p.cfg.KeepsIdle:
 		return most
 	case c.keepAlive > 0:
-		return min(most, c.keepAlive-min(restMargin, c.keepAlive/2))
+		return min(most, c.keepAlive-min(idleMargin, c.keepAlive/2))
 	}
-	return min(most, max(restUnknown, time.Duration(p.rested.Load())-restMargin))
+	return min(most, max(safeIdleTime, time.Duration(p.survivedIdle.Load())-idleMargin))
 }
 
-// learnRest updates the estimate of the engine's idle timeout from a connection that was found alive or dead after idle. The
+// learnIdleTimeout updates the estimate of the engine's idle timeout from a connection that was found alive or dead after idle. The
 // estimate is the longest idle time survived so far, and is reset if a connection dies sooner.
-func (p *Pool) learnRest(idle time.Duration, alive bool) {
-	switch known := p.rested.Load(); {
+func (p *Pool) learnIdleTimeout(idle time.Duration, alive bool) {
+	switch known := p.survivedIdle.Load(); {
 	case alive && int64(idle) > known:
-		p.rested.Store(int64(idle))
+		p.survivedIdle.Store(int64(idle))
 	case !alive && int64(idle) <= known:
-		p.rested.Store(0)
+		p.survivedIdle.Store(0)
 	}
 }
 

@@ -70,8 +70,8 @@ func TestRestIsLearntAnew(t *testing.T) {
 		alive bool
 		want  time.Duration
 	}{{10 * time.Second, true, 9 * time.Second}, {5 * time.Second, true, 9 * time.Second}, {20 * time.Second, false, 9 * time.Second}, {6 * time.Second, false, time.Second}} {
-		if p.learnRest(s.idle, s.alive); p.mayRest(&conn{}, false) != s.want {
-			t.Errorf("after %s, alive %v: %s, want %s", s.idle, s.alive, p.mayRest(&conn{}, false), s.want)
+		if p.learnIdleTimeout(s.idle, s.alive); p.maxIdleTime(&conn{}, false) != s.want {
+			t.Errorf("after %s, alive %v: %s, want %s", s.idle, s.alive, p.maxIdleTime(&conn{}, false), s.want)
 		}
 	}
 }

@@ -110,14 +110,14 @@ type PipeReader interface {
 	ReadPipe(p *rawio.Pipe) (n int, ok bool, err error)
 }
 
-// piped is the minimum body size for which splicing pays off.
-const piped = 128 << 10
+// minSplice is the minimum body size for which splicing pays off.
+const minSplice = 128 << 10
 
 // sendPiped splices as much of the body as possible and returns the number of bytes left.
 func (s *sender) sendPiped(left int64) (int64, error) {
 	body, ok := s.r.Body.(PipeReader)
 	dst, isSocket := s.c.nc.(*net.TCPConn)
-	if !ok || !isSocket || left < piped {
+	if !ok || !isSocket || left < minSplice {
 		return left, nil
 	}
 	p := rawio.GetPipe()

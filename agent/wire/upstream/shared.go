@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	trunkAgain  = time.Minute // backoff after a rejected trunk, because the agent's version may not support trunks
-	heardLately = 2 * time.Second
+	trunkBackoff = time.Minute // backoff after a rejected trunk, because the agent's version may not support trunks
+	heardLately  = 2 * time.Second
 )
 
 // shared is a pool's trunk with its idle streams. Pool.mu guards it.
 type shared struct {
-	trunk    *trunk.Trunk // the trunk for new requests, or nil
-	idle     []*conn      // its idle streams, oldest first
-	running  []*trunk.Trunk
-	dialling bool
-	again    time.Time // earliest time for the next dial
+	trunk   *trunk.Trunk // the trunk for new requests, or nil
+	idle    []*conn      // its idle streams, oldest first
+	running []*trunk.Trunk
+	dialing bool
+	again   time.Time // earliest time for the next dial
 }
 
 // crowded reports whether enough requests are waiting for the next one to use the trunk.
@@ -89,14 +89,14 @@ func (p *Pool) retireTrunk() {
 		p.closeStream(c)
 	}
 	if !s.trunk.Answered() {
-		s.again = p.cfg.Now().Add(trunkAgain)
+		s.again = p.cfg.Now().Add(trunkBackoff)
 	}
 	s.trunk.Retire()
 	s.trunk, s.idle = nil, nil
 }
 
-// tendTrunks closes expired idle streams and checks that the trunks are alive. The caller holds the lock.
-func (p *Pool) tendTrunks() {
+// checkTrunks closes expired idle streams and checks that the trunks are alive. The caller holds the lock.
+func (p *Pool) checkTrunks() {
 	s := &p.shared
 	for len(s.idle) > 0 && p.cfg.Now().Sub(s.idle[0].idleSince) >= p.cfg.IdleTimeout {
 		p.closeStream(s.idle[0])
@@ -116,10 +116,10 @@ func (p *Pool) tendTrunks() {
 // lock.
 func (p *Pool) startTrunk() {
 	s := &p.shared
-	if s.dialling || p.closed || p.cfg.Now().Before(s.again) {
+	if s.dialing || p.closed || p.cfg.Now().Before(s.again) {
 		return
 	}
-	s.dialling = true
+	s.dialing = true
 	wanted := p.dials
 	p.trunks.Go(func() {
 		t := p.dialTrunk(wanted)
@@ -141,8 +141,8 @@ func (p *Pool) dialTrunk(ctx context.Context) *trunk.Trunk {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &p.shared
-	if s.dialling = false; err != nil {
-		s.again = p.cfg.Now().Add(trunkAgain)
+	if s.dialing = false; err != nil {
+		s.again = p.cfg.Now().Add(trunkBackoff)
 		return nil
 	}
 	t := trunk.New(nc)

@@ -69,7 +69,7 @@ func (p *Pool) CutSilent() {
 	}
 	p.mu.Unlock()
 	for _, c := range silent {
-		if c.answer.CompareAndSwap(awaited, cut) { // A response may have begun while the others were being closed.
+		if c.response.CompareAndSwap(awaited, cut) { // A response may have begun while the others were being closed.
 			c.nc.Close()
 		}
 	}
@@ -83,7 +83,7 @@ func (p *Pool) CutSilent() {
 func (p *Pool) CheckSilent() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.tendTrunks()
+	p.checkTrunks()
 	for c := range p.live {
 		if c.checked || !c.busy.Load() || c.answered() {
 			continue

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	timeout   = 10 * time.Second // for one request to a provider
-	maxAnswer = 1 << 20
+	timeout     = 10 * time.Second // for one request to a provider
+	maxResponse = 1 << 20
 )
 
 // Client returns a copy of c with a timeout of ten seconds that reads at most 1 MiB of each response.
@@ -31,7 +31,7 @@ func (l limited) RoundTrip(r *http.Request) (*http.Response, error) {
 		resp.Body = struct {
 			io.Reader
 			io.Closer
-		}{io.LimitReader(resp.Body, maxAnswer), resp.Body}
+		}{io.LimitReader(resp.Body, maxResponse), resp.Body}
 	}
 	return resp, err
 }

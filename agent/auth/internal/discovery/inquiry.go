@@ -11,25 +11,25 @@ import (
 )
 
 const (
-	fresh    = time.Minute     // how long a result is cached
-	pause    = 5 * time.Second // how long a failure is cached
-	patience = time.Second     // how long Soon waits
-	rest     = time.Minute     // how long Soon fails at once after a timeout
+	resultLife  = time.Minute     // how long a result is cached
+	failureLife = 5 * time.Second // how long a failure is cached
+	soonTimeout = time.Second     // how long Soon waits
+	soonBackoff = time.Minute     // how long Soon fails at once after a timeout
 )
 
-// Inquiry caches the result of one kind of request to a provider. It is safe for concurrent use. Create one with New.
-type Inquiry[T any] struct {
-	who string
-	now func() time.Time
-	ask func(ctx context.Context, former T) (T, error)
+// Cache caches the result of one kind of request to a provider. It is safe for concurrent use. Create one with New.
+type Cache[T any] struct {
+	who  string
+	now  func() time.Time
+	load func(ctx context.Context, former T) (T, error)
 
 	mu   sync.Mutex
-	last *question[T] // nil before the first request
-	slow time.Time    // when Soon last timed out
+	last *request[T] // nil before the first request
+	slow time.Time   // when Soon last timed out
 }
 
-// question is one request to the provider. The fields after done may be read once done is closed.
-type question[T any] struct {
+// request is one request to the provider. The fields after done may be read once done is closed.
+type request[T any] struct {
 	former T // the previous result, if any
 	done   chan struct{}
 	at     time.Time
@@ -38,21 +38,21 @@ type question[T any] struct {
 }
 
 // New returns an empty cache. who names the provider in errors. load receives the previous result, which it may return again.
-func New[T any](who string, now func() time.Time, ask func(ctx context.Context, former T) (T, error)) *Inquiry[T] {
-	return &Inquiry[T]{who: who, now: now, ask: ask}
+func New[T any](who string, now func() time.Time, load func(ctx context.Context, former T) (T, error)) *Cache[T] {
+	return &Cache[T]{who: who, now: now, load: load}
 }
 
-// Answer returns the latest result, and refreshes it first if it is stale. If the refresh fails, it returns the error together with
+// Get returns the latest result, and refreshes it first if it is stale. If the refresh fails, it returns the error together with
 // the previous result, which may be zero.
-func (i *Inquiry[T]) Answer(ctx context.Context) (T, error) {
+func (i *Cache[T]) Get(ctx context.Context) (T, error) {
 	i.mu.Lock()
 	if i.last == nil || i.last.isOld(i.now()) {
-		next := &question[T]{done: make(chan struct{})}
+		next := &request[T]{done: make(chan struct{})}
 		if i.last != nil {
 			next.former, next.newest = i.last.newest, i.last.newest
 		}
 		i.last = next
-		go i.put(context.WithoutCancel(ctx), next) // Other callers wait for it too, so this one must not cancel it.
+		go i.run(context.WithoutCancel(ctx), next) // Other callers wait for it too, so this one must not cancel it.
 	}
 	q := i.last
 	i.mu.Unlock()
@@ -65,19 +65,19 @@ func (i *Inquiry[T]) Answer(ctx context.Context) (T, error) {
 }
 
 // isOld reports whether the request has finished and its result has expired.
-func (q *question[T]) isOld(now time.Time) bool {
+func (q *request[T]) isOld(now time.Time) bool {
 	select {
 	case <-q.done:
 	default:
 		return false
 	}
 	age := now.Sub(q.at)
-	return age < 0 || age >= fresh || q.err != nil && age >= pause
+	return age < 0 || age >= resultLife || q.err != nil && age >= failureLife
 }
 
-func (i *Inquiry[T]) put(ctx context.Context, q *question[T]) {
+func (i *Cache[T]) run(ctx context.Context, q *request[T]) {
 	defer close(q.done)
-	found, err := i.ask(ctx, q.former)
+	found, err := i.load(ctx, q.former)
 	if q.at, q.err = i.now(), err; err == nil {
 		q.newest = found
 	}
@@ -85,17 +85,17 @@ func (i *Inquiry[T]) put(ctx context.Context, q *question[T]) {
 
 // Soon is like Get, for a user who is still signed in and can continue without the result. A provider that hangs delays such users
 // by one second, once a minute.
-func (i *Inquiry[T]) Soon(ctx context.Context) (T, error) {
+func (i *Cache[T]) Soon(ctx context.Context) (T, error) {
 	i.mu.Lock()
 	slow := i.slow
 	i.mu.Unlock()
-	if age := i.now().Sub(slow); age >= 0 && age < rest {
+	if age := i.now().Sub(slow); age >= 0 && age < soonBackoff {
 		var none T
 		return none, account.Fail(account.Unreachable, "%s timed out %s ago and has not been retried yet", i.who, age.Round(time.Second))
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, soonTimeout)
 	defer cancel()
-	found, err := i.Answer(ctx)
+	found, err := i.Get(ctx)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) { // A cancellation by the client does not count.
 		i.mu.Lock()
 		i.slow = i.now()

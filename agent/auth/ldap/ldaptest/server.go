@@ -223,7 +223,7 @@ func (s *Server) search(id int64, op *ber.Packet) [][]byte {
 	}
 	for _, e := range s.Entries {
 		below := strings.HasSuffix(strings.ToLower(","+e.DN), strings.ToLower(","+base)) && e.DN != ""
-		if scope == wire.ScopeBaseObject && !strings.EqualFold(e.DN, base) || scope != wire.ScopeBaseObject && !below || !s.fits(e, filter) {
+		if scope == wire.ScopeBaseObject && !strings.EqualFold(e.DN, base) || scope != wire.ScopeBaseObject && !below || !s.matches(e, filter) {
 			continue
 		}
 		if len(out) == limit && limit > 0 {
@@ -247,16 +247,16 @@ func requested(e *Entry, names []*ber.Packet, scope int64) *Entry {
 	return out
 }
 
-// fits evaluates a filter (RFC 4511 4.5.1.7).
-func (s *Server) fits(e *Entry, f *ber.Packet) bool {
+// matches evaluates a filter (RFC 4511 4.5.1.7).
+func (s *Server) matches(e *Entry, f *ber.Packet) bool {
 	has := func(name, value string) bool {
 		return slices.ContainsFunc(e.Attrs[strings.ToLower(name)], func(v string) bool { return strings.EqualFold(v, value) })
 	}
 	switch f.Tag {
 	case wire.FilterAnd:
-		return !slices.ContainsFunc(f.Children, func(c *ber.Packet) bool { return !s.fits(e, c) })
+		return !slices.ContainsFunc(f.Children, func(c *ber.Packet) bool { return !s.matches(e, c) })
 	case wire.FilterOr:
-		return slices.ContainsFunc(f.Children, func(c *ber.Packet) bool { return s.fits(e, c) })
+		return slices.ContainsFunc(f.Children, func(c *ber.Packet) bool { return s.matches(e, c) })
 	case wire.FilterEqualityMatch:
 		return has(text(f.Children[0]), text(f.Children[1]))
 	case wire.FilterPresent:

@@ -1,0 +1,208 @@
+package folder
+
+import (
+	"errors"
+	"io/fs"
+	"path"
+	"time"
+
+	"github.com/ushercluster/usher/agent/library/content"
+)
+
+// takePast moves a past version to swap. It verifies the file first, because a program that had it open when it was replaced may
+// have kept writing.
+func (f *Folder) takePast(id content.ID, name string) error {
+	file := past + "/" + id.String()
+	info, err := f.root.Lstat(file)
+	if err != nil {
+		return err
+	}
+	if ok, err := f.checkPast(id, info); err != nil {
+		return err
+	} else if !ok {
+		return ErrDamaged
+	}
+	return f.take(file, name, id)
+}
+
+// A past version is sealed by giving it a modification time that a write would not produce: the current second plus
+// sealNanos. Older releases used the date oldSeal, which cleanup scripts take for the file's age. It is still used on file
+// systems that cannot store sealNanos.
+const (
+	sealNanos = 500_000_100
+	oldSeal   = 500_000_000 // Unix time
+)
+
+// isSealed reports whether a past version is unchanged since it was stored.
+func isSealed(info fs.FileInfo) bool {
+	return info.ModTime().Nanosecond() == sealNanos || info.ModTime().Equal(time.Unix(oldSeal, 0))
+}
+
+// toPast stores a file as a sealed past version, or removes the file if that version is already stored.
+func (f *Folder) toPast(name string, id content.ID) error {
+	if f.hasSealed(id) {
+		return f.remove(name)
+	}
+	f.seal(name)
+	return f.rename(name, past+"/"+id.String())
+}
+
+// retire is toPast for a version that has just been replaced. If toPast would remove the file while a program still has it open for
+// writing, the file is set aside instead, so that the program's writes are not lost.
+func (f *Folder) retire(name string, had record) error {
+	if f.hasSealed(had.Content) && f.Writers(name) == SomeWriters {
+		return f.setAside(name, had.Path)
+	}
+	if !f.hasSealed(had.Content) && f.isLinked(name) { // A write to its other name would change the past version.
+		if err := f.copyToPast(name, had.Content); err != nil {
+			return err
+		}
+	}
+	return f.toPast(name, had.Content)
+}
+
+// isLinked reports whether a file has other hard links.
+func (f *Folder) isLinked(name string) bool {
+	info, err := f.root.Lstat(name)
+	if err != nil {
+		return false
+	}
+	_, _, linked := identity(info)
+	return linked
+}
+
+// copyToPast stores a copy of a file in swap as a past version.
+func (f *Folder) copyToPast(name string, id content.ID) error {
+	from, err := f.root.Open(name)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	temp := name + copying // The next start removes it after a crash.
+	if err := f.copyFile(from, id, temp); err != nil {
+		return err
+	}
+	if err := f.syncFile(temp); err != nil {
+		return err
+	}
+	return f.toPast(temp, id)
+}
+
+// hasSealed reports whether an unmodified past version with this content exists.
+func (f *Folder) hasSealed(id content.ID) bool {
+	info, err := f.root.Lstat(past + "/" + id.String())
+	return err == nil && isSealed(info)
+}
+
+// StorePast moves received content from incoming to the past versions.
+func (f *Folder) StorePast(all []content.ID) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.syncArrived(); err != nil {
+		return err
+	}
+	for _, id := range all {
+		f.moving.Lock()
+		err := f.toPast(incoming+"/"+id.String(), id)
+		f.moving.Unlock()
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Skip content that was not received.
+			return err
+		}
+	}
+	return errors.Join(f.syncDir(past), f.syncDir(incoming))
+}
+
+func (f *Folder) seal(name string) {
+	for _, at := range []time.Time{time.Unix(f.cfg.Now().Unix(), sealNanos), time.Unix(oldSeal, 0)} {
+		if err := f.root.Chtimes(name, at, at); err != nil { // Another user owns the file, so it will be hashed when needed.
+			f.cfg.Log.Debug().Err(err).Str("file", name).Msg("cannot seal a past version")
+			return
+		}
+		if info, err := f.root.Lstat(name); err != nil || isSealed(info) {
+			return
+		}
+	}
+}
+
+// checkPast reports whether a past version is intact. If a program that still had the file open has changed it, the file is set
+// aside.
+func (f *Folder) checkPast(id content.ID, info fs.FileInfo) (ok bool, err error) {
+	file := past + "/" + id.String()
+	if isSealed(info) {
+		if info.ModTime().Unix() == oldSeal {
+			f.seal(file)
+		}
+		return true, nil
+	}
+	is, err := f.sum(file)
+	if err != nil {
+		return false, err
+	}
+	if is != id {
+		return false, f.setAside(file, id.String())
+	}
+	if now, err := f.root.Lstat(file); err == nil && now.ModTime().Equal(info.ModTime()) {
+		f.seal(file)
+	}
+	return true, nil
+}
+
+// isIntact reports whether the metadata proves that a published version is in place. It must be called before the file is
+// taken out, because renaming changes the status change time.
+func (f *Folder) isIntact(had record) bool {
+	if had.Revision == 0 || had.Deleted {
+		return false
+	}
+	info, err := f.root.Lstat(had.Path)
+	return err == nil && had.describes(info)
+}
+
+// keepPast stores a displaced file as a past version, if it was intact just before and is still the same file. It reports whether
+// nothing is left at name.
+func (f *Folder) keepPast(name string, had record, intact bool) bool {
+	info, err := f.root.Lstat(name)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	same := intact && had.resembles(info) && statOf(info).Inode == had.Inode
+	return same && !f.isLinked(name) && f.retire(name, had) == nil
+}
+
+// storeDisplaced hashes a displaced file to decide where it goes. The previously installed version goes to past, a duplicate of the new
+// version is removed, and anything else is set aside.
+func (f *Folder) storeDisplaced(name string, e exchange) error {
+	info, err := f.root.Lstat(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	had, want := e.Had, e.Want
+	known := had.Revision != 0 && !had.Deleted && info.Size() == had.Size
+	if info.Mode().IsRegular() && (known || !want.Deleted && info.Size() == want.Size) {
+		id, err := f.sum(name)
+		switch {
+		case err != nil:
+			return err
+		case known && id == had.Content:
+			return f.retire(name, had)
+		case !want.Deleted && id == want.Content: // Another program had already written the new content.
+			return f.remove(name)
+		}
+	}
+	return f.setAside(name, e.Want.Path)
+}
+
+// setAside preserves a file that another program wrote by moving it below aside, where "usher library status" lists it.
+func (f *Folder) setAside(name, as string) error {
+	to := asideName(f.cfg.Now(), as)
+	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
+		return err
+	}
+	if err := f.rename(name, to); err != nil {
+		return err
+	}
+	f.cfg.Log.Warn().Str("file", as).Str("kept", to).Msg("set aside a file that another program wrote to the library's folder")
+	return f.syncDir(path.Dir(to))
+}

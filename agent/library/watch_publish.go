@@ -1,0 +1,347 @@
+package library
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"slices"
+	"time"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// result is the outcome of an attempt to publish a change.
+type result struct {
+	idle    bool        // skipped, because a run may write the file or the cluster has a newer version
+	refused string      // why the library rejects the change
+	taken   folder.File // the file's copy, which the next attempt reuses
+}
+
+// batch is a set of changes that are published together.
+type batch struct {
+	all     []*pendingChange
+	work    []pendingChange // copies of all, owned by the worker
+	results []result
+	err     error
+}
+
+// Limits for concurrent publishing.
+const (
+	maxBatches = 4
+	sendBytes  = 64 << 20 // maximum size of a batch that holds several groups
+)
+
+// begin starts publishing groups of changes while workers are available. The remaining groups are due again at the next scan.
+func (w *watcher) begin(due [][]*pendingChange) error {
+	if len(due) == 0 || time.Now().Before(w.next) {
+		return nil
+	}
+	if err := w.f.Check(); errors.Is(err, folder.ErrOwnRemoved) { // The run goroutine rebuilds the folder.
+		return nil
+	} else if err != nil { // Without this check, an unmounted disk would delete every file.
+		return err
+	}
+	var b batch
+	bytes := int64(0)
+	flush := func() {
+		if full := b; len(full.all) > 0 {
+			w.batches++
+			w.sending.Go(func() {
+				full.results, full.err = w.publish(full.work)
+				w.sent <- full
+			})
+		}
+		b, bytes = batch{}, 0
+	}
+	for number, group := range due {
+		if slices.ContainsFunc(group, func(s *pendingChange) bool { return w.busy[s.Path] }) {
+			continue
+		}
+		size, alone := int64(0), false
+		for _, s := range group {
+			size, alone = size+s.Stat.Size, alone || s.tries > 0 // Send a previously rejected group alone, so that it cannot fail others.
+		}
+		if alone || len(b.all)+len(group) > fsm.MaxPublished || bytes+size > sendBytes {
+			flush()
+		}
+		if w.batches == maxBatches {
+			return nil
+		}
+		for _, s := range group {
+			w.busy[s.Path], s.group, s.with, s.against = true, number, len(group), w.revision
+			b.all, b.work = append(b.all, s), append(b.work, *s)
+		}
+		if bytes += size; alone {
+			flush()
+		}
+	}
+	flush()
+	return nil
+}
+
+// Initial and maximum backoff for a change that the library rejects.
+const (
+	firstBackoff = time.Minute
+	maxBackoff   = time.Hour
+)
+
+// settle records the results of a finished batch.
+func (w *watcher) settle(b batch) {
+	w.batches--
+	now := time.Now()
+	refused := map[int]bool{}
+	for i, s := range b.all {
+		refused[s.group] = refused[s.group] || b.results[i].refused != ""
+	}
+	for i, s := range b.all {
+		delete(w.busy, s.Path)
+		s.result = b.results[i]
+		switch {
+		case refused[s.group]:
+			s.tried, s.again = now, now.Add(min(firstBackoff<<min(s.tries, 10), maxBackoff))
+			s.tries++
+		case b.err == nil && s.Gone && !s.survives && !s.idle && !w.r.isConfirmed(s.Path):
+			w.deleted = append(w.deleted, now)
+		}
+	}
+	if w.pause = min(max(2*w.pause, retryEvery), time.Minute); b.err == nil {
+		w.pause = 0
+	}
+	w.next, w.latest = now.Add(w.pause), w.soonest
+	if w.ctx.Err() == nil {
+		w.r.setWatchProblem(b.err)
+	}
+}
+
+// publish publishes those changes that are real and still current, and returns a result for each change.
+func (w *watcher) publish(all []pendingChange) ([]result, error) {
+	results := make([]result, len(all))
+	changes := make([]folder.Change, len(all))
+	for i := range all {
+		changes[i], results[i].taken = all[i].Change, all[i].taken
+	}
+	same, err := w.f.Verify(changes)
+	if err != nil {
+		return results, err
+	}
+	var out []proposal
+	left := map[string]bool{}
+	for i := range all {
+		if same[all[i].Path] {
+			continue
+		}
+		p := proposal{pendingChange: &all[i], result: &results[i]}
+		ok, err := w.propose(&p)
+		if err != nil {
+			return results, err
+		}
+		if left[p.Path] = !ok; ok {
+			out = append(out, p)
+		}
+	}
+	out = without(out, left)
+	if len(out) == 0 {
+		return results, nil
+	}
+	if err := w.f.Propose(filesOf(out)); err != nil {
+		return results, err
+	}
+	return results, w.send(out)
+}
+
+// without returns the proposals except those for paths, and except the deletions of files that were renamed to one of paths.
+func without(all []proposal, paths map[string]bool) []proposal {
+	return slices.DeleteFunc(slices.Clone(all), func(p proposal) bool { return paths[p.Path] || paths[p.movedTo] })
+}
+
+func filesOf(all []proposal) []folder.File {
+	files := make([]folder.File, len(all))
+	for i := range all {
+		files[i] = all[i].file
+	}
+	return files
+}
+
+// proposal is a local change that has been prepared for publishing.
+type proposal struct {
+	*pendingChange
+	*result
+	file   folder.File
+	change fsm.FileChange
+}
+
+// propose copies the changed file and fills in p. It returns false if the change should not be published now.
+func (w *watcher) propose(p *proposal) (ok bool, err error) {
+	v := w.r.libs.cfg.Node.View()
+	is := v.File(w.r.id, p.Path)
+	w.r.runsMu.RLock()
+	written := w.r.isWritten(p.Path, nil)
+	w.r.runsMu.RUnlock()
+	if written || outdated(p.Base, is) {
+		p.result.idle = true
+		return false, nil
+	}
+	p.file = folder.File{Path: p.Path, Deleted: true}
+	p.change = fsm.FileChange{Path: p.Path, Deleted: true, If: fsm.Absent}
+	if _, there := is.Present(); there {
+		p.change.If = fsm.Match(is.Modified)
+	}
+	if p.Gone {
+		return true, nil
+	}
+	if p.file = p.result.taken; p.file.Path == "" || !w.f.Has(p.file.Content) {
+		p.file, err = w.f.Take(w.ctx, p.Path, w.r.protect)
+	}
+	var full *folder.SpaceError
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, content.ErrChanged): // The next scan picks it up.
+		return false, nil
+	case errors.As(err, &full), errors.Is(err, fs.ErrPermission):
+		p.result.refused = err.Error()
+		return false, nil
+	case err != nil:
+		return false, err
+	case p.file.Taken != p.Stat && !folder.IsLog(p.Path) && w.f.Writers(p.Path) != folder.NoWriters: // another save has begun
+		w.r.release(p.file.Content)
+		return false, nil
+	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted: // The change was just reverted.
+		w.r.release(p.file.Content)
+		return false, nil
+	}
+	p.result.taken = p.file
+	p.change.Deleted = false
+	p.change.Content, p.change.Size, p.change.Changed, p.change.Executable = fsm.Content(p.file.Content), p.file.Size, fsm.StampOf(p.file.Changed), p.file.Executable
+	return true, nil
+}
+
+func checkName(path string) error {
+	if err := fsm.CheckPath(path); err != nil {
+		return err
+	}
+	if !norm.NFC.IsNormalString(path) {
+		return errors.New("its name contains decomposed accents (not Unicode NFC), as written by macOS: rename it")
+	}
+	return nil
+}
+
+// outdated reports whether the cluster's version of a file has changed since base. If so, it wins over the local change.
+func outdated(base folder.File, row *fsm.File) bool {
+	is, there := row.Present()
+	had := base.Path != "" && !base.Deleted
+	return there != had || there && is.Revision != base.Revision
+}
+
+// release undoes protect, so that the content can be swept unless a version refers to it.
+func (r *replica) release(id content.ID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.uploads, id)
+}
+
+// send publishes changes atomically. If the cluster rejects them, it isolates the offending changes and publishes the rest.
+func (w *watcher) send(all []proposal) error {
+	r := w.r
+	p := &publication{r: r}
+	rand.Read(p.id[:]) //nolint:errcheck // it never fails
+	for i := range all {
+		p.changes = append(p.changes, all[i].change)
+	}
+	p.wants = wantsOf(p.changes)
+	for _, want := range p.wants {
+		p.bytes += want.size
+	}
+	out, err := p.run(w.ctx, func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
+		return r.libs.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.libs.cfg.Node.Self, Library: r.id, Publication: is})
+	})
+	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // Withdraw only if it can no longer take effect.
+		if err := w.f.Withdraw(filesOf(all)); err != nil {
+			return err
+		}
+	}
+	var no *fsm.Error
+	if err != nil && (!errors.As(err, &no) || no.Code == fsm.CodeState || no.Code == fsm.CodeExpired) {
+		return err
+	}
+	if out.Revision != 0 {
+		if _, err := r.viewAt(w.ctx, out.Revision); err != nil {
+			return err
+		}
+	}
+	if err == nil {
+		return w.published(all, out.Revision)
+	}
+	return w.sendFitting(all, no)
+}
+
+func (w *watcher) published(all []proposal, revision uint64) error {
+	wait, cancel := context.WithTimeout(w.ctx, stateTimeout)
+	defer cancel()
+	if err := w.r.waitFor(wait, revision); err != nil {
+		w.r.log.Debug().Err(err).Msg("local changes were published but are not recorded in this node's index yet")
+	}
+	for _, p := range all {
+		w.r.release(p.file.Content)
+	}
+	return nil
+}
+
+// sendFitting retries a rejected batch without its outdated changes, or in halves, until the rejected groups are isolated.
+func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
+	v := w.r.libs.cfg.Node.View()
+	row := v.LibraryByID(w.r.id)
+	if row == nil || row.Mode != fsm.ModeFolder { // The watch loop handles this.
+		return nil
+	}
+	var units [][]proposal // groups, whose members are adjacent
+	late := map[string]bool{}
+	for i, p := range all {
+		if i == 0 || p.group != all[i-1].group {
+			units = append(units, nil)
+		}
+		units[len(units)-1] = append(units[len(units)-1], p)
+		late[p.Path] = outdated(p.Base, v.File(w.r.id, p.Path))
+	}
+	var parts [][]proposal
+	switch current := without(all, late); {
+	case len(current) < len(all):
+		parts = [][]proposal{current}
+	case len(units) == 1:
+		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("the library rejected a file that a user put into the folder")
+		for _, p := range all {
+			p.result.refused = why.Error()
+			w.r.release(p.file.Content)
+		}
+		return nil
+	default:
+		if why.Code == fsm.CodeLimit { // Sort by growth, deletions first, so that as many as possible fit.
+			slices.SortStableFunc(units, func(a, b []proposal) int { return cmp.Compare(growth(a), growth(b)) })
+		}
+		parts = [][]proposal{slices.Concat(units[:len(units)/2]...), slices.Concat(units[len(units)/2:]...)}
+	}
+	for _, part := range parts {
+		if len(part) == 0 {
+			continue
+		}
+		if err := w.f.Propose(filesOf(part)); err != nil { // send has withdrawn them
+			return err
+		}
+		if err := w.send(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// growth returns by how many bytes changes make the library grow.
+func growth(all []proposal) (bytes int64) {
+	for _, p := range all {
+		bytes += p.file.Size - p.Base.Size
+	}
+	return bytes
+}

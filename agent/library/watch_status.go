@@ -1,0 +1,205 @@
+package library
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/library/folder"
+)
+
+// Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
+const (
+	manyGone       = 20
+	deletionWindow = 10 * time.Minute // how long published deletions count toward that limit
+)
+
+// GoneError means that so many files were deleted from the folder that an operator must confirm the deletion.
+type GoneError struct{ Gone, Files int }
+
+func (e *GoneError) Error() string {
+	return fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
+		"add --put-back to restore them", e.Gone, e.Files)
+}
+
+// Refused is a file in the folder that the library rejects, with the reason.
+type Refused struct{ Path, Why string }
+
+// changes summarizes the changes that users have made to a shared folder. It is guarded by replica.mu.
+type changes struct {
+	scans       int
+	pending     []string // files that are not published yet
+	refused     []Refused
+	unpublished tally // changes that are overdue or refused
+	err         error // why scanning or publishing fails
+	gone        *GoneError
+	lost        []string        // deletions that are not published
+	confirmed   map[string]bool // deletions that an operator has confirmed
+	putBack     []string        // deleted files that an operator wants restored
+}
+
+// watchNotice returns the key of the notice that shows the replica's warnings.
+func (r *replica) watchNotice() string { return "folder of library " + r.name }
+
+// setWatchProblem records why local changes cannot be published. Operators see it as a warning, and the replica still counts as
+// healthy.
+func (r *replica) setWatchProblem(err error) {
+	if err != nil {
+		err = fmt.Errorf("local changes to the folder are not published yet: %w", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if (err == nil) != (r.changes.err == nil) {
+		r.notify()
+	}
+	r.changes.err = err
+}
+
+// watchProblem returns the error that keeps local changes from being published, if any.
+func (r *replica) watchProblem() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.changes.gone != nil {
+		return r.changes.gone
+	}
+	return r.changes.err
+}
+
+// noteChanges updates r.changes after a scan and returns due without the deletions that need confirmation. rest is the number of
+// unchanged files, and deleted the number of recently published deletions.
+func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]*pendingChange, deleted int) [][]*pendingChange {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := &r.changes
+	c.scans++
+	c.pending, c.lost = nil, nil
+	for path, s := range seen {
+		if s.movedTo != "" { // Count a renamed file as remaining. Scans do not count it until the rename is published.
+			rest++
+		}
+		switch {
+		case s.survives:
+		case s.Gone:
+			c.lost = append(c.lost, path)
+		case s.NeedsHash() && s.Was.Touched == 0: // After an upgrade every file is hashed once, and no run should wait for that.
+		case !s.idle && s.refused == "":
+			c.pending = append(c.pending, path)
+		}
+	}
+	maps.DeleteFunc(c.confirmed, func(path string, _ bool) bool { return seen[path] == nil || !seen[path].Gone || seen[path].survives })
+	asked := c.gone != nil
+	c.gone = nil
+	if n := len(c.lost) - len(c.confirmed) + deleted; len(c.lost) > len(c.confirmed) && n >= manyGone && n > rest {
+		c.gone = &GoneError{n, n + rest}
+		unconfirmed := func(s *pendingChange) bool { return s.Gone && !s.survives && !c.confirmed[s.Path] }
+		due = slices.DeleteFunc(due, func(group []*pendingChange) bool { return slices.ContainsFunc(group, unconfirmed) })
+	}
+	if asked != (c.gone != nil) {
+		r.notify()
+	}
+	return due
+}
+
+// noteUnpublished records the rejected files and counts the overdue ones. since holds the time at which each path in skipped was first
+// seen.
+func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder.Skipped, since map[string]time.Time) {
+	var refused []Refused
+	var late tally
+	for path, why := range skipped {
+		if refused = append(refused, Refused{path, why}); time.Since(since[path]) >= overdue {
+			late.add(path, why)
+		}
+	}
+	for path, s := range seen {
+		if s.refused != "" && !s.Gone {
+			refused = append(refused, Refused{path, s.refused})
+		}
+		why, limit := s.refused, overdue
+		if why == "" && (s.open || s.since != s.first) {
+			why, limit = "a program is still writing it", overdueOpen
+		}
+		if !s.idle && s.movedTo == "" && (s.refused != "" || !s.NeedsHash()) && time.Since(s.first) >= limit {
+			late.add(path, why)
+		}
+	}
+	slices.SortFunc(refused, func(a, b Refused) int { return strings.Compare(a.Path, b.Path) })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changes.refused, r.changes.unpublished = refused[:min(len(refused), maxMissing)], late
+}
+
+func (r *replica) isConfirmed(path string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.changes.confirmed[path]
+}
+
+// resolveMassDeletion applies an operator's decision on a mass deletion: it confirms the deletion, or restores the files if putBack is set.
+func (r *replica) resolveMassDeletion(putBack bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := &r.changes
+	switch {
+	case c.gone == nil: // No deletion awaits confirmation.
+		return
+	case putBack:
+		c.putBack = c.lost
+	default:
+		c.confirmed = map[string]bool{}
+		for _, path := range c.lost {
+			c.confirmed[path] = true
+		}
+		r.requestScan()
+	}
+	r.notify()
+}
+
+// bringBack arranges for follow to reinstall the deleted files that an operator wants restored.
+func (r *replica) bringBack(f *folder.Folder) error {
+	r.mu.Lock()
+	paths := r.changes.putBack
+	r.changes.putBack = nil
+	r.mu.Unlock()
+	if len(paths) == 0 {
+		return nil
+	}
+	if err := f.SetComplete(0); err != nil { // Do this first, or a crash would leave the files missing.
+		return err
+	}
+	r.setApplied(0)
+	return f.Forget(paths)
+}
+
+// publishTimeout is how long a run waits for users' changes to its files to be published.
+const publishTimeout = 30 * time.Second
+
+// awaitPublished waits until all local changes to paths that satisfy matches are published, so that a run does not overwrite them.
+func (r *replica) awaitPublished(ctx context.Context, matches func(path string) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
+	defer cancel()
+	r.mu.Lock()
+	begin := r.changes.scans
+	r.mu.Unlock()
+	for {
+		r.mu.Lock()
+		// Wait for two scans, because the first may have started before the call.
+		looked, at := r.changes.scans > begin+1, slices.IndexFunc(r.changes.pending, matches)
+		path := ""
+		if at >= 0 {
+			path = r.changes.pending[at]
+		}
+		r.mu.Unlock()
+		if looked && at < 0 {
+			return nil
+		}
+		r.requestScan()
+		select {
+		case <-time.After(scanMin):
+		case <-ctx.Done():
+			return fmt.Errorf("a local change to the folder is not published yet: %s", path)
+		}
+	}
+}

@@ -1,15 +1,20 @@
 package transport_test
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io"
 	"math/big"
+	"net"
 	"net/url"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -164,4 +169,205 @@ func (w *world) stolen() *tls.Certificate {
 	cert := w.issue(w.ours, serverID('c'), time.Now())
 	cert.PrivateKey = newKey(w.t)
 	return cert
+}
+
+// gate is a port that listens for every protocol, together with a raw client connection to it.
+type gate struct {
+	*world
+	wire  *tap
+	began time.Time
+	took  time.Duration // until the port closed the connection
+	shut  func()
+	mu    sync.Mutex
+	came  []transport.Proto // protocols of the accepted connections
+}
+
+func newGate(t *testing.T) *gate {
+	t.Helper()
+	g := &gate{world: newWorld(t)}
+	p, closePort := g.port(g.net.Host("b", "10.0.0.2"), g.ours, serverID('b'), func(id peer.ID) bool { return id == nodeID('r') })
+	for _, proto := range transport.Protos() {
+		go g.greet(p.Listen(proto), proto)
+	}
+	raw, err := g.net.Host("c", "10.0.0.3").DialContext(t.Context(), "tcp", "10.0.0.2:14747")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.wire, g.began, g.shut = &tap{Conn: raw}, time.Now(), closePort
+	return g
+}
+
+func (g *gate) greet(ln net.Listener, proto transport.Proto) {
+	for {
+		c, err := ln.Accept()
+		if err != nil {
+			return
+		}
+		g.mu.Lock()
+		g.came = append(g.came, proto)
+		g.mu.Unlock()
+		_, _ = io.WriteString(c, "hello "+string(proto))
+		c.Close()
+	}
+}
+
+func (g *gate) pool() *x509.CertPool {
+	root, err := x509.ParseCertificate(g.ours.CertDER())
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	pool := x509.NewCertPool()
+	pool.AddCert(root)
+	return pool
+}
+
+// hello performs a TLS handshake and returns the data that the port sends. In TLS 1.3 the client finishes before the server has
+// verified it, so only a read reveals a rejection.
+func (g *gate) hello(cfg *tls.Config) (string, error) {
+	got, err := io.ReadAll(tls.Client(g.wire, cfg))
+	return string(got), err
+}
+
+// leave waits for the port to hang up, and closes everything.
+func (g *gate) leave() {
+	g.t.Helper()
+	if _, err := io.Copy(io.Discard, g.wire); err != nil {
+		g.t.Errorf("the port does not hang up in order: %v", err)
+	}
+	g.took = time.Since(g.began)
+	g.wire.Close()
+	g.shut()
+	if n := g.net.Conns(); n != 0 {
+		g.t.Errorf("%d connections are left", n)
+	}
+}
+
+// wantRefused checks that a rejected client received only TLS protocol messages and was disconnected after the given time.
+func (g *gate) wantRefused(got string, err error, after time.Duration) {
+	g.t.Helper()
+	if got != "" || err == nil {
+		g.t.Errorf("the refused caller got %q, %v", got, err)
+	}
+	if len(g.came) != 0 {
+		g.t.Errorf("listeners were handed the refused connection: %v", g.came)
+	}
+	if err := onlyTLS(g.wire.got.Bytes()); err != nil {
+		g.t.Errorf("on the wire: %v", err)
+	}
+	if g.took != after {
+		g.t.Errorf("closed after %v, want %v", g.took, after)
+	}
+}
+
+// tap records the bytes read from a connection.
+type tap struct {
+	net.Conn
+	got bytes.Buffer
+}
+
+func (c *tap) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.got.Write(p[:n])
+	return n, err
+}
+
+// onlyTLS checks that a server sent only TLS records, and only alerts before its ServerHello. The content of the encrypted records
+// that follow is checked through the client's tls.Conn.
+func onlyTLS(b []byte) error {
+	const changeCipherSpec, alert, handshake, sealed, serverHello = 20, 21, 22, 23, 2
+	for greeted := false; len(b) > 0; {
+		if len(b) < 5 || len(b) < 5+int(b[3])<<8+int(b[4]) {
+			return errors.New("something that is no TLS record")
+		}
+		kind, body := b[0], b[5:5+int(b[3])<<8+int(b[4])]
+		switch {
+		case kind == alert && len(body) == 2:
+		case kind == handshake && !greeted && len(body) > 0 && body[0] == serverHello:
+			greeted = true
+		case greeted && (kind == changeCipherSpec || kind == sealed):
+		default:
+			return errors.New("a record that has no place there")
+		}
+		b = b[5+len(body):]
+	}
+	return nil
+}
+
+// TestStrangeHellos sends the port handshakes that no agent would send, from a client with a valid certificate.
+func TestStrangeHellos(t *testing.T) {
+	offer := func(change func(*tls.Config)) func(*gate) (string, error) {
+		return func(g *gate) (string, error) {
+			cfg := &tls.Config{
+				RootCAs: g.pool(), ServerName: serverID('b').NodeName(), NextProtos: []string{string(transport.ProtoAPI)},
+				Certificates: []tls.Certificate{*g.issue(g.ours, serverID('c'), time.Now())},
+			}
+			change(cfg)
+			return g.hello(cfg)
+		}
+	}
+	protos := func(names ...string) func(*gate) (string, error) {
+		return offer(func(cfg *tls.Config) { cfg.NextProtos = names })
+	}
+	// say sends bytes as they are.
+	say := func(b string) func(*gate) (string, error) {
+		return func(g *gate) (string, error) {
+			_, err := io.WriteString(g.wire, b)
+			return "", errors.Join(err, errNoTLS)
+		}
+	}
+	ssl3 := "\x16\x03\x00\x00\x2d\x01\x00\x00\x29\x03\x00" + strings.Repeat("r", 32) + "\x00\x00\x02\x00\x0a\x01\x00"
+	cases := []struct {
+		name  string
+		say   func(*gate) (string, error)
+		after time.Duration
+	}{
+		{"two protocols", protos(string(transport.ProtoAPI), string(transport.ProtoRaft)), 0},
+		{"two protocols, one for a join", protos(string(transport.ProtoJoin), string(transport.ProtoRaft)), 0},
+		{"the same twice", protos(string(transport.ProtoAPI), string(transport.ProtoAPI)), 0},
+		{"no protocol", protos(), 0},
+		{"an unknown protocol", protos("h2"), 0},
+		{"a protocol of another version", protos("usher/api/2"), 0},
+		{"TLS 1.2", offer(func(cfg *tls.Config) { cfg.MaxVersion = tls.VersionTLS12 }), 0},
+		{"TLS 1.0", offer(func(cfg *tls.Config) { cfg.MinVersion, cfg.MaxVersion = tls.VersionTLS10, tls.VersionTLS10 }), 0},
+		{"SSL 3", say(ssl3), 0},
+		{"SSL 2", say("\x80\x2e\x01\x00\x02\x00\x15\x00\x00\x00\x10" + strings.Repeat("r", 37)), 0},
+		{"HTTP", say("GET / HTTP/1.1\r\nHost: b\r\n\r\n"), 0},
+		{"a record without end", say("\x16\x03\x01\xff\xff" + strings.Repeat("r", 1<<16)), 0},
+		{"half a hello", say(ssl3[:20]), transport.HandshakeTimeout},
+		{"silence", say(""), transport.HandshakeTimeout},
+		{"a byte a second", trickle, transport.HandshakeTimeout},
+		{"silence after the hello", func(g *gate) (string, error) {
+			return offer(func(cfg *tls.Config) {
+				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+					time.Sleep(transport.HandshakeTimeout) // The port has sent its part and is waiting.
+					return nil, errNoTLS
+				}
+			})(g)
+		}, transport.HandshakeTimeout},
+	}
+	for _, tc := range cases {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newGate(t)
+				got, err := tc.say(g)
+				g.leave()
+				g.wantRefused(got, err, tc.after)
+			})
+		})
+	}
+}
+
+var errNoTLS = errors.New("this caller speaks no TLS")
+
+// trickle sends a ClientHello one byte at a time, so that it is slow overall although no single read is.
+func trickle(g *gate) (string, error) {
+	for _, b := range []byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03") {
+		if _, err := g.wire.Write([]byte{b}); err != nil {
+			break
+		}
+		if time.Sleep(time.Second); time.Since(g.began) >= transport.HandshakeTimeout {
+			break
+		}
+	}
+	return "", errNoTLS
 }

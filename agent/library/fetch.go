@@ -2,11 +2,17 @@ package library
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
+	"net/http"
+	"path"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -356,4 +362,159 @@ func (r *replica) viewAt(ctx context.Context, revision uint64) (fsm.View, error)
 			return v, fmt.Errorf("this node's state is at revision %d and has not reached revision %d", v.Revision(), revision)
 		}
 	}
+}
+
+// batchTarget is the target size of a download batch in bytes. After each batch, its files are installed and the documents in use
+// are checked again.
+const batchTarget = 256 << 20
+
+// batchSize counts the files and bytes in a download batch.
+type batchSize struct {
+	files int
+	bytes int64
+}
+
+// add counts a file and reports whether the batch is full. A full batch has at least one file per connection.
+func (s *batchSize) add(f folder.File) (full bool) {
+	s.files++
+	s.bytes += f.Size
+	return s.files == batchFiles || s.files >= connections && s.bytes >= batchTarget
+}
+
+// nextBatch picks the missing versions to download next: those of documents in use if there are any, otherwise the first ones. It
+// may modify all.
+func nextBatch(all []folder.File, inUse []string) (batch, rest []folder.File) {
+	var size batchSize
+	if used := namesOf(inUse); len(used) > 0 {
+		picked := map[string]bool{}
+		for _, f := range all {
+			if !used.has(f.Path) {
+				continue
+			}
+			batch, picked[f.Path] = append(batch, f), true
+			if size.add(f) {
+				break
+			}
+		}
+		if len(batch) > 0 {
+			return batch, slices.DeleteFunc(all, func(f folder.File) bool { return picked[f.Path] })
+		}
+	}
+	for i, f := range all {
+		if size.add(f) {
+			return all[:i+1], all[i+1:]
+		}
+	}
+	return all, nil
+}
+
+func (l *Libraries) inUse() []string {
+	if l.cfg.InUse == nil {
+		return nil
+	}
+	return l.cfg.InUse()
+}
+
+// documentNames is a set of case-folded base names of documents. Engines refer to a file by an absolute path, a relative path, or
+// its name without the extension, so only base names are compared. Files with the same name in other directories match too.
+type documentNames map[string]bool
+
+func namesOf(documents []string) documentNames {
+	out := documentNames{}
+	for _, d := range documents {
+		if name := d[strings.LastIndexAny(d, `/\`)+1:]; name != "" {
+			out[fsm.FoldPath(name)] = true
+		}
+	}
+	return out
+}
+
+func (n documentNames) has(file string) bool {
+	name := fsm.FoldPath(path.Base(file))
+	return n[name] || n[strings.TrimSuffix(name, path.Ext(name))]
+}
+
+// Missing returns the content in all that neither this node nor any responding node has. silent lists the nodes with a replica that
+// did not respond and may therefore have it.
+func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
+	r, err := l.replicaOf(library)
+	if err != nil {
+		return nil, nil, err
+	}
+	f := r.folder.Load()
+	if f == nil {
+		return nil, nil, ErrNotHere
+	}
+	ids := make([]content.ID, len(all))
+	for i := range all {
+		ids[i] = content.ID(all[i])
+	}
+	ids = lackedBy(f, ids)
+	for _, c := range l.cfg.Node.View().Carriers(library) {
+		if len(ids) == 0 || c.Node == l.cfg.Node.Self {
+			continue
+		}
+		err := errors.New("the node is unreachable")
+		if l.cfg.Alive(c.Node) {
+			ids, err = l.client.lackedBy(ctx, c.Node, library, ids)
+		}
+		if ctx.Err() != nil {
+			return nil, nil, context.Cause(ctx)
+		}
+		if err != nil {
+			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("cannot query a node for missing files")
+			silent = append(silent, c.Node)
+		}
+	}
+	missing = map[fsm.Content]bool{}
+	for _, id := range ids {
+		missing[fsm.Content(id)] = true
+	}
+	return missing, silent, nil
+}
+
+// lackedBy returns the content IDs that the folder does not have.
+func lackedBy(f *folder.Folder, ids []content.ID) []content.ID {
+	return slices.DeleteFunc(slices.Clone(ids), f.Has)
+}
+
+// lackedBy returns the content IDs that another node does not have. On error it returns all of them.
+func (c *client) lackedBy(ctx context.Context, node peer.ID, library uint64, ids []content.ID) ([]content.ID, error) {
+	var out []content.ID
+	for some := range slices.Chunk(ids, batchFiles) {
+		resp, err := c.do(ctx, node, http.MethodPost, fmt.Sprintf("/missing/%d", library), some, nil)
+		if err != nil {
+			return ids, err
+		}
+		var lacked []content.ID
+		err = json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(&lacked)
+		resp.Body.Close()
+		if err != nil {
+			return ids, fmt.Errorf("query node %s for missing files: %w", node, err)
+		}
+		out = append(out, lacked...)
+	}
+	return out, nil
+}
+
+func (l *Libraries) serveMissing(w http.ResponseWriter, r *http.Request) {
+	library, err := strconv.ParseUint(r.PathValue("library"), 10, 64)
+	var ids []content.ID
+	if err == nil {
+		err = json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&ids)
+	}
+	if err != nil || len(ids) > batchFiles {
+		http.Error(w, "malformed", http.StatusBadRequest)
+		return
+	}
+	c, ok := l.admit(w, r, library)
+	if !ok {
+		return
+	}
+	f := c.folder.Load()
+	if f == nil {
+		http.Error(w, ErrNotHere.Error(), http.StatusNotFound)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(lackedBy(f, ids)) // The client detects a truncated response.
 }

@@ -87,3 +87,15 @@ func CheckAllow(text string) error {
 	}
 	return fmt.Errorf("%.128q is not a valid allow entry: use domain:corp.example, group:NAME, or everybody to allow all accounts at the provider", text)
 }
+
+// Attempt describes the last response that a node received from a provider, for the operator who tests that provider.
+type Attempt struct {
+	Provider string        `json:"provider"`
+	Age      time.Duration `json:"age"`               // by the node's own clock, so that it is comparable between nodes
+	Steps    []string      `json:"steps,omitempty"`   // what the response contained
+	Problem  string        `json:"problem,omitempty"` // what the operator has to fix; empty if nothing
+}
+
+// LockoutWindow is how long a directory must receive no wrong password for an account before it resets its counter. Active Directory
+// counts from the last wrong password, for 30 minutes by default. The extra minute covers a password that is still on its way.
+const LockoutWindow = 31 * time.Minute

@@ -204,3 +204,51 @@ func (p *Provider) SignOutAddress(ctx context.Context) string {
 	u.RawQuery = q.Encode()
 	return u.String()
 }
+
+// ScopeWarnings names each standard scope that the configuration depends on but does not request (OpenID Connect Core 5.4).
+// They are not errors, because some providers send the claims anyway.
+func ScopeWarnings(cfg Config) []string {
+	var out []string
+	need := func(scope, claim string) {
+		if !slices.Contains(cfg.Scopes, scope) {
+			out = append(out, fmt.Sprintf("the scope %s is not requested, so the provider may not send the claim %s that users need to sign in; "+
+				"--scope replaces the whole list, so use --scope %s", scope, claim, strings.Join(append(slices.Clone(cfg.Scopes), scope), " --scope ")))
+			cfg.Scopes = append(slices.Clone(cfg.Scopes), scope)
+		}
+	}
+	if slices.Contains([]string{"preferred_username", "nickname", "name", "given_name", "family_name"}, cfg.NameClaim) {
+		need("profile", cfg.NameClaim)
+	}
+	if cfg.needsEmail() {
+		need("email", "email")
+	}
+	return out
+}
+
+// needsEmail reports whether users are named or admitted by their e-mail address.
+func (cfg *Config) needsEmail() bool { return cfg.NameClaim == "email" || cfg.allows("domain:") }
+
+// allows reports whether an entry of Allow has the given prefix.
+func (cfg *Config) allows(prefix string) bool {
+	return slices.ContainsFunc(cfg.Allow, func(s string) bool { return strings.HasPrefix(s, prefix) })
+}
+
+// logoutAge is how long a logout token is accepted, regardless of its own expiry. Anyone who has the token can replay it to sign
+// the user out again.
+const logoutAge = 10 * time.Minute
+
+// ReadLogout verifies the token with which the provider announces a sign-out (OpenID Connect Back-Channel Logout 1.0, 2.6).
+func (p *Provider) ReadLogout(ctx context.Context, token string) (account.Logout, error) {
+	a, err := p.metadata.Get(ctx)
+	if err != nil {
+		return account.Logout{}, err
+	}
+	t, err := p.verifier(a).VerifyLogout(oidc.ClientContext(ctx, p.client), token)
+	if err != nil {
+		return account.Logout{}, tokenError("logout token", err)
+	}
+	if p.cfg.Now().Sub(t.IssuedAt).Abs() > logoutAge {
+		return account.Logout{}, fail(Unbelieved, "the logout token was issued at %s: it is too old, or a clock is wrong", t.IssuedAt.UTC().Format(time.RFC3339))
+	}
+	return account.Logout{Subject: t.Subject, Session: t.SessionID}, nil
+}

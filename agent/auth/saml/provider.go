@@ -2,14 +2,22 @@ package saml
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
+	"math/big"
 	"net/http"
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	wire "github.com/crewjam/saml"
@@ -240,4 +248,110 @@ func (p *Provider) Consume(id string, until time.Time) error {
 	}
 	p.usedIDs[id] = until
 	return nil
+}
+
+// keyLife is the lifetime of the cluster's certificate, which is never renewed. Most providers use only its key, but AD FS checks
+// the expiry.
+const keyLife = 20 * 365 * 24 * time.Hour
+
+// NewKey generates the key and certificate that identify this cluster to a provider, in PEM. The key signs requests and decrypts
+// responses, which requires RSA.
+func NewKey(now time.Time) ([]byte, error) {
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		return nil, fmt.Errorf("generate a key: %w", err)
+	}
+	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
+	if err != nil {
+		return nil, fmt.Errorf("generate a serial number: %w", err)
+	}
+	cert := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: "usher"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(keyLife)}
+	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
+	if err != nil {
+		return nil, fmt.Errorf("create a certificate: %w", err)
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, fmt.Errorf("encode a key: %w", err)
+	}
+	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...), nil
+}
+
+// readKey parses the output of NewKey.
+func readKey(text []byte) (*x509.Certificate, *rsa.PrivateKey, error) {
+	pair, err := tls.X509KeyPair(text, text)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read this cluster's SAML key: %w", err)
+	}
+	key, ok := pair.PrivateKey.(*rsa.PrivateKey)
+	if !ok {
+		return nil, nil, errors.New("this cluster's SAML key is not an RSA key")
+	}
+	return pair.Leaf, key, nil
+}
+
+// reachability decides whether signed-in users can be sent to the provider for a recheck. With SAML only browsers have to reach
+// the provider, so a failed probe can also mean that this node is behind a firewall. Rechecks must not stop in that case.
+type reachability struct {
+	probes   *discovery.Cache[struct{}]
+	reached  atomic.Bool // a probe has received a response at least once
+	signedIn atomic.Bool // a browser has brought a valid response at least once
+}
+
+// check returns an error if the provider seems to be down. It waits for a second at most.
+func (r *reachability) check(ctx context.Context) error {
+	_, err := r.probes.Soon(ctx)
+	if r.signedIn.Load() && !r.reached.Load() {
+		return nil
+	}
+	return err
+}
+
+// noteSignIn uses the first sign-in, at which the provider is known to be up, to find out whether probes reach it.
+func (r *reachability) noteSignIn(ctx context.Context) {
+	if !r.signedIn.Swap(true) {
+		_, _ = r.probes.Soon(ctx) // a probe that gets a response sets reached
+	}
+}
+
+// probe checks that the provider's sign-in page responds.
+func (p *Provider) probe(ctx context.Context, _ struct{}) (struct{}, error) {
+	m, err := p.known(ctx)
+	if err != nil {
+		return struct{}{}, err
+	}
+	if hostOf(m.at) == hostOf(p.cfg.MetadataURL) { // loading the metadata is the probe
+		p.reach.reached.Store(true)
+		return struct{}{}, nil
+	}
+	if err := p.head(ctx, m.at); err != nil {
+		return struct{}{}, account.Fail(account.Unreachable, "the provider's sign-in page does not respond: %.512s", err)
+	}
+	return struct{}{}, nil
+}
+
+// head accepts any response but a gateway's error, because providers respond to a request without SAMLRequest with 400, 405 or 500.
+func (p *Provider) head(ctx context.Context, address string) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodHead, address, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := p.client.Do(r)
+	if err != nil {
+		return err
+	}
+	_ = resp.Body.Close() // there is no body
+	if resp.StatusCode >= http.StatusBadGateway {
+		return fmt.Errorf("its status is %s", resp.Status)
+	}
+	p.reach.reached.Store(true)
+	return nil
+}
+
+func hostOf(address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return ""
+	}
+	return u.Host
 }

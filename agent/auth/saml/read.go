@@ -1,10 +1,13 @@
 package saml
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
+	"encoding/xml"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -218,4 +221,107 @@ func (a *Answer) names() string {
 		return "none"
 	}
 	return fmt.Sprintf("%.512s", strings.Join(out, ", "))
+}
+
+// Limits for a SAML response, which any client of the door can send.
+const (
+	maxResponse = 256 << 10 // some 5,000 groups
+	maxElements = 20_000
+	maxDepth    = 32
+)
+
+// check rejects XML features that no provider uses and that could make the signed content differ from the parsed content: a DTD
+// with entities, comments that split a name, or a second assertion next to the signed one.
+func check(response []byte) error {
+	if len(response) > maxResponse {
+		return fmt.Errorf("it is larger than %d KiB", maxResponse>>10)
+	}
+	d := xml.NewDecoder(bytes.NewReader(response))
+	elements, depth, once := 0, 0, map[string]bool{}
+	for {
+		token, err := d.RawToken()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		switch t := token.(type) {
+		case xml.StartElement:
+			depth++
+			if elements++; elements > maxElements || depth > maxDepth {
+				return fmt.Errorf("it has more than %d elements, or more than %d levels of nesting", maxElements, maxDepth)
+			}
+			name := t.Name.Local
+			if name == "EncryptedAssertion" {
+				name = "Assertion"
+			}
+			if once[name] {
+				return fmt.Errorf("it has more than one %s", name)
+			}
+			once[name] = name == "Response" || name == "Assertion"
+		case xml.EndElement:
+			depth--
+		case xml.Directive:
+			return errors.New("it has a DTD")
+		case xml.Comment:
+			return errors.New("it has a comment")
+		case xml.ProcInst:
+			if t.Target != "xml" {
+				return errors.New("it has a processing instruction")
+			}
+		}
+	}
+}
+
+// maxShown limits how many values of an attribute are shown.
+const maxShown = 10
+
+// Describe summarizes the provider's metadata for operators, calling trace for each line.
+func (p *Provider) Describe(ctx context.Context, trace func(format string, args ...any)) error {
+	m, err := p.metadataCache.Get(ctx)
+	if err != nil {
+		return err
+	}
+	trace("the provider is %s, and signs users in at %s", m.EntityID, m.at)
+	now := p.cfg.Now()
+	for _, c := range m.certificates {
+		ends := "expires"
+		if now.After(c.NotAfter) {
+			ends = "is still accepted, although it expired"
+		}
+		trace("its certificate %.128q %s on %s", c.Subject, ends, c.NotAfter.UTC().Format("2006-01-02"))
+	}
+	if m.Role.WantsSigned {
+		trace("it requires signed requests, so usher signs them")
+	}
+	if _, err := p.reach.probes.Get(ctx); err != nil {
+		trace("this node cannot tell whether it is up, so rechecks may send signed-in users there while it is down (%s)", err)
+	}
+	return nil
+}
+
+// LastAttempt describes the last response that this node has read, or returns nil if there was none.
+func (p *Provider) LastAttempt() *account.Attempt {
+	a := p.LastAnswer()
+	if a == nil {
+		return nil
+	}
+	t := &account.Attempt{Age: p.cfg.Now().Sub(a.At), Problem: a.Problem}
+	a.Describe(func(format string, args ...any) { t.Steps = append(t.Steps, fmt.Sprintf(format, args...)) })
+	return t
+}
+
+// Describe lists the subject and attributes of the response, calling trace for each line.
+func (a *Answer) Describe(trace func(format string, args ...any)) {
+	if a.Subject != "" {
+		trace("NameID: %.512s", a.Subject)
+	}
+	for _, is := range a.Attributes {
+		more := ""
+		if n := len(is.Values) - maxShown; n > 0 {
+			more = fmt.Sprintf(" and %d more", n)
+		}
+		trace("%.256s: %.1024s%s", is.Name, strings.Join(is.Values[:min(len(is.Values), maxShown)], ", "), more)
+	}
 }

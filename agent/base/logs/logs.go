@@ -6,8 +6,12 @@
 package logs
 
 import (
+	"bytes"
 	"fmt"
 	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -74,4 +78,143 @@ type stamp struct{ now func() time.Time }
 
 func (s stamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 	e.Str(zerolog.TimestampFieldName, s.now().UTC().Format("2006-01-02T15:04:05.000Z07:00"))
+}
+
+// Level is a threshold that can be changed while loggers use it. It is safe for
+// concurrent use. The zero value lets everything from debug up pass.
+type Level struct{ v atomic.Int32 }
+
+// ParseLevel parses debug, info, warn or error, ignoring case.
+func ParseLevel(s string) (zerolog.Level, error) {
+	switch l := strings.ToLower(s); l {
+	case "debug", "info", "warn", "error":
+		return zerolog.ParseLevel(l)
+	}
+	return zerolog.NoLevel, fmt.Errorf("log level %q: use debug, info, warn or error", s)
+}
+
+// NewLevel returns a threshold at l.
+func NewLevel(l zerolog.Level) *Level {
+	v := new(Level)
+	v.Set(l)
+	return v
+}
+
+// Set moves the threshold.
+func (l *Level) Set(to zerolog.Level) { l.v.Store(int32(to)) }
+
+// Get returns the threshold.
+func (l *Level) Get() zerolog.Level { return zerolog.Level(l.v.Load()) }
+
+// Run implements zerolog.Hook: it discards what lies below the threshold.
+func (l *Level) Run(e *zerolog.Event, level zerolog.Level, _ string) {
+	if level < l.Get() {
+		e.Discard()
+	}
+}
+
+// Names replaces node IDs with node names in formatted log lines, including those from libraries. IDs stay unchanged until Use is
+// called, and for unknown nodes. It is safe for concurrent use.
+type Names struct {
+	of atomic.Pointer[func(id string) string]
+}
+
+// Use sets the function that maps an ID to a name, or to "" if the ID is unknown. The function must not log, or take a lock that is
+// held while logging.
+func (n *Names) Use(of func(id string) string) { n.of.Store(&of) }
+
+// idLength is how long a node's ID is: see fsm/peer.
+const idLength = 16
+
+// Writer returns a writer that replaces IDs with names and writes to w. Each Write must contain whole lines.
+func (n *Names) Writer(w io.Writer) io.Writer { return namesWriter{n, w} }
+
+type namesWriter struct {
+	names *Names
+	to    io.Writer
+}
+
+// Write implements io.Writer.
+func (w namesWriter) Write(line []byte) (int, error) {
+	if of := w.names.of.Load(); of != nil {
+		if _, err := w.to.Write(named(line, *of)); err != nil {
+			return 0, err
+		}
+		return len(line), nil
+	}
+	return w.to.Write(line)
+}
+
+// named replaces every word that is a known ID. A line without one is returned as it is.
+func named(line []byte, of func(id string) string) []byte {
+	var out []byte
+	kept := 0 // bytes of line already copied to out
+	for i := 0; i < len(line); {
+		end := i
+		for end < len(line) && wordByte(line[end]) {
+			end++
+		}
+		if end-i == idLength {
+			if name := of(string(line[i:end])); name != "" {
+				out = append(append(out, line[kept:i]...), name...)
+				kept = end
+			}
+		}
+		i = end + 1
+	}
+	if kept == 0 {
+		return line
+	}
+	return append(out, line[kept:]...)
+}
+
+func wordByte(b byte) bool {
+	return 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '_'
+}
+
+// Bounds of a Ring.
+const (
+	RingLines = 2000
+	ringLine  = 4 << 10 // bytes; longer lines are truncated
+)
+
+// Ring keeps the most recent log lines in memory, for diagnosing an agent whose log was not saved. It is safe for concurrent use,
+// and the zero value is ready to use.
+type Ring struct {
+	mu    sync.Mutex
+	lines [][]byte
+	next  int    // index of the oldest line once the ring is full
+	lost  uint64 // lines that were overwritten
+}
+
+// Write implements io.Writer. Each call must be one line, as zerolog writes them. It stores a copy and never fails.
+func (r *Ring) Write(p []byte) (int, error) {
+	line := bytes.TrimRight(p, "\n")
+	line = line[:min(len(line), ringLine)]
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.lines) < RingLines {
+		r.lines = append(r.lines, bytes.Clone(line))
+		return len(p), nil
+	}
+	old := r.lines[r.next]
+	if cap(old) > 2*len(line)+256 {
+		old = nil // Release the memory of an unusually long line.
+	}
+	r.lines[r.next] = append(old[:0], line...)
+	r.next = (r.next + 1) % RingLines
+	r.lost++
+	return len(p), nil
+}
+
+// Lines returns copies of the stored lines, oldest first and without line breaks, and the number of earlier lines that were
+// overwritten.
+func (r *Ring) Lines() (lines [][]byte, before uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := make([][]byte, 0, len(r.lines))
+	for i := range r.lines {
+		out = append(out, bytes.Clone(r.lines[(r.next+i)%len(r.lines)]))
+	}
+	return out, r.lost
 }

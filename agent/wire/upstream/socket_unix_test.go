@@ -3,8 +3,10 @@
 package upstream
 
 import (
+	"context"
 	"net"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,5 +25,50 @@ func waitReadable(t *testing.T, nc net.Conn) {
 		return n != 0 || err != nil
 	}); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Stray bytes after a response must never reach the next user, however soon the connection is reused.
+func TestBorrowAsksAboutHealth(t *testing.T) {
+	for _, tc := range []struct {
+		name  string
+		fault func(theirs net.Conn) // nil for none
+		idle  time.Duration
+		taken bool
+	}{
+		{"well", nil, 0, true},
+		{"well, later", nil, time.Minute - 1, true},
+		{"idle for too long", nil, time.Minute, false},
+		{"closed", func(c net.Conn) { c.Close() }, 0, false},
+		{"closed, later", func(c net.Conn) { c.Close() }, time.Second, false},
+		{"bytes that nobody asked for", func(c net.Conn) { _, _ = c.Write([]byte("HTTP/1.1 200 OK\r\n")) }, 0, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			ours, theirs := tcp(t)
+			now := time.Unix(1, 0)
+			p := NewPool(Config{IdleTimeout: time.Minute, Now: func() time.Time { return now },
+				Dial: func(context.Context) (net.Conn, error) { return ours, nil }})
+			defer p.CloseAll()
+			c, err := p.dial(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if tc.fault != nil {
+				tc.fault(theirs)
+				waitReadable(t, ours)
+			}
+			p.release(c)
+			now = now.Add(tc.idle)
+			w := p.Borrow(true)
+			if got := w != nil; got != tc.taken {
+				t.Errorf("taken: %v, want %v", got, tc.taken)
+			}
+			if w != nil {
+				w.Drop()
+			}
+			if len(p.live) != 0 {
+				t.Error("a connection that was not taken is not closed")
+			}
+		})
 	}
 }

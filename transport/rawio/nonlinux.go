@@ -2,7 +2,15 @@
 
 package rawio
 
-import "errors"
+import (
+	"errors"
+	"net"
+)
+
+// NewListener returns the listener as it is.
+func NewListener(l net.Listener) (net.Listener, error) { return l, nil }
+
+func asLazy(net.Conn) (Socket, bool) { return nil, false }
 
 // Pipe is a stub, because splicing is available only on Linux.
 type Pipe struct{}

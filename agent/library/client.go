@@ -139,7 +139,8 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 		if n, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64); resp.StatusCode != http.StatusPartialContent || err != nil || n != left {
 			return fmt.Errorf("node %s has a file of the wrong size for content %s", node, id)
 		}
-		if _, err := io.CopyBuffer(struct{ io.Writer }{countingWriter{in, progress}}, struct{ io.Reader }{io.LimitReader(resp.Body, left)}, make([]byte, readBuffer)); err != nil {
+		if _, err := io.CopyBuffer(struct{ io.Writer }{countingWriter{in, progress}}, struct{ io.Reader }{io.LimitReader(resp.Body, left)},
+			make([]byte, readBuffer)); err != nil {
 			return fmt.Errorf("fetch %s from node %s: %w", id, node, err)
 		}
 	}

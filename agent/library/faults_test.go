@@ -87,7 +87,7 @@ func (s *badSource) serve(c *cluster, i int) {
 			if id == s.wrong {
 				text = strings.ToUpper(text)
 			}
-			w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(text))), text...)) //nolint:errcheck // the other end reports errors
+			w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(text))), text...)) //nolint:errcheck // the client notices
 		}
 	})
 	mux.HandleFunc("GET /content/{library}/{id}", func(w http.ResponseWriter, r *http.Request) {
@@ -107,7 +107,7 @@ func (s *badSource) serve(c *cluster, i int) {
 		}
 		w.Header().Set("Content-Length", fmt.Sprint(len(text)))
 		w.WriteHeader(http.StatusPartialContent)
-		io.WriteString(w, text[:len(text)/2]) //nolint:errcheck // the other end reports errors
+		io.WriteString(w, text[:len(text)/2]) //nolint:errcheck // the client notices
 		http.NewResponseController(w).Flush() //nolint:errcheck // likewise
 		<-r.Context().Done()                  // Stall after half of the file.
 	})
@@ -246,7 +246,7 @@ func TestStopWhileOpening(t *testing.T) {
 		time.Sleep(time.Minute)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if len(m.copies) != 0 {
+		if len(m.replicas) != 0 {
 			t.Error("a copy of a removed library stays")
 		}
 		if _, err := os.Stat(filepath.Join(m.dir, ".usher/library")); err == nil {

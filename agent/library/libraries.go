@@ -74,7 +74,8 @@ func Open(cfg Config) (*Libraries, error) {
 		err = json.Unmarshal(b, &disks)
 	}
 	if err != nil {
-		cfg.Node.Log.Warn().Err(err).Str("file", cfg.Memory).Msg("cannot read the list of this node's library folders; an unmounted disk will not be detected until the next start")
+		cfg.Node.Log.Warn().Err(err).Str("file", cfg.Memory).Msg("cannot read the list of this node's library folders; " +
+			"an unmounted disk will not be detected until the next start")
 	}
 	for id, disk := range disks {
 		if len(disk) == len(folder.Disk{}) {
@@ -330,12 +331,13 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "usher_library_" + name, Help: help}, []string{"library"})
 	}
 	m := &metrics{
-		files:    gauge("files", "Number of files in the library, according to this node's state."),
-		bytes:    gauge("bytes", "Total size of the library's files in bytes, excluding past versions."),
-		quota:    gauge("quota_bytes", "The library's quota in bytes. A library without a quota has no series."),
-		missing:  gauge("missing_files", "Number of files missing from this node's replica."),
-		warnings: gauge("copy_warnings", "Warnings about the library's replicas on all nodes: files that are unpublished, out of date or set aside."),
-		shown:    map[string]bool{},
+		files:   gauge("files", "Number of files in the library, according to this node's state."),
+		bytes:   gauge("bytes", "Total size of the library's files in bytes, excluding past versions."),
+		quota:   gauge("quota_bytes", "The library's quota in bytes. A library without a quota has no series."),
+		missing: gauge("missing_files", "Number of files missing from this node's replica."),
+		warnings: gauge("copy_warnings", "Warnings about the library's replicas on all nodes: files that are unpublished, "+
+			"out of date or set aside."),
+		shown: map[string]bool{},
 	}
 	if reg != nil {
 		reg.MustRegister(m.files, m.bytes, m.quota, m.missing, m.warnings)

@@ -101,7 +101,9 @@ type Commit func(context.Context, fsm.Publication) (fsm.Result, error)
 
 // Publish applies changes atomically once enough disks have stored their content, which must already be on this node or another
 // replica. It then waits, for at most stateTimeout, until they are installed on this node.
-func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit Commit, onProgress func(Progress)) (Published, error) {
+func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit Commit,
+	onProgress func(Progress),
+) (Published, error) {
 	r, err := l.replicaOf(library)
 	if err != nil {
 		return Published{}, err
@@ -472,7 +474,8 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 		}
 		return r.publishFound(ctx, f, lacked[half:], true)
 	}
-	r.log.Warn().Err(err).Str("file", lacked[0].Path).Msg("cannot republish a version that is missing from the restored state; setting it aside")
+	r.log.Warn().Err(err).Str("file", lacked[0].Path).Msg("cannot republish a version that is missing from the restored state; " +
+		"setting it aside")
 	return f.Disown([]string{lacked[0].Path})
 }
 

@@ -391,7 +391,8 @@ func (r *replica) report(ctx context.Context) error {
 		return nil // The cluster has not registered this replica, or has rejected it.
 	}
 	// The numbers in warnings change with every file, which is not worth a command each time.
-	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) && now.Sub(r.loop.statusAt) < overdue
+	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) &&
+		now.Sub(r.loop.statusAt) < overdue
 	urgent := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder ||
 		known.Problem != is.Problem && !onlyNumbers || (known.Missing == 0) != (is.Missing == 0) || known.Complete > is.Complete
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {
@@ -406,7 +407,8 @@ func (r *replica) report(ctx context.Context) error {
 func (r *replica) statusReport(f *folder.Folder) fsm.ReportCarrier {
 	disk := f.Disk()
 	return fsm.ReportCarrier{
-		Node: r.libs.cfg.Node.Self, Library: r.id, Disk: disk[:], Folder: r.dir, Complete: f.Complete(), Missing: r.countMissing(), Problem: clip(r.problem(), 500),
+		Node: r.libs.cfg.Node.Self, Library: r.id, Disk: disk[:], Folder: r.dir, Complete: f.Complete(), Missing: r.countMissing(),
+		Problem: clip(r.problem(), 500),
 	}
 }
 

@@ -23,7 +23,7 @@ func TestDifferences(t *testing.T) {
 
 func TestStrayError(t *testing.T) {
 	e := &StrayError{Paths: []string{"docs/a", "docs/b"}}
-	if want := "the run changed files that its task does not write: docs/a, docs/b; add them to its writes"; e.Error() != want || !e.Permanent() {
+	if want := "the run changed files that are not listed in its task's writes: docs/a, docs/b; add the files to the task's writes"; e.Error() != want || !e.Permanent() {
 		t.Errorf("%v, permanent %v", e, e.Permanent())
 	}
 	e = &StrayError{Paths: make([]string, 12), Beside: []string{"load"}}

@@ -187,7 +187,8 @@ func (w *watcher) hold() (more bool, err error) {
 	var full *folder.SpaceError
 	if errors.As(err, &full) {
 		w.full = time.Now().Add(sweepEvery)
-		w.r.log.Warn().Err(err).Msg("not enough disk space for second copies; if a user overwrites a file, this node loses its previous version")
+		w.r.log.Warn().Err(err).Msg("not enough disk space for second copies; if a user overwrites a file, " +
+			"this node loses its previous version")
 		return false, nil
 	}
 	return more, err

@@ -162,7 +162,7 @@ func joinNames(sets unions, all []*pendingChange) {
 	}
 }
 
-// unions is a disjoint-set forest. A sighting without an entry is the root of its set.
+// unions is a disjoint-set forest. A change without an entry is the root of its set.
 type unions map[*pendingChange]*pendingChange
 
 func (u unions) find(s *pendingChange) *pendingChange {

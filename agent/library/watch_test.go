@@ -358,7 +358,7 @@ func TestGivenFolder(t *testing.T) {
 		a.write("both", "same")
 		a.write("differs", "a's")
 		a.start(c)
-		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "not the library's") })
+		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "do not belong to the library") })
 		if err := a.Confirm("documents", false); err != nil {
 			t.Fatal(err)
 		}

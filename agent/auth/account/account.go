@@ -85,7 +85,8 @@ func CheckAllow(text string) error {
 	if text == Everybody || (kind == "domain" || kind == "group") && value != "" {
 		return nil
 	}
-	return fmt.Errorf("%.128q is not a valid allow entry: use domain:corp.example, group:NAME, or everybody to allow all accounts at the provider", text)
+	return fmt.Errorf("%.128q is not a valid allow entry: use domain:corp.example, group:NAME, "+
+		"or everybody to allow all accounts at the provider", text)
 }
 
 // Attempt describes the last response that a node received from a provider, for the operator who tests that provider.

@@ -99,7 +99,8 @@ func In(v fsm.View, application string) (Config, error) {
 		template = p.naming
 	}
 	if p.holds && !strings.Contains(template, `\`) {
-		return c, fmt.Errorf(`engine.identity_name %q has no user directory, which %s requires: use a template such as CORP\{name}`, template, kind)
+		return c, fmt.Errorf(`engine.identity_name %q has no user directory, which %s requires: use a template such as CORP\{name}`,
+			template, kind)
 	}
 	naming, err := ParseNaming(template, v.List("engine.identity_domains"))
 	if err != nil {

@@ -133,7 +133,8 @@ func (l *Log) flush() {
 		l.cfg.Log.Warn().Err(err).Int("records", left).Msg("cannot write the access audit log")
 		l.cfg.Notice("cannot write the access audit log: " + err.Error())
 	case left > 0:
-		l.cfg.Notice("today's access audit log has used its share of audit.access_size: until midnight (UTC), further records are only counted")
+		l.cfg.Notice("today's access audit log has used its share of audit.access_size: until midnight (UTC), " +
+			"further records are only counted")
 	default:
 		l.cfg.Notice("")
 	}

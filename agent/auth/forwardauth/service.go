@@ -37,12 +37,14 @@ type Config struct {
 func CheckURL(address string) error {
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" || u.Scheme != "https" && u.Scheme != "http" {
-		return fmt.Errorf("%.128q is not a valid URL: use one such as https://auth.example.com/api/authz/forward-auth, without a user name or password", address)
+		return fmt.Errorf("%.128q is not a valid URL: use one such as https://auth.example.com/api/authz/forward-auth, "+
+			"without a user name or password", address)
 	}
 	if a, err := netip.ParseAddr(u.Hostname()); u.Scheme == "https" || u.Hostname() == "localhost" || err == nil && a.IsLoopback() {
 		return nil
 	}
-	return fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", address)
+	return fmt.Errorf("%.128q must use https or be on this machine, "+
+		"because an attacker who intercepts the connection could sign in as any user", address)
 }
 
 // Tune configures t for one call per user request: it enables connection reuse, and limits the number of connections and the size

@@ -215,7 +215,8 @@ func parseOperator(text string) (Operator, error) {
 	o := Operator{Text: text, Provider: provider, IsGroup: of == "group", Name: name, Role: fsm.Role(strings.TrimPrefix(text[at:], "="))}
 	switch {
 	case !o.IsGroup && of != "user", name == "", named && provider == "":
-		return o, fmt.Errorf("%s: %.128q is not a valid entry: use group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin", SettingRoles, text)
+		return o, fmt.Errorf("%s: %.128q is not a valid entry: use group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin",
+			SettingRoles, text)
 	case !o.Role.Valid():
 		return o, fmt.Errorf("%s: %.128q: there is no role %.32q: use one of %s", SettingRoles, text, o.Role, roleNames())
 	}

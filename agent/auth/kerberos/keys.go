@@ -133,7 +133,8 @@ func (all Keys) check(others, weak []string) error {
 	case len(all) > 0:
 		for _, k := range all {
 			if k.Realm != all[0].Realm {
-				return fmt.Errorf("the keytab has keys for two domains, %.128q and %.128q: use a keytab for only one", all[0].Realm, k.Realm)
+				return fmt.Errorf("the keytab has keys for two domains, %.128q and %.128q: use a keytab for only one", all[0].Realm,
+					k.Realm)
 			}
 		}
 		return nil

@@ -87,7 +87,8 @@ func (s *Service) openTicket(t *messages.Ticket) error {
 			return nil
 		}
 	}
-	return account.Fail(account.Unreachable, "the keytab does not match: the domain %.128q encrypted the ticket for %.128q using key %d with %s, but the keytab has %s",
+	return account.Fail(account.Unreachable, "the keytab does not match: "+
+		"the domain %.128q encrypted the ticket for %.128q using key %d with %s, but the keytab has %s",
 		t.Realm, name, t.EncPart.KVNO, typeName(t.EncPart.EType), s.keys.describe())
 }
 
@@ -121,7 +122,8 @@ func (s *Service) checkTicket(r *messages.APReq) error {
 	case types.IsFlagSet(&in.Flags, flags.Invalid):
 		return account.Fail(account.Refused, "the ticket is not valid yet")
 	case now.Sub(in.EndTime) > Skew:
-		return account.Fail(account.Refused, "the ticket expired at %s; this node's time is %s", in.EndTime.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
+		return account.Fail(account.Refused, "the ticket expired at %s; this node's time is %s", in.EndTime.UTC().Format(time.DateTime),
+			now.UTC().Format(time.DateTime))
 	}
 	if r.DecryptAuthenticator(in.Key) != nil {
 		return account.Fail(account.Unbelieved, "the ticket was not sent by its owner")
@@ -134,7 +136,8 @@ func (s *Service) checkTicket(r *messages.APReq) error {
 	case sent.Sub(now).Abs() > Skew:
 		return clocks(sent.Sub(now))
 	case a.CRealm != s.keys[0].Realm:
-		return account.Fail(account.NotAllowed, "the user belongs to the domain %.128q, but the keytab is for %.128q: the directory has no users from other domains", a.CRealm, s.keys[0].Realm)
+		return account.Fail(account.NotAllowed, "the user belongs to the domain %.128q, but the keytab is for %.128q: "+
+			"the directory has no users from other domains", a.CRealm, s.keys[0].Realm)
 	case len(a.CName.NameString) != 1:
 		return account.Fail(account.NotAllowed, "the ticket belongs to the service %.128q, not to a user", a.CName.PrincipalNameString())
 	}
@@ -146,7 +149,8 @@ func clocks(ahead time.Duration) error {
 	if ahead < 0 {
 		way = "behind"
 	}
-	return account.Fail(account.Refused, "the clock of the user's machine is %s %s this node's, but Kerberos allows only %s: synchronize both clocks with the domain", ahead.Abs().Round(time.Second), way, Skew)
+	return account.Fail(account.Refused, "the clock of the user's machine is %s %s this node's, but Kerberos allows only %s: "+
+		"synchronize both clocks with the domain", ahead.Abs().Round(time.Second), way, Skew)
 }
 
 // Identifiers of the mechanisms and tokens that browsers send.

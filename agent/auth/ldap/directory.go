@@ -87,7 +87,8 @@ func Check(cfg Config) error {
 	}
 	if cfg.Filter != "" {
 		if _, err := wire.CompileFilter(insert(cfg.Filter, "a")); err != nil || !strings.Contains(cfg.Filter, namePlaceholder) {
-			errs = append(errs, fmt.Errorf("%.128q is not a valid user filter: use one such as (mail=%s), where %[2]s stands for the name that the user enters", cfg.Filter, namePlaceholder))
+			errs = append(errs, fmt.Errorf("%.128q is not a valid user filter: use one such as (mail=%s), "+
+				"where %[2]s stands for the name that the user enters", cfg.Filter, namePlaceholder))
 		}
 	}
 	for _, allow := range cfg.Allow {
@@ -114,7 +115,8 @@ type server struct {
 func parse(text string) (server, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "ldaps" && u.Scheme != "ldap" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
-		return server{}, fmt.Errorf("%.128q is not a valid LDAP URL: use ldaps://dc1.corp.example, or ldap:// for a server that supports StartTLS", text)
+		return server{}, fmt.Errorf("%.128q is not a valid LDAP URL: use ldaps://dc1.corp.example, "+
+			"or ldap:// for a server that supports StartTLS", text)
 	}
 	a, err := netip.ParseAddr(u.Hostname())
 	loopback := u.Hostname() == "localhost" || err == nil && a.IsLoopback()
@@ -126,7 +128,9 @@ func parse(text string) (server, error) {
 }
 
 // withSession runs f in a session with the first server that responds. It describes each step to trace.
-func (d *Directory) withSession(ctx context.Context, trace func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
+func (d *Directory) withSession(ctx context.Context, trace func(string, ...any),
+	f func(*session) (*account.User, error),
+) (*account.User, error) {
 	ctx, cancel := context.WithTimeout(ctx, totalTime)
 	defer cancel()
 	u, err := d.tryServers(ctx, trace, f)
@@ -159,7 +163,9 @@ func isUnreachable(err error) bool {
 
 // tryServers runs f, and restarts it on the next server whenever one fails at any step. A failed server moves to the end of the
 // order even if there is no time left to try another, so that the next lookup skips it.
-func (d *Directory) tryServers(ctx context.Context, trace func(string, ...any), f func(*session) (*account.User, error)) (*account.User, error) {
+func (d *Directory) tryServers(ctx context.Context, trace func(string, ...any),
+	f func(*session) (*account.User, error),
+) (*account.User, error) {
 	if err := d.service.refusal(d.cfg.Now()); err != nil {
 		return nil, err
 	}

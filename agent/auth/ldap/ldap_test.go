@@ -171,7 +171,7 @@ func TestRefused(t *testing.T) {
 		passwordIsSent bool
 	}{
 		{"wrong password", openDirectory, "ada", "secret", nil, account.Wrong, "wrong", true},
-		{"no password", openDirectory, "ada", "", nil, account.Wrong, "no password", false},
+		{"no password", openDirectory, "ada", "", nil, account.Wrong, "password is empty", false},
 		{"nobody", openDirectory, "zoe", "secret", nil, account.Wrong, "no such user", false},
 		{"a pattern", openDirectory, "a*", "secret", nil, account.Wrong, "no such user", false},
 		{"a filter", openDirectory, "x)(uid=ada", "secret", nil, account.Wrong, "no such user", false},
@@ -257,13 +257,13 @@ func testServers(t *testing.T) {
 	if err := d.Try(t.Context(), "ada", "ada pass", func(format string, args ...any) { said += fmt.Sprintf(format, args...) + "\n" }); err != nil {
 		t.Fatal(err)
 	}
-	if want := `ldap://dc2.corp.example answers, by StartTLS
-it takes the service account cn=usher,dc=corp,dc=example
+	if want := `ldap://dc2.corp.example responds over StartTLS
+it accepts the service account cn=usher,dc=corp,dc=example
 it is a directory, with users below dc=corp,dc=example
 ada is uid=ada,ou=people,dc=corp,dc=example
-the password is right
+the password is correct
 groups: finance, analysts, all
-usher calls the user ada, who may come in by everybody
+the user's name in usher is ada, and sign-in is allowed by everybody
 `; said != want {
 		t.Error(cmp.Diff(want, said))
 	}
@@ -311,7 +311,7 @@ func testNeverInTheClear(t *testing.T) {
 		clear  int
 	}{
 		{"ldap://dc1.corp.example", nil, "", "", 0},
-		{"ldap://dc1.corp.example", func(s *server) { s.NoTLS = true }, "", "no StartTLS", 0},
+		{"ldap://dc1.corp.example", func(s *server) { s.NoTLS = true }, "", "StartTLS failed", 0},
 		{"ldap://localhost", func(s *server) { s.NoTLS = true }, "", "", 3},
 		{"ldaps://dc1.corp.example", nil, "none", "the directory's CA", 0},
 		{"ldap://dc1.corp.example", nil, "none", "the directory's CA", 0},
@@ -345,7 +345,7 @@ func TestOddServers(t *testing.T) {
 		name, want string
 		change     func(*server)
 	}{
-		{"a referral", "another server", func(s *server) { s.Refer = true }},
+		{"a referral", "returned a referral", func(s *server) { s.Refer = true }},
 		{"too much", "more than 8 MiB", func(s *server) { s.Limit = 3 << 20 }},
 		{"silence", "", func(s *server) { s.Deaf = true }},
 	} {
@@ -389,12 +389,12 @@ func TestCheck(t *testing.T) {
 	}{
 		{func(*ldap.Config) {}, ""},
 		{func(c *ldap.Config) { c.URLs = nil }, "needs an address"},
-		{func(c *ldap.Config) { c.URLs = []string{"https://corp.example"} }, "no address of a directory"},
-		{func(c *ldap.Config) { c.URLs = []string{"ldaps://ada:pass@corp.example"} }, "no address of a directory"},
+		{func(c *ldap.Config) { c.URLs = []string{"https://corp.example"} }, "not a valid LDAP URL"},
+		{func(c *ldap.Config) { c.URLs = []string{"ldaps://ada:pass@corp.example"} }, "not a valid LDAP URL"},
 		{func(c *ldap.Config) { c.CA = "x" }, "PEM"},
 		{func(c *ldap.Config) { c.Base = "corp.example" }, "distinguished name"},
-		{func(c *ldap.Config) { c.Filter = "(uid=ada)" }, "finds nobody"},
-		{func(c *ldap.Config) { c.Filter = "(uid={name}" }, "finds nobody"},
+		{func(c *ldap.Config) { c.Filter = "(uid=ada)" }, "not a valid user filter"},
+		{func(c *ldap.Config) { c.Filter = "(uid={name}" }, "not a valid user filter"},
 		{func(c *ldap.Config) { c.Allow = []string{"domain:corp.example"} }, "group:NAME"},
 	} {
 		cfg := ldap.Config{URLs: []string{"ldaps://dc1.corp.example"}, Base: "dc=corp,dc=example", Filter: "(mail={name})", Allow: []string{"everybody"}}

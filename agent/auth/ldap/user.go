@@ -104,13 +104,15 @@ func (d *Directory) Again(ctx context.Context, subject string) (*account.User, e
 func (d *Directory) Known(ctx context.Context, name, realm string) (*account.User, error) {
 	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		if own := realmOf(s.root); s.active && !strings.EqualFold(own, realm) {
-			return nil, account.Fail(account.NotAllowed, "the ticket is from the domain %.128q, but the directory holds the users of %.128q", realm, own)
+			return nil, account.Fail(account.NotAllowed, "the ticket is from the domain %.128q, "+
+				"but the directory holds the users of %.128q", realm, own)
 		}
 		attribute := "uid"
 		if s.active {
 			attribute = "sAMAccountName"
 		}
-		e, err := s.one(s.base, wire.ScopeWholeSubtree, "(&("+attribute+"="+escape(name)+")"+strings.ReplaceAll(s.filter(), namePlaceholder, "*")+")")
+		e, err := s.one(s.base, wire.ScopeWholeSubtree, "(&("+attribute+"="+escape(name)+")"+strings.ReplaceAll(s.filter(), namePlaceholder,
+			"*")+")")
 		switch {
 		case err != nil:
 			return nil, err
@@ -158,7 +160,8 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 		found, err := s.search(s.root, wire.ScopeWholeSubtree, 2, "(servicePrincipalName="+escape(name)+")", []string{"msDS-KeyVersionNumber", "msDS-SupportedEncryptionTypes"})
 		switch {
 		case wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded), err == nil && len(found) > 1:
-			return nil, account.Fail(account.Unreachable, "several accounts have the service name %.256q, so the domain issues no tickets for it: list them with setspn -X", name)
+			return nil, account.Fail(account.Unreachable, "several accounts have the service name %.256q, "+
+				"so the domain issues no tickets for it: list them with setspn -X", name)
 		case err != nil:
 			return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", s.root, explain(err))
 		case len(found) == 1:
@@ -186,7 +189,8 @@ func (d *Directory) Try(ctx context.Context, name, password string, trace func(f
 			return nil, err
 		}
 		if e == nil {
-			return nil, account.Fail(account.Wrong, "no user matches %s", strings.ReplaceAll(s.filter(), namePlaceholder, fmt.Sprintf("%.256s", name)))
+			return nil, account.Fail(account.Wrong, "no user matches %s", strings.ReplaceAll(s.filter(), namePlaceholder,
+				fmt.Sprintf("%.256s", name)))
 		}
 		trace("%s is %s", name, e.DN)
 		if password != "" {
@@ -311,7 +315,8 @@ func (s *session) search(base string, scope, limit int, filter string, attribute
 func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	names := e.GetEqualFoldAttributeValues(s.nameClaim())
 	if len(names) == 0 {
-		return nil, account.Fail(account.NotAllowed, "%.256q has no attribute %s for the user name, or the service account may not read it", e.DN, s.nameClaim())
+		return nil, account.Fail(account.NotAllowed, "%.256q has no attribute %s for the user name, or the service account may not read it",
+			e.DN, s.nameClaim())
 	}
 	if why := closed(e, s.d.cfg.Now()); why != "" {
 		return nil, account.Fail(account.Disabled, "%.256q %s", e.DN, why)
@@ -343,7 +348,8 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	}
 	return nil, &account.Error{
 		Kind: account.NotAllowed, User: u.Name,
-		Text: fmt.Sprintf("%.256q is not allowed to sign in: the provider allows %s; the user is in %s", u.Name, strings.Join(s.d.cfg.Allow, ", "), describe(groups)),
+		Text: fmt.Sprintf("%.256q is not allowed to sign in: the provider allows %s; the user is in %s", u.Name,
+			strings.Join(s.d.cfg.Allow, ", "), describe(groups)),
 	}
 }
 

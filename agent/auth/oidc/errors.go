@@ -58,7 +58,8 @@ func (p *Provider) exchangeError(err error) error {
 	switch {
 	case remote.ErrorCode == "invalid_grant":
 		return fail(Unbelieved, "the provider rejected the authorization code: %.256q", description)
-	case remote.ErrorCode == "invalid_client" || remote.ErrorCode == "unauthorized_client" || remote.Response.StatusCode == http.StatusUnauthorized:
+	case remote.ErrorCode == "invalid_client" || remote.ErrorCode == "unauthorized_client" ||
+		remote.Response.StatusCode == http.StatusUnauthorized:
 		return p.unknownClient(remote.ErrorDescription)
 	case remote.Response.StatusCode > http.StatusInternalServerError: // some providers respond to a made-up code with 400 or 500
 		return fault(Unreachable, "the provider's token endpoint is unavailable", details)
@@ -103,10 +104,12 @@ func (t *attempt) note(format string, args ...any) {
 func (p *Provider) record(t *attempt, u *User, err error) {
 	switch e := asError(err); {
 	case err == nil:
-		t.note("it identified the user %.128q, in %d groups (%.512s), whose sign-in is allowed by %s", u.Name, len(u.Groups), strings.Join(u.Groups, ", "), u.By)
+		t.note("it identified the user %.128q, in %d groups (%.512s), whose sign-in is allowed by %s", u.Name, len(u.Groups),
+			strings.Join(u.Groups, ", "), u.By)
 		// Only sub is guaranteed to be stable and unique (OpenID Connect Core 5.7).
 		if slices.Contains([]string{"preferred_username", "nickname", "name", "email"}, p.cfg.NameClaim) {
-			t.note("make sure that users cannot change %s at the provider: a user who takes another user's name also gets their grants", p.cfg.NameClaim)
+			t.note("make sure that users cannot change %s at the provider: a user who takes another user's name also gets their grants",
+				p.cfg.NameClaim)
 		}
 	case t.normal:
 		t.note("no user was signed in: %s", err)

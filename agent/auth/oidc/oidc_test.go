@@ -245,7 +245,7 @@ func TestDiscovery(t *testing.T) {
 		{"tokens in the clear", func(d map[string]any) { d["token_endpoint"] = "http://corp.example/token" }, "token_endpoint"},
 		{"groups in the clear", func(d map[string]any) { d["userinfo_endpoint"] = "http://corp.example/userinfo" }, "userinfo_endpoint"},
 		{"sent to a script", func(d map[string]any) { d["authorization_endpoint"] = "javascript:alert(1)" }, "authorization_endpoint"},
-		{"far too much", func(d map[string]any) { d["x"] = strings.Repeat("x", 2<<20) }, "says nothing of itself"},
+		{"far too much", func(d map[string]any) { d["x"] = strings.Repeat("x", 2<<20) }, "cannot load the configuration"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			at, p := open(t, nil)

@@ -93,11 +93,13 @@ func CheckIssuer(issuer string) error {
 	u, err := url.Parse(issuer)
 	switch {
 	case err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("%.128q is not a valid issuer URL: use the issuer from the provider's tokens, such as https://login.example.com", issuer)
+		return fmt.Errorf("%.128q is not a valid issuer URL: use the issuer from the provider's tokens, such as https://login.example.com",
+			issuer)
 	case strings.Contains(issuer, anyTenant):
 		return errors.New(tenantAdvice(issuer))
 	case !discovery.IsSafe(u):
-		return fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", issuer)
+		return fmt.Errorf("%.128q must use https or be on this machine, "+
+			"because an attacker who intercepts the connection could sign in as any user", issuer)
 	}
 	return nil
 }
@@ -118,10 +120,12 @@ func (p *Provider) loadMetadata(ctx context.Context, former *metadata) (*metadat
 		if strings.Contains(other.Discovered, anyTenant) {
 			return nil, fail(Unreachable, "%s", tenantAdvice(other.Discovered))
 		}
-		return nil, fail(Unreachable, "the provider at %s calls itself %.128q: use exactly that as the issuer", p.cfg.Issuer, other.Discovered)
+		return nil, fail(Unreachable, "the provider at %s calls itself %.128q: use exactly that as the issuer", p.cfg.Issuer,
+			other.Discovered)
 	}
 	if err != nil {
-		return nil, fail(Unreachable, "cannot load the configuration of the provider at %s (/.well-known/openid-configuration): %.512s", p.cfg.Issuer, err)
+		return nil, fail(Unreachable, "cannot load the configuration of the provider at %s (/.well-known/openid-configuration): %.512s",
+			p.cfg.Issuer, err)
 	}
 	a := &metadata{provider: found}
 	var raw rawJSON
@@ -248,7 +252,8 @@ func (p *Provider) ReadLogout(ctx context.Context, token string) (account.Logout
 		return account.Logout{}, tokenError("logout token", err)
 	}
 	if p.cfg.Now().Sub(t.IssuedAt).Abs() > logoutAge {
-		return account.Logout{}, fail(Unbelieved, "the logout token was issued at %s: it is too old, or a clock is wrong", t.IssuedAt.UTC().Format(time.RFC3339))
+		return account.Logout{}, fail(Unbelieved, "the logout token was issued at %s: it is too old, or a clock is wrong",
+			t.IssuedAt.UTC().Format(time.RFC3339))
 	}
 	return account.Logout{Subject: t.Subject, Session: t.SessionID}, nil
 }

@@ -117,7 +117,7 @@ func (s *Sealer) sealAnswer(kind Kind, a *Answer) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return s.Seal(kind, append(binary.BigEndian.AppendUint64(b, uint64(a.At.Unix())), p...)) //nolint:gosec // decoding reverses the conversion
+	return s.Seal(kind, append(binary.BigEndian.AppendUint64(b, uint64(a.At.Unix())), p...)) //nolint:gosec // decoding reverses it
 }
 
 // OpenAnswer opens the result of SealAnswer. The caller must then check it with Answer.For.
@@ -197,7 +197,7 @@ func (s *Sealer) OpenFrameAnswer(text string) (*Answer, error) {
 // EncodeFramed serializes the Pass for a frame, together with the time at which the frame receives it.
 func (p *Pass) EncodeFramed(handed time.Time) ([]byte, error) {
 	b, err := p.Encode()
-	return append(binary.BigEndian.AppendUint64(nil, uint64(handed.Unix())), b...), err //nolint:gosec // decoding reverses the conversion
+	return append(binary.BigEndian.AppendUint64(nil, uint64(handed.Unix())), b...), err //nolint:gosec // decoding reverses it
 }
 
 // OpenFramed opens a frame's sign-in cookie. It returns the encoded Pass, for Decode, and the time at which the frame received it.

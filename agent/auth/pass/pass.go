@@ -115,7 +115,7 @@ func (p *Pass) Encode() ([]byte, error) {
 	}
 	var b []byte
 	if !p.Password.IsZero() {
-		b = binary.BigEndian.AppendUint64([]byte{formPassword}, uint64(p.Password.Unix())) //nolint:gosec // decoding reverses the conversion
+		b = binary.BigEndian.AppendUint64([]byte{formPassword}, uint64(p.Password.Unix())) //nolint:gosec // decoding reverses it
 	}
 	if p.Salt != 0 {
 		b = binary.BigEndian.AppendUint64(append(b, formSalt), p.Salt)
@@ -124,11 +124,11 @@ func (p *Pass) Encode() ([]byte, error) {
 		b = binary.BigEndian.AppendUint64(append(b, formSession), p.Session)
 	}
 	if !p.Until.IsZero() {
-		b = binary.BigEndian.AppendUint64(append(b, formUntil), uint64(p.Until.Unix())) //nolint:gosec // decoding reverses the conversion
+		b = binary.BigEndian.AppendUint64(append(b, formUntil), uint64(p.Until.Unix())) //nolint:gosec // decoding reverses it
 	}
 	b = append(b, form)
 	b = binary.BigEndian.AppendUint64(b, p.ID)
-	b = binary.BigEndian.AppendUint64(b, uint64(p.At.Unix())) //nolint:gosec // decoding reverses the conversion
+	b = binary.BigEndian.AppendUint64(b, uint64(p.At.Unix())) //nolint:gosec // decoding reverses it
 	b = binary.BigEndian.AppendUint64(b, p.Revision)
 	texts := []string{p.Host, p.Provider, p.Subject, p.Name}
 	for _, c := range p.Claims {

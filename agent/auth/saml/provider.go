@@ -71,9 +71,11 @@ func Check(cfg Config) error {
 		_, _, err := Shorten(cfg.Metadata, cfg.EntityID)
 		errs = append(errs, err)
 	case err != nil || u.Host == "" || u.User != nil || u.Fragment != "":
-		errs = append(errs, fmt.Errorf("%.128q is not a valid metadata URL: use one such as https://login.example.com/metadata.xml", cfg.MetadataURL))
+		errs = append(errs, fmt.Errorf("%.128q is not a valid metadata URL: use one such as https://login.example.com/metadata.xml",
+			cfg.MetadataURL))
 	case !discovery.IsSafe(u):
-		errs = append(errs, fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", cfg.MetadataURL))
+		errs = append(errs, fmt.Errorf("%.128q must use https or be on this machine, "+
+			"because an attacker who intercepts the connection could sign in as any user", cfg.MetadataURL))
 	}
 	for _, allow := range cfg.Allow {
 		if strings.HasPrefix(allow, "domain:") {

@@ -110,10 +110,14 @@ func (p *Provider) explain(err error, redirect string) error {
 		{wire.ErrAssertionReplayed, account.Unbelieved, "the provider's response has already been used"},
 		{wire.ErrRequestIDMismatch, account.Unbelieved, "the provider's response belongs to another request"},
 		{wire.ErrExpired, account.Unbelieved, "the provider's response is too old, or the clock of the provider or of this site is wrong"},
-		{wire.ErrNotYetValid, account.Unbelieved, "the provider's response is dated in the future: the clock of the provider or of this site is wrong"},
-		{wire.ErrAudienceMismatch, account.Unreachable, "the provider's response is for another application: this cluster must be registered there as " + p.EntityID(redirect)},
-		{wire.ErrDestinationMismatch, account.Unreachable, "the provider's response is for another address: it must send users back to " + redirect},
-		{wire.ErrUntrustedCertificate, account.Unreachable, "the provider's response is signed with a certificate that is not in its metadata"},
+		{wire.ErrNotYetValid, account.Unbelieved, "the provider's response is dated in the future: " +
+			"the clock of the provider or of this site is wrong"},
+		{wire.ErrAudienceMismatch, account.Unreachable, "the provider's response is for another application: " +
+			"this cluster must be registered there as " + p.EntityID(redirect)},
+		{wire.ErrDestinationMismatch, account.Unreachable, "the provider's response is for another address: it must send users back to " +
+			redirect},
+		{wire.ErrUntrustedCertificate, account.Unreachable, "the provider's response is signed with a certificate that is not in its " +
+			"metadata"},
 		{wire.ErrDecryptionFailed, account.Unreachable, "the provider's response is encrypted for another key or with an unsupported " +
 			"method: import this cluster's metadata there again"},
 		{wire.ErrUnsupported, account.Unreachable, "the provider's response uses an unsupported feature, such as a SHA-1 signature"},
@@ -149,7 +153,8 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 	u := &account.User{Subject: subject, Name: subject, Claims: map[string]string{}}
 	if p.cfg.NameClaim != "" {
 		if u.Name = a.one(p.cfg.NameClaim); u.Name == "" {
-			return nil, account.Fail(account.NotAllowed, "the provider sends no attribute %q with a single value for the user name; it sends %s", p.cfg.NameClaim, a.names())
+			return nil, account.Fail(account.NotAllowed, "the provider sends no attribute %q with a single value for the user name; "+
+				"it sends %s", p.cfg.NameClaim, a.names())
 		}
 	}
 	if id.Format == transient {
@@ -182,7 +187,8 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 			return u, nil
 		}
 	}
-	return nil, &account.Error{Kind: account.NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q is not allowed to sign in: the provider allows %s; the user is in %d groups: %.512s",
+	return nil, &account.Error{Kind: account.NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q is not allowed to sign in: "+
+		"the provider allows %s; the user is in %d groups: %.512s",
 		u.Name, strings.Join(p.cfg.Allow, ", "), len(u.Groups), strings.Join(u.Groups, ", "))}
 }
 

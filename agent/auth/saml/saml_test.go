@@ -148,30 +148,30 @@ func TestRefused(t *testing.T) {
 	}{
 		{"expired", func(a *samltest.Answer) { a.Until = a.Issued.Add(-4 * time.Minute) }, account.Unbelieved, "too old"},
 		{"issued long ago", func(a *samltest.Answer) { a.Issued = a.Issued.Add(-2 * time.Minute) }, account.Unbelieved, "too old"},
-		{"not yet valid", func(a *samltest.Answer) { a.From = a.From.Add(4 * time.Minute) }, account.Unbelieved, "clocks"},
-		{"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable, "has to know this cluster as https://bi.example.com/usher/sign-in/metadata"},
+		{"not yet valid", func(a *samltest.Answer) { a.From = a.From.Add(4 * time.Minute) }, account.Unbelieved, "the clock of"},
+		{"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable, "must be registered there as https://bi.example.com/usher/sign-in/metadata"},
 		{"for another recipient", func(a *samltest.Answer) { a.Destination, a.Callback = a.Callback, "https://wiki.example.com" }, account.Unreachable, "for another address"},
 		{"for another destination", func(a *samltest.Answer) { a.Destination = "https://wiki.example.com" }, account.Unreachable, "for another address"},
 		{"to another request", func(a *samltest.Answer) { a.To = "id-2" }, account.Unbelieved, "another request"},
 		{"to no request", func(a *samltest.Answer) { a.To = "" }, account.Unbelieved, "another request"},
-		{"of another issuer", func(a *samltest.Answer) { a.Issuer = "https://other.example.com/metadata" }, account.Unreachable, "does not count"},
-		{"unsigned", func(a *samltest.Answer) { a.Unsigned = true }, account.Unreachable, "does not count"},
-		{"signed with another key", func(a *samltest.Answer) { a.Key, a.Certificate = other.Key, other.Certificate }, account.Unreachable, "does not name"},
-		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed as it should be"},
+		{"of another issuer", func(a *samltest.Answer) { a.Issuer = "https://other.example.com/metadata" }, account.Unreachable, "response is invalid"},
+		{"unsigned", func(a *samltest.Answer) { a.Unsigned = true }, account.Unreachable, "response is invalid"},
+		{"signed with another key", func(a *samltest.Answer) { a.Key, a.Certificate = other.Key, other.Certificate }, account.Unreachable, "not in its metadata"},
+		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed correctly"},
 		{"by SHA-1", func(a *samltest.Answer) { a.Method = dsig.RSASHA1SignatureMethod }, account.Unreachable, "SHA-1"},
-		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed as it should be"},
-		{"a group was added", change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"), account.Unreachable, "not signed as it should be"},
+		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed correctly"},
+		{"a group was added", change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"), account.Unreachable, "not signed correctly"},
 		{"the provider signs nobody in", func(a *samltest.Answer) { a.Status = "urn:oasis:names:tc:SAML:2.0:status:Responder" }, account.Refused, "Responder"},
 		{"encrypted for somebody else", func(a *samltest.Answer) { a.EncryptFor = other.Certificate }, account.Unreachable, "for another key"},
 		{"a DTD", change("<samlp:Response", `<!DOCTYPE a [<!ENTITY b "eve">]><samlp:Response`), account.Unreachable, "DTD"},
 		{"an entity", change(">ada<", ">&b;<"), account.Unreachable, "entity"},
-		{"huge", change("<samlp:Status>", strings.Repeat(" ", maxResponse)+"<samlp:Status>"), account.Unreachable, "more than 256 KiB"},
-		{"deep", change("<samlp:Status>", strings.Repeat("<a>", maxDepth)+strings.Repeat("</a>", maxDepth)+"<samlp:Status>"), account.Unreachable, "in each other"},
+		{"huge", change("<samlp:Status>", strings.Repeat(" ", maxResponse)+"<samlp:Status>"), account.Unreachable, "larger than 256 KiB"},
+		{"deep", change("<samlp:Status>", strings.Repeat("<a>", maxDepth)+strings.Repeat("</a>", maxDepth)+"<samlp:Status>"), account.Unreachable, "levels of nesting"},
 		{"many elements", change("<samlp:Status>", strings.Repeat("<a/>", maxElements)+"<samlp:Status>"), account.Unreachable, "elements"},
 		{"a comment in the name, which a signature does not cover", change(">ada<", ">a<!-- -->da<"), account.Unreachable, "comment"},
 		{"a processing instruction", change("<samlp:Status>", "<?a b?><samlp:Status>"), account.Unreachable, "instruction"},
-		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "another name each time"},
-		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names nobody"},
+		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "transient NameID"},
+		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names no user"},
 	} {
 		bubble(t, nil, func(s *site) {
 			u, err := s.signIn(c.answer)
@@ -196,7 +196,7 @@ func TestTakenOnce(t *testing.T) {
 		if _, err := s.send("id-1", text); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "taken before") {
+		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "already been used") {
 			t.Error(err)
 		}
 	})
@@ -321,10 +321,10 @@ func TestNames(t *testing.T) {
 		{"upn", claims + "groups", "group:b", "ada@corp.example", "", []string{"a", "b"}},
 		{"", "", "everybody", "ada", "", nil},
 		{"none", "", "everybody", "", `no attribute "none"`, nil},
-		{"groups", "", "everybody", "", "with one value", nil},
-		{"twice", "", "everybody", "", "with one value", nil},
-		{"", "groups", "group:c", "", "may not come in", nil},
-		{"", "", "group:a", "", "may not come in", nil},
+		{"groups", "", "everybody", "", "with a single value", nil},
+		{"twice", "", "everybody", "", "with a single value", nil},
+		{"", "groups", "group:c", "", "not allowed to sign in", nil},
+		{"", "", "group:a", "", "not allowed to sign in", nil},
 	} {
 		bubble(t, func(cfg *Config) { cfg.NameClaim, cfg.GroupsClaim, cfg.Allow = c.name, c.groups, []string{c.allow} }, func(s *site) {
 			u, err := s.signIn(answer)
@@ -349,7 +349,7 @@ func TestKeysOfTheProvider(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.there.NewKey()
-		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "does not name") {
+		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "not in its metadata") {
 			t.Errorf("at once: %v", err)
 		}
 		time.Sleep(time.Minute)
@@ -417,9 +417,9 @@ func TestShorten(t *testing.T) {
 		t.Error(id, err)
 	}
 	for want, text := range map[string]string{
-		"2 providers": both, "no provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "no XML": "<a", "more than 1024 KiB": strings.Repeat(" ", MaxMetadata) + body,
-		"neither https": strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1), "no certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
-		"HTTP-Redirect": strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"), "in each other": strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
+		"2 providers": both, "no identity provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "not valid XML": "<a", "larger than 1024 KiB": strings.Repeat(" ", MaxMetadata) + body,
+		"neither https": strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1), "no readable signing certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
+		"HTTP-Redirect": strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"), "levels of nesting": strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
 	} {
 		if _, _, err := Shorten(text, ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
@@ -432,8 +432,8 @@ func TestCheck(t *testing.T) {
 		url, file, allow, want string
 	}{
 		{"https://login.example.com/metadata?appid=1", "", "group:a", ""}, {"", there.Metadata(), "everybody", ""}, {"http://127.0.0.1:8080/metadata", "", "everybody", ""},
-		{"", "", "everybody", "a file or an address"}, {"https://a", there.Metadata(), "everybody", "a file or an address"}, {"http://login.example.com", "", "everybody", "must be https"},
-		{"login", "", "everybody", "no address"}, {"", "<a/>", "everybody", "no provider"}, {"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "lets nobody in"},
+		{"", "", "everybody", "a metadata file or a metadata URL"}, {"https://a", there.Metadata(), "everybody", "a metadata file or a metadata URL"}, {"http://login.example.com", "", "everybody", "must use https"},
+		{"login", "", "everybody", "not a valid metadata URL"}, {"", "<a/>", "everybody", "no identity provider"}, {"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "not a valid allow entry"},
 	} {
 		err := Check(Config{MetadataURL: c.url, Metadata: c.file, Allow: []string{c.allow}})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

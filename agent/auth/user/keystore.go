@@ -73,7 +73,8 @@ func CheckSource(source string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%.128q must use https or be on this machine, because an attacker who intercepts the connection could sign in as any user", source)
+	return fmt.Errorf("%.128q must use https or be on this machine, "+
+		"because an attacker who intercepts the connection could sign in as any user", source)
 }
 
 // SetSource changes the source of the keys; "" is none. The keys of the old source are dropped

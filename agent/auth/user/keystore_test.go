@@ -114,7 +114,7 @@ func TestKeysOfAFile(t *testing.T) {
 		{"not there", "", "no such file"},
 		{"no keys", `{"keys": []}`, "there is no key"},
 		{"garbage", "hello", "neither PEM nor a JWK set"},
-		{"private", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", "is no public key"},
+		{"private", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", "is not a public key"},
 		{"short secret", `{"kty": "oct", "k": "c2hvcnQ"}`, "at least 32"},
 		{"large", strings.Repeat(" ", maxKeyFile+1), "the keys take more than 1 MiB"},
 	} {

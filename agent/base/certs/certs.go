@@ -194,7 +194,7 @@ func (s *Store) Get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	var named *tls.Certificate
 	for _, wanted := range [...]string{name, wild} {
 		for i := range all {
-			if wanted == "" || !has(all[i].names, wanted) {
+			if wanted == "" || !slices.Contains(all[i].names, wanted) {
 				continue
 			}
 			if named == nil {
@@ -214,16 +214,9 @@ func (s *Store) Get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 // Covers reports whether there is a certificate for host, which may be a wildcard such as *.example.com.
 func (s *Store) Covers(host string) bool {
 	_, rest, _ := strings.Cut(host, ".")
-	return slices.ContainsFunc(*s.held.Load(), func(h held) bool { return has(h.names, host) || has(h.names, "*."+rest) })
-}
-
-func has(names []string, name string) bool {
-	for _, n := range names {
-		if n == name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(*s.held.Load(), func(h held) bool {
+		return slices.Contains(h.names, host) || slices.Contains(h.names, "*."+rest)
+	})
 }
 
 // Run reloads changed files until ctx is canceled.

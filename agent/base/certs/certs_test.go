@@ -112,7 +112,7 @@ func TestFilesThatChange(t *testing.T) {
 	_ = os.WriteFile(f.Key, old, 0o600) // Only the certificate has been replaced so far.
 	touch()
 	s.Look()
-	if got := serial(t, s, ""); got != 1 || !strings.Contains(log.String(), "goes on") {
+	if got := serial(t, s, ""); got != 1 || !strings.Contains(log.String(), "stays in use") {
 		t.Errorf("with the key of another one: %d; %s", got, &log)
 	}
 	_ = os.WriteFile(f.Key, fresh, 0o600)
@@ -139,8 +139,8 @@ func TestWhatCannotBeOpened(t *testing.T) {
 		says  string
 	}{
 		{nil, "no certificate"},
-		{[]Files{{good.Cert, other.Key}}, "belongs to none of the certificates"},
-		{[]Files{{empty, good.Key}}, "holds none in PEM form"},
+		{[]Files{{good.Cert, other.Key}}, "matches none of the certificates"},
+		{[]Files{{empty, good.Key}}, "contains no PEM certificate"},
 		{[]Files{{filepath.Join(dir, "none"), good.Key}}, "none"},
 		{[]Files{{dir, good.Key}}, "is not a file"},
 		{[]Files{{large, good.Key}}, "bytes"},

@@ -72,7 +72,7 @@ func TestIssued(t *testing.T) {
 		time.Sleep(time.Second)
 		step("not renewed", 2, 3)
 		step("not renewed, asked no sooner than in a minute", 2, 3)
-		if !strings.Contains(log.String(), "was not renewed") {
+		if !strings.Contains(log.String(), "cannot renew") {
 			t.Errorf("log: %s", &log)
 		}
 		time.Sleep(time.Minute)

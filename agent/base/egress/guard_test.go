@@ -92,7 +92,7 @@ func TestGuardDialsWhatItChecked(t *testing.T) {
 		err     string
 	}{
 		{name: "forbidden at first", addr: "engine:80", answers: [][]string{{metadata}, {harmless}}, asked: 1,
-			err: "engine leads to 169.254.169.254, which is link-local"},
+			err: "engine resolves to 169.254.169.254, which is link-local"},
 		{name: "forbidden later", addr: "engine:80", answers: [][]string{{harmless}, {metadata}}, reached: []string{harmless}, asked: 1},
 		{name: "one of two is forbidden", addr: "engine:80", answers: [][]string{{metadata, harmless}}, reached: []string{harmless}, asked: 1},
 		{name: "mapped", addr: "engine:80", answers: [][]string{{"::ffff:" + metadata}}, asked: 1, err: "link-local"},

@@ -33,7 +33,8 @@ func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
 		}
 	}
 	if len(certs) > 1 || strings.Contains(mismatch.Error(), "does not match") {
-		return tls.Certificate{}, errors.New("the private key matches none of the certificates in the file: are both files from the same renewal?")
+		return tls.Certificate{}, errors.New("the private key matches none of the certificates in the file: " +
+			"are both files from the same renewal?")
 	}
 	return tls.Certificate{}, mismatch
 }

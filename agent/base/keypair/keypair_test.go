@@ -63,13 +63,13 @@ func TestParse(t *testing.T) {
 		{"as Notepad's Unicode", utf16File(leaf), utf16File(key), ""},
 		{"both in one file", slices.Concat(key, leaf), slices.Concat(key, leaf), ""},
 		{"with text around it", slices.Concat([]byte("subject=CN = door\r\n"), leaf), key, ""},
-		{"another key", slices.Concat(leaf, caPEM), otherKey, "belongs to none"},
+		{"another key", slices.Concat(leaf, caPEM), otherKey, "matches none"},
 		{"mixed up", key, leaf, "mixed up"},
 		{"an encrypted key", leaf, encrypted, "encrypted"},
 		{"an encrypted key of old", leaf, oldEncrypted, "encrypted"},
 		{"in DER", []byte{0x30, 0x82, 1, 2}, key, "openssl x509"},
-		{"empty", nil, key, "holds none in PEM form"},
-		{"no key", leaf, nil, "the file of the private key holds none"},
+		{"empty", nil, key, "contains no PEM certificate"},
+		{"no key", leaf, nil, "the private key file contains no PEM key"},
 	} {
 		pair, err := Parse(c.cert, c.key)
 		switch {

@@ -107,7 +107,8 @@ func (d decoder) table(n *yaml.Node, into reflect.Value, at string) error {
 // item decodes an element of a list or map. It rejects an explicit null, because the user may have meant the word.
 func (d decoder) item(n *yaml.Node, into reflect.Value, at string) error {
 	if IsNull(n) && n.Value != "" {
-		return &Error{n.Line, fmt.Sprintf("%s: %s means \"no value\" in YAML", at, n.Value), fmt.Sprintf(`write "%s" for the text, or "" for none`, n.Value)}
+		return &Error{n.Line, fmt.Sprintf("%s: %s means \"no value\" in YAML", at, n.Value),
+			fmt.Sprintf(`write "%s" for the text, or "" for none`, n.Value)}
 	}
 	return d.value(n, into, at)
 }
@@ -167,7 +168,8 @@ func parseInt(text string) (n int, next string, err error) {
 		return 0, "use a number such as 10", fmt.Errorf("%.64q is not a whole number, or is too large", text)
 	}
 	if _, fraction, _ := strings.Cut(s, "."); len(fraction) == 3 {
-		return 0, "write it without a point", fmt.Errorf("%.64s is ambiguous: it could mean %.0f or %s", text, f, strings.ReplaceAll(s, ".", ""))
+		return 0, "write it without a point", fmt.Errorf("%.64s is ambiguous: it could mean %.0f or %s", text, f,
+			strings.ReplaceAll(s, ".", ""))
 	}
 	return int(f), "", nil
 }
@@ -202,7 +204,8 @@ func inZone(shown time.Time, zone *time.Location) (time.Time, error) {
 	for _, near := range []time.Time{t.AddDate(0, 0, -1), t.AddDate(0, 0, 1)} {
 		_, offset := near.Zone()
 		if other := shown.Add(-time.Duration(offset) * time.Second).In(zone); shows(other) && !other.Equal(t) {
-			return t, errors.New("the time zone " + zone.String() + " has the time " + shown.Format(time.DateTime) + " twice because of a clock change")
+			return t, errors.New("the time zone " + zone.String() + " has the time " + shown.Format(time.DateTime) +
+				" twice because of a clock change")
 		}
 	}
 	return t, nil

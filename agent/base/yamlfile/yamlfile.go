@@ -62,7 +62,8 @@ func Read(file []byte) (*yaml.Node, error) {
 			continue
 		}
 		if found != nil {
-			return nil, &Error{doc.Line, "a second document begins here", "move its content into the first document or into a separate file"}
+			return nil, &Error{doc.Line, "a second document begins here", "move its content into the first document or into a " +
+				"separate file"}
 		}
 		found = doc.Content[0]
 	}
@@ -98,7 +99,8 @@ func syntaxError(text string, fault error) *Error {
 	if quoted := inQuotes(lines, n); quoted != "" {
 		return &Error{n + 1, "part of this text has a special meaning in YAML", "put it in quotes: " + quoted}
 	}
-	return &Error{n + 1, what, "check the indentation, which must use spaces and no tabs; quote values that begin with one of *&!%@` or contain ': ' or ' #'"}
+	return &Error{n + 1, what, "check the indentation, which must use spaces and no tabs; " +
+		"quote values that begin with one of *&!%@` or contain ': ' or ' #'"}
 }
 
 // strayCharacter detects invalid YAML that typically comes from copying and pasting or from editors. It returns nil if the line has

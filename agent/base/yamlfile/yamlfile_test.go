@@ -77,14 +77,14 @@ func TestNumbers(t *testing.T) {
 	for text, want := range map[string]string{
 		"010":   "line 1: row.number: 010 is 10 to some programs and 8 to others; write 10 or 8",
 		"-0100": "line 1: row.number: -0100 is -100 to some programs and -64 to others; write -100 or -64",
-		"1.000": "line 1: row.number: 1.000 is 1 to some people and 1000 to others; write it without a point",
-		"1,000": `line 1: row.number: "1,000" is no whole number, or too large; write it like 10`,
-		"2.5":   `line 1: row.number: "2.5" is no whole number, or too large; write it like 10`,
-		".inf":  `line 1: row.number: ".inf" is no whole number, or too large; write it like 10`,
-		"1:30":  `line 1: row.number: "1:30" is no whole number, or too large; write it like 10`,
-		"1e30":  `line 1: row.number: "1e30" is no whole number, or too large; write it like 10`,
-		"yes":   `line 1: row.number: "yes" is no whole number, or too large; write it like 10`,
-		"''":    `line 1: row.number: "" is no whole number, or too large; write it like 10`,
+		"1.000": "line 1: row.number: 1.000 is ambiguous: it could mean 1 or 1000; write it without a point",
+		"1,000": `line 1: row.number: "1,000" is not a whole number, or is too large; use a number such as 10`,
+		"2.5":   `line 1: row.number: "2.5" is not a whole number, or is too large; use a number such as 10`,
+		".inf":  `line 1: row.number: ".inf" is not a whole number, or is too large; use a number such as 10`,
+		"1:30":  `line 1: row.number: "1:30" is not a whole number, or is too large; use a number such as 10`,
+		"1e30":  `line 1: row.number: "1e30" is not a whole number, or is too large; use a number such as 10`,
+		"yes":   `line 1: row.number: "yes" is not a whole number, or is too large; use a number such as 10`,
+		"''":    `line 1: row.number: "" is not a whole number, or is too large; use a number such as 10`,
 	} {
 		if _, err := decode(t, "number: "+text); said(err) != want {
 			t.Errorf("%s: %s\nwant %s", text, said(err), want)
@@ -129,9 +129,9 @@ func TestTimes(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"2030-03-31 02:30": "line 1: row.start: the clocks of Europe/Berlin do not show 2030-03-31 02:30:00: they are moved then; write it with its offset, such as 2030-03-31T03:30:00+02:00",
-		"2030-10-27 02:30": "line 1: row.start: the clocks of Europe/Berlin show 2030-10-27 02:30:00 twice: they are moved then; write it with its offset, such as 2030-10-27T02:30:00+01:00",
-		"31.01.2030":       `line 1: row.start: "31.01.2030" is no time; write it like 2030-01-31T06:00:00Z, or 2030-01-31 06:00 by the clocks of the zone`,
+		"2030-03-31 02:30": "line 1: row.start: the time zone Europe/Berlin skips 2030-03-31 02:30:00 because of a clock change; write it with its offset, such as 2030-03-31T03:30:00+02:00",
+		"2030-10-27 02:30": "line 1: row.start: the time zone Europe/Berlin has the time 2030-10-27 02:30:00 twice because of a clock change; write it with its offset, such as 2030-10-27T02:30:00+01:00",
+		"31.01.2030":       `line 1: row.start: "31.01.2030" is not a valid time; use the form 2030-01-31T06:00:00Z, or 2030-01-31 06:00 for a local time`,
 	} {
 		if _, err := decode(t, "start: "+text); said(err) != want {
 			t.Errorf("%s: %s\nwant %s", text, said(err), want)
@@ -185,37 +185,37 @@ func wide(order binary.AppendByteOrder, s string) string {
 }
 
 func TestErrors(t *testing.T) {
-	const syntax = "; mind the indentation: plain spaces, no tabs; quote texts that begin with one of *&!%@` or hold ': ' or ' #'"
+	const syntax = "; check the indentation, which must use spaces and no tabs; quote values that begin with one of *&!%@` or contain ': ' or ' #'"
 	for _, tt := range []struct{ name, file, want string }{
-		{"a second document", "text: a\n---\ntext: b", "line 2: a second document begins here; put all into the first one, or into a file of its own"},
+		{"a second document", "text: a\n---\ntext: b", "line 2: a second document begins here; move its content into the first document or into a separate file"},
 		{"a second document that cannot be read", "text: a\n---\ntext: [", "line 3: did not find expected node content" + syntax},
-		{"a fence", "```yaml\ntext: a\n```", "line 1: this line marks code in a web page or chat, and is no YAML; remove the lines that begin with ```"},
-		{"a tab", "text: a\ninner:\n\ttext: a\n", "line 3: a tab begins this line; indent with spaces"},
+		{"a fence", "```yaml\ntext: a\n```", "line 1: this line is a code fence from a web page or chat, not YAML; remove the lines that begin with ```"},
+		{"a tab", "text: a\ninner:\n\ttext: a\n", "line 3: this line begins with a tab; indent with spaces"},
 		{"a no-break space", "text:\u00a0a\nnumber: 1", "line 1: a no-break space follows the colon; write a plain space there"},
-		{"a comment of another language", "{\n// why\n\"text\": \"a\"}", "line 2: // begins no comment here; begin it with #"},
+		{"a comment of another language", "{\n// why\n\"text\": \"a\"}", "line 2: // does not start a comment in YAML; begin it with #"},
 		{"a no-break space in the only line", "text:\u00a0a", "line 1: a no-break space follows the colon; write a plain space there"},
-		{"a star", "text: a\ntexts:\n  - a\n  - * * * * *\nnumber: 1\n", "line 4: a part of this text means something else in YAML; put it in quotes: - '* * * * *'"},
-		{"a cron expression", "inner:\n  text: */5 * * * *\n  number: 1\n", "line 2: a part of this text means something else in YAML; put it in quotes: text: '*/5 * * * *'"},
-		{"a short form of cron", "text: @daily", "line 1: a part of this text means something else in YAML; put it in quotes: text: '@daily'"},
-		{"a percent sign", "text: %d's\n", "line 1: a part of this text means something else in YAML; put it in quotes: text: '%d''s'"},
-		{"a colon", "text: Authorization: Bearer x\n", "line 1: a part of this text means something else in YAML; put it in quotes: text: 'Authorization: Bearer x'"},
-		{"an alias of nothing", "text: a\nnumber: *all\ntexts: a", "line 2: a part of this text means something else in YAML; put it in quotes: number: '*all'"},
+		{"a star", "text: a\ntexts:\n  - a\n  - * * * * *\nnumber: 1\n", "line 4: part of this text has a special meaning in YAML; put it in quotes: - '* * * * *'"},
+		{"a cron expression", "inner:\n  text: */5 * * * *\n  number: 1\n", "line 2: part of this text has a special meaning in YAML; put it in quotes: text: '*/5 * * * *'"},
+		{"a short form of cron", "text: @daily", "line 1: part of this text has a special meaning in YAML; put it in quotes: text: '@daily'"},
+		{"a percent sign", "text: %d's\n", "line 1: part of this text has a special meaning in YAML; put it in quotes: text: '%d''s'"},
+		{"a colon", "text: Authorization: Bearer x\n", "line 1: part of this text has a special meaning in YAML; put it in quotes: text: 'Authorization: Bearer x'"},
+		{"an alias of nothing", "text: a\nnumber: *all\ntexts: a", "line 2: part of this text has a special meaning in YAML; put it in quotes: number: '*all'"},
 		{"a bracket that is open", "text: a\ntexts: [a\nnumber: 1\ncodes: [2]\n", "line 2: did not find expected ',' or ']'" + syntax},
 		{"a quote that is open", "text: a\ntexts: 'a\nnumber: 1\n", "line 2: found unexpected end of stream" + syntax},
-		{"Latin-1", "text: a\ntexts: Gr\xf6\xdfe", "line 2: this is no UTF-8; save the file as UTF-8, or as UTF-16 with a byte order mark"},
-		{"half of UTF-16", "\xff\xfea", "the file begins as UTF-16 and is not: it was cut off or damaged: copy it again, or save it as UTF-8; save it as UTF-8"},
-		{"twice", "text: a\ntext: b", "line 2: text is given in line 1 already; keep one of the two"},
-		{"twice in other letters", "text: a\nText: b", "line 2: row.Text is given in line 1 already; keep one of the two"},
+		{"Latin-1", "text: a\ntexts: Gr\xf6\xdfe", "line 2: this line is not valid UTF-8; save the file as UTF-8, or as UTF-16 with a byte order mark"},
+		{"half of UTF-16", "\xff\xfea", "the file starts as UTF-16 but is truncated or damaged: copy it again, or save it as UTF-8; save it as UTF-8"},
+		{"twice", "text: a\ntext: b", "line 2: text is already set in line 1; keep one of the two"},
+		{"twice in other letters", "text: a\nText: b", "line 2: row.Text is already set in line 1; keep one of the two"},
 		{"no such key", "text: a\ninner:\n  txt: b", `line 3: row.inner: "txt" is not known; use one of text, number, texts, codes, table, start, inner`},
 		{"a list for a text", "text: [a]", "line 1: row.text: a single value is expected here; give one value"},
 		{"a text for keys", "inner: a", `line 1: keys and values are expected here; write "key: value" lines`},
 		{"a key of keys", "table: {{a: b}: c}", `line 1: a key must be a plain word; write "key: value" lines`},
-		{"the word null", "table:\n  a: null", `line 2: row.table.a: null means nothing in YAML; write "null" for the text, or "" for none`},
-		{"a merge of a text", "<<: a", "line 1: only keys and values can be merged; write <<: *NAME, where &NAME stands before keys and values"},
-		{"no base64", "text: !!binary a", "line 1: this is no base64; leave !!binary out, and write the text itself"},
-		{"itself", "inner: &a {inner: *a}", "line 1: aliases make too much of this file; write out what they stand for"},
+		{"the word null", "table:\n  a: null", `line 2: row.table.a: null means "no value" in YAML; write "null" for the text, or "" for none`},
+		{"a merge of a text", "<<: a", "line 1: only keys and values can be merged; write <<: *NAME, where &NAME marks a block of keys and values"},
+		{"no base64", "text: !!binary a", "line 1: this value is not valid base64; leave !!binary out, and write the text itself"},
+		{"itself", "inner: &a {inner: *a}", "line 1: the aliases in this file expand to too much data; replace the aliases with their values"},
 		{"laughs", "a: &a [x,x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: [*e,*e,*e,*e,*e,*e,*e,*e,*e,*e]",
-			"line 1: aliases make too much of this file; write out what they stand for"},
+			"line 1: the aliases in this file expand to too much data; replace the aliases with their values"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, err := decode(t, tt.file); said(err) != tt.want {

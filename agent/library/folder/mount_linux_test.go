@@ -28,7 +28,7 @@ func TestMountPointInTheFolder(t *testing.T) {
 	}
 	defer unix.Unmount(mounted, unix.MNT_DETACH) //nolint:errcheck // removing the directory reports it
 	left, err := b.Put(b.files([]string{"mounted/a", "one", "b", "two"}))
-	if len(left) != 1 || left[0].Path != "mounted/a" || err == nil || !strings.Contains(err.Error(), "mounted/a: it is on another file system") {
+	if len(left) != 1 || left[0].Path != "mounted/a" || err == nil || !strings.Contains(err.Error(), "mounted/a: it is not on the same file system") {
 		t.Errorf("%v, left %v", err, left)
 	}
 }

@@ -155,7 +155,8 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 			done = append(done, r.numbers[i])
 		}
 		if errors.Is(err, syscall.EXDEV) {
-			err = errors.New("it is not on the same file system as the library's folder: unmount that file system, or make it a separate library")
+			err = errors.New("it is not on the same file system as the library's folder: unmount that file system, " +
+				"or make it a separate library")
 		}
 		if undone != nil || todo[i].Want.Deleted || r.f.Has(todo[i].Want.Content) { // Missing content is not an error: it is fetched again.
 			errs = append(errs, fmt.Errorf("%s: %w", todo[i].Want.Path, errors.Join(err, undone)))

@@ -32,7 +32,8 @@ type SpaceError struct {
 }
 
 func (e *SpaceError) Error() string {
-	return fmt.Sprintf("%s has %d bytes available, but the file needs %d: free some space, or move the library to another folder", e.Dir, e.Free, e.Size)
+	return fmt.Sprintf("%s has %d bytes available, but the file needs %d: free some space, or move the library to another folder", e.Dir,
+		e.Free, e.Size)
 }
 
 // Incoming is a file that is being received. Finish stores it under its content ID.

@@ -244,7 +244,8 @@ func (c *client) free(n int) {
 
 // assign gives a Conn its next request. The caller holds the lock.
 func (x *Conn) assign(stream uint32, h *head, ended bool) {
-	x.stream, x.assigned, x.clientEnded, x.sent, x.touched, x.tunnel, x.stalled, x.isGRPC = stream, true, ended, false, false, false, false, false
+	x.stream, x.assigned, x.clientEnded = stream, true, ended
+	x.sent, x.touched, x.tunnel, x.stalled, x.isGRPC = false, false, false, false, false
 	x.window, x.left, x.admitted = x.c.first, h.length, false
 	x.bodiless, x.connect = h.method == "HEAD", h.isConnect()
 	x.in, x.chunked = h.appendRequest(x.in[:0], ended)

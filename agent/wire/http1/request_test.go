@@ -41,7 +41,7 @@ func refuse(t *testing.T, cases []refusal) {
 }
 
 func TestRequestLine(t *testing.T) { // RFC 9112 2.2, 2.3, 3
-	noVersion, fragment := "request line has no version where one should be", "fragment in a target"
+	noVersion, fragment := "request line has no valid HTTP version", "fragment in a target"
 	refuse(t, []refusal{
 		{"HTTP/0.9", "GET /\r\n\r\n", 400, "request line without a version"},
 		{"HTTP/1.2", "GET / HTTP/1.2\r\nHost: a\r\n\r\n", 505, "version is neither HTTP/1.0 nor HTTP/1.1"},
@@ -143,15 +143,15 @@ func TestFieldLines(t *testing.T) { // RFC 9112 2.2, 5, RFC 9110 5.5, 5.6.2
 		{"folded with a tab", get + "X: y\r\n\tz\r\n\r\n", 400, "folded line"},
 		{"space before the first field", "GET / HTTP/1.1\r\n Host: a\r\n\r\n", 400, "folded line"},
 		{"line of a space", get + " \r\n\r\n", 400, "folded line"},
-		{"bare LF after a value", get + "X: y\nZ: z\r\n\r\n", 400, "bare LF in a field value"},
+		{"bare LF after a value", get + "X: y\nZ: z\r\n\r\n", 400, "bare LF in a header value"},
 		{"bare LF for the empty line", get + "X: y\r\n\n", 400, "bare LF instead of a header name"},
 		{"bare CR in a value", get + "X: y\rz\r\n\r\n", 400, "bare CR in a header value"},
 		{"two CRs", get + "X: y\r\r\n\r\n", 400, "bare CR in a header value"},
 		{"bare CR for the empty line", get + "\rX: y\r\n\r\n", 400, "bare CR at the beginning of a header line"},
-		{"NUL in a value", get + "X: y\x00z\r\n\r\n", 400, "NUL in a field value"},
+		{"NUL in a value", get + "X: y\x00z\r\n\r\n", 400, "NUL in a header value"},
 		{"NUL in a name", get + "X\x00: y\r\n\r\n", 400, "character that is not allowed in a header name"},
-		{"vertical tab", get + "X: \vy\r\n\r\n", 400, "control character in a field value"},
-		{"DEL", get + "X: y\x7f\r\n\r\n", 400, "control character in a field value"},
+		{"vertical tab", get + "X: \vy\r\n\r\n", 400, "control character in a header value"},
+		{"DEL", get + "X: y\x7f\r\n\r\n", 400, "control character in a header value"},
 		{"no name", get + ": y\r\n\r\n", 400, "header without a name"},
 		{"no colon", get + "X\r\n\r\n", 400, "character that is not allowed in a header name"},
 		{"not ASCII in a name", get + "X\xc3\xa4: y\r\n\r\n", 400, "character that is not allowed in a header name"},
@@ -179,7 +179,7 @@ func TestRequestFraming(t *testing.T) { // RFC 9112 6, RFC 9110 8.6, 10.1.1
 		{"TE quoted", post + "Transfer-Encoding: \"chunked\"\r\n\r\n", 400, exactly},
 		{"TE comma first", post + "Transfer-Encoding: ,chunked\r\n\r\n", 400, exactly},
 		{"TE empty", post + "Transfer-Encoding:\r\n\r\n", 400, exactly},
-		{"TE with a vertical tab", post + "Transfer-Encoding: \vchunked\r\n\r\n", 400, "control character in a field value"},
+		{"TE with a vertical tab", post + "Transfer-Encoding: \vchunked\r\n\r\n", 400, "control character in a header value"},
 		{"TE with a high byte", post + "Transfer-Encoding: \xa0chunked\r\n\r\n", 400, exactly},
 		{"TE folded", post + "Transfer-Encoding:\r\n chunked\r\n\r\n", 400, "folded line"},
 		{"TE space before the colon", post + "Transfer-Encoding : chunked\r\n\r\n", 400, "white space in or after a header name"},

@@ -107,9 +107,9 @@ func TestResponseRefused(t *testing.T) {
 	const ok, where = "HTTP/1.1 200 OK\r\n", "missing or invalid status code"
 	for _, c := range []struct{ name, in, reason string }{
 		{"HTTP/2.0", "HTTP/2.0 200 OK\r\n\r\n", "version is neither HTTP/1.0 nor HTTP/1.1"},
-		{"no version", "200 OK\r\n\r\n", "status line has no version where one should be"},
-		{"ICY", "ICY 200 OK\r\n\r\n", "status line has no version where one should be"},
-		{"empty line first", "\r\n" + ok + "\r\n", "status line has no version where one should be"},
+		{"no version", "200 OK\r\n\r\n", "status line has no valid HTTP version"},
+		{"ICY", "ICY 200 OK\r\n\r\n", "status line has no valid HTTP version"},
+		{"empty line first", "\r\n" + ok + "\r\n", "status line has no valid HTTP version"},
 		{"two digits", "HTTP/1.1 20 OK\r\n\r\n", where},
 		{"four digits", "HTTP/1.1 2000 OK\r\n\r\n", where},
 		{"letters", "HTTP/1.1 2x0 OK\r\n\r\n", where},
@@ -119,7 +119,7 @@ func TestResponseRefused(t *testing.T) {
 		{"bare CR", "HTTP/1.1 200 OK\rX: y\r\n\r\n", "bare CR in the status line"},
 		{"bare CR without a reason", "HTTP/1.1 200\rX: y\r\n\r\n", "bare CR in the status line"},
 		{"NUL", "HTTP/1.1 200 O\x00K\r\n\r\n", "NUL in a reason phrase"},
-		{"NUL in a value", ok + "X: a\x00\r\n\r\n", "NUL in a field value"},
+		{"NUL in a value", ok + "X: a\x00\r\n\r\n", "NUL in a header value"},
 		{"bare CR in a value", ok + "X: a\rb\r\n\r\n", "bare CR in a header value"},
 		{"folded", ok + "X: y\r\n z\r\n\r\n", "folded line"},
 		{"space before the colon", ok + "Content-Length : 5\r\n\r\n", "white space in or after a header name"},

@@ -174,7 +174,7 @@ func TestAnswers(t *testing.T) {
 			{"panic", "GET /panic HTTP/1.1\r\nHost: a\r\n\r\n", "", true},
 			{"sized body", "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabc" + get, "HTTP/1.1 200 OK\r\nContent-Length: 22\r\n\r\nPOST abc 3 [] [] <nil>HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nHTTP/1.1 a /", false},
 			{"chunked body", "POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\nX-T: 1\r\n\r\n" + get, "HTTP/1.1 200 OK\r\nContent-Length: 31\r\n\r\nPOST abc -1 [chunked] [1] <nil>HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nHTTP/1.1 a /", false},
-			{"chunked body, broken", "POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n" + get, "HTTP/1.1 200 OK\r\nContent-Length: 72\r\n\r\nPOST  -1 [chunked] [] no chunk size where one should be at byte 0", true},
+			{"chunked body, broken", "POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n" + get, "HTTP/1.1 200 OK\r\nContent-Length: 72\r\n\r\nPOST  -1 [chunked] [] missing chunk size at byte 0", true},
 			{"body that waits", "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\nabc", "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 22\r\n\r\nPOST abc 3 [] [] <nil>", false},
 			{"body that waits in vain", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 12\r\nConnection: close\r\n\r\nHTTP/1.1 a /", true},
 			{"body that nobody reads", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabc" + get, "HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nHTTP/1.1 a /HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nHTTP/1.1 a /", false},

@@ -29,7 +29,8 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 		dials: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "usher_upstream_dials_total",
 			Help: "Connections opened to engines and peers, by result (ok, refused, failed)."}, []string{"result"}),
 		exchanges: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "usher_upstream_exchanges_total",
-			Help: "Requests, by the outcome of waiting for the response headers (answered, not_sent, timeout, bad_answer, cancelled, failed)."},
+			Help: "Requests, by the outcome of waiting for the response headers (answered, not_sent, timeout, bad_answer, cancelled, " +
+				"failed)."},
 			[]string{"outcome"}),
 		reused:  counter("connections_reused_total", "Requests that reused an idle connection."),
 		stale:   counter("connections_stale_total", "Idle connections that were found closed or had unexpected data."),

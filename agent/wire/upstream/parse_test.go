@@ -108,15 +108,15 @@ func TestBadAnswers(t *testing.T) {
 	head := "HTTP/1.1 200 OK" + crlf
 	chunks := head + "Transfer-Encoding: chunked" + crlf + crlf
 	for _, tc := range []struct{ name, answer, reason string }{
-		{"not http", "SSH-2.0-OpenSSH_9.2\r\n\r\n", "status line has no version where one should be"},
+		{"not http", "SSH-2.0-OpenSSH_9.2\r\n\r\n", "status line has no valid HTTP version"},
 		{"http 2", "HTTP/2.0 200 OK\r\n\r\n", "version is neither HTTP/1.0 nor HTTP/1.1"},
-		{"leading empty line", crlf + ok2, "status line has no version where one should be"},
+		{"leading empty line", crlf + ok2, "status line has no valid HTTP version"},
 		{"status letters", "HTTP/1.1 2x0 OK\r\n\r\n", "missing or invalid status code"},
 		{"status too low", "HTTP/1.1 099 Low\r\n\r\n", "missing or invalid status code"},
 		{"status of four digits", "HTTP/1.1 2000 OK\r\n\r\n", "missing or invalid status code"},
 		{"control in reason", "HTTP/1.1 200 O\x00K\r\n\r\n", "NUL in a reason phrase"},
 		{"carriage return in value", head + "A: b\rc\r\n\r\n", "bare CR in a header value"},
-		{"nul in value", head + "A: b\x00\r\n\r\n", "NUL in a field value"},
+		{"nul in value", head + "A: b\x00\r\n\r\n", "NUL in a header value"},
 		{"folded line", head + "A: b\r\n c\r\n\r\n", "folded line"},
 		{"no colon", head + "A\r\n\r\n", "character that is not allowed in a header name"},
 		{"space before colon", head + "A : b\r\n\r\n", "white space in or after a header name"},

@@ -223,7 +223,8 @@ func (s *Server) search(id int64, op *ber.Packet) [][]byte {
 	}
 	for _, e := range s.Entries {
 		below := strings.HasSuffix(strings.ToLower(","+e.DN), strings.ToLower(","+base)) && e.DN != ""
-		if scope == wire.ScopeBaseObject && !strings.EqualFold(e.DN, base) || scope != wire.ScopeBaseObject && !below || !s.matches(e, filter) {
+		if scope == wire.ScopeBaseObject && !strings.EqualFold(e.DN, base) || scope != wire.ScopeBaseObject && !below ||
+			!s.matches(e, filter) {
 			continue
 		}
 		if len(out) == limit && limit > 0 {

@@ -2,11 +2,17 @@ package library
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
+	"net/http"
+	"path"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,13 +23,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// want is a file's bytes that somebody needs here.
+// want identifies content that this node needs.
 type want struct {
 	id   content.ID
 	size int64
 }
 
-// progress is how much has arrived. It is safe for concurrent use.
+// progress counts the files and bytes received. It is safe for concurrent use.
 type progress struct {
 	files atomic.Int64
 	bytes atomic.Int64
@@ -33,11 +39,11 @@ func (p *progress) line() offerLine {
 	return offerLine{Files: int(p.files.Load()), Bytes: p.bytes.Load()}
 }
 
-// ErrNobodyHas means that no node that can be reached has a file's bytes.
-var ErrNobodyHas = errors.New("no node that can be reached has the file's bytes")
+// ErrNobodyHas means that no reachable node has a file's content.
+var ErrNobodyHas = errors.New("no reachable node has the file's content")
 
-// gather gets what is not here from the first of some nodes that has it.
-func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from []peer.ID, how *progress) error {
+// download downloads the content that the folder lacks, trying the nodes of from in order.
+func (r *replica) download(ctx context.Context, f *folder.Folder, all []want, from []peer.ID, received *progress) error {
 	if len(from) == 0 {
 		from = []peer.ID{""}
 	}
@@ -48,7 +54,7 @@ func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from
 	for range connections {
 		work.Go(func() {
 			for job := range jobs {
-				if err := r.gatherSome(ctx, f, job, from, how); err != nil {
+				if err := r.downloadJob(ctx, f, job, from, received); err != nil {
 					mu.Lock()
 					errs = append(errs, err)
 					mu.Unlock()
@@ -64,7 +70,7 @@ func (r *replica) gather(ctx context.Context, f *folder.Folder, all []want, from
 	return errors.Join(errs[:min(len(errs), 3)]...)
 }
 
-// missingOf are those that are not here, each once.
+// missingOf returns the content that the folder lacks, without duplicates.
 func missingOf(f *folder.Folder, all []want) []want {
 	seen := map[content.ID]bool{}
 	return slices.DeleteFunc(slices.Clone(all), func(w want) bool {
@@ -74,7 +80,7 @@ func missingOf(f *folder.Folder, all []want) []want {
 	})
 }
 
-// split puts small files together, and each large one by itself.
+// split divides downloads into jobs. Small files are batched, and each large file is a job of its own.
 func split(all []want) (jobs [][]want) {
 	var batch []want
 	bytes := int64(0)
@@ -94,7 +100,7 @@ func split(all []want) (jobs [][]want) {
 	return jobs
 }
 
-func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, from []peer.ID, how *progress) error {
+func (r *replica) downloadJob(ctx context.Context, f *folder.Folder, job []want, from []peer.ID, received *progress) error {
 	var err error
 	for _, node := range from {
 		if ctx.Err() != nil {
@@ -104,9 +110,9 @@ func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, 
 			break
 		}
 		if len(job) == 1 {
-			err = r.gatherOne(ctx, f, job[0], node, how)
+			err = r.downloadOne(ctx, f, job[0], node, received)
 		} else {
-			err = r.gatherSmall(ctx, f, job, node, how)
+			err = r.downloadSmall(ctx, f, job, node, received)
 		}
 		if job = missingOf(f, job); len(job) == 0 {
 			return nil
@@ -115,38 +121,38 @@ func (r *replica) gatherSome(ctx context.Context, f *folder.Folder, job []want, 
 	switch {
 	case err == nil:
 		err = ErrNobodyHas
-	case ctx.Err() == nil && !isOfDisk(err):
+	case ctx.Err() == nil && !isDiskError(err):
 		err = fmt.Errorf("%w: %w", ErrNobodyHas, err)
 	}
 	return fmt.Errorf("%d files: %w", len(job), err)
 }
 
-// isOfDisk reports whether this node could not store what came, rather than get it.
-func isOfDisk(err error) bool {
+// isDiskError reports whether err comes from storing a file locally rather than from downloading it.
+func isDiskError(err error) bool {
 	return errors.As(err, new(*folder.SpaceError)) || errors.As(err, new(*fs.PathError))
 }
 
-func (r *replica) gatherOne(ctx context.Context, f *folder.Folder, w want, node peer.ID, how *progress) error {
+func (r *replica) downloadOne(ctx context.Context, f *folder.Folder, w want, node peer.ID, received *progress) error {
 	in, err := f.Receive(ctx, w.id, w.size)
 	if in == nil || err != nil {
 		return err
 	}
 	defer in.Close()
-	how.bytes.Add(in.Offset())
-	if err := r.all.client.fetch(ctx, node, r.id, in, w.id, w.size, func(n int) { how.bytes.Add(int64(n)) }); err != nil {
+	received.bytes.Add(in.Offset())
+	if err := r.libs.client.fetch(ctx, node, r.id, in, w.id, w.size, func(n int) { received.bytes.Add(int64(n)) }); err != nil {
 		return err
 	}
-	how.files.Add(1)
+	received.files.Add(1)
 	return nil
 }
 
-func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want, node peer.ID, how *progress) error {
+func (r *replica) downloadSmall(ctx context.Context, f *folder.Folder, job []want, node peer.ID, received *progress) error {
 	ids := make([]content.ID, len(job))
 	for i, w := range job {
 		ids[i] = w.id
 	}
-	var damaged error // one such file does not keep the others from coming
-	err := r.all.client.smallFiles(ctx, node, r.id, ids, func(id content.ID, b []byte) error {
+	var damaged error // One damaged file does not stop the others.
+	err := r.libs.client.smallFiles(ctx, node, r.id, ids, func(id content.ID, b []byte) error {
 		in, err := f.Receive(ctx, id, int64(len(b)))
 		if in == nil || err != nil {
 			return err
@@ -162,18 +168,18 @@ func (r *replica) gatherSmall(ctx context.Context, f *folder.Folder, job []want,
 		case err != nil:
 			return err
 		}
-		how.files.Add(1)
-		how.bytes.Add(int64(len(b)))
+		received.files.Add(1)
+		received.bytes.Add(int64(len(b)))
 		return nil
 	})
 	return errors.Join(err, damaged)
 }
 
-// sources are the other nodes that may have the library's files: first those that are alive, in any order.
+// sources returns the other live nodes that have a replica of the library, in random order.
 func (r *replica) sources(v fsm.View) []peer.ID {
 	var out []peer.ID
 	for _, c := range v.Carriers(r.id) {
-		if c.Node != r.all.cfg.Node.Self && r.all.cfg.Alive(c.Node) {
+		if c.Node != r.libs.cfg.Node.Self && r.libs.cfg.Alive(c.Node) {
 			out = append(out, c.Node)
 		}
 	}
@@ -181,30 +187,31 @@ func (r *replica) sources(v fsm.View) []peer.ID {
 	return out
 }
 
-// fetchAll fetches what versions need, until ctx ends.
+// fetchAll downloads the content of missing versions until ctx is canceled.
 func (r *replica) fetchAll(ctx context.Context) {
-	var looked *folder.Folder // for past versions
+	var looked *folder.Folder // the folder that was last checked for missing past versions
 	var nextPast time.Time
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
 		select {
-		case <-r.fetch:
+		case <-r.wakeFetch:
 		case <-pause.C:
 		case <-ctx.Done():
 			return
 		}
 		f, all := r.folder.Load(), r.wanted()
-		pause.Reset(min(retryEvery+time.Duration(len(all))*time.Millisecond, time.Minute)) // to look for many takes a while
+		// Pause longer if many files are missing, because checking them is slow.
+		pause.Reset(min(retryEvery+time.Duration(len(all))*time.Millisecond, time.Minute))
 		if f == nil {
 			continue
 		}
 		var errs []error
-		for rest := all; len(rest) > 0; { // what has arrived is put in place, while others come
+		for rest := all; len(rest) > 0; { // Each batch is installed while the next one downloads.
 			var part []folder.File
-			part, rest = nextBatch(rest, r.all.inUse())
+			part, rest = nextBatch(rest, r.libs.inUse())
 			if wants := missingOf(f, r.stillWanted(part)); len(wants) > 0 {
-				if err := r.gather(ctx, f, wants, r.sources(r.all.cfg.Node.View()), new(progress)); err != nil {
+				if err := r.download(ctx, f, wants, r.sources(r.libs.cfg.Node.View()), new(progress)); err != nil {
 					r.log.Debug().Err(err).Int("files", len(wants)).Msg("some files are still missing")
 					errs = append(errs, err)
 				}
@@ -225,14 +232,14 @@ func (r *replica) fetchAll(ctx context.Context) {
 	}
 }
 
-// pastEvery is how often it is looked for past versions that are not here.
+// pastEvery is the interval between checks for missing past versions.
 const pastEvery = time.Hour
 
-// fetchPast fetches past versions that this disk did not have when they were published: it is new, or the node was away. So
-// they outlast the disks that had them.
+// fetchPast downloads past versions that this disk did not store when they were published, because it is new or its node was
+// unreachable. This lets them survive the loss of the disks that first stored them.
 func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
-	v := r.all.cfg.Node.View()
-	own := v.Carrier(r.id, r.all.cfg.Node.Self)
+	v := r.libs.cfg.Node.View()
+	own := v.Carrier(r.id, r.libs.cfg.Node.Self)
 	if own == nil {
 		return ErrNotHere
 	}
@@ -244,7 +251,7 @@ func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
 		if len(wants) == 0 {
 			return false
 		}
-		err := r.gather(ctx, f, wants, r.sources(v), new(progress))
+		err := r.download(ctx, f, wants, r.sources(v), new(progress))
 		ids := make([]content.ID, len(wants))
 		for i, w := range wants {
 			ids[i] = w.id
@@ -268,7 +275,7 @@ func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
 	return errors.Join(errs[:min(len(errs), 3)]...)
 }
 
-// stillWanted are the bytes that versions need which were not replaced meanwhile.
+// stillWanted returns the content needed by those versions that are still missing and have not been superseded.
 func (r *replica) stillWanted(all []folder.File) (out []want) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -280,30 +287,30 @@ func (r *replica) stillWanted(all []folder.File) (out []want) {
 	return out
 }
 
-// setFull remembers that the disk has no room for what is missing.
+// setFull records whether err says that the disk is too full for the missing files.
 func (r *replica) setFull(err error) {
 	var full *folder.SpaceError
 	errors.As(err, &full)
 	r.mu.Lock()
-	was := r.full
-	r.full = full
+	was := r.spaceErr
+	r.spaceErr = full
 	r.mu.Unlock()
 	if (was == nil) != (full == nil) {
 		r.notify()
 	}
 }
 
-// keep fetches what a staged publication needs, and promises to keep it. It returns the disk that has it.
-func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *progress) (uint64, error) {
+// keep downloads the content of a staged publication and stores it durably. It returns this node's disk number.
+func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, received *progress) (uint64, error) {
 	v, err := r.viewAt(ctx, o.Revision)
 	if err != nil {
 		return 0, err
 	}
 	changes := v.StagedChanges(o.Publication)
 	if len(changes) == 0 {
-		return 0, errors.New("the publication was given up")
+		return 0, errors.New("the publication was abandoned")
 	}
-	f, own := r.folder.Load(), v.Carrier(r.id, r.all.cfg.Node.Self)
+	f, own := r.folder.Load(), v.Carrier(r.id, r.libs.cfg.Node.Self)
 	if f == nil || own == nil || folder.Disk(own.Disk) != f.Disk() {
 		return 0, ErrNotHere
 	}
@@ -316,14 +323,14 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 		}
 	}
 	var from []peer.ID
-	if publisher != r.all.cfg.Node.Self {
+	if publisher != r.libs.cfg.Node.Self {
 		from = append(from, publisher)
 	}
 	var noting sync.WaitGroup
-	noting.Go(func() { f.SawRevision(v.Revision()) }) //nolint:errcheck // Keep does it again, then
+	noting.Go(func() { f.SawRevision(v.Revision()) }) //nolint:errcheck // Keep repeats it and reports the error
 	defer noting.Wait()
 	for try := 1; ; try++ {
-		if err := r.gather(ctx, f, wants, from, how); err != nil {
+		if err := r.download(ctx, f, wants, from, received); err != nil {
 			return 0, err
 		}
 		noting.Wait()
@@ -331,28 +338,183 @@ func (r *replica) keep(ctx context.Context, o offer, publisher peer.ID, how *pro
 		if err == nil {
 			return own.Number, nil
 		}
-		if !errors.Is(err, fs.ErrNotExist) || try == 3 { // bytes that nobody had needed may have been swept meanwhile
+		if !errors.Is(err, fs.ErrNotExist) || try == 3 { // Retry if a sweep has just removed content that it considered unused.
 			return 0, err
 		}
 	}
 }
 
-// stateTimeout is how long a node may be behind the one that asks it.
+// stateTimeout limits how long to wait for this node to catch up with a revision.
 const stateTimeout = 10 * time.Second
 
-// viewAt waits until this node's state is at a revision.
+// viewAt waits until this node's state has reached a revision, and returns that state.
 func (r *replica) viewAt(ctx context.Context, revision uint64) (fsm.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	for {
-		v := r.all.cfg.Node.View()
+		v := r.libs.cfg.Node.View()
 		if v.Revision() >= revision && !v.Cached() {
 			return v, nil
 		}
 		select {
 		case <-v.Newer():
 		case <-ctx.Done():
-			return v, fmt.Errorf("the node's state is at revision %d, and needs %d", v.Revision(), revision)
+			return v, fmt.Errorf("this node's state is at revision %d and has not reached revision %d", v.Revision(), revision)
 		}
 	}
+}
+
+// batchTarget is the target size of a download batch in bytes. After each batch, its files are installed and the documents in use
+// are checked again.
+const batchTarget = 256 << 20
+
+// batchSize counts the files and bytes in a download batch.
+type batchSize struct {
+	files int
+	bytes int64
+}
+
+// add counts a file and reports whether the batch is full. A full batch has at least one file per connection.
+func (s *batchSize) add(f folder.File) (full bool) {
+	s.files++
+	s.bytes += f.Size
+	return s.files == batchFiles || s.files >= connections && s.bytes >= batchTarget
+}
+
+// nextBatch picks the missing versions to download next: those of documents in use if there are any, otherwise the first ones. It
+// may modify all.
+func nextBatch(all []folder.File, inUse []string) (batch, rest []folder.File) {
+	var size batchSize
+	if used := namesOf(inUse); len(used) > 0 {
+		picked := map[string]bool{}
+		for _, f := range all {
+			if !used.has(f.Path) {
+				continue
+			}
+			batch, picked[f.Path] = append(batch, f), true
+			if size.add(f) {
+				break
+			}
+		}
+		if len(batch) > 0 {
+			return batch, slices.DeleteFunc(all, func(f folder.File) bool { return picked[f.Path] })
+		}
+	}
+	for i, f := range all {
+		if size.add(f) {
+			return all[:i+1], all[i+1:]
+		}
+	}
+	return all, nil
+}
+
+func (l *Libraries) inUse() []string {
+	if l.cfg.InUse == nil {
+		return nil
+	}
+	return l.cfg.InUse()
+}
+
+// documentNames is a set of case-folded base names of documents. Engines refer to a file by an absolute path, a relative path, or
+// its name without the extension, so only base names are compared. Files with the same name in other directories match too.
+type documentNames map[string]bool
+
+func namesOf(documents []string) documentNames {
+	out := documentNames{}
+	for _, d := range documents {
+		if name := d[strings.LastIndexAny(d, `/\`)+1:]; name != "" {
+			out[fsm.FoldPath(name)] = true
+		}
+	}
+	return out
+}
+
+func (n documentNames) has(file string) bool {
+	name := fsm.FoldPath(path.Base(file))
+	return n[name] || n[strings.TrimSuffix(name, path.Ext(name))]
+}
+
+// Missing returns the content in all that neither this node nor any responding node has. silent lists the nodes with a replica that
+// did not respond and may therefore have it.
+func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
+	r, err := l.replicaOf(library)
+	if err != nil {
+		return nil, nil, err
+	}
+	f := r.folder.Load()
+	if f == nil {
+		return nil, nil, ErrNotHere
+	}
+	ids := make([]content.ID, len(all))
+	for i := range all {
+		ids[i] = content.ID(all[i])
+	}
+	ids = lackedBy(f, ids)
+	for _, c := range l.cfg.Node.View().Carriers(library) {
+		if len(ids) == 0 || c.Node == l.cfg.Node.Self {
+			continue
+		}
+		err := errors.New("the node is unreachable")
+		if l.cfg.Alive(c.Node) {
+			ids, err = l.client.lackedBy(ctx, c.Node, library, ids)
+		}
+		if ctx.Err() != nil {
+			return nil, nil, context.Cause(ctx)
+		}
+		if err != nil {
+			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("cannot query a node for missing files")
+			silent = append(silent, c.Node)
+		}
+	}
+	missing = map[fsm.Content]bool{}
+	for _, id := range ids {
+		missing[fsm.Content(id)] = true
+	}
+	return missing, silent, nil
+}
+
+// lackedBy returns the content IDs that the folder does not have.
+func lackedBy(f *folder.Folder, ids []content.ID) []content.ID {
+	return slices.DeleteFunc(slices.Clone(ids), f.Has)
+}
+
+// lackedBy returns the content IDs that another node does not have. On error it returns all of them.
+func (c *client) lackedBy(ctx context.Context, node peer.ID, library uint64, ids []content.ID) ([]content.ID, error) {
+	var out []content.ID
+	for some := range slices.Chunk(ids, batchFiles) {
+		resp, err := c.do(ctx, node, http.MethodPost, fmt.Sprintf("/missing/%d", library), some, nil)
+		if err != nil {
+			return ids, err
+		}
+		var lacked []content.ID
+		err = json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(&lacked)
+		resp.Body.Close()
+		if err != nil {
+			return ids, fmt.Errorf("query node %s for missing files: %w", node, err)
+		}
+		out = append(out, lacked...)
+	}
+	return out, nil
+}
+
+func (l *Libraries) serveMissing(w http.ResponseWriter, r *http.Request) {
+	library, err := strconv.ParseUint(r.PathValue("library"), 10, 64)
+	var ids []content.ID
+	if err == nil {
+		err = json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&ids)
+	}
+	if err != nil || len(ids) > batchFiles {
+		http.Error(w, "malformed", http.StatusBadRequest)
+		return
+	}
+	c, ok := l.admit(w, r, library)
+	if !ok {
+		return
+	}
+	f := c.folder.Load()
+	if f == nil {
+		http.Error(w, ErrNotHere.Error(), http.StatusNotFound)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(lackedBy(f, ids)) // The client detects a truncated response.
 }

@@ -23,7 +23,7 @@ func TestDifferences(t *testing.T) {
 
 func TestStrayError(t *testing.T) {
 	e := &StrayError{Paths: []string{"docs/a", "docs/b"}}
-	if want := "the run changed files that its task does not write: docs/a, docs/b; add them to its writes"; e.Error() != want || !e.Permanent() {
+	if want := "the run changed files that are not listed in its task's writes: docs/a, docs/b; add the files to the task's writes"; e.Error() != want || !e.Permanent() {
 		t.Errorf("%v, permanent %v", e, e.Permanent())
 	}
 	e = &StrayError{Paths: make([]string, 12), Beside: []string{"load"}}
@@ -32,7 +32,7 @@ func TestStrayError(t *testing.T) {
 	}
 }
 
-// TestRunThatDidNotEnd: what it has made goes aside, and what others had there before stays.
+// TestRunThatDidNotEnd checks that files created by an unfinished run are set aside, and that older files of other programs stay.
 func TestRunThatDidNotEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -70,7 +70,7 @@ func TestRunThatDidNotEnd(t *testing.T) {
 	})
 }
 
-// TestSizeOfAChange: it is what the content has, whether it was given or not.
+// TestSizeOfAChange checks that a published file gets the real size of its content, whether or not a size was given.
 func TestSizeOfAChange(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

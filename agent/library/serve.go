@@ -21,41 +21,41 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Other agents ask, by HTTP/1.1 on a connection that has proved who they are:
+// Agents send each other these HTTP/1.1 requests over authenticated connections:
 //
-//	GET  /content/LIBRARY/ID     bytes from the Range's beginning on
-//	POST /contents/LIBRARY       [ID ...]: for each 4 bytes of length, and the file; small ones only
-//	POST /missing/LIBRARY        [ID ...]: those that are not here
-//	GET  /aside/LIBRARY?path=P   versions of that file that were set aside
-//	POST /offer                  a staged publication: lines of JSON say how far it is, the last one that it is kept
+//	GET  /content/LIBRARY/ID    returns content, starting at the offset in the Range header
+//	POST /contents/LIBRARY      takes [ID ...] of small files; returns a 4-byte length and the content for each
+//	POST /missing/LIBRARY       takes [ID ...]; returns the IDs that this node lacks
+//	GET  /aside/LIBRARY?path=P  returns the versions of that file that were set aside
+//	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
 const (
-	smallFile   = 1 << 20 // at most, together with others
-	batchFiles  = 1_000
-	batchBytes  = 4 << 20
-	notHere     = 1<<32 - 1
-	maxRequest  = 1 << 20
-	progressing = time.Second
+	smallFile     = 1 << 20 // largest file that is sent in a batch
+	batchFiles    = 1_000
+	batchBytes    = 4 << 20
+	notHere       = 1<<32 - 1
+	maxRequest    = 1 << 20
+	progressEvery = time.Second
 )
 
-// offer names a staged publication.
+// offer identifies a staged publication.
 type offer struct {
 	Library     uint64            `json:"library"`
 	Publication fsm.PublicationID `json:"publication"`
-	Revision    uint64            `json:"revision"` // of its last part
+	Revision    uint64            `json:"revision"` // revision at which its last part was staged
 }
 
-// offerLine is a line of the answer.
+// offerLine is one line of the response to an offer.
 type offerLine struct {
-	Files int    `json:"files,omitempty"` // that are here
+	Files int    `json:"files,omitempty"` // files received so far
 	Bytes int64  `json:"bytes,omitempty"`
-	Disk  uint64 `json:"disk,omitempty"` // on which all of them are kept
+	Disk  uint64 `json:"disk,omitempty"` // disk number, set once all files are stored
 	Error string `json:"error,omitempty"`
 }
 
 type peerKey struct{}
 
-// Serve answers other agents until ctx ends.
+// Serve serves other agents' requests until ctx is canceled.
 func (l *Libraries) Serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /content/{library}/{id}", l.serveContent)
@@ -66,7 +66,7 @@ func (l *Libraries) Serve(ctx context.Context) error {
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	s := &http.Server{
-		Handler: mux, ReadHeaderTimeout: silence, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
+		Handler: mux, ReadHeaderTimeout: idleTimeout, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
 		BaseContext: func(net.Listener) context.Context { return base },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, peerKey{}, l.cfg.Remote(c))
@@ -84,14 +84,14 @@ func (l *Libraries) Serve(ctx context.Context) error {
 	return nil
 }
 
-// admit returns this node's copy if the caller carries the library, too. Else it answers.
+// admit returns this node's replica if the calling node also has one. Otherwise it writes an error response.
 func (l *Libraries) admit(w http.ResponseWriter, r *http.Request, library uint64) (*replica, bool) {
 	id, _ := r.Context().Value(peerKey{}).(peer.ID)
 	if l.cfg.Node.View().Carrier(library, id) == nil {
-		http.Error(w, "only nodes that carry the library get its files", http.StatusForbidden)
+		http.Error(w, "only nodes with a replica of the library may fetch its files", http.StatusForbidden)
 		return nil, false
 	}
-	c, err := l.copyOf(library)
+	c, err := l.replicaOf(library)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return nil, false
@@ -117,24 +117,24 @@ func (l *Libraries) serveContent(w http.ResponseWriter, r *http.Request) {
 	}
 	file, err := f.Open(id)
 	if err != nil {
-		http.Error(w, "the file is not here", http.StatusNotFound)
+		http.Error(w, "this node does not have the file", http.StatusNotFound)
 		return
 	}
 	defer file.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(slow{w, http.NewResponseController(w)}, r, "", time.Time{}, file)
+	http.ServeContent(deadlineWriter{w, http.NewResponseController(w)}, r, "", time.Time{}, file)
 }
 
-// slow gives each write of an answer a time of its own: how long the whole takes depends on its size.
-type slow struct {
+// deadlineWriter sets a new deadline for each write, because the duration of the whole response depends on its size.
+type deadlineWriter struct {
 	http.ResponseWriter
 	rc *http.ResponseController
 }
 
 // Write implements io.Writer.
-func (s slow) Write(p []byte) (int, error) {
+func (s deadlineWriter) Write(p []byte) (int, error) {
 	//nolint:errcheck // without deadlines the writing itself fails
-	s.rc.SetWriteDeadline(time.Now().Add(3 * silence))
+	s.rc.SetWriteDeadline(time.Now().Add(3 * idleTimeout))
 	return s.ResponseWriter.Write(p)
 }
 
@@ -152,10 +152,10 @@ func (l *Libraries) serveContents(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	out := bufio.NewWriterSize(slow{w, http.NewResponseController(w)}, readBuffer)
+	out := bufio.NewWriterSize(deadlineWriter{w, http.NewResponseController(w)}, readBuffer)
 	for _, id := range ids {
 		if c.writeSmall(out, id) != nil {
-			panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+			panic(http.ErrAbortHandler) // A partial response must not look complete.
 		}
 	}
 	if out.Flush() != nil {
@@ -163,7 +163,7 @@ func (l *Libraries) serveContents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// writeSmall writes one file with its length before it.
+// writeSmall writes one file, prefixed with its length.
 func (r *replica) writeSmall(w io.Writer, id content.ID) error {
 	size, body := uint32(notHere), io.Reader(nil)
 	if f := r.folder.Load(); f != nil {
@@ -181,14 +181,14 @@ func (r *replica) writeSmall(w io.Writer, id content.ID) error {
 	return err
 }
 
-// serveOffer fetches what a publication needs, and answers when that is on the disk.
+// serveOffer downloads the content of a publication, streams the progress, and confirms when the content is durable.
 func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	var o offer
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&o); err != nil {
 		http.Error(w, "malformed", http.StatusBadRequest)
 		return
 	}
-	if c, err := l.copyOf(o.Library); err == nil { // after a start the state may be older than the publisher's copy
+	if c, err := l.replicaOf(o.Library); err == nil { // After a restart, this node's state may not list the publisher's replica yet.
 		if _, err := c.viewAt(r.Context(), o.Revision); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -200,10 +200,10 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	}
 	publisher, _ := r.Context().Value(peerKey{}).(peer.ID)
 	ctx, cancel := context.WithCancel(r.Context())
-	done, how := make(chan offerLine, 1), &progress{}
+	done, received := make(chan offerLine, 1), &progress{}
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		disk, err := c.keep(ctx, o, publisher, how)
+		disk, err := c.keep(ctx, o, publisher, received)
 		if err != nil {
 			done <- offerLine{Error: err.Error()}
 			return
@@ -212,7 +212,7 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	})
 	defer keeping.Wait()
 	defer cancel()
-	tick := time.NewTicker(progressing)
+	tick := time.NewTicker(progressEvery)
 	defer tick.Stop()
 	enc, rc := json.NewEncoder(w), http.NewResponseController(w)
 	for {
@@ -220,10 +220,10 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 		select {
 		case line = <-done:
 		case <-tick.C:
-			line = how.line()
+			line = received.line()
 		}
 		//nolint:errcheck // without deadlines the writing itself fails
-		rc.SetWriteDeadline(time.Now().Add(silence))
+		rc.SetWriteDeadline(time.Now().Add(idleTimeout))
 		if enc.Encode(line) != nil || rc.Flush() != nil || line.Disk != 0 || line.Error != "" {
 			return
 		}

@@ -3,96 +3,59 @@ package library
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"golang.org/x/text/unicode/norm"
-
-	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// To the folders of a library of mode folder people may write. What they do is published, and the cluster still decides: a
-// change of a file that others have changed meanwhile comes too late, and the file is set aside when their version comes.
+// Users may write directly to the folders of a library whose mode is "folder". Their changes are published, but the cluster state
+// remains authoritative: if another node has changed the same file first, the local file is set aside when that version arrives.
 //
-// One goroutine looks at the folder and decides what is due. Others copy and publish it, so that a large file holds up neither
-// small ones nor the next look; they report to the first one, which alone keeps the books.
+// One goroutine scans the folder and decides which changes are due. Worker goroutines copy and publish them, so that a large file
+// delays neither small files nor the next scan. The workers report back to the scanning goroutine, which owns all of the watcher's
+// state.
 
-// How long a change has to last until it is published.
+// How long a change must stay stable before it is published.
 const (
-	quiet   = 5 * time.Second  // of a file of which the system does not tell whether somebody writes it
-	quieter = 5 * time.Minute  // of one that somebody has open, as some programs keep what they have saved
-	goneFor = 10 * time.Second // of a deletion: many programs save by deleting and renaming
-	moved   = 2 * time.Second  // of a rename: editors move the old version away and then write the new one
+	stableUnknown = 5 * time.Second  // if the system cannot tell whether the file is open for writing
+	stableOpen    = 5 * time.Minute  // if the file is open for writing, because some programs keep saved files open
+	stableDeleted = 10 * time.Second // for a deletion, because many programs save by deleting and renaming
+	stableRenamed = 2 * time.Second  // for a rename, because editors move the old version away before they write the new one
 
-	restless = time.Minute // of a file that changes all the time: it is published when nobody has it open, and a log in any case
+	maxUnstable = time.Minute // a file that keeps changing for this long is published when it is closed, and a log at once
 )
 
 // Bounds of the pause between two scans.
 const (
-	lookLeast    = 250 * time.Millisecond
-	lookNotified = 2 * time.Second  // the least while nothing happens, if the system announces changes
-	lookBusy     = 3 * time.Second  // the most while changes are waiting or announced
-	lookMost     = 15 * time.Second // the most while nothing happens
+	scanMin         = 250 * time.Millisecond
+	scanMinNotified = 2 * time.Second  // minimum while idle, if the system announces changes
+	scanMaxBusy     = 3 * time.Second  // maximum while changes are pending or announced
+	scanMax         = 15 * time.Second // maximum while idle
 )
 
 // pauses returns how long to wait after a scan if something is happening, and if nothing is.
 func pauses(took time.Duration, notifies bool) (busy, idle time.Duration) {
-	least := lookLeast
+	least := scanMin
 	if notifies {
-		least = lookNotified
+		least = scanMinNotified
 	}
-	return min(max(10*took, lookLeast), lookBusy), min(max(100*took, least), lookMost)
+	return min(max(10*took, scanMin), scanMaxBusy), min(max(100*took, least), scanMax)
 }
 
-// Many deletions are carried out only if somebody says so: when they are so many, and more than the files that are left.
-const (
-	manyGone  = 20
-	goneCount = 10 * time.Minute // for how long deletions count that were published
-)
-
-// GoneError means that somebody has to say whether files that are gone from the folder shall be deleted.
-type GoneError struct{ Gone, Files int }
-
-func (e *GoneError) Error() string {
-	return fmt.Sprintf("%d of %d files are gone from the folder: usher library confirm deletes them in the library, too, and with --put-back brings them back", e.Gone, e.Files)
-}
-
-// Refused is a file in the folder that the library does not take.
-type Refused struct{ Path, Why string }
-
-// changes are what a copy knows of what people do to its folder. Those who ask for a look use look, the rest is guarded by
-// replica.mu.
-type changes struct {
-	look        chan struct{}
-	looks       int
-	pending     []string // files that are not published yet
-	refused     []Refused
-	unpublished tally // changes that are overdue or refused
-	err         error // why the folder cannot be looked at, or its changes not be published
-	gone        *GoneError
-	lost        []string        // deletions that are not published
-	confirmed   map[string]bool // those of them that an operator wants
-	putBack     []string        // those that shall come back
-}
-
-// sighting is a change that is seen.
-type sighting struct {
+// pendingChange tracks an unpublished local change across scans.
+type pendingChange struct {
 	folder.Change
-	first time.Time // when the file was seen to differ
-	since time.Time // when it was seen so
-	looks int
+	first time.Time // when a scan first found the file changed
+	since time.Time // when a scan first found the file in its current state
+	scans int
 	result
-	again   time.Time // when it is tried again
+	again   time.Time // when to retry
 	tries   int
 	tried   time.Time // when it was last refused
 	against uint64    // the library's latest publication before that attempt
@@ -101,56 +64,35 @@ type sighting struct {
 
 	open     bool   // a program had it open for writing when that was last checked
 	badName  bool   // the library refuses its name
-	movedTo  string // of a deletion: the file that it seems to have been renamed to
-	survives bool   // that file has its size and time, so the deletion needs no confirmation
+	movedTo  string // for a deletion, the path that the file seems to have been renamed to
+	survives bool   // the file at movedTo has the same size and time, so the deletion needs no confirmation
 }
 
-// result is what became of an attempt to publish a change.
-type result struct {
-	idle    bool        // it is not to be published now
-	refused string      // why the library does not take it
-	taken   folder.File // its copy, for the next attempt
-}
-
-// watcher publishes what people write to one folder.
+// watcher publishes the changes that users make to one folder.
 type watcher struct {
 	r        *replica
 	f        *folder.Folder
 	from     *folder.Watcher
-	seen     map[string]*sighting
-	odd      map[string]time.Time // when places that cannot be carried were first seen
+	seen     map[string]*pendingChange
+	skipped  map[string]time.Time // when each path that cannot be replicated was first seen
 	limits   uint64               // revision at which the library's limits last changed, or rows were freed
-	revision uint64               // of the library's latest publication at the last scan
-	soonest  time.Time            // for the next scan, if the system announces a change
-	latest   time.Time            // for the next scan in any case
-	deleted  []time.Time          // deletions that were published of late, and nobody had confirmed
-	full     time.Time            // until when there is no use in second copies: there was no room
+	revision uint64               // revision of the library's latest publication at the last scan
+	soonest  time.Time            // time of the next scan if the system announces a change
+	latest   time.Time            // time of the next scan otherwise
+	deleted  []time.Time          // times of recent deletions that were published without confirmation
+	full     time.Time            // the disk was full, so no second copies are made until this time
 
-	ctx     context.Context // of those who publish
+	ctx     context.Context // context of the workers
 	cancel  context.CancelFunc
 	sending sync.WaitGroup
 	sent    chan batch
 	busy    map[string]bool // paths that are being published
 	batches int
-	pause   time.Duration // after a failure
-	next    time.Time     // when publishing goes on after it
+	pause   time.Duration // current backoff after a failure
+	next    time.Time     // when the backoff ends
 }
 
-// batch are changes that are published together.
-type batch struct {
-	all     []*sighting
-	work    []sighting // copies, for who publishes them
-	results []result
-	err     error
-}
-
-// Bounds of what is published at the same time.
-const (
-	maxBatches = 4
-	sendBytes  = 64 << 20 // of several files together
-)
-
-// watch publishes what people write to the folder, while the library is of that mode.
+// watch publishes users' changes whenever the library's mode is "folder", until ctx is canceled.
 func (r *replica) watch(ctx context.Context) {
 	var w *watcher
 	stop := func() {
@@ -162,7 +104,7 @@ func (r *replica) watch(ctx context.Context) {
 		}
 	}
 	defer stop()
-	for pause := lookLeast; ; {
+	for pause := scanMin; ; {
 		var sent chan batch
 		asked := false
 		if w != nil {
@@ -170,7 +112,7 @@ func (r *replica) watch(ctx context.Context) {
 		}
 		select {
 		case <-time.After(pause):
-		case <-r.changes.look:
+		case <-r.wakeWatch:
 			asked = true
 		case b := <-sent:
 			w.settle(b)
@@ -178,7 +120,7 @@ func (r *replica) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		f := r.settled.Load()
+		f := r.synced.Load()
 		if f == nil || f != r.folder.Load() || !r.shared.Load() {
 			stop()
 			pause = retryEvery
@@ -200,7 +142,7 @@ func (r *replica) watch(ctx context.Context) {
 }
 
 func newWatcher(ctx context.Context, r *replica, f *folder.Folder) *watcher {
-	w := &watcher{r: r, f: f, seen: map[string]*sighting{}, sent: make(chan batch, maxBatches), busy: map[string]bool{}}
+	w := &watcher{r: r, f: f, seen: map[string]*pendingChange{}, sent: make(chan batch, maxBatches), busy: map[string]bool{}}
 	w.ctx, w.cancel = context.WithCancel(ctx)
 	return w
 }
@@ -220,9 +162,9 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 		}
 	}
 	if now := time.Now(); asked || !now.Before(w.latest) || !now.Before(w.soonest) && w.from.Notified() {
-		due, err := w.look()
+		due, err := w.scan()
 		if err != nil {
-			w.closeFrom() // it may have missed something
+			w.closeFrom() // Start over, because the failed scan may have missed changes.
 			w.latest = time.Time{}
 			return 0, err
 		}
@@ -231,81 +173,56 @@ func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 		}
 	}
 	if time.Now().Before(w.full) {
-		return lookLeast, nil
+		return scanMin, nil
 	}
 	if more, err := w.hold(); more || err != nil {
 		return 0, err
 	}
-	return lookLeast, nil
+	return scanMin, nil
 }
 
-// hold keeps second copies, as long as there is room.
+// hold makes a batch of second copies. If the disk is full, it suspends copying for sweepEvery.
 func (w *watcher) hold() (more bool, err error) {
 	more, err = w.from.Hold()
 	var full *folder.SpaceError
 	if errors.As(err, &full) {
 		w.full = time.Now().Add(sweepEvery)
-		w.r.log.Warn().Err(err).Msg("there is no room for second copies: when somebody writes to a file, this node loses its last version")
+		w.r.log.Warn().Err(err).Msg("not enough disk space for second copies; if a user overwrites a file, " +
+			"this node loses its previous version")
 		return false, nil
 	}
 	return more, err
 }
 
-// watchNotice is the key of the notice about what people do.
-func (r *replica) watchNotice() string { return "folder of library " + r.name }
-
-// setWatchProblem tells operators. The copy itself is as good as any: this is no problem of it.
-func (r *replica) setWatchProblem(err error) {
-	if err != nil {
-		err = fmt.Errorf("what people have written to the folder is not published yet: %w", err)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if (err == nil) != (r.changes.err == nil) {
-		r.notify()
-	}
-	r.changes.err = err
-}
-
-// watchProblem is what keeps changes from being published; nil: nothing.
-func (r *replica) watchProblem() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.changes.gone != nil {
-		return r.changes.gone
-	}
-	return r.changes.err
-}
-
-// look finds changes, plans the next scan, and returns the groups of changes that have lasted.
-func (w *watcher) look() ([][]*sighting, error) {
-	look, err := w.from.Look(w.ctx)
+// scan scans the folder, schedules the next scan, and returns the groups of changes that are ready to publish.
+func (w *watcher) scan() ([][]*pendingChange, error) {
+	scan, err := w.from.Scan(w.ctx)
 	if err != nil {
 		return nil, err
 	}
-	v := w.r.all.cfg.Node.View()
+	v := w.r.libs.cfg.Node.View()
 	row := cmp.Or(v.LibraryByID(w.r.id), &fsm.Library{})
 	entries := atSharedLevel(v)
-	look.Changes = slices.DeleteFunc(look.Changes, func(c folder.Change) bool {
+	scan.Changes = slices.DeleteFunc(scan.Changes, func(c folder.Change) bool {
 		return rules.Ignores(row.Ignore, c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
-	maps.DeleteFunc(look.Odd, func(path, _ string) bool {
+	maps.DeleteFunc(scan.Skipped, func(path, _ string) bool {
 		return rules.Ignores(row.Ignore, path) || rules.Ignores(row.Ignore, path+"/")
 	})
 	now := time.Now()
-	w.seen = see(w.seen, look.Changes, now)
-	odd := map[string]time.Time{}
-	for path := range look.Odd {
-		odd[path] = cmp.Or(w.odd[path], now)
+	w.seen = trackChanges(w.seen, scan.Changes, now)
+	skipped := map[string]time.Time{}
+	for path := range scan.Skipped {
+		skipped[path] = cmp.Or(w.skipped[path], now)
 	}
-	w.odd = odd
+	w.skipped = skipped
 	w.retrySooner(row)
-	w.deleted = slices.DeleteFunc(w.deleted, func(at time.Time) bool { return now.Sub(at) > goneCount })
-	due := w.r.noteChanges(w.seen, look.Rest, due(w.seen, now, w.f.Writers), len(w.deleted))
-	w.r.noteUnpublished(w.seen, look.Odd, w.odd)
-	busy, idle := pauses(look.Took, look.Notifies)
+	w.deleted = slices.DeleteFunc(w.deleted, func(at time.Time) bool { return now.Sub(at) > deletionWindow })
+	due := w.r.noteChanges(w.seen, scan.Rest, due(w.seen, now, w.f.Writers), len(w.deleted))
+	w.r.noteUnpublished(w.seen, scan.Skipped, w.skipped)
+	busy, idle := pauses(scan.Took, scan.Notifies)
 	for _, s := range w.seen {
-		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*goneFor) { // somebody waits for it
+		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*stableDeleted) { // A change is pending, so scan again soon.
 			idle = busy
 			break
 		}
@@ -314,10 +231,10 @@ func (w *watcher) look() ([][]*sighting, error) {
 	return due, nil
 }
 
-// retrySooner shortens the rest of refused changes if the library has changed, because they may fit now. Other publications
-// are frequent, so they cause only one retry every few seconds.
+// retrySooner shortens the backoff of rejected changes if the library has changed, because they may be accepted now. Other
+// publications are frequent, so they cause only one retry every few seconds.
 func (w *watcher) retrySooner(row *fsm.Library) {
-	var resting []*sighting
+	var resting []*pendingChange
 	for _, s := range w.seen {
 		if s.tries > 0 {
 			resting = append(resting, s)
@@ -335,9 +252,9 @@ func (w *watcher) retrySooner(row *fsm.Library) {
 	w.limits, w.revision = limits, row.Latest
 }
 
-// see brings what is known of changes up to date.
-func see(before map[string]*sighting, found []folder.Change, now time.Time) map[string]*sighting {
-	after := make(map[string]*sighting, len(found))
+// trackChanges merges the changes that a scan found with those tracked so far, and returns the new set.
+func trackChanges(before map[string]*pendingChange, found []folder.Change, now time.Time) map[string]*pendingChange {
+	after := make(map[string]*pendingChange, len(found))
 	for _, c := range found {
 		s := before[c.Path]
 		if s == nil || !s.Same(c) {
@@ -345,27 +262,27 @@ func see(before map[string]*sighting, found []folder.Change, now time.Time) map[
 			if s != nil && s.Gone == c.Gone && s.Base.Revision == c.Base.Revision {
 				first = s.first
 			}
-			s = &sighting{Change: c, first: first, since: now}
-			if why := unfitName(c.Path); why != nil && !c.Gone {
+			s = &pendingChange{Change: c, first: first, since: now}
+			if why := checkName(c.Path); why != nil && !c.Gone {
 				s.badName, s.refused = true, why.Error()
 			}
 		}
-		s.looks++
+		s.scans++
 		after[c.Path] = s
 	}
 	return after
 }
 
-// due returns the groups whose changes have all lasted. Those that were refused before come last, and so do files that
-// have probably only been touched, because there may be thousands of either.
-func due(seen map[string]*sighting, now time.Time, writers func(path string) folder.Writers) [][]*sighting {
-	var changed, doubtful [][]*sighting
+// due returns the groups whose changes have all been stable for long enough. Groups that were rejected before come last, and so do
+// files that have probably only been touched, because there may be thousands of either.
+func due(seen map[string]*pendingChange, now time.Time, writers func(path string) folder.Writers) [][]*pendingChange {
+	var changed, doubtful [][]*pendingChange
 	for _, group := range groups(seen) {
-		// A group that was refused rests, unless it has changed since.
-		tried := !slices.ContainsFunc(group, func(s *sighting) bool { return !now.Before(s.again) || s.with != len(group) })
+		// A rejected group waits for its backoff to end, unless it has changed since.
+		tried := !slices.ContainsFunc(group, func(s *pendingChange) bool { return !now.Before(s.again) || s.with != len(group) })
 		switch {
-		case tried || slices.ContainsFunc(group, func(s *sighting) bool { return !s.lasted(now, writers) }):
-		case group[0].tries > 0, len(group) == 1 && group[0].Doubtful():
+		case tried || slices.ContainsFunc(group, func(s *pendingChange) bool { return !s.lasted(now, writers) }):
+		case group[0].tries > 0, len(group) == 1 && group[0].NeedsHash():
 			doubtful = append(doubtful, group)
 		default:
 			changed = append(changed, group)
@@ -374,476 +291,33 @@ func due(seen map[string]*sighting, now time.Time, writers func(path string) fol
 	return append(changed, doubtful...)
 }
 
-func (s *sighting) lasted(now time.Time, writers func(path string) folder.Writers) bool {
-	lasted, long := now.Sub(s.since), now.Sub(s.first) >= restless
+func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.Writers) bool {
+	lasted, long := now.Sub(s.since), now.Sub(s.first) >= maxUnstable
 	switch {
 	case s.Gone:
-		return s.looks > 1 && (lasted >= goneFor || s.movedTo != "" && lasted >= moved)
+		return s.scans > 1 && (lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
 	case long && folder.IsLog(s.Path):
 		return true
-	case s.looks == 1 && !long:
+	case s.scans == 1 && !long:
 		return false
 	}
 	who := writers(s.Path)
 	s.open = who == folder.SomeWriters
 	switch who {
 	case folder.SomeWriters:
-		return lasted >= quieter
+		return lasted >= stableOpen
 	case folder.NoWriters:
-		// An empty file is often a beginning. Where times are whole seconds, the next save may have the same.
-		return s.Stat.Size > 0 && cmp.Or(s.Stat.Touched, s.Stat.Changed)%int64(time.Second) != 0 || lasted >= quiet
+		// Wait longer for an empty file, which is often about to be filled, and if timestamps have whole seconds, because another
+		// save could get the same timestamp.
+		return s.Stat.Size > 0 && cmp.Or(s.Stat.Touched, s.Stat.Changed)%int64(time.Second) != 0 || lasted >= stableUnknown
 	}
-	return lasted >= quiet
+	return lasted >= stableUnknown
 }
 
-// noteChanges tells others of the changes, and leaves out deletions that somebody has to confirm. deleted were published of
-// late.
-func (r *replica) noteChanges(seen map[string]*sighting, rest int, due [][]*sighting, deleted int) [][]*sighting {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	c := &r.changes
-	c.looks++
-	c.pending, c.lost = nil, nil
-	for path, s := range seen {
-		if s.movedTo != "" { // The new file is published with the deletion, so no scan counts it before.
-			rest++
-		}
-		switch {
-		case s.survives:
-		case s.Gone:
-			c.lost = append(c.lost, path)
-		case s.Doubtful() && s.Was.Touched == 0: // After an upgrade every file is hashed once, and no run should wait for that.
-		case !s.idle && s.refused == "":
-			c.pending = append(c.pending, path)
-		}
-	}
-	maps.DeleteFunc(c.confirmed, func(path string, _ bool) bool { return seen[path] == nil || !seen[path].Gone || seen[path].survives })
-	asked := c.gone != nil
-	c.gone = nil
-	if n := len(c.lost) - len(c.confirmed) + deleted; len(c.lost) > len(c.confirmed) && n >= manyGone && n > rest {
-		c.gone = &GoneError{n, n + rest}
-		unconfirmed := func(s *sighting) bool { return s.Gone && !s.survives && !c.confirmed[s.Path] }
-		due = slices.DeleteFunc(due, func(group []*sighting) bool { return slices.ContainsFunc(group, unconfirmed) })
-	}
-	if asked != (c.gone != nil) {
-		r.notify()
-	}
-	return due
-}
-
-// noteUnpublished lists what the library refuses, and counts what is overdue. since has the time at which each odd place was
-// first seen.
-func (r *replica) noteUnpublished(seen map[string]*sighting, odd folder.Odd, since map[string]time.Time) {
-	var refused []Refused
-	var late tally
-	for path, why := range odd {
-		if refused = append(refused, Refused{path, why}); time.Since(since[path]) >= overdue {
-			late.add(path, why)
-		}
-	}
-	for path, s := range seen {
-		if s.refused != "" && !s.Gone {
-			refused = append(refused, Refused{path, s.refused})
-		}
-		why, limit := s.refused, overdue
-		if why == "" && (s.open || s.since != s.first) {
-			why, limit = "a program is still writing it", overdueOpen
-		}
-		if !s.idle && s.movedTo == "" && (s.refused != "" || !s.Doubtful()) && time.Since(s.first) >= limit {
-			late.add(path, why)
-		}
-	}
-	slices.SortFunc(refused, func(a, b Refused) int { return strings.Compare(a.Path, b.Path) })
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.changes.refused, r.changes.unpublished = refused[:min(len(refused), maxMissing)], late
-}
-
-// begin has groups of changes published while workers are available. The rest is due again at the next look.
-func (w *watcher) begin(due [][]*sighting) error {
-	if len(due) == 0 || time.Now().Before(w.next) {
-		return nil
-	}
-	if err := w.f.Check(); errors.Is(err, folder.ErrOwnRemoved) { // the replica rebuilds it
-		return nil
-	} else if err != nil { // else an unmounted disk would delete everything
-		return err
-	}
-	var b batch
-	bytes := int64(0)
-	flush := func() {
-		if full := b; len(full.all) > 0 {
-			w.batches++
-			w.sending.Go(func() {
-				full.results, full.err = w.publish(full.work)
-				w.sent <- full
-			})
-		}
-		b, bytes = batch{}, 0
-	}
-	for number, group := range due {
-		if slices.ContainsFunc(group, func(s *sighting) bool { return w.busy[s.Path] }) {
-			continue
-		}
-		size, alone := int64(0), false
-		for _, s := range group {
-			size, alone = size+s.Stat.Size, alone || s.tries > 0 // what was refused would take others with it
-		}
-		if alone || len(b.all)+len(group) > fsm.MaxPublished || bytes+size > sendBytes {
-			flush()
-		}
-		if w.batches == maxBatches {
-			return nil
-		}
-		for _, s := range group {
-			w.busy[s.Path], s.group, s.with, s.against = true, number, len(group), w.revision
-			b.all, b.work = append(b.all, s), append(b.work, *s)
-		}
-		if bytes += size; alone {
-			flush()
-		}
-	}
-	flush()
-	return nil
-}
-
-// A change that the library does not take is tried again after a while.
-const (
-	refuseFor  = time.Minute
-	refuseMost = time.Hour
-)
-
-// settle notes what became of a batch.
-func (w *watcher) settle(b batch) {
-	w.batches--
-	now := time.Now()
-	refused := map[int]bool{}
-	for i, s := range b.all {
-		refused[s.group] = refused[s.group] || b.results[i].refused != ""
-	}
-	for i, s := range b.all {
-		delete(w.busy, s.Path)
-		s.result = b.results[i]
-		switch {
-		case refused[s.group]:
-			s.tried, s.again = now, now.Add(min(refuseFor<<min(s.tries, 10), refuseMost))
-			s.tries++
-		case b.err == nil && s.Gone && !s.survives && !s.idle && !w.r.isConfirmed(s.Path):
-			w.deleted = append(w.deleted, now)
-		}
-	}
-	if w.pause = min(max(2*w.pause, retryEvery), time.Minute); b.err == nil {
-		w.pause = 0
-	}
-	w.next, w.latest = now.Add(w.pause), w.soonest
-	if w.ctx.Err() == nil {
-		w.r.setWatchProblem(b.err)
-	}
-}
-
-func (r *replica) isConfirmed(path string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.changes.confirmed[path]
-}
-
-// publish publishes changes, as far as they are the library's.
-func (w *watcher) publish(all []sighting) ([]result, error) {
-	results := make([]result, len(all))
-	changes := make([]folder.Change, len(all))
-	for i := range all {
-		changes[i], results[i].taken = all[i].Change, all[i].taken
-	}
-	same, err := w.f.Verify(changes)
-	if err != nil {
-		return results, err
-	}
-	var out []proposal
-	left := map[string]bool{}
-	for i := range all {
-		if same[all[i].Path] {
-			continue
-		}
-		p := proposal{sighting: &all[i], result: &results[i]}
-		ok, err := w.propose(&p)
-		if err != nil {
-			return results, err
-		}
-		if left[p.Path] = !ok; ok {
-			out = append(out, p)
-		}
-	}
-	out = without(out, left)
-	if len(out) == 0 {
-		return results, nil
-	}
-	if err := w.f.Propose(filesOf(out)); err != nil {
-		return results, err
-	}
-	return results, w.send(out)
-}
-
-// without returns the proposals but for some paths, and for the deletions of files that were renamed to these.
-func without(all []proposal, paths map[string]bool) []proposal {
-	return slices.DeleteFunc(slices.Clone(all), func(p proposal) bool { return paths[p.Path] || paths[p.movedTo] })
-}
-
-func filesOf(all []proposal) []folder.File {
-	files := make([]folder.File, len(all))
-	for i := range all {
-		files[i] = all[i].file
-	}
-	return files
-}
-
-// proposal is a change on its way to the cluster.
-type proposal struct {
-	*sighting
-	*result
-	file   folder.File
-	change fsm.FileChange
-}
-
-// propose copies what was written, unless it is not to be published now.
-func (w *watcher) propose(p *proposal) (ok bool, err error) {
-	v := w.r.all.cfg.Node.View()
-	is := v.File(w.r.id, p.Path)
-	w.r.writing.RLock()
-	written := w.r.isWritten(p.Path, nil)
-	w.r.writing.RUnlock()
-	if written || outdated(p.Base, is) {
-		p.result.idle = true
-		return false, nil
-	}
-	p.file = folder.File{Path: p.Path, Deleted: true}
-	p.change = fsm.FileChange{Path: p.Path, Deleted: true, If: fsm.Absent}
-	if _, there := is.Present(); there {
-		p.change.If = fsm.Match(is.Modified)
-	}
-	if p.Gone {
-		return true, nil
-	}
-	if p.file = p.result.taken; p.file.Path == "" || !w.f.Has(p.file.Content) {
-		p.file, err = w.f.Take(w.ctx, p.Path, w.r.protect)
-	}
-	var full *folder.SpaceError
-	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, content.ErrChanged): // it is seen anew
-		return false, nil
-	case errors.As(err, &full), errors.Is(err, fs.ErrPermission):
-		p.result.refused = err.Error()
-		return false, nil
-	case err != nil:
-		return false, err
-	case p.file.Taken != p.Stat && !folder.IsLog(p.Path) && w.f.Writers(p.Path) != folder.NoWriters: // another save has begun
-		w.r.release(p.file.Content)
-		return false, nil
-	case p.file.Content == p.Base.Content && p.file.Executable == p.Base.Executable && !p.Base.Deleted: // changed back just now
-		w.r.release(p.file.Content)
-		return false, nil
-	}
-	p.result.taken = p.file
-	p.change.Deleted = false
-	p.change.Content, p.change.Size, p.change.Changed, p.change.Executable = fsm.Content(p.file.Content), p.file.Size, fsm.StampOf(p.file.Changed), p.file.Executable
-	return true, nil
-}
-
-func unfitName(path string) error {
-	if err := fsm.CheckPath(path); err != nil {
-		return err
-	}
-	if !norm.NFC.IsNormalString(path) {
-		return errors.New("its name has accents as characters of their own, as macOS writes them: rename it")
-	}
-	return nil
-}
-
-// outdated reports whether the cluster has changed a file since the disk agreed with it on base: its version comes first.
-func outdated(base folder.File, row *fsm.File) bool {
-	is, there := row.Present()
-	had := base.Path != "" && !base.Deleted
-	return there != had || there && is.Revision != base.Revision
-}
-
-// release lets copies go that were made for a publication, unless a version needs them.
-func (r *replica) release(id content.ID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.uploads, id)
-}
-
-// send publishes changes together. When the cluster refuses them, those are singled out that it does not take.
-func (w *watcher) send(all []proposal) error {
-	r := w.r
-	p := &publication{r: r}
-	rand.Read(p.id[:]) //nolint:errcheck // it never fails
-	for i := range all {
-		p.changes = append(p.changes, all[i].change)
-	}
-	p.wants = wantsOf(p.changes)
-	for _, want := range p.wants {
-		p.bytes += want.size
-	}
-	out, err := p.run(w.ctx, func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
-		return r.all.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.all.cfg.Node.Self, Library: r.id, Publication: is})
-	})
-	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // else it may still take effect
-		if err := w.f.Withdraw(filesOf(all)); err != nil {
-			return err
-		}
-	}
-	var no *fsm.Error
-	if err != nil && (!errors.As(err, &no) || no.Code == fsm.CodeState || no.Code == fsm.CodeExpired) {
-		return err
-	}
-	if out.Revision != 0 {
-		if _, err := r.viewAt(w.ctx, out.Revision); err != nil {
-			return err
-		}
-	}
-	if err == nil {
-		return w.published(all, out.Revision)
-	}
-	return w.sendFitting(all, no)
-}
-
-func (w *watcher) published(all []proposal, revision uint64) error {
-	wait, cancel := context.WithTimeout(w.ctx, stateTimeout)
-	defer cancel()
-	if err := w.r.waitFor(wait, revision); err != nil {
-		w.r.log.Debug().Err(err).Msg("what people have written is published, and not adopted here yet")
-	}
-	for _, p := range all {
-		w.r.release(p.file.Content)
-	}
-	return nil
-}
-
-// sendFitting publishes what the cluster does take of changes that it has refused together.
-func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
-	v := w.r.all.cfg.Node.View()
-	row := v.LibraryByID(w.r.id)
-	if row == nil || row.Mode != fsm.ModeFolder { // the next look sees it
-		return nil
-	}
-	var units [][]proposal // groups, whose members are adjacent
-	late := map[string]bool{}
-	for i, p := range all {
-		if i == 0 || p.group != all[i-1].group {
-			units = append(units, nil)
-		}
-		units[len(units)-1] = append(units[len(units)-1], p)
-		late[p.Path] = outdated(p.Base, v.File(w.r.id, p.Path))
-	}
-	var parts [][]proposal
-	switch current := without(all, late); {
-	case len(current) < len(all):
-		parts = [][]proposal{current}
-	case len(units) == 1:
-		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("a file that somebody has put into the folder cannot be in the library")
-		for _, p := range all {
-			p.result.refused = why.Error()
-			w.r.release(p.file.Content)
-		}
-		return nil
-	default:
-		if why.Code == fsm.CodeLimit { // as many as fit, the smallest first; deletions make room
-			slices.SortStableFunc(units, func(a, b []proposal) int { return cmp.Compare(growth(a), growth(b)) })
-		}
-		parts = [][]proposal{slices.Concat(units[:len(units)/2]...), slices.Concat(units[len(units)/2:]...)}
-	}
-	for _, part := range parts {
-		if len(part) == 0 {
-			continue
-		}
-		if err := w.f.Propose(filesOf(part)); err != nil { // send has withdrawn them
-			return err
-		}
-		if err := w.send(part); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// growth returns by how many bytes changes make the library grow.
-func growth(all []proposal) (bytes int64) {
-	for _, p := range all {
-		bytes += p.file.Size - p.Base.Size
-	}
-	return bytes
-}
-
-// askForLook makes the watcher scan the folder as soon as it can.
-func (r *replica) askForLook() {
+// requestScan makes the watcher scan the folder as soon as it can.
+func (r *replica) requestScan() {
 	select {
-	case r.changes.look <- struct{}{}:
+	case r.wakeWatch <- struct{}{}:
 	default:
-	}
-}
-
-// answerGone does what an operator wants with many files that are gone.
-func (r *replica) answerGone(putBack bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	c := &r.changes
-	switch {
-	case c.gone == nil: // they are there again
-		return
-	case putBack:
-		c.putBack = c.lost
-	default:
-		c.confirmed = map[string]bool{}
-		for _, path := range c.lost {
-			c.confirmed[path] = true
-		}
-		r.askForLook()
-	}
-	r.notify()
-}
-
-// bringBack has files put in place again that people have deleted.
-func (r *replica) bringBack(f *folder.Folder) error {
-	r.mu.Lock()
-	paths := r.changes.putBack
-	r.changes.putBack = nil
-	r.mu.Unlock()
-	if len(paths) == 0 {
-		return nil
-	}
-	if err := f.SetComplete(0); err != nil { // first: else a crash would leave them away
-		return err
-	}
-	r.setApplied(0)
-	return f.Forget(paths)
-}
-
-// publishPatience is how long a run waits for what people have written to its files.
-const publishPatience = 30 * time.Second
-
-// awaitPublished waits until what people have written to some files is published: else a run would write over it.
-func (r *replica) awaitPublished(ctx context.Context, fits func(path string) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, publishPatience)
-	defer cancel()
-	r.mu.Lock()
-	begin := r.changes.looks
-	r.mu.Unlock()
-	for {
-		r.mu.Lock()
-		looked, at := r.changes.looks > begin+1, slices.IndexFunc(r.changes.pending, fits) // one look may have been under way
-		path := ""
-		if at >= 0 {
-			path = r.changes.pending[at]
-		}
-		r.mu.Unlock()
-		if looked && at < 0 {
-			return nil
-		}
-		r.askForLook()
-		select {
-		case <-time.After(lookLeast):
-		case <-ctx.Done():
-			return fmt.Errorf("what somebody has written to the folder is not published yet: %s", path)
-		}
 	}
 }

@@ -4,13 +4,14 @@ package rawio
 
 import (
 	"errors"
+	"io"
 	"net"
 	"os"
+	"runtime"
 	"syscall"
 )
 
-// Read reads once from a socket that does not block. The error is a syscall.Errno, also
-// EAGAIN, never EINTR.
+// Read reads once from a non-blocking socket. Any error is a syscall.Errno, which may be EAGAIN but never EINTR.
 func Read(fd uintptr, p []byte) (int, error) {
 	for {
 		if n, err := read(fd, p); err == nil || !errors.Is(err, syscall.EINTR) {
@@ -19,7 +20,7 @@ func Read(fd uintptr, p []byte) (int, error) {
 	}
 }
 
-// Write is Read for writing.
+// Write writes once to a non-blocking socket. Its errors are like those of Read.
 func Write(fd uintptr, p []byte) (int, error) { return send(fd, p, false) }
 
 func send(fd uintptr, p []byte, last bool) (int, error) {
@@ -30,19 +31,19 @@ func send(fd uintptr, p []byte, last bool) (int, error) {
 	}
 }
 
-// Writer writes to a connection. It is for one goroutine at a time.
+// Writer writes to a connection. It is not safe for concurrent use.
 type Writer struct {
 	conn net.Conn
-	raw  syscall.RawConn // nil when conn is no socket, or does more than to write to one
+	raw  syscall.RawConn // nil unless conn is a plain Socket
 
 	attempt func(fd uintptr) bool // made once, so that a Write allocates nothing
-	left    [2][]byte             // the second only with a first
+	left    [2][]byte             // unwritten data; left[1] is empty whenever left[0] is
 	last    bool                  // see WriteLast
 	vectors vectors
 	err     error
 }
 
-// NewWriter returns a Writer for conn, which is net's own or any other.
+// NewWriter returns a Writer for conn, which may be of any type.
 func NewWriter(conn net.Conn) *Writer {
 	w := &Writer{conn: conn}
 	if c, ok := AsSocket(conn); ok {
@@ -61,17 +62,15 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return w.write(p, nil)
 }
 
-// WriteLast is Write for who closes the connection right after it. Where the system can do that, its last bytes and the end
-// travel in one packet.
+// WriteLast is Write for the last data before the connection is closed. If possible, the last bytes and the FIN share one packet.
 func (w *Writer) WriteLast(p []byte) (int, error) {
 	w.last = true
 	defer func() { w.last = false }()
 	return w.Write(p)
 }
 
-// WriteBoth writes a and behind it b, with one call of the system if it takes them. Elsewhere
-// than to a socket, where small pieces may cost more, it fills the room behind a with the
-// beginning of b.
+// WriteBoth writes a followed by b, in one system call if possible. On a connection that is not a socket, where small writes may
+// cost more, it first fills the spare capacity of a from b.
 func (w *Writer) WriteBoth(a, b []byte) (int, error) {
 	switch {
 	case len(a) == 0:
@@ -122,4 +121,72 @@ func (w *Writer) once(fd uintptr) (int, error) {
 			return n, err
 		}
 	}
+}
+
+// conn is what NewConn returns for a Socket.
+type conn struct {
+	Socket
+	out *Writer
+
+	raw     syscall.RawConn
+	yield   YieldBackoff
+	attempt func(fd uintptr) bool // made once, so that a Read allocates nothing
+	into    []byte
+	got     int
+	err     error
+	tries   int
+}
+
+// NewConn wraps nc so that it uses this package's reads and writes, for callers such as crypto/tls that need a net.Conn. It allows
+// one reader and one writer at a time. If nc is not a Socket, it is returned unchanged.
+func NewConn(nc net.Conn) net.Conn {
+	s, ok := AsSocket(nc)
+	if !ok {
+		return nc
+	}
+	raw, err := s.SyscallConn()
+	if err != nil {
+		return nc
+	}
+	c := &conn{Socket: s, raw: raw, out: NewWriter(s)}
+	c.attempt = c.try
+	return c
+}
+
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
+func (c *conn) NetConn() net.Conn { return c.Socket }
+
+// Write implements net.Conn.
+func (c *conn) Write(p []byte) (int, error) { return c.out.Write(p) }
+
+// Read implements net.Conn.
+func (c *conn) Read(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	yields := c.yield.ShouldYield()
+	if yields {
+		runtime.Gosched()
+	}
+	c.into, c.got, c.err, c.tries = p, 0, nil, 0
+	err := c.raw.Read(c.attempt)
+	c.into = nil
+	if yields {
+		c.yield.Record(c.tries == 1)
+	}
+	switch {
+	case err != nil:
+		return 0, err
+	case c.err != nil:
+		return 0, os.NewSyscallError("read", c.err)
+	case c.got == 0:
+		return 0, io.EOF
+	}
+	return c.got, nil
+}
+
+func (c *conn) try(fd uintptr) (done bool) {
+	c.tries++
+	c.got, c.err = Read(fd, c.into)
+	return c.err == nil || !errors.Is(c.err, syscall.EAGAIN)
 }

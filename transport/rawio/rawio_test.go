@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"testing"
 	"time"
 )
@@ -29,7 +30,7 @@ func pair(t *testing.T) (here, there *net.TCPConn) {
 	return in.(*net.TCPConn), out.(*net.TCPConn)
 }
 
-// counted is no socket, though it has one.
+// counted wraps a socket, so it does not qualify as a Socket.
 type counted struct {
 	*net.TCPConn
 	bytes int
@@ -65,7 +66,7 @@ func TestWriterWrites(t *testing.T) {
 				}
 			}
 			for _, p := range [][2]string{{"", ""}, {"", ", a"}, {" pa", ""}, {"ir, ", "and the last"}} {
-				head := append(make([]byte, 0, len(p[0])+3), p[0]...) // with room behind it
+				head := append(make([]byte, 0, len(p[0])+3), p[0]...) // with spare capacity
 				if n, err := w.WriteBoth(head, []byte(p[1])); n != len(p[0])+len(p[1]) || err != nil {
 					t.Errorf("%q: %d, %v", p, n, err)
 				}
@@ -94,5 +95,35 @@ func TestWriterHeedsDeadlines(t *testing.T) {
 	_ = here.SetWriteDeadline(time.Time{})
 	if n, err := w.Write([]byte("x")); n != 1 || err != nil {
 		t.Errorf("without one: %d, %v", n, err)
+	}
+}
+
+func TestYieldBackoff(t *testing.T) {
+	always := func(int) bool { return true }
+	never := func(int) bool { return false }
+	for _, c := range []struct {
+		name  string
+		found func(wait int) bool
+		want  []int // the waits that are preceded by a yield
+	}{
+		{"always in time", always, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}},
+		{"never in time", never, []int{0, 2, 6, 14, 30, 62, 126, 254, 382, 510, 638}}, // The backoff is capped.
+		{"in time later", func(wait int) bool { return wait > 10 }, []int{0, 2, 6, 14, 15, 16, 17}},
+		{"late once", func(wait int) bool { return wait != 2 }, []int{0, 1, 2, 4, 5, 6}},
+	} {
+		var h YieldBackoff
+		var got []int
+		for wait := 0; len(got) < len(c.want); wait++ {
+			if wait > 1000 {
+				t.Fatalf("%s: none after %v", c.name, got)
+			}
+			if h.ShouldYield() {
+				got = append(got, wait)
+				h.Record(c.found(wait))
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+		}
 	}
 }

@@ -4,9 +4,12 @@ package rawio
 
 import (
 	"bytes"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"runtime"
 	"slices"
@@ -16,7 +19,7 @@ import (
 	"time"
 )
 
-// onceFull returns a Writer, and has do called when its socket takes no more for the first time.
+// onceFull returns a Writer that calls do the first time its socket's buffer is full.
 func onceFull(here, there *net.TCPConn, do func()) *Writer {
 	_, _ = here.SetWriteBuffer(32<<10), there.SetReadBuffer(32<<10)
 	w := NewWriter(here)
@@ -32,7 +35,7 @@ func onceFull(here, there *net.TCPConn, do func()) *Writer {
 	return w
 }
 
-// large is more than such a connection holds, and tells where a byte was.
+// large returns more data than the socket buffers hold, in a pattern that reveals misplaced bytes.
 func large() []byte {
 	p := make([]byte, 1<<20)
 	for i := range p {
@@ -44,7 +47,7 @@ func large() []byte {
 func TestWriterWaitsForASlowReader(t *testing.T) {
 	here, there := pair(t)
 	sent, got := large(), make(chan []byte, 1)
-	w := onceFull(here, there, func() { // nobody reads before
+	w := onceFull(here, there, func() { // Start reading only once the buffer is full.
 		go func() {
 			all, _ := io.ReadAll(there)
 			got <- all
@@ -61,7 +64,7 @@ func TestWriterWaitsForASlowReader(t *testing.T) {
 	}
 }
 
-// Who writes is told how much of it is under way when the rest does not go.
+// An interrupted write returns the number of bytes that were written.
 func TestWriterInterrupted(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -69,7 +72,7 @@ func TestWriterInterrupted(t *testing.T) {
 		want error
 	}{
 		{"by a deadline", func(c *net.TCPConn) { _ = c.SetWriteDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
-		{"by Close", func(c *net.TCPConn) { go c.Close() }, net.ErrClosed}, // which waits for Write
+		{"by Close", func(c *net.TCPConn) { go c.Close() }, net.ErrClosed}, // Close blocks until Write returns.
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			here, there := pair(t)
@@ -90,7 +93,7 @@ func TestWriterToNobody(t *testing.T) {
 	here, there := pair(t)
 	_ = there.SetLinger(0)
 	there.Close()
-	if _, err := here.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) { // it has come
+	if _, err := here.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) { // Wait for the reset to arrive.
 		t.Fatal(err)
 	}
 	n, err := NewWriter(here).Write([]byte("x"))
@@ -107,7 +110,7 @@ func TestWriterAllocatesNothing(t *testing.T) {
 	}
 }
 
-// sockets returns two descriptors that do not block, and what closes the second.
+// sockets returns a pair of non-blocking descriptors, and a function that closes the second.
 func sockets(t *testing.T) (here, there uintptr, end func()) {
 	t.Helper()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
@@ -176,7 +179,7 @@ func TestWriteWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestLastWrite: all of it comes with the end, also what the socket has no room for at first.
+// TestLastWrite checks that WriteLast delivers all data before the close, even if it does not fit the socket's buffer at first.
 func TestLastWrite(t *testing.T) {
 	t.Run("with bytes unread", func(t *testing.T) {
 		here, there := pair(t)
@@ -186,7 +189,8 @@ func TestLastWrite(t *testing.T) {
 		if err := errors.Join(err1, err2, err3, here.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said { // a reset follows, and other systems drop what came before
+		// A reset follows, and other systems then discard the received data.
+		if got, _ := io.ReadAll(there); runtime.GOOS == "linux" && string(got) != said {
 			t.Errorf("%q", got)
 		}
 	})
@@ -201,5 +205,83 @@ func TestLastWrite(t *testing.T) {
 		if err = errors.Join(err, <-written); err != nil || !bytes.Equal(got, sent) {
 			t.Errorf("%d bytes of %d: %v", len(got), len(sent), err)
 		}
+	}
+}
+
+// late calls do when c finds nothing to read for the first time.
+func late(c *conn, do func()) {
+	try, asked := c.attempt, false
+	c.attempt = func(fd uintptr) bool {
+		done := try(fd)
+		if !done && !asked {
+			asked = true
+			do()
+		}
+		return done
+	}
+}
+
+func TestConnReads(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		do   func(here, there *net.TCPConn)
+		want error
+	}{
+		{"what comes later", func(_, there *net.TCPConn) { _, _ = io.WriteString(there, said) }, nil},
+		{"the end", func(_, there *net.TCPConn) { there.Close() }, io.EOF},
+		{"a reset", func(_, there *net.TCPConn) { _ = there.SetLinger(0); there.Close() }, syscall.ECONNRESET},
+		{"until a deadline", func(here, _ *net.TCPConn) { _ = here.SetReadDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
+		{"until Close", func(here, _ *net.TCPConn) { go here.Close() }, net.ErrClosed}, // Close blocks until Read returns.
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			here, there := pair(t)
+			r := NewConn(here).(*conn)
+			late(r, func() { c.do(here, there) })
+			p := make([]byte, 100)
+			n, err := r.Read(p)
+			if !errors.Is(err, c.want) || err == nil && string(p[:n]) != said || err != nil && n != 0 {
+				t.Errorf("%q, %v, want %v", p[:n], err, c.want)
+			}
+		})
+	}
+}
+
+// TestConnBelowTLS sends more than the socket takes, both ways at once.
+func TestConnBelowTLS(t *testing.T) {
+	srv := httptest.NewUnstartedServer(nil)
+	srv.StartTLS() // for its certificate
+	defer srv.Close()
+	here, there := pair(t)
+	server := tls.Server(NewConn(here), srv.TLS.Clone())
+	client := tls.Client(NewConn(there), &tls.Config{RootCAs: srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, ServerName: "example.com"})
+	sent := large()
+	errs := make(chan error, 3)
+	go func() { _, err := server.Write(sent); errs <- err }()
+	go func() { _, err := client.Write(sent); errs <- err }()
+	read := func(c *tls.Conn) error {
+		got := make([]byte, len(sent))
+		if _, err := io.ReadFull(c, got); err != nil {
+			return err
+		}
+		if !bytes.Equal(got, sent) {
+			return errors.New("other bytes have come than were sent")
+		}
+		return nil
+	}
+	go func() { errs <- read(server) }()
+	if err := read(client); err != nil {
+		t.Error(err)
+	}
+	for range 3 {
+		if err := <-errs; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestNewConnOfNoSocket(t *testing.T) {
+	a, _ := net.Pipe()
+	if NewConn(a) != a {
+		t.Error("a pipe was wrapped")
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// testKeys are two that engines read, and the certificates 1 and 2.
+// testKeys returns two rotating keys, and certificates 1 and 2.
 var testKeys = sync.OnceValue(func() *Keys {
 	k := &Keys{Certificates: map[uint64]*Key{}}
 	for n := uint64(1); n <= 2; n++ {
@@ -40,7 +40,7 @@ var testKeys = sync.OnceValue(func() *Keys {
 	return k
 })
 
-// writer is for a product whose settings are its own.
+// writer returns a Writer for a product, optionally with a custom name template.
 func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 	t.Helper()
 	p := products()[kind]
@@ -54,7 +54,7 @@ func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 	return NewWriter(Config{Headers: p.headers, product: p, naming: naming, audience: "bi", certificate: 1}, testKeys, now)
 }
 
-// TestGroups: the same user may come with other groups, by another browser or a program.
+// TestGroups checks that the same user can have different groups in different browsers or programs.
 func TestGroups(t *testing.T) {
 	now := func() time.Time { return time.Unix(1_800_000_000, 0) }
 	shiny := writer(t, "shiny", "", now)
@@ -68,7 +68,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestProducts has the very bytes that each product reads, but for signatures.
+// TestProducts checks the exact header that each product receives, except for signatures.
 func TestProducts(t *testing.T) {
 	at := time.Unix(1_800_000_000, 0)
 	for _, c := range []struct{ kind, template, user, header, want string }{
@@ -101,7 +101,7 @@ func TestProducts(t *testing.T) {
 	}
 }
 
-// claimsOf are those of a token, sorted.
+// claimsOf returns the sorted claims of a token.
 func claimsOf(t *testing.T, token string) string {
 	t.Helper()
 	parts := strings.Split(token, ".")
@@ -124,7 +124,7 @@ func claimsOf(t *testing.T, token string) string {
 	return string(b)
 }
 
-// TestTokens checks them as engines do, with the keys that they can have; one serves for five minutes and then ends.
+// TestTokens verifies tokens with the published keys, as engines do, and checks that a token is renewed after five minutes.
 func TestTokens(t *testing.T) {
 	for _, kind := range []string{"grafana-jwt", "qliksense"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,7 +167,7 @@ func decode(t *testing.T, s string) []byte {
 	return b
 }
 
-// publicKeys are what engines make of what they are given.
+// publicKeys parses the published keys as an engine would.
 func publicKeys(t *testing.T, kind string, text []byte) []*rsa.PublicKey {
 	t.Helper()
 	var keys []*rsa.PublicKey
@@ -220,7 +220,7 @@ func TestNoKeyYet(t *testing.T) {
 	}
 }
 
-// TestEveryNodeHasTheSameCertificate: an engine gets it from any door.
+// TestEveryNodeHasTheSameCertificate checks that certificates are deterministic, so that they can be fetched from any door.
 func TestEveryNodeHasTheSameCertificate(t *testing.T) {
 	der, err := NewKey()
 	if err != nil {
@@ -255,5 +255,42 @@ func TestUsersAreBounded(t *testing.T) {
 	}
 	if len(w.written) > maxUsers {
 		t.Errorf("%d users are remembered", len(w.written))
+	}
+}
+
+func TestNames(t *testing.T) {
+	domains := []string{"corp.example=CORP", "Sub.Corp.example = SUB"}
+	for _, c := range []struct{ template, user, want string }{
+		{"{user}", "ada@corp.example", "ada@corp.example"}, {"{user}", `CORP\ada`, `CORP\ada`}, {"{user}", "Zoë", "Zoë"},
+		{`{domain}\{name}`, "ada@corp.example", `CORP\ada`}, {`{domain}\{name}`, "ada@CORP.example", `CORP\ada`}, {`{domain}\{name}`, `CORP\ada`, `CORP\ada`},
+		{`{domain}\{name}`, "ada@sub.corp.example", `SUB\ada`}, {`{domain}\{name}`, "ada@evil.example", `evil.example\ada`},
+		{`{domain}\{name}`, "ada", ""}, {`{domain}\{name}`, "ada@", ""}, {`{domain}\{name}`, "@corp.example", ""}, {`{domain}\{name}`, `\ada`, ""},
+		{`{domain}\{name}`, "a@b@corp.example", `CORP\a@b`}, {`{domain}\{name}`, `CORP\ada@corp.example`, `CORP\ada@corp.example`},
+		{`CORP\{name}`, "ada@corp.example", `CORP\ada`}, {`CORP\{name}`, "ada", `CORP\ada`},
+		{"{name}", "{domain}@corp.example", "{domain}"}, {"{domain}/{name}", "{name}@{user}", "{user}/{name}"},
+	} {
+		n, err := ParseNaming(c.template, domains)
+		if err != nil {
+			t.Fatalf("%s: %v", c.template, err)
+		}
+		if got := n.Name(c.user); got != c.want {
+			t.Errorf("%s: %s is called %q, want %q", c.template, c.user, got, c.want)
+		}
+	}
+	if got := (Naming{}).Name("ada"); got != "" {
+		t.Errorf("without a template: %q", got)
+	}
+}
+
+func TestBadNaming(t *testing.T) {
+	for _, template := range []string{"", "ada", "{domain}", "{mail}", "{user", "user}", "{user}\r\nX: y", "{{user}}", "{name}\xff"} {
+		if _, err := ParseNaming(template, nil); err == nil {
+			t.Errorf("%q is taken", template)
+		}
+	}
+	for _, domains := range [][]string{{"corp"}, {"=A"}, {"a="}, {"a=B", "A=C"}, {"a=B\nC"}} {
+		if _, err := ParseNaming("{user}", domains); err == nil {
+			t.Errorf("%q is taken", domains)
+		}
 	}
 }

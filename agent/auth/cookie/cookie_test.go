@@ -12,12 +12,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const name = "usher"
 
-// testSealer is that of a door in a cluster of that level.
+// testSealer returns a Sealer for a cluster at the given feature level.
 func testSealer(level uint32, keys ...Key) *Sealer {
 	return New(func() []Key { return keys }, func() uint32 { return level }, rand.NewChaCha8([32]byte{1}))
 }
@@ -95,8 +96,8 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// released is testToken as version 2 has it, sealed by the release that introduced it: doors of
-// older releases, and the cookies that browsers keep, depend on each byte.
+// released is testToken in version 2, as sealed by the release that introduced that version. Older doors and existing cookies
+// depend on every byte of this format.
 const released = "AgAAAAAAAAABdHdlbHZlIGJ5dGVzIUHpoaaGoECbR8TIwidhFH6sOxK1LZQKqyTVzOvESID_Bolu9ZbSEFV_8OspD6ETgj20lyDUau861F5sZWAf0w"
 
 func TestReleasedFormat(t *testing.T) {
@@ -107,7 +108,7 @@ func TestReleasedFormat(t *testing.T) {
 	}
 }
 
-// nextFormat is what a later release might add to the newest format: a byte in front of version 2.
+// nextFormat returns a hypothetical future format, which adds one byte in front of version 2.
 func nextFormat(newest format) format {
 	return format{
 		version: newest.version + 1, level: newest.level + 1,
@@ -121,9 +122,8 @@ func nextFormat(newest format) format {
 	}
 }
 
-// TestRollingUpgrade: doors of two releases serve the same browsers, and nobody loses a session:
-// the newer one opens what the older sealed, and seals what that one cannot open only when there is
-// none any more.
+// TestRollingUpgrade checks that no session is lost while doors of two releases serve the same browsers. The newer door must open
+// the old format, and must not issue the new one until all old doors are gone.
 func TestRollingUpgrade(t *testing.T) {
 	newest := formats()[len(formats())-1]
 	next := nextFormat(newest)
@@ -137,7 +137,7 @@ func TestRollingUpgrade(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		level       uint32
-		from, to    bool // the doors are of the newer release
+		from, to    bool // whether each door runs the newer release
 		wantVersion byte
 		want        error
 	}{
@@ -187,7 +187,7 @@ func FuzzToken(f *testing.F) {
 	})
 }
 
-// FuzzDecode: what is behind the seal is our own, and yet nothing in it breaks a door.
+// FuzzDecode checks that decoding survives any payload, although only authenticated payloads ever reach it.
 func FuzzDecode(f *testing.F) {
 	f.Add(encode2(testToken()))
 	f.Add(binary.BigEndian.AppendUint64(nil, 1))
@@ -196,4 +196,50 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("%x was read as %+v, which is written as %x", plain, got, encode2(got))
 		}
 	})
+}
+
+// TestNoChangedCookieIsGood applies many random mutations to a valid cookie. None may open, and neither may the valid cookie under
+// another name.
+func TestNoChangedCookieIsGood(t *testing.T) {
+	tries := testtier.Size(20_000, 1_000_000)
+	s := testSealer(0, Key{ID: 7, Key: [32]byte{1}}, Key{ID: 6, Key: [32]byte{2}})
+	good, err := s.Seal("usher", Token{Session: [16]byte{1, 2, 3}, Engine: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "shiny"), Issued: time.Unix(1_800_000_000, 0)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Open("usher", good); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Open("usher-12345678", good); err == nil {
+		t.Error("it opens as another document's cookie")
+	}
+	const letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_=+/. "
+	r := rand.New(rand.NewPCG(1, 2))
+	for range tries {
+		b := []byte(good)
+		switch r.IntN(5) {
+		case 0, 1: // Replace some characters.
+			for range 1 + r.IntN(3) {
+				b[r.IntN(len(b))] = letters[r.IntN(len(letters))]
+			}
+		case 2: // Flip one bit.
+			raw, _ := base64.RawURLEncoding.DecodeString(good) // The cookie is valid.
+			raw[r.IntN(len(raw))] ^= 1 << r.IntN(8)
+			b = []byte(base64.RawURLEncoding.EncodeToString(raw))
+		case 3: // Truncate or extend.
+			if at := r.IntN(2 * len(b)); at < len(b) {
+				b = b[:at]
+			} else {
+				b = append(b, b[at-len(b):]...)
+			}
+		case 4: // Swap two characters.
+			i, j := r.IntN(len(b)), r.IntN(len(b))
+			b[i], b[j] = b[j], b[i]
+		}
+		if text := string(b); text != good {
+			if got, err := s.Open("usher", text); err == nil {
+				t.Fatalf("%q opens as %+v", text, got)
+			}
+		}
+	}
 }

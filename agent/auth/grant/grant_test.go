@@ -97,7 +97,7 @@ func TestJudge(t *testing.T) {
 		case got == "" && a.Document != nil:
 			got = string(a.Document)
 		}
-		if c.want == "finance?" { // refused, for a document whose name is that of a grant
+		if c.want == "finance?" { // Expect a denial for a document that has the same name as a grant.
 			if a.By != "" || string(a.Document) != "finance" {
 				t.Errorf("%s: %+v", c.name, a)
 			}
@@ -135,7 +135,7 @@ func TestGroup(t *testing.T) {
 	}
 }
 
-// TestGroupsAreAskedOnce: each costs a hash.
+// TestGroupsAreAskedOnce checks that membership in each group is tested only once, because each test costs a hash.
 func TestGroupsAreAskedOnce(t *testing.T) {
 	n := 0
 	New(grantsOf("a a group:x group:y", "b b group:y", "c c group:X"), fsm.DefaultApplication, names(false)).Holder("ada", func(string) bool { n++; return false })
@@ -152,13 +152,13 @@ func FuzzFits(f *testing.F) {
 		if !utf8.ValidString(pattern) || !utf8.ValidString(name) {
 			return
 		}
-		if got, want := fits(pattern, []byte(name), false), rules.Matches(pattern, name); got != want {
+		if got, want := matches(pattern, []byte(name), false), rules.Matches(pattern, name); got != want {
 			t.Errorf("%q fits %q: %v, and for rules %v", name, pattern, got, want)
 		}
 	})
 }
 
-// TestIndex: by how they begin, the same patterns are found as by trying each.
+// TestIndex checks that the prefix index finds the same matches as trying every pattern.
 func TestIndex(t *testing.T) {
 	var patterns, names []string
 	for _, a := range []string{"", "a", "Ü", "/", "*", "?"} {
@@ -175,7 +175,7 @@ func TestIndex(t *testing.T) {
 			x.add("b*", &grant{name: "other"})
 			x.add(pattern, &grant{name: "this"})
 			for _, name := range names {
-				if got, want := x.find([]byte(name)) != "", pattern != "" && fits(pattern, []byte(name), anyCase); got != want {
+				if got, want := x.find([]byte(name)) != "", pattern != "" && matches(pattern, []byte(name), anyCase); got != want {
 					t.Errorf("%q finds %q, any case %v: %v, want %v", pattern, name, anyCase, got, want)
 				}
 			}
@@ -207,7 +207,7 @@ func TestClosed(t *testing.T) {
 	}
 }
 
-// TestManyGrants: it does not matter how many others there are.
+// TestManyGrants checks that a grant works regardless of how many others there are.
 func TestManyGrants(t *testing.T) {
 	var lines []string
 	for i := range 200 {
@@ -224,6 +224,68 @@ func TestManyGrants(t *testing.T) {
 			if got := h.Judge(&Request{Documents: [][]byte{fmt.Appendf(nil, "doc%d", i)}}); got.By != want {
 				t.Errorf("%s gets document %d by %q, want %q", user, i, got.By, want)
 			}
+		}
+	}
+}
+
+func preview(t *testing.T, v fsm.View, commands ...fsm.Command) fsm.View {
+	t.Helper()
+	out, err := v.Preview(commands...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+func newState(t *testing.T, commands ...fsm.Command) fsm.View {
+	t.Helper()
+	return preview(t, fsm.New(fsm.Options{}).View(), append([]fsm.Command{&fsm.InitCluster{
+		UUID: "1", Name: "prod", Node: fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},
+		JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"}, DataKey: fsm.DataKey{ID: 1},
+	}}, commands...)...)
+}
+
+// TestWidenedGrowsLinearly checks that one change does not compare every grant or rule with all others.
+func TestWidenedGrowsLinearly(t *testing.T) {
+	allocations := func(n int) float64 {
+		var commands []fsm.Command
+		for i := range n + 1 {
+			name := fmt.Sprint("a", i)
+			commands = append(commands, &fsm.PutGrant{Grant: fsm.Grant{Name: name, Path: "/" + name + "/*", To: []string{"user:" + name}}},
+				&fsm.PutRule{Rule: fsm.Rule{Name: name, Action: fsm.RuleOpen, Resource: name + "-*", Condition: "user.name == 'ada'", Priority: i}})
+		}
+		before := newState(t, commands[2:]...)
+		after := preview(t, before, commands[:2]...)
+		return testing.AllocsPerRun(1, func() {
+			if got := Widened(before, after); len(got) > 0 {
+				t.Errorf("got %v", got)
+			}
+		})
+	}
+	if few, many := allocations(20), allocations(160); many > 10*few {
+		t.Errorf("%v allocations for 20 grants and rules, and %v for 160", few, many)
+	}
+}
+
+func TestRemovedUserFreesItsName(t *testing.T) {
+	allow := []string{"everybody"}
+	commands := []fsm.Command{
+		&fsm.PutProvider{Provider: fsm.Provider{Name: "own", Kind: fsm.ProviderLocal, Allow: allow}},
+		&fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Kind: fsm.ProviderLDAP, Allow: allow, Directory: fsm.Directory{URLs: []string{"ldaps://corp.example"}, Base: "dc=corp"}}},
+		&fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"user:Night"}}},
+		&fsm.SetSetting{Key: SettingRoles, Value: "user:root=admin,group:guest=viewer"},
+	}
+	for _, name := range []string{"night", "root", "guest"} {
+		commands = append(commands, &fsm.PutUser{User: fsm.User{Name: name, Hash: "$argon2id$hash"}})
+	}
+	for _, c := range []struct {
+		provider, user string
+		want           bool
+	}{{"corp", "night", true}, {"corp", "root", true}, {"corp", "guest", false}, {"own", "night", false}} {
+		before := preview(t, newState(t, commands...), &fsm.SetSetting{Key: settingProvider, Value: c.provider})
+		got := Widened(before, preview(t, before, &fsm.RemoveUser{Name: c.user}))
+		if (len(got) == 1 && got[0].Named && strings.Contains(got[0].Text, c.user)) != c.want {
+			t.Errorf("%+v: got %v", c, got)
 		}
 	}
 }

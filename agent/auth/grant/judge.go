@@ -1,25 +1,28 @@
 package grant
 
 import (
+	"bytes"
+	"slices"
+	"strings"
 	"unicode"
 	"unicode/utf8"
 )
 
-// Request is what somebody asks for: UTF-8, in the form of Key.
+// Request holds what a user wants to access, as UTF-8 normalized with Key.
 type Request struct {
-	Documents [][]byte // all that it names
+	Documents [][]byte // all documents that the request names
 	Path      []byte   // decoded
 }
 
-// Answer says who was right.
+// Answer is the decision on a Request.
 type Answer struct {
-	By       string // the grant that admits the request; "": it is refused
-	Document []byte // if refused: the document that was not granted
-	Path     bool   // or it was the path
+	By       string // the grant that allows the request; "" if it is denied
+	Document []byte // if denied, the document for which the user has no grant
+	Path     bool   // denied because of the path
 }
 
-// Judge decides on a request. It allocates nothing. Slashes around a document's name and at the end of a path do not count: most
-// engines pass over them.
+// Judge authorizes a request without allocating. It ignores slashes around a document's name and at the end of a path, as most
+// engines do.
 func (h *Holder) Judge(q *Request) Answer {
 	by := ""
 	for _, document := range q.Documents {
@@ -43,7 +46,7 @@ func (h *Holder) document(name []byte) string {
 		return h.many.documents.find(name)
 	}
 	for i := h.next(0); i < len(h.set.all); i = h.next(i + 1) {
-		if g := &h.set.all[i]; g.fitsDocument(name) {
+		if g := &h.set.all[i]; g.matchesDocument(name) {
 			return g.name
 		}
 	}
@@ -55,15 +58,15 @@ func (h *Holder) path(path []byte) string {
 		return h.many.paths.find(path)
 	}
 	for i := h.next(0); i < len(h.set.all); i = h.next(i + 1) {
-		if g := &h.set.all[i]; g.fitsPath(path, false) {
+		if g := &h.set.all[i]; g.matchesPath(path, false) {
 			return g.name
 		}
 	}
 	return ""
 }
 
-// namesPath reports whether a grant is of that path. Here the case of letters never counts: engines that ignore it must not open
-// under another spelling what is granted to few.
+// namesPath reports whether any grant covers path. It always ignores case, so that on a case-insensitive engine a restricted path
+// cannot be reached with a different spelling.
 func (h *Holder) namesPath(path []byte) bool {
 	switch {
 	case !h.set.paths:
@@ -72,28 +75,29 @@ func (h *Holder) namesPath(path []byte) bool {
 		return h.many.named.find(path) != ""
 	}
 	for i := range h.set.all {
-		if h.set.all[i].fitsPath(path, true) {
+		if h.set.all[i].matchesPath(path, true) {
 			return true
 		}
 	}
 	return false
 }
 
-// fitsDocument compares the beginning at once: most patterns are a name, or one with * behind it.
-func (g *grant) fitsDocument(name []byte) bool {
+// matchesDocument reports whether the grant matches a document. It compares the literal prefix first, because most patterns are a
+// plain name, optionally followed by *.
+func (g *grant) matchesDocument(name []byte) bool {
 	n := g.literal
 	if g.document == "" || len(name) < n || string(name[:n]) != g.document[:n] {
 		return false
 	}
-	return g.document[n:] == "*" || fits(g.document[n:], name[n:], false)
+	return g.document[n:] == "*" || matches(g.document[n:], name[n:], false)
 }
 
-// fitsPath takes /reports for /reports/*, too: it is where that folder begins.
-func (g *grant) fitsPath(path []byte, anyCase bool) bool {
-	return g.path != "" && fits(g.path, path, anyCase) || g.folder != "" && fits(g.folder, path, anyCase)
+// matchesPath reports whether the grant matches a path. The pattern /reports/* also matches /reports itself.
+func (g *grant) matchesPath(path []byte, anyCase bool) bool {
+	return g.path != "" && matches(g.path, path, anyCase) || g.folder != "" && matches(g.folder, path, anyCase)
 }
 
-// trimSlashes is bytes.Trim, which costs more than what comes after it.
+// trimSlashes removes leading and trailing slashes. bytes.Trim would cost more than the matching that follows.
 func trimSlashes(name []byte) []byte {
 	for len(name) > 0 && name[0] == '/' {
 		name = name[1:]
@@ -104,7 +108,7 @@ func trimSlashes(name []byte) []byte {
 	return name
 }
 
-// withoutSlash is a path without the slash at its end.
+// withoutSlash removes a trailing slash from any path but "/".
 func withoutSlash[T string | []byte](path T) T {
 	if n := len(path); n > 1 && path[n-1] == '/' {
 		return path[:n-1]
@@ -112,9 +116,9 @@ func withoutSlash[T string | []byte](path T) T {
 	return path
 }
 
-// fits is rules.Matches for UTF-8 in bytes, without an allocation: * stands for any characters, and ? for one.
-func fits(pattern string, name []byte, anyCase bool) bool {
-	i, j, star, taken := 0, 0, -1, 0 // where the last * stands, and how far it reached
+// matches is an allocation-free version of rules.Matches for UTF-8 bytes. * matches any number of characters, and ? matches one.
+func matches(pattern string, name []byte, anyCase bool) bool {
+	i, j, star, taken := 0, 0, -1, 0 // star is the position of the last *, and taken the end of its match in name.
 	for j < len(name) {
 		if i < len(pattern) && pattern[i] == '*' {
 			if i == len(pattern)-1 {
@@ -124,7 +128,7 @@ func fits(pattern string, name []byte, anyCase bool) bool {
 			i++
 			continue
 		}
-		switch p, n := fitsOne(pattern[i:], name[j:], anyCase); {
+		switch p, n := matchOne(pattern[i:], name[j:], anyCase); {
 		case n > 0:
 			i, j = i+p, j+n
 		case star >= 0:
@@ -140,8 +144,8 @@ func fits(pattern string, name []byte, anyCase bool) bool {
 	return i == len(pattern)
 }
 
-// fitsOne compares what both begin with, and returns how many bytes of each that takes; 0 when it differs.
-func fitsOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) {
+// matchOne matches the start of pattern against the start of name. It returns the bytes consumed from each, or zeros on a mismatch.
+func matchOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) {
 	switch {
 	case pattern == "":
 		return 0, 0
@@ -160,9 +164,88 @@ func fitsOne(pattern string, name []byte, anyCase bool) (ofPattern, ofName int) 
 	return ofPattern, ofName
 }
 
-// next is where the character behind that at i begins.
+// next returns the offset of the character that follows the one at i.
 func next(b []byte, i int) int {
 	for i++; i < len(b) && !utf8.RuneStart(b[i]); i++ {
 	}
 	return i
+}
+
+// many indexes grants for checking thousands of names. Only patterns whose literal prefix matches a name are tried.
+type many struct {
+	documents, paths index // patterns of the holder's own grants
+	named            index // path patterns of all grants, case-insensitive
+}
+
+// ForMany returns a copy of h that is indexed for authorizing thousands of documents. Building it costs as much as authorizing a
+// few.
+func (h *Holder) ForMany() *Holder {
+	out := *h
+	out.many = &many{named: index{anyCase: true}}
+	for i := h.next(0); i < len(h.set.all); i = h.next(i + 1) {
+		g := &h.set.all[i]
+		out.many.documents.add(g.document, g)
+		out.many.paths.addPath(g)
+	}
+	for i := range h.set.all {
+		out.many.named.addPath(&h.set.all[i])
+	}
+	return &out
+}
+
+// index holds patterns by their literal prefix, which ends at the first * or ?.
+type index struct {
+	anyCase bool
+	lengths []int // distinct prefix lengths
+	begins  map[string][]indexed
+}
+
+type indexed struct {
+	pattern string
+	grant   string // the grant's name
+}
+
+func (x *index) addPath(g *grant) {
+	x.add(g.path, g)
+	x.add(g.folder, g)
+}
+
+// add adds a pattern of grant g. It ignores an empty pattern.
+func (x *index) add(pattern string, g *grant) {
+	if pattern == "" {
+		return
+	}
+	begin := pattern
+	if i := strings.IndexAny(begin, "*?"); i >= 0 {
+		begin = begin[:i]
+	}
+	if x.anyCase {
+		begin = strings.ToLower(begin)
+	}
+	if x.begins == nil {
+		x.begins = map[string][]indexed{}
+	}
+	if !slices.Contains(x.lengths, len(begin)) {
+		x.lengths = append(x.lengths, len(begin))
+	}
+	x.begins[begin] = append(x.begins[begin], indexed{pattern, g.name})
+}
+
+// find returns the name of a grant that matches name, or "" if there is none.
+func (x *index) find(name []byte) string {
+	folded := name
+	if x.anyCase && len(x.lengths) > 0 {
+		folded = bytes.ToLower(name)
+	}
+	for _, n := range x.lengths {
+		if n > len(folded) {
+			continue
+		}
+		for _, i := range x.begins[string(folded[:n])] {
+			if matches(i.pattern, name, x.anyCase) {
+				return i.grant
+			}
+		}
+	}
+	return ""
 }

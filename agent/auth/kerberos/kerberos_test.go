@@ -29,7 +29,7 @@ func keysOf(t *testing.T, version uint8) kerberos.Keys {
 	return keys
 }
 
-// TestOpen: a ticket says who its owner is, if everything about it is right.
+// TestOpen checks that a valid ticket identifies its owner and that invalid tickets are rejected.
 func TestOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := kerberos.NewService(keysOf(t, 3), time.Now)
@@ -41,29 +41,29 @@ func TestOpen(t *testing.T) {
 			name  string
 			token []byte
 			kind  account.Kind
-			want  string // in the error; "" for none
+			want  string // expected in the error; "" for success
 		}{
 			{"right", good.Token(t), 0, ""},
 			{"without SPNEGO", with(func(k *kerberostest.Ticket) { k.Bare = true }), 0, ""},
 			{"another name of the account", with(func(k *kerberostest.Ticket) { k.Clock = 4 * time.Minute }), 0, ""},
-			{"expired", with(func(k *kerberostest.Ticket) { k.Begins, k.Ends = -10*time.Hour, -6*time.Minute }), account.Refused, "has ended at"},
+			{"expired", with(func(k *kerberostest.Ticket) { k.Begins, k.Ends = -10*time.Hour, -6*time.Minute }), account.Refused, "expired at"},
 			{"not yet", with(func(k *kerberostest.Ticket) { k.Begins = time.Hour }), account.Refused, "1h0m0s ahead of this node's"},
-			{"marked as invalid", with(func(k *kerberostest.Ticket) { k.Invalid = true }), account.Refused, "does not count yet"},
+			{"marked as invalid", with(func(k *kerberostest.Ticket) { k.Invalid = true }), account.Refused, "is not valid yet"},
 			{"a clock that is ahead", with(func(k *kerberostest.Ticket) { k.Clock = 6 * time.Minute }), account.Refused, "6m0s ahead of this node's"},
 			{"a clock that is behind", with(func(k *kerberostest.Ticket) { k.Clock = -time.Hour }), account.Refused, "1h0m0s behind this node's"},
-			{"another service", with(func(k *kerberostest.Ticket) { k.Service = "cifs/bi.corp.example" }), account.Unbelieved, "no web service"},
-			{"another server's key", with(func(k *kerberostest.Ticket) { k.Service = "HTTP/other.corp.example" }), account.Unreachable, "keytab does not fit"},
-			{"a newer key", with(func(k *kerberostest.Ticket) { k.Version = 4 }), account.Unreachable, "by key 4 with AES-256, and the keytab has HTTP/bi.corp.example@CORP.EXAMPLE, key 3, AES-256"},
+			{"another service", with(func(k *kerberostest.Ticket) { k.Service = "cifs/bi.corp.example" }), account.Unbelieved, "not a web service"},
+			{"another server's key", with(func(k *kerberostest.Ticket) { k.Service = "HTTP/other.corp.example" }), account.Unreachable, "keytab does not match"},
+			{"a newer key", with(func(k *kerberostest.Ticket) { k.Version = 4 }), account.Unreachable, "using key 4 with AES-256, but the keytab has HTTP/bi.corp.example@CORP.EXAMPLE, key 3, AES-256"},
 			{"a weak key", with(func(k *kerberostest.Ticket) { k.Encryption = kerberostest.RC4 }), account.Unreachable, "with RC4"},
-			{"somebody else's", with(func(k *kerberostest.Ticket) { k.Sender = "ben" }), account.Unbelieved, "somebody else's"},
+			{"somebody else's", with(func(k *kerberostest.Ticket) { k.Sender = "ben" }), account.Unbelieved, "a different user"},
 			{"a user of another domain", with(func(k *kerberostest.Ticket) { k.UserRealm = "OTHER.EXAMPLE" }), account.NotAllowed, "OTHER.EXAMPLE"},
-			{"a service", with(func(k *kerberostest.Ticket) { k.User = "host/pc7" }), account.NotAllowed, "not of a user"},
+			{"a service", with(func(k *kerberostest.Ticket) { k.User = "host/pc7" }), account.NotAllowed, "not to a user"},
 			{"changed on its way", broken, account.Unbelieved, "not sent by its owner"},
-			{"NTLM", kerberostest.NTLM(t), account.Refused, "offers NTLM"},
-			{"bare NTLM", []byte("NTLMSSP\x00\x01"), account.Refused, "offers NTLM"},
-			{"nothing", nil, account.Unbelieved, "no Kerberos ticket"},
-			{"garbage", []byte("garbage"), account.Unbelieved, "no Kerberos ticket"},
-			{"huge", bytes.Repeat([]byte{0x60}, 65<<10), account.Unbelieved, "more than 64 KiB"},
+			{"NTLM", kerberostest.NTLM(t), account.Refused, "offered NTLM"},
+			{"bare NTLM", []byte("NTLMSSP\x00\x01"), account.Refused, "offered NTLM"},
+			{"nothing", nil, account.Unbelieved, "not a Kerberos ticket"},
+			{"garbage", []byte("garbage"), account.Unbelieved, "not a Kerberos ticket"},
+			{"huge", bytes.Repeat([]byte{0x60}, 65<<10), account.Unbelieved, "larger than 64 KiB"},
 		} {
 			got, err := s.Open(c.token)
 			var e *account.Error
@@ -85,11 +85,11 @@ func TestOpen(t *testing.T) {
 	})
 }
 
-// TestNewKeytab: for a day both keys count, because users have tickets by the old one.
+// TestNewKeytab checks that the old key stays valid for a day, because users still have tickets for it.
 func TestNewKeytab(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keys := keysOf(t, 4).After(keysOf(t, 3), time.Now()).After(nil, time.Now())
-		keys = keys.After(keys, time.Now()) // the same once more changes nothing
+		keys = keys.After(keys, time.Now()) // Installing the same keys again changes nothing.
 		text, err := keys.Encode()
 		if err != nil {
 			t.Fatal(err)
@@ -115,7 +115,7 @@ func TestNewKeytab(t *testing.T) {
 	})
 }
 
-// TestReadKeytab: each file that does not help has its words, which hold no key.
+// TestReadKeytab checks that each kind of unusable keytab gets its own error, which reveals no key.
 func TestReadKeytab(t *testing.T) {
 	good, rc4 := kerberostest.Keytab(t, site, realm, 3, kerberostest.AES256), kerberostest.Keytab(t, site, realm, 3, kerberostest.RC4)
 	join := func(files ...[]byte) []byte {
@@ -137,14 +137,14 @@ func TestReadKeytab(t *testing.T) {
 		{"others beside it, and a gap", join(rc4, gap, kerberostest.Keytab(t, "host/bi", realm, 3, kerberostest.AES256), good), false, 1, ""},
 		{"RC4, as asked for", join(rc4, good), true, 2, ""},
 		{"filled up", append(slices.Clone(good), 0, 0, 0, 0, 0), false, 1, ""},
-		{"RC4 alone", rc4, false, 0, "weak keys alone (HTTP/bi.corp.example@CORP.EXAMPLE, key 3, RC4)"},
-		{"another service", kerberostest.Keytab(t, "host/bi", realm, 3, kerberostest.AES256), false, 0, "but of host/bi"},
+		{"RC4 alone", rc4, false, 0, "only weak keys (HTTP/bi.corp.example@CORP.EXAMPLE, key 3, RC4)"},
+		{"another service", kerberostest.Keytab(t, "host/bi", realm, 3, kerberostest.AES256), false, 0, "only for host/bi"},
 		{"two domains", join(good, kerberostest.Keytab(t, site, "OTHER.EXAMPLE", 3, kerberostest.AES256)), false, 0, "two domains"},
 		{"nothing in it", []byte{5, 2}, false, 0, "empty"},
-		{"a part", good[:len(good)-5], false, 0, "no keytab"},
-		{"another file", []byte("-----BEGIN CERTIFICATE-----"), false, 0, "no keytab"},
-		{"the largest gap", []byte{5, 2, 0x80, 0, 0, 0}, false, 0, "no keytab"},
-		{"a huge file", make([]byte, 65<<10), false, 0, "at most"},
+		{"a part", good[:len(good)-5], false, 0, "not a keytab"},
+		{"another file", []byte("-----BEGIN CERTIFICATE-----"), false, 0, "not a keytab"},
+		{"the largest gap", []byte{5, 2, 0x80, 0, 0, 0}, false, 0, "not a keytab"},
+		{"a huge file", make([]byte, 65<<10), false, 0, "larger than 64 KiB"},
 	} {
 		keys, err := kerberos.ReadKeytab(c.file, c.rc4)
 		if c.want == "" && (err != nil || len(keys) != c.keys) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {

@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	maxGroups = 1000 // of a user
-	maxDepth  = 10   // of groups in groups
-	together  = 50   // groups in one question
+	maxGroups        = 1000 // per user
+	maxDepth         = 10   // levels of nested groups
+	filtersPerSearch = 50   // filters per search
 )
 
-// group is one that a user is in, also by way of another one.
+// group is a group that a user belongs to, directly or through another group.
 type group struct{ name, dn string }
 
-// is compares as directories do. A whole distinguished name tells groups apart that have one name in two folders.
+// is reports whether name is the group's short or distinguished name, ignoring case. A distinguished name tells apart groups with
+// the same name in different organizational units.
 func (g group) is(name string) bool {
 	if strings.EqualFold(name, g.name) {
 		return true
@@ -60,7 +61,7 @@ func (s *session) groupsOf(e *wire.Entry) ([]group, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.climb(append(direct, found...))
+	return s.withParents(append(direct, found...))
 }
 
 // securityGroups returns the groups that Windows puts into a user's token: they include the primary group and exclude distribution
@@ -79,12 +80,12 @@ func (s *session) securityGroups(e *wire.Entry) ([]group, error) {
 	if len(filters) > 0 {
 		return s.findGroups(filters[:min(len(filters), maxGroups)])
 	}
-	s.tell("the service account cannot read tokenGroups, so groups are searched step by step")
+	s.trace("the service account cannot read tokenGroups, so groups are searched step by step")
 	direct, err := s.findGroups([]string{membersOf(e.DN) + primaryGroupOf(e)})
 	if err != nil {
 		return nil, err
 	}
-	return s.climb(direct)
+	return s.withParents(direct)
 }
 
 // primaryGroupOf returns a filter for the primary group, or "" if it is unknown. Its SID is the user's with another last number.
@@ -100,7 +101,7 @@ func primaryGroupOf(e *wire.Entry) string {
 // findGroups returns the groups that match any of the filters.
 func (s *session) findGroups(filters []string) ([]group, error) {
 	var all []group
-	for some := range slices.Chunk(filters, together) {
+	for some := range slices.Chunk(filters, filtersPerSearch) {
 		found, err := s.search(s.root, wire.ScopeWholeSubtree, maxGroups, "(|"+strings.Join(some, "")+")", []string{"sAMAccountName", "groupType"})
 		if err != nil && !wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded) {
 			return nil, err
@@ -110,8 +111,8 @@ func (s *session) findGroups(filters []string) ([]group, error) {
 	return all, nil
 }
 
-// climb adds the groups that groups are in.
-func (s *session) climb(next []group) ([]group, error) {
+// withParents returns the given groups together with all groups that contain them, directly or indirectly.
+func (s *session) withParents(next []group) ([]group, error) {
 	var all []group
 	known := map[string]bool{}
 	for depth := 0; depth < maxDepth && len(next) > 0; depth++ {
@@ -130,12 +131,12 @@ func (s *session) climb(next []group) ([]group, error) {
 	return all, nil
 }
 
-// membersOf finds groups with a member (RFC 4519 2.17, 2.40).
+// membersOf returns filters for the groups that have dn as a member (RFC 4519 2.17, 2.40).
 func membersOf(dn string) string {
 	return "(member=" + escape(dn) + ")(uniqueMember=" + escape(dn) + ")"
 }
 
-// groupsIn names the entries of a search. It leaves out Active Directory's distribution lists.
+// groupsIn converts search results to groups. It leaves out Active Directory's distribution lists.
 func (s *session) groupsIn(found []*wire.Entry) []group {
 	const securityEnabled = 1 << 31 // in groupType
 	var out []group
@@ -145,7 +146,7 @@ func (s *session) groupsIn(found []*wire.Entry) []group {
 			continue
 		}
 		g := groupAt(e.DN)
-		if name := e.GetEqualFoldAttributeValue("sAMAccountName"); s.active && name != "" { // which is unique in a domain
+		if name := e.GetEqualFoldAttributeValue("sAMAccountName"); s.active && name != "" { // This name is unique within a domain.
 			g.name = name
 		}
 		out = append(out, g)
@@ -153,7 +154,7 @@ func (s *session) groupsIn(found []*wire.Entry) []group {
 	return out
 }
 
-// groupAt is named by the first part of its distinguished name.
+// groupAt returns the group at dn, named after the first component of dn.
 func groupAt(dn string) group {
 	g := group{dn, dn}
 	if parsed, err := wire.ParseDN(dn); err == nil && len(parsed.RDNs) > 0 {

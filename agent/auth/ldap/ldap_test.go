@@ -21,7 +21,7 @@ const (
 	groups = ",ou=groups,dc=corp,dc=example"
 )
 
-// server is a directory on connections in memory.
+// server is an in-memory LDAP server.
 type server struct {
 	*ldaptest.Server
 	t *testing.T
@@ -43,7 +43,7 @@ func groupOf(name string, members ...string) *ldaptest.Entry {
 	return &ldaptest.Entry{DN: "cn=" + name + groups, Attrs: map[string][]string{"cn": {name}, "member": members}}
 }
 
-// openDirectory has the usual attributes (RFC 4519), and groups in a group.
+// openDirectory returns a server with the standard attributes (RFC 4519) and nested groups.
 func openDirectory(t *testing.T) *server {
 	return newServer(t,
 		&ldaptest.Entry{Attrs: map[string][]string{"namingContexts": {"dc=corp,dc=example"}}},
@@ -53,7 +53,7 @@ func openDirectory(t *testing.T) *server {
 	)
 }
 
-// activeDirectory is one of Windows.
+// activeDirectory returns a server that behaves like Active Directory.
 func activeDirectory(t *testing.T) *server {
 	user := func(name, control string, more map[string][]string) *ldaptest.Entry {
 		e := person(name, map[string][]string{
@@ -106,7 +106,7 @@ func kindOf(t *testing.T, err error) account.Kind {
 	return e.Kind
 }
 
-// TestSignIn: who it is, with groups in groups, from directories that are told apart by what they say of themselves.
+// TestSignIn checks the user and their nested groups for each kind of directory, which must be detected automatically.
 func TestSignIn(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -159,7 +159,7 @@ func TestSignIn(t *testing.T) {
 	}
 }
 
-// TestRefused: each reason has its words, and no error tells a password.
+// TestRefused checks that each reason for a refusal has its own message and that no error reveals a password.
 func TestRefused(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -171,7 +171,7 @@ func TestRefused(t *testing.T) {
 		passwordIsSent bool
 	}{
 		{"wrong password", openDirectory, "ada", "secret", nil, account.Wrong, "wrong", true},
-		{"no password", openDirectory, "ada", "", nil, account.Wrong, "no password", false},
+		{"no password", openDirectory, "ada", "", nil, account.Wrong, "password is empty", false},
 		{"nobody", openDirectory, "zoe", "secret", nil, account.Wrong, "no such user", false},
 		{"a pattern", openDirectory, "a*", "secret", nil, account.Wrong, "no such user", false},
 		{"a filter", openDirectory, "x)(uid=ada", "secret", nil, account.Wrong, "no such user", false},
@@ -204,7 +204,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestAllow: groups are compared as directories do.
+// TestAllow checks that group names in the allow list are compared by LDAP's rules.
 func TestAllow(t *testing.T) { synctest.Test(t, testAllow) }
 
 func testAllow(t *testing.T) {
@@ -218,7 +218,7 @@ func testAllow(t *testing.T) {
 	}
 }
 
-// TestAgain: who may no longer come in is found out without a password.
+// TestAgain checks that a recheck without a password detects users who are no longer allowed to sign in.
 func TestAgain(t *testing.T) { synctest.Test(t, testAgain) }
 
 func testAgain(t *testing.T) {
@@ -241,8 +241,8 @@ func testAgain(t *testing.T) {
 	}
 }
 
-// TestServers: the next server is asked where one is away, and first from then on; only the service account's wrong password
-// is not tried anywhere else.
+// TestServers checks that the next server takes over from an unreachable one and is preferred from then on. A wrong service account
+// password must not be retried on other servers.
 func TestServers(t *testing.T) { synctest.Test(t, testServers) }
 
 func testServers(t *testing.T) {
@@ -257,13 +257,13 @@ func testServers(t *testing.T) {
 	if err := d.Try(t.Context(), "ada", "ada pass", func(format string, args ...any) { said += fmt.Sprintf(format, args...) + "\n" }); err != nil {
 		t.Fatal(err)
 	}
-	if want := `ldap://dc2.corp.example answers, by StartTLS
-it takes the service account cn=usher,dc=corp,dc=example
+	if want := `ldap://dc2.corp.example responds over StartTLS
+it accepts the service account cn=usher,dc=corp,dc=example
 it is a directory, with users below dc=corp,dc=example
 ada is uid=ada,ou=people,dc=corp,dc=example
-the password is right
+the password is correct
 groups: finance, analysts, all
-usher calls the user ada, who may come in by everybody
+the user's name in usher is ada, and sign-in is allowed by everybody
 `; said != want {
 		t.Error(cmp.Diff(want, said))
 	}
@@ -273,7 +273,7 @@ usher calls the user ada, who may come in by everybody
 	}
 }
 
-// TestServiceAccountIsNotLocked: its wrong password is tried once, however many users want to sign in.
+// TestServiceAccountIsNotLocked checks that a wrong service account password is sent only once, however many users sign in.
 func TestServiceAccountIsNotLocked(t *testing.T) { synctest.Test(t, testServiceAccountIsNotLocked) }
 
 func testServiceAccountIsNotLocked(t *testing.T) {
@@ -299,19 +299,19 @@ func testServiceAccountIsNotLocked(t *testing.T) {
 	}
 }
 
-// TestNeverInTheClear: a password goes by TLS, or to this machine.
+// TestNeverInTheClear checks that passwords are sent only over TLS or to this machine.
 func TestNeverInTheClear(t *testing.T) { synctest.Test(t, testNeverInTheClear) }
 
 func testNeverInTheClear(t *testing.T) {
 	for _, c := range []struct {
 		url    string
 		change func(*server)
-		own    string // of the CA
+		own    string // which CA is configured
 		want   string
 		clear  int
 	}{
 		{"ldap://dc1.corp.example", nil, "", "", 0},
-		{"ldap://dc1.corp.example", func(s *server) { s.NoTLS = true }, "", "no StartTLS", 0},
+		{"ldap://dc1.corp.example", func(s *server) { s.NoTLS = true }, "", "StartTLS failed", 0},
 		{"ldap://localhost", func(s *server) { s.NoTLS = true }, "", "", 3},
 		{"ldaps://dc1.corp.example", nil, "none", "the directory's CA", 0},
 		{"ldap://dc1.corp.example", nil, "none", "the directory's CA", 0},
@@ -339,13 +339,13 @@ func testNeverInTheClear(t *testing.T) {
 	}
 }
 
-// TestOddServers: one that refers elsewhere, says nothing or too much does no harm.
+// TestOddServers checks the handling of servers that return referrals, never respond, or send too much.
 func TestOddServers(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
 		change     func(*server)
 	}{
-		{"a referral", "another server", func(s *server) { s.Refer = true }},
+		{"a referral", "returned a referral", func(s *server) { s.Refer = true }},
 		{"too much", "more than 8 MiB", func(s *server) { s.Limit = 3 << 20 }},
 		{"silence", "", func(s *server) { s.Deaf = true }},
 	} {
@@ -363,7 +363,8 @@ func TestOddServers(t *testing.T) {
 	}
 }
 
-// TestTryFirst: who counts guesses can keep a password from being tried, and does not learn who has an account.
+// TestTryFirst checks that the try callback can prevent a password check, and that it is also called for accounts that do not
+// exist.
 func TestTryFirst(t *testing.T) { synctest.Test(t, testTryFirst) }
 
 func testTryFirst(t *testing.T) {
@@ -388,12 +389,12 @@ func TestCheck(t *testing.T) {
 	}{
 		{func(*ldap.Config) {}, ""},
 		{func(c *ldap.Config) { c.URLs = nil }, "needs an address"},
-		{func(c *ldap.Config) { c.URLs = []string{"https://corp.example"} }, "no address of a directory"},
-		{func(c *ldap.Config) { c.URLs = []string{"ldaps://ada:pass@corp.example"} }, "no address of a directory"},
+		{func(c *ldap.Config) { c.URLs = []string{"https://corp.example"} }, "not a valid LDAP URL"},
+		{func(c *ldap.Config) { c.URLs = []string{"ldaps://ada:pass@corp.example"} }, "not a valid LDAP URL"},
 		{func(c *ldap.Config) { c.CA = "x" }, "PEM"},
 		{func(c *ldap.Config) { c.Base = "corp.example" }, "distinguished name"},
-		{func(c *ldap.Config) { c.Filter = "(uid=ada)" }, "finds nobody"},
-		{func(c *ldap.Config) { c.Filter = "(uid={name}" }, "finds nobody"},
+		{func(c *ldap.Config) { c.Filter = "(uid=ada)" }, "not a valid user filter"},
+		{func(c *ldap.Config) { c.Filter = "(uid={name}" }, "not a valid user filter"},
 		{func(c *ldap.Config) { c.Allow = []string{"domain:corp.example"} }, "group:NAME"},
 	} {
 		cfg := ldap.Config{URLs: []string{"ldaps://dc1.corp.example"}, Base: "dc=corp,dc=example", Filter: "(mail={name})", Allow: []string{"everybody"}}

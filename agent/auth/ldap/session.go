@@ -8,44 +8,46 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	wire "github.com/go-ldap/ldap/v3"
 
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// activeDirectory is a capability that every domain controller names (MS-ADTS 3.1.1.3.4.3).
+// activeDirectory is a capability that every domain controller advertises (MS-ADTS 3.1.1.3.4.3).
 const activeDirectory = "1.2.840.113556.1.4.800"
 
-// session is one connection.
+// session is one connection to an LDAP server.
 type session struct {
 	d       *Directory
 	raw     *limited
 	conn    *wire.Conn
-	stop    func() bool // it no longer ends with its context
-	secured string      // in words
-	tell    func(format string, args ...any)
+	stop    func() bool // detaches the connection from its context
+	secured string      // describes the encryption, for the trace
+	trace   func(format string, args ...any)
 
-	active bool   // it is Active Directory
-	root   string // what the server has below it
-	base   string // where users are
+	active bool   // the server is Active Directory
+	root   string // the server's naming context
+	base   string // base DN for user searches
 	config string // Active Directory's configuration partition
 }
 
 func (s *session) close() {
 	s.stop()
-	_ = s.raw.Close() // first: the library has no limit for its goodbye
+	_ = s.raw.Close() // Close this first, because the library's Close has no timeout.
 	_ = s.conn.Close()
 }
 
-// begin finds out what the directory is. The session is bound as the service account.
+// begin detects the kind of directory and its base DN. The session must be bound as the service account.
 func (s *session) begin() error {
 	if s.d.cfg.BindName != "" {
-		s.tell("it takes the service account %s", s.d.cfg.BindName)
+		s.trace("it accepts the service account %s", s.d.cfg.BindName)
 	}
 	about, err := s.conn.Search(wire.NewSearchRequest("", wire.ScopeBaseObject, wire.NeverDerefAliases, 1, 5, false, "(objectClass=*)",
 		[]string{"defaultNamingContext", "namingContexts", "supportedCapabilities", "configurationNamingContext"}, nil))
-	if isServerFailure(err) { // Active Directory must not be mistaken for a directory that hides what it is
+	if isServerFailure(err) { // A failed request must not make Active Directory look like a server that hides its root entry.
 		return err
 	}
 	s.base = s.d.cfg.Base
@@ -67,24 +69,24 @@ func (s *session) begin() error {
 		s.root = s.base
 	}
 	if s.base == "" {
-		return errors.New("it does not say where its users are: give the base DN, such as dc=corp,dc=example")
+		return errors.New("the directory has no default base DN: specify one, such as dc=corp,dc=example")
 	}
 	kind := "a directory"
 	if s.active {
 		kind = "Active Directory"
 	}
-	s.tell("it is %s, with users below %s", kind, s.base)
+	s.trace("it is %s, with users below %s", kind, s.base)
 	return nil
 }
 
 // isServerFailure reports whether a request failed because of the server or the network, and not because of what it asked for.
 func isServerFailure(err error) bool {
-	var said *wire.Error
-	return err != nil && (!errors.As(err, &said) ||
+	var ldapErr *wire.Error
+	return err != nil && (!errors.As(err, &ldapErr) ||
 		wire.IsErrorAnyOf(err, wire.ErrorNetwork, wire.LDAPResultBusy, wire.LDAPResultUnavailable, wire.LDAPResultTimeLimitExceeded))
 }
 
-// contains reports whether a distinguished name is another one, or below it.
+// contains reports whether dn equals root or lies below it.
 func contains(root, dn string) bool {
 	a, err := wire.ParseDN(root)
 	b, bad := wire.ParseDN(dn)
@@ -98,13 +100,13 @@ func (s *session) bindService() error {
 	return s.conn.Bind(s.d.cfg.BindName, s.d.cfg.BindPassword)
 }
 
-// subcode is how Active Directory says why it refuses a password.
+// subcode matches the code with which Active Directory explains a failed bind.
 var subcode = regexp.MustCompile(`data ([0-9a-fA-F]+)`)
 
 // checkPassword binds as a user, and then as the service account again.
 func (s *session) checkPassword(dn, password string) error {
-	if password == "" { // the directory would take it for nobody, and say yes (RFC 4513 5.1.2)
-		return account.Fail(account.Wrong, "there is no password")
+	if password == "" { // The directory would accept this as an anonymous bind (RFC 4513 5.1.2).
+		return account.Fail(account.Wrong, "the password is empty")
 	}
 	r, err := s.conn.SimpleBind(wire.NewSimpleBindRequest(dn, password, []wire.Control{wire.NewControlBeheraPasswordPolicy()}))
 	kind, why := refusal(r, err)
@@ -112,12 +114,12 @@ func (s *session) checkPassword(dn, password string) error {
 		return account.Fail(kind, "%.256q: %s", dn, why)
 	}
 	if err := s.bindService(); err != nil {
-		return account.Fail(account.Unreachable, "the directory does not take the service account a second time: %s", explain(err))
+		return account.Fail(account.Unreachable, "cannot bind as the service account again after checking the password: %s", explain(err))
 	}
 	return nil
 }
 
-// refusal says why a password does not count; "" when it does.
+// refusal explains why a user's bind was rejected. The text is "" if the bind succeeded.
 func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 	if r != nil {
 		for _, c := range r.Controls {
@@ -131,16 +133,16 @@ func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 			}
 		}
 	}
-	var said *wire.Error
+	var ldapErr *wire.Error
 	switch {
 	case err == nil:
 		return 0, ""
-	case !errors.As(err, &said):
+	case !errors.As(err, &ldapErr):
 		return account.Unreachable, explain(err)
 	}
-	switch said.ResultCode {
+	switch ldapErr.ResultCode {
 	case wire.LDAPResultInvalidCredentials:
-		if code := subcode.FindStringSubmatch(said.Error()); code != nil {
+		if code := subcode.FindStringSubmatch(ldapErr.Error()); code != nil {
 			return activeRefusal(code[1])
 		}
 		return account.Wrong, "the password is wrong"
@@ -154,7 +156,7 @@ func refusal(r *wire.SimpleBindResult, err error) (account.Kind, string) {
 	return account.Unreachable, explain(err)
 }
 
-// activeRefusal reads an error code of Windows (winerror.h).
+// activeRefusal translates a Windows error code (winerror.h).
 func activeRefusal(code string) (account.Kind, string) {
 	switch code {
 	case "530":
@@ -175,22 +177,97 @@ func activeRefusal(code string) (account.Kind, string) {
 	return account.Wrong, "the password is wrong"
 }
 
-// explain is an error in words that help. It holds nothing that was sent.
+// explain describes an error for operators. The result contains nothing that was sent to the server.
 func explain(err error) string {
 	var unknown x509.UnknownAuthorityError
-	var said *wire.Error
+	var ldapErr *wire.Error
 	text := err.Error()
 	switch {
-	case errors.As(err, &unknown), strings.Contains(text, "unknown authority"): // StartTLS tells it by words alone
-		return "its certificate is signed by somebody whom this machine does not know: give the directory's CA"
+	case errors.As(err, &unknown), strings.Contains(text, "unknown authority"): // StartTLS returns only the error's text.
+		return "its certificate is signed by an authority that this machine does not trust: specify the directory's CA"
 	case errors.Is(err, context.DeadlineExceeded), strings.Contains(text, "i/o timeout"):
-		return "it takes too long"
+		return "it did not respond in time"
 	case strings.Contains(text, "response channel closed"), strings.Contains(text, "connection closed"):
 		return "it has closed the connection"
-	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultReferral:
-		return "it sends to another server, which is not asked: give the address of the one that has the users, or another base DN"
-	case errors.As(err, &said) && said.ResultCode == wire.LDAPResultStrongAuthRequired:
-		return "it wants TLS"
+	case errors.As(err, &ldapErr) && ldapErr.ResultCode == wire.LDAPResultReferral:
+		return "it returned a referral, which usher does not follow: specify the server that holds the users, or another base DN"
+	case errors.As(err, &ldapErr) && ldapErr.ResultCode == wire.LDAPResultStrongAuthRequired:
+		return "it requires TLS"
 	}
 	return fmt.Sprintf("%.512s", text)
+}
+
+// A refused password of the service account is retried only in the first minutes of each hour (UTC). Each node retries on its own,
+// so a pause per node would not do: the nodes' attempts would interleave, and the directory would never reset its counter.
+const (
+	retryEvery = time.Hour
+	retryFor   = 5 * time.Minute
+
+	// acceptedFor is how long binds may run concurrently after the directory has accepted the password.
+	acceptedFor = time.Second
+)
+
+// serviceAccount keeps a wrong password from locking the service account.
+type serviceAccount struct {
+	turns []chan struct{} // one lock per server, so that a server that hangs does not block the others
+
+	mu      sync.Mutex
+	at      time.Time // when the directory last accepted or refused the password
+	refused error     // nil if it accepted the password
+}
+
+// refusal returns the directory's refusal for as long as the password must not be sent again.
+func (a *serviceAccount) refusal(now time.Time) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if now.Sub(a.at).Abs() >= account.LockoutWindow && now.Sub(now.Truncate(retryEvery)) < retryFor {
+		return nil
+	}
+	return a.refused
+}
+
+func (a *serviceAccount) justAccepted(now time.Time) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.refused == nil && now.Sub(a.at).Abs() < acceptedFor
+}
+
+func (a *serviceAccount) note(now time.Time, refused error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.at, a.refused = now, refused
+}
+
+// firstBind binds a new session as the service account. Sessions take turns unless the password is known to work, because a rush of
+// sign-ins would otherwise send a wrong password many times before the first refusal arrives.
+func (s *session) firstBind(ctx context.Context, server int, timeout time.Duration) error {
+	a, cfg := &s.d.service, &s.d.cfg
+	if !a.justAccepted(cfg.Now()) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		select {
+		case a.turns[server] <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		release := sync.OnceFunc(func() { <-a.turns[server] })
+		defer release()
+		if err := a.refusal(cfg.Now()); err != nil {
+			return err
+		}
+		if a.justAccepted(cfg.Now()) {
+			release()
+		}
+	}
+	err := s.bindService()
+	switch {
+	case err == nil:
+		a.note(cfg.Now(), nil)
+	case wire.IsErrorWithCode(err, wire.LDAPResultInvalidCredentials):
+		a.note(cfg.Now(), account.Fail(account.Unreachable,
+			"the directory rejects the name or password of the service account %.256q: %s; correct it with usher provider set, or "+
+				"wait for the hourly retry",
+			cfg.BindName, explain(err)))
+	}
+	return err
 }

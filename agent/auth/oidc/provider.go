@@ -18,16 +18,16 @@ import (
 	"github.com/ushercluster/usher/agent/auth/internal/discovery"
 )
 
-// User is who signs in, or may not, in the words of all providers.
+// User is an authenticated user.
 type User = account.User
 
-// Login is what the caller brings to both ends.
+// Login holds the values that the caller passes to both Address and Finish.
 type Login = account.Login
 
-// Error is why nobody does.
+// Error describes a failed sign-in.
 type Error = account.Error
 
-// Kind is that of an Error.
+// Kind classifies an Error.
 type Kind = account.Kind
 
 // See package account.
@@ -42,36 +42,36 @@ const (
 
 func fail(kind Kind, format string, args ...any) error { return account.Fail(kind, format, args...) }
 
-// Config describes a provider as it knows this cluster.
+// Config describes a provider and this cluster's registration with it.
 type Config struct {
-	Issuer      string // its URL, as its tokens name it
+	Issuer      string // the provider's URL, exactly as in its tokens
 	ClientID    string
 	Secret      string   // "" for a public client
-	Scopes      []string // beside openid
+	Scopes      []string // in addition to openid
 	NameClaim   string   // the claim that names the user
-	GroupsClaim string   // and their groups; "" for none
+	GroupsClaim string   // where to find the user's groups; "" for none
 	Allow       []string // see account.CheckAllow
 	Client      *http.Client
 	Now         func() time.Time
 }
 
-// Provider is one provider. It is safe for concurrent use.
+// Provider is a client for one identity provider. It is safe for concurrent use.
 type Provider struct {
 	cfg    Config
 	client *http.Client
 
-	about *discovery.Inquiry[*about]
-	last  atomic.Pointer[attempt]
-	down  atomic.Pointer[attempt] // the last failure to begin a sign-in; nil once one has begun
+	metadata *discovery.Cache[*metadata]
+	last     atomic.Pointer[attempt]
+	down     atomic.Pointer[attempt] // the last failure to begin a sign-in; nil once one has begun
 
-	suspect atomic.Pointer[attempt] // the last one with a fault; nil after a successful one
+	suspect atomic.Pointer[attempt] // the last attempt with a fault; nil after a success
 	failed  atomic.Pointer[attempt] // the same, if the fault concerns all users
 
 	userInfoHasGroups atomic.Bool // the userinfo endpoint has supplied groups that an ID token lacked
 }
 
-// about is what a provider says of itself (OpenID Connect Discovery 1.0, RFC 9207).
-type about struct {
+// metadata is a provider's discovery document (OpenID Connect Discovery 1.0, RFC 9207).
+type metadata struct {
 	provider    *oidc.Provider
 	raw         string
 	NamesIssuer bool     `json:"authorization_response_iss_parameter_supported"`
@@ -81,23 +81,25 @@ type about struct {
 	Revocation  string   `json:"revocation_endpoint"`
 }
 
-// New makes a Provider. It asks nobody yet.
+// New returns a Provider. It sends no requests yet.
 func New(cfg Config) *Provider {
 	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client)}
-	p.about = discovery.New("the provider at "+cfg.Issuer, cfg.Now, p.ask)
+	p.metadata = discovery.New("the provider at "+cfg.Issuer, cfg.Now, p.loadMetadata)
 	return p
 }
 
-// CheckIssuer checks the address of a provider: whoever answers there can sign in as anybody.
+// CheckIssuer validates a provider's URL. The connection must be secure, because an impostor could sign in as any user.
 func CheckIssuer(issuer string) error {
 	u, err := url.Parse(issuer)
 	switch {
 	case err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("%.128q is no address of a provider: write it as its tokens do, such as https://login.example.com", issuer)
+		return fmt.Errorf("%.128q is not a valid issuer URL: use the issuer from the provider's tokens, such as https://login.example.com",
+			issuer)
 	case strings.Contains(issuer, anyTenant):
 		return errors.New(tenantAdvice(issuer))
 	case !discovery.IsSafe(u):
-		return fmt.Errorf("%.128q: whoever answers there can sign in as anybody, so it must be https, or on this machine", issuer)
+		return fmt.Errorf("%.128q must use https or be on this machine, "+
+			"because an attacker who intercepts the connection could sign in as any user", issuer)
 	}
 	return nil
 }
@@ -110,23 +112,25 @@ func tenantAdvice(issuer string) string {
 		issuer, strings.ReplaceAll(issuer, anyTenant, "TENANT-ID"))
 }
 
-// ask is what the provider says of itself. The former answer stays if it is the same, because it has read the keys.
-func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
+// loadMetadata fetches the discovery document. If it is unchanged, former is returned, because that has the signing keys cached.
+func (p *Provider) loadMetadata(ctx context.Context, former *metadata) (*metadata, error) {
 	found, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer)
 	var other *oidc.IssuerMismatchError
 	if errors.As(err, &other) {
 		if strings.Contains(other.Discovered, anyTenant) {
 			return nil, fail(Unreachable, "%s", tenantAdvice(other.Discovered))
 		}
-		return nil, fail(Unreachable, "the provider at %s calls itself %.128q: use that as the issuer, to the last letter", p.cfg.Issuer, other.Discovered)
+		return nil, fail(Unreachable, "the provider at %s calls itself %.128q: use exactly that as the issuer", p.cfg.Issuer,
+			other.Discovered)
 	}
 	if err != nil {
-		return nil, fail(Unreachable, "the provider at %s says nothing of itself (/.well-known/openid-configuration): %.512s", p.cfg.Issuer, err)
+		return nil, fail(Unreachable, "cannot load the configuration of the provider at %s (/.well-known/openid-configuration): %.512s",
+			p.cfg.Issuer, err)
 	}
-	a := &about{provider: found}
+	a := &metadata{provider: found}
 	var raw rawJSON
 	if err := errors.Join(found.Claims(a), found.Claims(&raw)); err != nil {
-		return nil, fail(Unreachable, "what the provider at %s says of itself cannot be read: %.512s", p.cfg.Issuer, err)
+		return nil, fail(Unreachable, "cannot parse the configuration of the provider at %s: %.512s", p.cfg.Issuer, err)
 	}
 	if a.raw = string(raw); former != nil && former.raw == a.raw {
 		return former, nil
@@ -144,19 +148,19 @@ func (p *Provider) ask(ctx context.Context, former *about) (*about, error) {
 	return a, nil
 }
 
-// rawJSON is a document as it came.
+// rawJSON is an unparsed JSON document.
 type rawJSON []byte
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (r *rawJSON) UnmarshalJSON(b []byte) error { *r = slices.Clone(b); return nil }
 
-// client is this cluster as the provider knows it. redirect is where it sends browsers back to.
-func (p *Provider) oauth(a *about, redirect string) *oauth2.Config {
+// oauth returns this cluster's OAuth client configuration with the given redirect URI.
+func (p *Provider) oauth(a *metadata, redirect string) *oauth2.Config {
 	c := &oauth2.Config{
 		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.Secret, Endpoint: a.provider.Endpoint(), RedirectURL: redirect,
 		Scopes: append([]string{oidc.ScopeOpenID}, p.cfg.Scopes...),
 	}
-	// To find out by trying would spend the code.
+	// Set the style explicitly, because detecting it by trial could use up the authorization code.
 	c.Endpoint.AuthStyle = oauth2.AuthStyleInHeader
 	if p.cfg.Secret == "" || len(a.AuthMethods) > 0 && !slices.Contains(a.AuthMethods, "client_secret_basic") {
 		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
@@ -164,33 +168,34 @@ func (p *Provider) oauth(a *about, redirect string) *oauth2.Config {
 	return c
 }
 
-// Address is where the browser goes to sign in.
+// Address returns the URL to which the browser is redirected to sign in.
 func (p *Provider) Address(ctx context.Context, redirect string, l Login) (string, error) {
-	a, err := p.about.Answer(ctx)
+	a, err := p.metadata.Get(ctx)
 	if err == nil {
 		p.down.Store(nil)
-	} else if !errors.Is(ctx.Err(), context.Canceled) { // otherwise the browser has left
+	} else if !errors.Is(ctx.Err(), context.Canceled) { // Ignore the failure if the browser has disconnected.
 		p.down.Store(&attempt{at: p.cfg.Now(), fault: "the provider's configuration cannot be loaded"})
 	}
 	return p.address(a, err, redirect, l)
 }
 
-// AddressSoon is Address for a user who is signed in still, and can go on without it.
+// AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the
+// provider.
 func (p *Provider) AddressSoon(ctx context.Context, redirect string, l Login) (string, error) {
-	a, err := p.about.Soon(ctx)
+	a, err := p.metadata.Soon(ctx)
 	return p.address(a, err, redirect, l)
 }
 
-func (p *Provider) address(a *about, err error, redirect string, l Login) (string, error) {
+func (p *Provider) address(a *metadata, err error, redirect string, l Login) (string, error) {
 	if err != nil {
 		return "", err
 	}
 	return p.oauth(a, redirect).AuthCodeURL(l.State, oidc.Nonce(l.Nonce), oauth2.S256ChallengeOption(l.Verifier)), nil
 }
 
-// SignOutAddress is where a user signs out of the provider, too; "" when it has no such page, or is not to be reached.
+// SignOutAddress returns the URL of the provider's sign-out page, or "" if it has none or is unreachable.
 func (p *Provider) SignOutAddress(ctx context.Context) string {
-	a, err := p.about.Answer(ctx)
+	a, err := p.metadata.Get(ctx)
 	if err != nil {
 		return ""
 	}
@@ -202,4 +207,53 @@ func (p *Provider) SignOutAddress(ctx context.Context) string {
 	q.Set("client_id", p.cfg.ClientID)
 	u.RawQuery = q.Encode()
 	return u.String()
+}
+
+// ScopeWarnings names each standard scope that the configuration depends on but does not request (OpenID Connect Core 5.4).
+// They are not errors, because some providers send the claims anyway.
+func ScopeWarnings(cfg Config) []string {
+	var out []string
+	need := func(scope, claim string) {
+		if !slices.Contains(cfg.Scopes, scope) {
+			out = append(out, fmt.Sprintf("the scope %s is not requested, so the provider may not send the claim %s that users need to sign in; "+
+				"--scope replaces the whole list, so use --scope %s", scope, claim, strings.Join(append(slices.Clone(cfg.Scopes), scope), " --scope ")))
+			cfg.Scopes = append(slices.Clone(cfg.Scopes), scope)
+		}
+	}
+	if slices.Contains([]string{"preferred_username", "nickname", "name", "given_name", "family_name"}, cfg.NameClaim) {
+		need("profile", cfg.NameClaim)
+	}
+	if cfg.needsEmail() {
+		need("email", "email")
+	}
+	return out
+}
+
+// needsEmail reports whether users are named or admitted by their e-mail address.
+func (cfg *Config) needsEmail() bool { return cfg.NameClaim == "email" || cfg.allows("domain:") }
+
+// allows reports whether an entry of Allow has the given prefix.
+func (cfg *Config) allows(prefix string) bool {
+	return slices.ContainsFunc(cfg.Allow, func(s string) bool { return strings.HasPrefix(s, prefix) })
+}
+
+// logoutAge is how long a logout token is accepted, regardless of its own expiry. Anyone who has the token can replay it to sign
+// the user out again.
+const logoutAge = 10 * time.Minute
+
+// ReadLogout verifies the token with which the provider announces a sign-out (OpenID Connect Back-Channel Logout 1.0, 2.6).
+func (p *Provider) ReadLogout(ctx context.Context, token string) (account.Logout, error) {
+	a, err := p.metadata.Get(ctx)
+	if err != nil {
+		return account.Logout{}, err
+	}
+	t, err := p.verifier(a).VerifyLogout(oidc.ClientContext(ctx, p.client), token)
+	if err != nil {
+		return account.Logout{}, tokenError("logout token", err)
+	}
+	if p.cfg.Now().Sub(t.IssuedAt).Abs() > logoutAge {
+		return account.Logout{}, fail(Unbelieved, "the logout token was issued at %s: it is too old, or a clock is wrong",
+			t.IssuedAt.UTC().Format(time.RFC3339))
+	}
+	return account.Logout{Subject: t.Subject, Session: t.SessionID}, nil
 }

@@ -2,14 +2,22 @@ package saml
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
+	"math/big"
 	"net/http"
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	wire "github.com/crewjam/saml"
@@ -19,57 +27,60 @@ import (
 	"github.com/ushercluster/usher/agent/auth/internal/discovery"
 )
 
-// Config describes a provider as it knows this cluster.
+// Config describes a provider and this cluster's registration with it.
 type Config struct {
-	MetadataURL string   // where the provider says what it is
-	Metadata    string   // or what it says: see Shorten
-	EntityID    string   // by which it is meant, where its metadata names several; or ""
-	ClientID    string   // our entity ID; "": the address of our metadata
-	NameClaim   string   // the attribute that names the user; "": the subject's NameID
-	GroupsClaim string   // and their groups; "" for none
+	MetadataURL string   // where to fetch the provider's metadata
+	Metadata    string   // the metadata itself, instead of a URL: see Shorten
+	EntityID    string   // selects the provider if the metadata lists several
+	ClientID    string   // this cluster's entity ID; "" means the URL of its metadata
+	NameClaim   string   // attribute with the user's name; "" means the subject's NameID
+	GroupsClaim string   // where to find the user's groups; "" for none
 	Allow       []string // see CheckAllow
 	Key         []byte   // see NewKey
 	Client      *http.Client
 	Now         func() time.Time
 }
 
-// Provider is one provider. It is safe for concurrent use.
+// Provider is a client for one identity provider. It is safe for concurrent use.
 type Provider struct {
-	cfg    Config
-	client *http.Client
-	about  *discovery.Inquiry[*metadata]
-	reach  reachability
+	cfg           Config
+	client        *http.Client
+	metadataCache *discovery.Cache[*metadata]
+	reach         reachability
 
-	mu    sync.Mutex
-	taken map[string]time.Time // IDs of answers, and how long each would hold
-	last  *Answer              // for whoever sets it up
+	mu      sync.Mutex
+	usedIDs map[string]time.Time // expiry times of used assertions, by ID
+	last    *Answer              // the last response, for troubleshooting
 }
 
-// New makes a Provider. It asks nobody yet.
+// New returns a Provider. It sends no requests yet.
 func New(cfg Config) *Provider {
-	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client), taken: map[string]time.Time{}}
-	p.about = discovery.New(p.name(), cfg.Now, p.ask)
+	p := &Provider{cfg: cfg, client: discovery.Client(cfg.Client), usedIDs: map[string]time.Time{}}
+	p.metadataCache = discovery.New(p.name(), cfg.Now, p.loadMetadata)
 	p.reach.probes = discovery.New("the provider's sign-in page", cfg.Now, p.probe)
 	return p
 }
 
-// Check checks what an operator says of a provider.
+// Check validates a provider's configuration.
 func Check(cfg Config) error {
 	var errs []error
 	switch u, err := url.Parse(cfg.MetadataURL); {
 	case (cfg.MetadataURL == "") == (cfg.Metadata == ""):
-		errs = append(errs, errors.New("a provider by SAML has a file or an address with its metadata"))
+		errs = append(errs, errors.New("a SAML provider needs either a metadata file or a metadata URL"))
 	case cfg.MetadataURL == "":
 		_, _, err := Shorten(cfg.Metadata, cfg.EntityID)
 		errs = append(errs, err)
 	case err != nil || u.Host == "" || u.User != nil || u.Fragment != "":
-		errs = append(errs, fmt.Errorf("%.128q is no address of metadata, such as https://login.example.com/metadata.xml", cfg.MetadataURL))
+		errs = append(errs, fmt.Errorf("%.128q is not a valid metadata URL: use one such as https://login.example.com/metadata.xml",
+			cfg.MetadataURL))
 	case !discovery.IsSafe(u):
-		errs = append(errs, fmt.Errorf("%.128q: whoever answers there can sign in as anybody, so it must be https, or on this machine", cfg.MetadataURL))
+		errs = append(errs, fmt.Errorf("%.128q must use https or be on this machine, "+
+			"because an attacker who intercepts the connection could sign in as any user", cfg.MetadataURL))
 	}
 	for _, allow := range cfg.Allow {
 		if strings.HasPrefix(allow, "domain:") {
-			errs = append(errs, fmt.Errorf("%.128q: SAML does not tell whether an e-mail address was checked: let in group:NAME, or everybody who has an account there", allow))
+			errs = append(errs, fmt.Errorf("%.128q is not supported, because SAML does not say whether an e-mail address is "+
+				"verified: use group:NAME, or everybody to allow all accounts", allow))
 			continue
 		}
 		errs = append(errs, account.CheckAllow(allow))
@@ -84,18 +95,18 @@ func (p *Provider) name() string {
 	return "the provider with metadata at " + p.cfg.MetadataURL
 }
 
-// ask reads what the provider says of itself.
-func (p *Provider) ask(ctx context.Context, _ *metadata) (*metadata, error) {
+// loadMetadata loads and parses the provider's metadata.
+func (p *Provider) loadMetadata(ctx context.Context, _ *metadata) (*metadata, error) {
 	text := []byte(p.cfg.Metadata)
 	if p.cfg.MetadataURL != "" {
 		var err error
 		if text, err = p.fetch(ctx); err != nil {
-			return nil, account.Fail(account.Unreachable, "%s does not say what it is: %.512s", p.name(), err)
+			return nil, account.Fail(account.Unreachable, "%s did not return its metadata: %.512s", p.name(), err)
 		}
 	}
 	m, err := readMetadata(text, p.cfg.EntityID)
 	if err != nil {
-		return nil, account.Fail(account.Unreachable, "%s says something of itself that is of no use: %.512s", p.name(), err)
+		return nil, account.Fail(account.Unreachable, "%s has unusable metadata: %.512s", p.name(), err)
 	}
 	return m, nil
 }
@@ -109,23 +120,24 @@ func (p *Provider) fetch(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = resp.Body.Close() }() // it was read
+	defer func() { _ = resp.Body.Close() }() // The body has been read.
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answers %s", resp.Status)
+		return nil, fmt.Errorf("the response status is %s", resp.Status)
 	}
 	return io.ReadAll(resp.Body)
 }
 
-// known is the newest metadata that there is. Browsers reach a provider that this node does not.
+// known returns the latest metadata even if refreshing it fails, because browsers may still reach a provider that this node cannot.
 func (p *Provider) known(ctx context.Context) (*metadata, error) {
-	m, err := p.about.Answer(ctx)
+	m, err := p.metadataCache.Get(ctx)
 	if m != nil {
 		return m, nil
 	}
 	return nil, err
 }
 
-// client is this cluster as the library has it. redirect is where browsers are sent back to. The clock is the machine's.
+// service returns the SAML library's configuration for this cluster. redirect is the URL to which browsers return. The library uses
+// the system clock, not Config.Now.
 func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider, error) {
 	acs, err := url.Parse(redirect)
 	if err != nil {
@@ -134,7 +146,7 @@ func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider,
 	s := &wire.ServiceProvider{
 		EntityID: p.EntityID(redirect), AcsURL: *acs, AssertionConsumerServiceBindings: []string{wire.HTTPPostBinding}, AuthnNameIDFormat: wire.UnspecifiedNameIDFormat,
 		MetadataOmitValidUntil: true, RejectSHA1Signatures: true, RejectUnknownConditions: true, ReplayCache: p,
-		IgnoreCertificateExpiry: true, // metadata names keys, and a certificate is how it writes one (Metadata Interoperability Profile 2.5)
+		IgnoreCertificateExpiry: true, // In metadata, a certificate is only a container for a key (Metadata Interoperability Profile 2.5).
 	}
 	if len(p.cfg.Key) > 0 {
 		cert, key, err := readKey(p.cfg.Key)
@@ -151,7 +163,7 @@ func (p *Provider) service(m *metadata, redirect string) (*wire.ServiceProvider,
 	return s, nil
 }
 
-// EntityID is the name by which the provider has to know this cluster.
+// EntityID returns the entity ID under which this cluster must be registered at the provider.
 func (p *Provider) EntityID(redirect string) string {
 	if p.cfg.ClientID != "" {
 		return p.cfg.ClientID
@@ -159,9 +171,9 @@ func (p *Provider) EntityID(redirect string) string {
 	return redirect[:strings.LastIndexByte(redirect, '/')+1] + "metadata"
 }
 
-// OwnMetadata is what the provider has to know of this cluster.
+// OwnMetadata returns this cluster's metadata, for import at the provider.
 func (p *Provider) OwnMetadata(ctx context.Context, redirect string) ([]byte, error) {
-	m, _ := p.known(ctx) // without it nobody knows whether requests are to be signed
+	m, _ := p.known(ctx) // The provider's metadata is optional here. It only says whether requests must be signed.
 	s, err := p.service(m, redirect)
 	if err != nil {
 		return nil, err
@@ -173,7 +185,7 @@ func (p *Provider) OwnMetadata(ctx context.Context, redirect string) ([]byte, er
 	return append(append([]byte(xml.Header), b...), '\n'), nil
 }
 
-// Address is where the browser goes to sign in.
+// Address returns the URL to which the browser is redirected to sign in.
 func (p *Provider) Address(ctx context.Context, redirect string, l account.Login) (string, error) {
 	m, err := p.known(ctx)
 	if err != nil {
@@ -182,9 +194,10 @@ func (p *Provider) Address(ctx context.Context, redirect string, l account.Login
 	return p.address(m, redirect, l)
 }
 
-// AddressSoon is Address for a user who is signed in still, and can go on without it.
+// AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the
+// provider.
 func (p *Provider) AddressSoon(ctx context.Context, redirect string, l account.Login) (string, error) {
-	m, err := p.about.Soon(ctx)
+	m, err := p.metadataCache.Soon(ctx)
 	if err == nil {
 		err = p.reach.check(ctx)
 	}
@@ -201,40 +214,146 @@ func (p *Provider) address(m *metadata, redirect string, l account.Login) (strin
 	}
 	r, err := s.MakeAuthenticationRequest(m.at, wire.HTTPRedirectBinding, wire.HTTPPostBinding)
 	if err != nil {
-		return "", fmt.Errorf("make a request to sign in: %w", err)
+		return "", fmt.Errorf("create a sign-in request: %w", err)
 	}
-	r.ID, r.NameIDPolicy = l.ID, nil // which name it sends, the provider's settings say
+	r.ID, r.NameIDPolicy = l.ID, nil // Leave the NameID format to the provider's settings.
 	to, err := r.Redirect(l.State, s)
 	if err != nil {
-		return "", fmt.Errorf("make a request to sign in: %w", err)
+		return "", fmt.Errorf("create a sign-in request: %w", err)
 	}
 	return to.String(), nil
 }
 
-// SignOutAddress is "": nobody can sign out there without a request that names the session.
+// SignOutAddress returns "", because a SAML sign-out needs a request that names the session.
 func (p *Provider) SignOutAddress(context.Context) string { return "" }
 
-// maxTaken bounds the answers that are remembered. Each was signed by the provider.
-const maxTaken = 100_000
+// maxUsedIDs limits the size of the replay cache. Only assertions that the provider has signed enter it.
+const maxUsedIDs = 100_000
 
 // Consume implements wire.AssertionReplayCache.
 func (p *Provider) Consume(id string, until time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.cfg.Now()
-	if end, ok := p.taken[id]; ok && now.Before(end) {
+	if end, ok := p.usedIDs[id]; ok && now.Before(end) {
 		return wire.ErrAssertionReplayed
 	}
-	if len(p.taken) >= maxTaken {
-		for old, end := range p.taken {
+	if len(p.usedIDs) >= maxUsedIDs {
+		for old, end := range p.usedIDs {
 			if !now.Before(end) {
-				delete(p.taken, old)
+				delete(p.usedIDs, old)
 			}
 		}
-		if len(p.taken) >= maxTaken {
-			return errors.New("too many answers of the provider within two minutes")
+		if len(p.usedIDs) >= maxUsedIDs {
+			return errors.New("too many responses from the provider within two minutes")
 		}
 	}
-	p.taken[id] = until
+	p.usedIDs[id] = until
 	return nil
+}
+
+// keyLife is the lifetime of the cluster's certificate, which is never renewed. Most providers use only its key, but AD FS checks
+// the expiry.
+const keyLife = 20 * 365 * 24 * time.Hour
+
+// NewKey generates the key and certificate that identify this cluster to a provider, in PEM. The key signs requests and decrypts
+// responses, which requires RSA.
+func NewKey(now time.Time) ([]byte, error) {
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		return nil, fmt.Errorf("generate a key: %w", err)
+	}
+	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
+	if err != nil {
+		return nil, fmt.Errorf("generate a serial number: %w", err)
+	}
+	cert := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: "usher"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(keyLife)}
+	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
+	if err != nil {
+		return nil, fmt.Errorf("create a certificate: %w", err)
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, fmt.Errorf("encode a key: %w", err)
+	}
+	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...), nil
+}
+
+// readKey parses the output of NewKey.
+func readKey(text []byte) (*x509.Certificate, *rsa.PrivateKey, error) {
+	pair, err := tls.X509KeyPair(text, text)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read this cluster's SAML key: %w", err)
+	}
+	key, ok := pair.PrivateKey.(*rsa.PrivateKey)
+	if !ok {
+		return nil, nil, errors.New("this cluster's SAML key is not an RSA key")
+	}
+	return pair.Leaf, key, nil
+}
+
+// reachability decides whether signed-in users can be sent to the provider for a recheck. With SAML only browsers have to reach
+// the provider, so a failed probe can also mean that this node is behind a firewall. Rechecks must not stop in that case.
+type reachability struct {
+	probes   *discovery.Cache[struct{}]
+	reached  atomic.Bool // a probe has received a response at least once
+	signedIn atomic.Bool // a browser has brought a valid response at least once
+}
+
+// check returns an error if the provider seems to be down. It waits for a second at most.
+func (r *reachability) check(ctx context.Context) error {
+	_, err := r.probes.Soon(ctx)
+	if r.signedIn.Load() && !r.reached.Load() {
+		return nil
+	}
+	return err
+}
+
+// noteSignIn uses the first sign-in, at which the provider is known to be up, to find out whether probes reach it.
+func (r *reachability) noteSignIn(ctx context.Context) {
+	if !r.signedIn.Swap(true) {
+		_, _ = r.probes.Soon(ctx) // a probe that gets a response sets reached
+	}
+}
+
+// probe checks that the provider's sign-in page responds.
+func (p *Provider) probe(ctx context.Context, _ struct{}) (struct{}, error) {
+	m, err := p.known(ctx)
+	if err != nil {
+		return struct{}{}, err
+	}
+	if hostOf(m.at) == hostOf(p.cfg.MetadataURL) { // loading the metadata is the probe
+		p.reach.reached.Store(true)
+		return struct{}{}, nil
+	}
+	if err := p.head(ctx, m.at); err != nil {
+		return struct{}{}, account.Fail(account.Unreachable, "the provider's sign-in page does not respond: %.512s", err)
+	}
+	return struct{}{}, nil
+}
+
+// head accepts any response but a gateway's error, because providers respond to a request without SAMLRequest with 400, 405 or 500.
+func (p *Provider) head(ctx context.Context, address string) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodHead, address, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := p.client.Do(r)
+	if err != nil {
+		return err
+	}
+	_ = resp.Body.Close() // there is no body
+	if resp.StatusCode >= http.StatusBadGateway {
+		return fmt.Errorf("its status is %s", resp.Status)
+	}
+	p.reach.reached.Store(true)
+	return nil
+}
+
+func hostOf(address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return ""
+	}
+	return u.Host
 }

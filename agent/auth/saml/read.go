@@ -1,10 +1,13 @@
 package saml
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
+	"encoding/xml"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -14,28 +17,28 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// Answer is what a provider has said of a user, or why that does not count, for whoever sets it up.
+// Answer records the content of a SAML response, or why it was rejected, for troubleshooting.
 type Answer struct {
 	At         time.Time
 	Problem    string // "" for none
-	Subject    string // and the format of it, if there is one
+	Subject    string // the NameID, followed by its format if it has one
 	Attributes []Attribute
 }
 
-// Attribute is one of a user.
+// Attribute is an attribute of a user.
 type Attribute struct {
 	Name   string
 	Values []string
 }
 
-// LastAnswer is the last that came; nil for none.
+// LastAnswer returns the last response that this node received, or nil.
 func (p *Provider) LastAnswer() *Answer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.last
 }
 
-// Read takes what the provider's form has sent to redirect, as an answer to l.
+// Read verifies the SAML response that was posted to redirect for the sign-in l, and returns the user.
 func (p *Provider) Read(ctx context.Context, redirect, response string, l account.Login) (*account.User, error) {
 	m, err := p.known(ctx)
 	if err != nil {
@@ -58,7 +61,7 @@ func (p *Provider) read(ctx context.Context, m *metadata, redirect, response str
 		err = check(text)
 	}
 	if err != nil {
-		return nil, account.Fail(account.Unreachable, "the provider's answer cannot be read: %.256s", err)
+		return nil, account.Fail(account.Unreachable, "the provider's response cannot be read: %.256s", err)
 	}
 	s, err := p.service(m, redirect)
 	if err != nil {
@@ -89,7 +92,7 @@ func sessionEnd(found *wire.Assertion) (end time.Time) {
 	return end
 }
 
-// explain says what is wrong in words that help whoever runs the cluster.
+// explain turns an error of the SAML library into one that tells operators what to fix.
 func (p *Provider) explain(err error, redirect string) error {
 	var invalid *wire.InvalidResponseError
 	if errors.As(err, &invalid) {
@@ -97,34 +100,39 @@ func (p *Provider) explain(err error, redirect string) error {
 	}
 	var status wire.ErrBadStatus
 	if errors.As(err, &status) {
-		return account.Fail(account.Refused, "the provider has signed nobody in: %.256s", status.Status)
+		return account.Fail(account.Refused, "the provider did not sign the user in: %.256s", status.Status)
 	}
 	for _, is := range []struct {
 		error
 		kind account.Kind
 		text string
 	}{
-		{wire.ErrAssertionReplayed, account.Unbelieved, "the provider's answer was taken before"},
-		{wire.ErrRequestIDMismatch, account.Unbelieved, "the provider's answer is to another request"},
-		{wire.ErrExpired, account.Unbelieved, "the provider's answer is too old, or one of the two clocks is wrong"},
-		{wire.ErrNotYetValid, account.Unbelieved, "the provider's answer is from the future: one of the two clocks is wrong"},
-		{wire.ErrAudienceMismatch, account.Unreachable, "the provider's answer is for another application: it has to know this cluster as " + p.EntityID(redirect)},
-		{wire.ErrDestinationMismatch, account.Unreachable, "the provider's answer is for another address: it has to send users back to " + redirect},
-		{wire.ErrUntrustedCertificate, account.Unreachable, "the provider's answer is signed with a certificate that its metadata does not name"},
-		{wire.ErrDecryptionFailed, account.Unreachable, "the provider has encrypted its answer for another key, or by a method that is not known: give it this cluster's metadata again"},
-		{wire.ErrUnsupported, account.Unreachable, "the provider's answer uses what is not taken here, such as a signature by SHA-1"},
-		{wire.ErrInvalidSignature, account.Unreachable, "the provider's answer is not signed as it should be"},
+		{wire.ErrAssertionReplayed, account.Unbelieved, "the provider's response has already been used"},
+		{wire.ErrRequestIDMismatch, account.Unbelieved, "the provider's response belongs to another request"},
+		{wire.ErrExpired, account.Unbelieved, "the provider's response is too old, or the clock of the provider or of this site is wrong"},
+		{wire.ErrNotYetValid, account.Unbelieved, "the provider's response is dated in the future: " +
+			"the clock of the provider or of this site is wrong"},
+		{wire.ErrAudienceMismatch, account.Unreachable, "the provider's response is for another application: " +
+			"this cluster must be registered there as " + p.EntityID(redirect)},
+		{wire.ErrDestinationMismatch, account.Unreachable, "the provider's response is for another address: it must send users back to " +
+			redirect},
+		{wire.ErrUntrustedCertificate, account.Unreachable, "the provider's response is signed with a certificate that is not in its " +
+			"metadata"},
+		{wire.ErrDecryptionFailed, account.Unreachable, "the provider's response is encrypted for another key or with an unsupported " +
+			"method: import this cluster's metadata there again"},
+		{wire.ErrUnsupported, account.Unreachable, "the provider's response uses an unsupported feature, such as a SHA-1 signature"},
+		{wire.ErrInvalidSignature, account.Unreachable, "the provider's response is not signed correctly"},
 	} {
 		if errors.Is(err, is.error) {
 			return &account.Error{Kind: is.kind, Reason: is.text, Text: fmt.Sprintf("%s (%.256s)", is.text, err)}
 		}
 	}
-	return account.Fail(account.Unreachable, "the provider's answer does not count: %.256s", err)
+	return account.Fail(account.Unreachable, "the provider's response is invalid: %.256s", err)
 }
 
 const transient = string(wire.TransientNameIDFormat)
 
-// admit names the user, and checks that they may come in.
+// admit builds the User and checks that they are allowed to sign in.
 func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error) {
 	id := found.Subject.NameID
 	subject := strings.TrimSpace(id.Value)
@@ -132,7 +140,7 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 	for _, s := range found.AttributeStatements {
 		for _, attribute := range s.Attributes {
 			at := slices.IndexFunc(a.Attributes, func(is Attribute) bool { return is.Name == attribute.Name })
-			if at < 0 { // else it is one with a part of the values, as Keycloak sends them
+			if at < 0 { // Keycloak repeats an attribute for each value, so repetitions are merged.
 				at, a.Attributes = len(a.Attributes), append(a.Attributes, Attribute{Name: attribute.Name})
 			}
 			for _, v := range attribute.Values {
@@ -145,17 +153,19 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 	u := &account.User{Subject: subject, Name: subject, Claims: map[string]string{}}
 	if p.cfg.NameClaim != "" {
 		if u.Name = a.one(p.cfg.NameClaim); u.Name == "" {
-			return nil, account.Fail(account.NotAllowed, "the provider sends no attribute %q with one value, which is to name the user; it sends %s", p.cfg.NameClaim, a.names())
+			return nil, account.Fail(account.NotAllowed, "the provider sends no attribute %q with a single value for the user name; "+
+				"it sends %s", p.cfg.NameClaim, a.names())
 		}
 	}
 	if id.Format == transient {
 		if p.cfg.NameClaim == "" {
-			return nil, account.Fail(account.NotAllowed, "the provider gives the user another name each time: have it send a lasting NameID, or an attribute that names them (--name-claim); it sends %s", a.names())
+			return nil, account.Fail(account.NotAllowed, "the provider sends a transient NameID, which changes each time: configure "+
+				"a persistent NameID, or use an attribute as the name (--name-claim); it sends %s", a.names())
 		}
 		u.Subject = u.Name
 	}
 	if u.Subject == "" || u.Name == "" {
-		return nil, account.Fail(account.NotAllowed, "the provider's answer names nobody")
+		return nil, account.Fail(account.NotAllowed, "the provider's response names no user")
 	}
 	if p.cfg.GroupsClaim != "" {
 		u.Groups = a.all(p.cfg.GroupsClaim)
@@ -177,11 +187,13 @@ func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error
 			return u, nil
 		}
 	}
-	return nil, &account.Error{Kind: account.NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q may not come in: the provider allows %s; the user is in %d groups: %.512s",
+	return nil, &account.Error{Kind: account.NotAllowed, User: u.Name, Text: fmt.Sprintf("%.128q is not allowed to sign in: "+
+		"the provider allows %s; the user is in %d groups: %.512s",
 		u.Name, strings.Join(p.cfg.Allow, ", "), len(u.Groups), strings.Join(u.Groups, ", "))}
 }
 
-// all are the values of an attribute. Names are mostly addresses, of which the last part will do where no other ends so.
+// all returns the values of an attribute. Attribute names are usually URLs, so name may also be just the last path segment if that
+// is unambiguous.
 func (a *Answer) all(name string) []string {
 	var short []Attribute
 	for _, is := range a.Attributes {
@@ -198,7 +210,7 @@ func (a *Answer) all(name string) []string {
 	return nil
 }
 
-// one is the value of an attribute that has one, else "".
+// one returns the value of an attribute, or "" unless it has exactly one.
 func (a *Answer) one(name string) string {
 	if all := a.all(name); len(all) == 1 {
 		return all[0]
@@ -215,4 +227,107 @@ func (a *Answer) names() string {
 		return "none"
 	}
 	return fmt.Sprintf("%.512s", strings.Join(out, ", "))
+}
+
+// Limits for a SAML response, which any client of the door can send.
+const (
+	maxResponse = 256 << 10 // some 5,000 groups
+	maxElements = 20_000
+	maxDepth    = 32
+)
+
+// check rejects XML features that no provider uses and that could make the signed content differ from the parsed content: a DTD
+// with entities, comments that split a name, or a second assertion next to the signed one.
+func check(response []byte) error {
+	if len(response) > maxResponse {
+		return fmt.Errorf("it is larger than %d KiB", maxResponse>>10)
+	}
+	d := xml.NewDecoder(bytes.NewReader(response))
+	elements, depth, once := 0, 0, map[string]bool{}
+	for {
+		token, err := d.RawToken()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		switch t := token.(type) {
+		case xml.StartElement:
+			depth++
+			if elements++; elements > maxElements || depth > maxDepth {
+				return fmt.Errorf("it has more than %d elements, or more than %d levels of nesting", maxElements, maxDepth)
+			}
+			name := t.Name.Local
+			if name == "EncryptedAssertion" {
+				name = "Assertion"
+			}
+			if once[name] {
+				return fmt.Errorf("it has more than one %s", name)
+			}
+			once[name] = name == "Response" || name == "Assertion"
+		case xml.EndElement:
+			depth--
+		case xml.Directive:
+			return errors.New("it has a DTD")
+		case xml.Comment:
+			return errors.New("it has a comment")
+		case xml.ProcInst:
+			if t.Target != "xml" {
+				return errors.New("it has a processing instruction")
+			}
+		}
+	}
+}
+
+// maxShown limits how many values of an attribute are shown.
+const maxShown = 10
+
+// Describe summarizes the provider's metadata for operators, calling trace for each line.
+func (p *Provider) Describe(ctx context.Context, trace func(format string, args ...any)) error {
+	m, err := p.metadataCache.Get(ctx)
+	if err != nil {
+		return err
+	}
+	trace("the provider is %s, and signs users in at %s", m.EntityID, m.at)
+	now := p.cfg.Now()
+	for _, c := range m.certificates {
+		ends := "expires"
+		if now.After(c.NotAfter) {
+			ends = "is still accepted, although it expired"
+		}
+		trace("its certificate %.128q %s on %s", c.Subject, ends, c.NotAfter.UTC().Format("2006-01-02"))
+	}
+	if m.Role.WantsSigned {
+		trace("it requires signed requests, so usher signs them")
+	}
+	if _, err := p.reach.probes.Get(ctx); err != nil {
+		trace("this node cannot tell whether it is up, so rechecks may send signed-in users there while it is down (%s)", err)
+	}
+	return nil
+}
+
+// LastAttempt describes the last response that this node has read, or returns nil if there was none.
+func (p *Provider) LastAttempt() *account.Attempt {
+	a := p.LastAnswer()
+	if a == nil {
+		return nil
+	}
+	t := &account.Attempt{Age: p.cfg.Now().Sub(a.At), Problem: a.Problem}
+	a.Describe(func(format string, args ...any) { t.Steps = append(t.Steps, fmt.Sprintf(format, args...)) })
+	return t
+}
+
+// Describe lists the subject and attributes of the response, calling trace for each line.
+func (a *Answer) Describe(trace func(format string, args ...any)) {
+	if a.Subject != "" {
+		trace("NameID: %.512s", a.Subject)
+	}
+	for _, is := range a.Attributes {
+		more := ""
+		if n := len(is.Values) - maxShown; n > 0 {
+			more = fmt.Sprintf(" and %d more", n)
+		}
+		trace("%.256s: %.1024s%s", is.Name, strings.Join(is.Values[:min(len(is.Values), maxShown)], ", "), more)
+	}
 }

@@ -23,7 +23,7 @@ import (
 
 const callback = "https://bi.example.com/usher/sign-in/callback"
 
-// ours is the key of a cluster. To make one takes a while.
+// ours is the cluster's key. The tests share it because generating one is slow.
 var ours = func() []byte {
 	key, err := NewKey(time.Now())
 	if err != nil {
@@ -40,7 +40,7 @@ type site struct {
 	down  bool
 }
 
-// RoundTrip has the provider answer.
+// RoundTrip passes the request to the fake provider.
 func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 	if s.down {
 		return nil, errors.New("connection refused")
@@ -65,7 +65,7 @@ func bubble(t *testing.T, change func(*Config), f func(*site)) {
 	})
 }
 
-// signIn is one login; answer may change what the provider says.
+// signIn performs one sign-in. answer may modify the provider's response.
 func (s *site) signIn(answer func(*samltest.Answer)) (*account.User, error) {
 	s.Helper()
 	return s.send("id-1", s.answer("id-1", answer))
@@ -126,7 +126,7 @@ func TestSignIn(t *testing.T) {
 	}
 }
 
-// TestRefused: what does not count signs nobody in, and the log says why.
+// TestRefused checks that invalid responses are rejected with an explanation.
 func TestRefused(t *testing.T) {
 	other := samltest.New("https://other.example.com")
 	change := func(old, now string) func(*samltest.Answer) {
@@ -148,30 +148,30 @@ func TestRefused(t *testing.T) {
 	}{
 		{"expired", func(a *samltest.Answer) { a.Until = a.Issued.Add(-4 * time.Minute) }, account.Unbelieved, "too old"},
 		{"issued long ago", func(a *samltest.Answer) { a.Issued = a.Issued.Add(-2 * time.Minute) }, account.Unbelieved, "too old"},
-		{"not yet valid", func(a *samltest.Answer) { a.From = a.From.Add(4 * time.Minute) }, account.Unbelieved, "clocks"},
-		{"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable, "has to know this cluster as https://bi.example.com/usher/sign-in/metadata"},
+		{"not yet valid", func(a *samltest.Answer) { a.From = a.From.Add(4 * time.Minute) }, account.Unbelieved, "the clock of"},
+		{"for another application", func(a *samltest.Answer) { a.Audience = "https://wiki.example.com" }, account.Unreachable, "must be registered there as https://bi.example.com/usher/sign-in/metadata"},
 		{"for another recipient", func(a *samltest.Answer) { a.Destination, a.Callback = a.Callback, "https://wiki.example.com" }, account.Unreachable, "for another address"},
 		{"for another destination", func(a *samltest.Answer) { a.Destination = "https://wiki.example.com" }, account.Unreachable, "for another address"},
 		{"to another request", func(a *samltest.Answer) { a.To = "id-2" }, account.Unbelieved, "another request"},
 		{"to no request", func(a *samltest.Answer) { a.To = "" }, account.Unbelieved, "another request"},
-		{"of another issuer", func(a *samltest.Answer) { a.Issuer = "https://other.example.com/metadata" }, account.Unreachable, "does not count"},
-		{"unsigned", func(a *samltest.Answer) { a.Unsigned = true }, account.Unreachable, "does not count"},
-		{"signed with another key", func(a *samltest.Answer) { a.Key, a.Certificate = other.Key, other.Certificate }, account.Unreachable, "does not name"},
-		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed as it should be"},
+		{"of another issuer", func(a *samltest.Answer) { a.Issuer = "https://other.example.com/metadata" }, account.Unreachable, "response is invalid"},
+		{"unsigned", func(a *samltest.Answer) { a.Unsigned = true }, account.Unreachable, "response is invalid"},
+		{"signed with another key", func(a *samltest.Answer) { a.Key, a.Certificate = other.Key, other.Certificate }, account.Unreachable, "not in its metadata"},
+		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed correctly"},
 		{"by SHA-1", func(a *samltest.Answer) { a.Method = dsig.RSASHA1SignatureMethod }, account.Unreachable, "SHA-1"},
-		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed as it should be"},
-		{"a group was added", change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"), account.Unreachable, "not signed as it should be"},
+		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed correctly"},
+		{"a group was added", change("<saml:AttributeValue>", "<saml:AttributeValue>admins</saml:AttributeValue><saml:AttributeValue>"), account.Unreachable, "not signed correctly"},
 		{"the provider signs nobody in", func(a *samltest.Answer) { a.Status = "urn:oasis:names:tc:SAML:2.0:status:Responder" }, account.Refused, "Responder"},
 		{"encrypted for somebody else", func(a *samltest.Answer) { a.EncryptFor = other.Certificate }, account.Unreachable, "for another key"},
 		{"a DTD", change("<samlp:Response", `<!DOCTYPE a [<!ENTITY b "eve">]><samlp:Response`), account.Unreachable, "DTD"},
 		{"an entity", change(">ada<", ">&b;<"), account.Unreachable, "entity"},
-		{"huge", change("<samlp:Status>", strings.Repeat(" ", maxResponse)+"<samlp:Status>"), account.Unreachable, "more than 256 KiB"},
-		{"deep", change("<samlp:Status>", strings.Repeat("<a>", maxDepth)+strings.Repeat("</a>", maxDepth)+"<samlp:Status>"), account.Unreachable, "in each other"},
+		{"huge", change("<samlp:Status>", strings.Repeat(" ", maxResponse)+"<samlp:Status>"), account.Unreachable, "larger than 256 KiB"},
+		{"deep", change("<samlp:Status>", strings.Repeat("<a>", maxDepth)+strings.Repeat("</a>", maxDepth)+"<samlp:Status>"), account.Unreachable, "levels of nesting"},
 		{"many elements", change("<samlp:Status>", strings.Repeat("<a/>", maxElements)+"<samlp:Status>"), account.Unreachable, "elements"},
 		{"a comment in the name, which a signature does not cover", change(">ada<", ">a<!-- -->da<"), account.Unreachable, "comment"},
 		{"a processing instruction", change("<samlp:Status>", "<?a b?><samlp:Status>"), account.Unreachable, "instruction"},
-		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "another name each time"},
-		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names nobody"},
+		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "transient NameID"},
+		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names no user"},
 	} {
 		bubble(t, nil, func(s *site) {
 			u, err := s.signIn(c.answer)
@@ -189,14 +189,14 @@ func TestRefused(t *testing.T) {
 	})
 }
 
-// TestTakenOnce: an answer counts once.
+// TestTakenOnce checks that a response cannot be replayed.
 func TestTakenOnce(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		text := s.answer("id-1", nil)
 		if _, err := s.send("id-1", text); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "taken before") {
+		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "already been used") {
 			t.Error(err)
 		}
 	})
@@ -208,8 +208,8 @@ var (
 	ids        = regexp.MustCompile(` ID="([^"]*)"`)
 )
 
-// wrapped are the known forms of a signed part that is moved to where nobody reads it, beside one of somebody else's (Somorovsky et al.,
-// On Breaking SAML, 2012; CVE-2022-41912).
+// wrapped returns the known signature wrapping attacks, which hide the signed element and add a forged one (Somorovsky et al., On
+// Breaking SAML, 2012; CVE-2022-41912).
 func wrapped() map[string]func(xml string) string {
 	parts := func(xml string) (good, evil string) {
 		good = assertions.FindString(xml)
@@ -258,7 +258,7 @@ func wrapped() map[string]func(xml string) string {
 	}
 }
 
-// TestWrappedSignatures: who is read is who was signed, by our own check and by the library's.
+// TestWrappedSignatures checks that both check and the SAML library accept only the user in the signed assertion.
 func TestWrappedSignatures(t *testing.T) {
 	for name, wrap := range wrapped() {
 		for _, whole := range []bool{false, true} {
@@ -287,7 +287,7 @@ func TestWrappedSignatures(t *testing.T) {
 	}
 }
 
-// TestWrappedAndEncrypted: anybody can encrypt for this cluster, and check does not see what is inside.
+// TestWrappedAndEncrypted repeats the attacks inside an encrypted assertion, which anyone can create and check cannot inspect.
 func TestWrappedAndEncrypted(t *testing.T) {
 	cert, _, err := readKey(ours)
 	if err != nil {
@@ -307,7 +307,7 @@ func TestWrappedAndEncrypted(t *testing.T) {
 	}
 }
 
-// TestNames: by attributes of the operator's choice, spelled whole or by their last part.
+// TestNames checks that the configured attributes are found by their full name or its last segment.
 func TestNames(t *testing.T) {
 	const claims = "http://schemas.microsoft.com/ws/2008/06/identity/claims/"
 	answer := func(a *samltest.Answer) {
@@ -321,10 +321,10 @@ func TestNames(t *testing.T) {
 		{"upn", claims + "groups", "group:b", "ada@corp.example", "", []string{"a", "b"}},
 		{"", "", "everybody", "ada", "", nil},
 		{"none", "", "everybody", "", `no attribute "none"`, nil},
-		{"groups", "", "everybody", "", "with one value", nil},
-		{"twice", "", "everybody", "", "with one value", nil},
-		{"", "groups", "group:c", "", "may not come in", nil},
-		{"", "", "group:a", "", "may not come in", nil},
+		{"groups", "", "everybody", "", "with a single value", nil},
+		{"twice", "", "everybody", "", "with a single value", nil},
+		{"", "groups", "group:c", "", "not allowed to sign in", nil},
+		{"", "", "group:a", "", "not allowed to sign in", nil},
 	} {
 		bubble(t, func(cfg *Config) { cfg.NameClaim, cfg.GroupsClaim, cfg.Allow = c.name, c.groups, []string{c.allow} }, func(s *site) {
 			u, err := s.signIn(answer)
@@ -341,14 +341,15 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestKeysOfTheProvider: a new one counts a minute after the metadata names it, and what was known holds while that is away.
+// TestKeysOfTheProvider checks that a new key is accepted a minute after it appears in the metadata, and that known keys stay valid
+// while the metadata is unreachable.
 func TestKeysOfTheProvider(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		if _, err := s.signIn(nil); err != nil {
 			t.Fatal(err)
 		}
 		s.there.NewKey()
-		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "does not name") {
+		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "not in its metadata") {
 			t.Errorf("at once: %v", err)
 		}
 		time.Sleep(time.Minute)
@@ -366,7 +367,7 @@ func TestKeysOfTheProvider(t *testing.T) {
 	})
 }
 
-// TestSignedRequests: where the provider asks for it, by the key in our metadata.
+// TestSignedRequests checks that if the provider requires it, requests are signed with the key in the cluster's metadata.
 func TestSignedRequests(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		own := func() string {
@@ -416,9 +417,9 @@ func TestShorten(t *testing.T) {
 		t.Error(id, err)
 	}
 	for want, text := range map[string]string{
-		"2 providers": both, "no provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "no XML": "<a", "more than 1024 KiB": strings.Repeat(" ", MaxMetadata) + body,
-		"neither https": strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1), "no certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
-		"HTTP-Redirect": strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"), "in each other": strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
+		"2 providers": both, "no identity provider": "<a/>", "DTD": "<!DOCTYPE a>" + body, "not valid XML": "<a", "larger than 1024 KiB": strings.Repeat(" ", MaxMetadata) + body,
+		"neither https": strings.Replace(good, there.Address+"/sign-in", "http://login.example.com", 1), "no readable signing certificate": strings.ReplaceAll(good, `use="signing"`, `use="encryption"`),
+		"HTTP-Redirect": strings.ReplaceAll(good, "HTTP-Redirect", "SOAP"), "levels of nesting": strings.Repeat("<a>", maxDepth+1) + strings.Repeat("</a>", maxDepth+1),
 	} {
 		if _, _, err := Shorten(text, ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
@@ -431,8 +432,8 @@ func TestCheck(t *testing.T) {
 		url, file, allow, want string
 	}{
 		{"https://login.example.com/metadata?appid=1", "", "group:a", ""}, {"", there.Metadata(), "everybody", ""}, {"http://127.0.0.1:8080/metadata", "", "everybody", ""},
-		{"", "", "everybody", "a file or an address"}, {"https://a", there.Metadata(), "everybody", "a file or an address"}, {"http://login.example.com", "", "everybody", "must be https"},
-		{"login", "", "everybody", "no address"}, {"", "<a/>", "everybody", "no provider"}, {"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "lets nobody in"},
+		{"", "", "everybody", "a metadata file or a metadata URL"}, {"https://a", there.Metadata(), "everybody", "a metadata file or a metadata URL"}, {"http://login.example.com", "", "everybody", "must use https"},
+		{"login", "", "everybody", "not a valid metadata URL"}, {"", "<a/>", "everybody", "no identity provider"}, {"https://a", "", "domain:a", "e-mail"}, {"https://a", "", "ada", "not a valid allow entry"},
 	} {
 		err := Check(Config{MetadataURL: c.url, Metadata: c.file, Allow: []string{c.allow}})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
@@ -441,7 +442,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// FuzzRead: whatever is sent, nobody is signed in whom the provider has not signed.
+// FuzzRead checks that no input signs in a user for whom the provider has not signed an assertion.
 func FuzzRead(f *testing.F) {
 	p := New(Config{Metadata: there.Metadata(), Allow: []string{account.Everybody}, Key: ours, Client: &http.Client{Transport: &site{down: true}}, Now: time.Now})
 	for _, whole := range []bool{false, true} {
@@ -469,5 +470,53 @@ func FuzzRead(f *testing.F) {
 		if err == nil && u.Name != "ada" {
 			t.Errorf("%+v is signed in by %s", u, xml)
 		}
+	})
+}
+
+func fromFile(c *Config) { c.MetadataURL, c.Metadata = "", there.Metadata() }
+
+// wantRecheck checks whether a signed-in user is sent to the provider once earlier results are out of date.
+func (s *site) wantRecheck(when string, want bool) {
+	s.Helper()
+	time.Sleep(2 * time.Minute)
+	if _, err := s.here.AddressSoon(s.Context(), callback, account.Login{ID: "id-2"}); (err == nil) != want {
+		s.Errorf("%s: %v", when, err)
+	}
+}
+
+func TestRecheckWhileProviderIsDown(t *testing.T) {
+	elsewhere := func(c *Config) { c.MetadataURL = "https://federation.example.com/metadata" }
+	for _, source := range []func(*Config){fromFile, elsewhere} {
+		bubble(t, source, func(s *site) {
+			if _, err := s.signIn(nil); err != nil {
+				t.Fatal(err)
+			}
+			s.down = true
+			s.wantRecheck("connections are refused", false)
+			s.down = false
+			s.wantRecheck("it is back", true)
+			for status, up := range map[int]bool{http.StatusBadGateway: false, http.StatusServiceUnavailable: false, http.StatusInternalServerError: true} {
+				s.there.Serve = func(w http.ResponseWriter, r *http.Request) bool {
+					if strings.HasPrefix(r.Host, "login.") {
+						w.WriteHeader(status)
+						return true
+					}
+					return false
+				}
+				s.wantRecheck(http.StatusText(status), up)
+			}
+		})
+	}
+}
+
+// TestRecheckBehindAFirewall checks that rechecks take place if browsers reach the provider and the node does not.
+func TestRecheckBehindAFirewall(t *testing.T) {
+	bubble(t, fromFile, func(s *site) {
+		s.down = true
+		s.wantRecheck("nothing shows that it is up", false)
+		if _, err := s.signIn(nil); err != nil {
+			t.Fatal(err)
+		}
+		s.wantRecheck("a browser has reached it", true)
 	})
 }

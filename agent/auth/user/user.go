@@ -4,14 +4,19 @@ import (
 	"errors"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/unicode/norm"
 )
 
-// ErrName means that the field or claim has no valid name.
+// ErrName means that the header or claim does not hold a valid name.
 var ErrName = errors.New("the name of the user is empty, too long, or has control characters")
 
 // Config says how users are identified.
 type Config struct {
-	// Token: the field has a token; otherwise it has the name itself.
+	// Token is true if the header holds a token rather than the name itself.
 	Token      bool
 	Algorithms []string // allowed for tokens
 	Claim      string   // the claim with the name, such as sub
@@ -32,9 +37,9 @@ func New(cfg Config, keys *KeyStore, now func() time.Time) *Identifier {
 	return &Identifier{cfg: cfg, keys: keys, now: now}
 }
 
-// Name returns the user's name, and until when that is valid; the zero time means as long as the
-// field has the same value. value is the whole value of the field. Without a token the name is "".
-// An error means that the token or name is invalid.
+// Name returns the user's name from the complete value of a header or cookie, and the time until which the result may be cached.
+// The zero time means that it never expires. The name is "" if the value holds no token. An error means that the token or name is
+// invalid.
 func (i *Identifier) Name(value string) (name string, until time.Time, err error) {
 	if !i.cfg.Token {
 		value = i.canonical(decodeName(value))
@@ -68,7 +73,7 @@ func bearer(value string) (string, bool) {
 func (i *Identifier) verify(token string) (string, time.Time, error) {
 	c, err := verify(token, i.cfg.Algorithms, i.keys.All())
 	if errors.Is(err, errTokenKey) || errors.Is(err, errTokenSignature) {
-		i.keys.KeyNotFound() // it may be a new key, which not all issuers give a new ID
+		i.keys.KeyNotFound() // The issuer may have a new key, possibly with the same ID.
 	}
 	if err != nil {
 		return "", time.Time{}, err
@@ -82,4 +87,40 @@ func (i *Identifier) verify(token string) (string, time.Time, error) {
 		return "", time.Time{}, ErrName
 	}
 	return name, until, nil
+}
+
+// MaxName is the maximum length of a name in bytes.
+const MaxName = 256
+
+// Canonical returns the form of a user's name that sessions, seats and rules use: trimmed, in Unicode NFC, and in lowercase if
+// ignoreCase is set. Every name from an external source must go through it.
+func Canonical(name string, ignoreCase bool) string {
+	if ignoreCase {
+		name = strings.ToLower(name)
+	}
+	return norm.NFC.String(strings.TrimSpace(name))
+}
+
+// decodeName converts a header value to UTF-8. IIS and Apache send the names of Windows domain users in Windows-1252.
+func decodeName(value string) string {
+	if utf8.ValidString(value) {
+		return value
+	}
+	text, err := charmap.Windows1252.NewDecoder().String(value)
+	if err != nil || strings.ContainsRune(text, utf8.RuneError) {
+		return value // It is not Windows-1252 either.
+	}
+	return text
+}
+
+// CheckName returns ErrName if name is not a valid user name.
+func CheckName(name string) error {
+	if !validName(name) {
+		return ErrName
+	}
+	return nil
+}
+
+func validName(s string) bool {
+	return s != "" && len(s) <= MaxName && utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// write makes a self-signed certificate of those names in two files.
+// write creates a self-signed certificate for the given names, and writes it and its key to files.
 func write(t *testing.T, dir, file string, serial int64, ends time.Time, names ...string) Files {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -88,7 +88,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// What was put in the place of a file is used; what cannot be used is not.
+// A replaced file is loaded, unless it is unusable.
 func TestFilesThatChange(t *testing.T) {
 	dir, year := t.TempDir(), time.Now().AddDate(1, 0, 0)
 	f := write(t, dir, "door", 1, year, "a.example")
@@ -109,10 +109,10 @@ func TestFilesThatChange(t *testing.T) {
 	}
 	write(t, dir, "door", 2, year, "a.example")
 	fresh, _ := os.ReadFile(f.Key)
-	_ = os.WriteFile(f.Key, old, 0o600) // the certificate came first
+	_ = os.WriteFile(f.Key, old, 0o600) // Only the certificate has been replaced so far.
 	touch()
 	s.Look()
-	if got := serial(t, s, ""); got != 1 || !strings.Contains(log.String(), "goes on") {
+	if got := serial(t, s, ""); got != 1 || !strings.Contains(log.String(), "stays in use") {
 		t.Errorf("with the key of another one: %d; %s", got, &log)
 	}
 	_ = os.WriteFile(f.Key, fresh, 0o600)
@@ -139,8 +139,8 @@ func TestWhatCannotBeOpened(t *testing.T) {
 		says  string
 	}{
 		{nil, "no certificate"},
-		{[]Files{{good.Cert, other.Key}}, "belongs to none of the certificates"},
-		{[]Files{{empty, good.Key}}, "holds none in PEM form"},
+		{[]Files{{good.Cert, other.Key}}, "matches none of the certificates"},
+		{[]Files{{empty, good.Key}}, "contains no PEM certificate"},
 		{[]Files{{filepath.Join(dir, "none"), good.Key}}, "none"},
 		{[]Files{{dir, good.Key}}, "is not a file"},
 		{[]Files{{large, good.Key}}, "bytes"},

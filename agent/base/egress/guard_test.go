@@ -22,10 +22,10 @@ const (
 	harmless = "10.0.0.2"
 )
 
-// world is a network whose names answer differently each time, and who was reached there.
+// world is a network with scripted DNS results that records which addresses were reached.
 type world struct {
 	*memnet.Host
-	answers [][]string // of look-ups in order; the last one stays
+	answers [][]string // results of successive lookups; the last one repeats
 
 	mu      sync.Mutex
 	asked   int
@@ -52,7 +52,7 @@ func newWorld(t *testing.T, answers ...[]string) *world {
 				w.mu.Lock()
 				w.reached = append(w.reached, ip)
 				w.mu.Unlock()
-				_ = c.Close() // it was a test
+				_ = c.Close() // The connection is not needed.
 			}
 		})
 		t.Cleanup(func() { _ = ln.Close() })
@@ -68,14 +68,14 @@ func (w *world) LookupHost(context.Context, string) ([]string, error) {
 	return w.answers[i], nil
 }
 
-// DialContext looks a name up for itself, as net.Dialer does.
+// DialContext resolves names itself, as net.Dialer does.
 func (w *world) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := netip.ParseAddr(host); err != nil {
-		found, _ := w.LookupHost(ctx, host) // fails never
+		found, _ := w.LookupHost(ctx, host) // It never fails.
 		addr = net.JoinHostPort(found[0], port)
 	}
 	return w.Host.DialContext(ctx, network, addr)
@@ -92,7 +92,7 @@ func TestGuardDialsWhatItChecked(t *testing.T) {
 		err     string
 	}{
 		{name: "forbidden at first", addr: "engine:80", answers: [][]string{{metadata}, {harmless}}, asked: 1,
-			err: "engine leads to 169.254.169.254, which is link-local"},
+			err: "engine resolves to 169.254.169.254, which is link-local"},
 		{name: "forbidden later", addr: "engine:80", answers: [][]string{{harmless}, {metadata}}, reached: []string{harmless}, asked: 1},
 		{name: "one of two is forbidden", addr: "engine:80", answers: [][]string{{metadata, harmless}}, reached: []string{harmless}, asked: 1},
 		{name: "mapped", addr: "engine:80", answers: [][]string{{"::ffff:" + metadata}}, asked: 1, err: "link-local"},
@@ -144,8 +144,7 @@ func TestAllowIsTakenBack(t *testing.T) {
 	}
 }
 
-// TestNextAddress: an address that swallows everything leaves time for the next, and the
-// error is that of the first one.
+// TestNextAddress checks that an unresponsive address leaves time for the next, and that the first address's error is returned.
 func TestNextAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, []string{"10.0.0.99", harmless})
@@ -156,7 +155,7 @@ func TestNextAddress(t *testing.T) {
 		if err != nil || time.Since(began) != 1500*time.Millisecond {
 			t.Fatalf("after %v: %v", time.Since(began), err)
 		}
-		_ = conn.Close() // it was a test
+		_ = conn.Close() // The connection is not needed.
 
 		w.answers = [][]string{{harmless, "10.0.0.99"}}
 		if _, err = New(w).DialContext(ctx, "tcp", "engine:81"); !errors.Is(err, syscall.ECONNREFUSED) {
@@ -165,13 +164,13 @@ func TestNextAddress(t *testing.T) {
 	})
 }
 
-// nowhere accepts every dial and connects nobody.
+// nowhere is a network on which every dial succeeds without connecting.
 type nowhere struct{}
 
 func (nowhere) DialContext(context.Context, string, string) (net.Conn, error) { return nil, nil }
 func (nowhere) LookupHost(context.Context, string) ([]string, error)          { return nil, nil }
 
-// TestGuardCostsNothing: the door opens connections to engines through it.
+// TestGuardCostsNothing checks that the guard does not allocate, because the door dials engines through it.
 func TestGuardCostsNothing(t *testing.T) {
 	g, ctx := New(nowhere{}), t.Context()
 	for _, addr := range []string{"127.0.0.1:3838", "[::1]:3838"} {
@@ -179,4 +178,76 @@ func TestGuardCostsNothing(t *testing.T) {
 			t.Errorf("%s: %v allocations", addr, n)
 		}
 	}
+}
+
+func TestForbidden(t *testing.T) {
+	for addr, want := range map[string]string{
+		"127.0.0.1": "", "::1": "", "10.0.0.1": "", "172.16.0.1": "", "192.168.1.1": "", "fd00::1": "", "fd12:3456::1": "",
+		"100.64.0.1": "", "8.8.8.8": "", "2001:db8::1": "", "169.253.255.255": "", "169.255.0.0": "", "168.63.129.17": "",
+		"223.255.255.255": "", "240.0.0.1": "", "fec0::1": "", "fd00:ec3::254": "",
+		"::ffff:127.0.0.1": "", "::ffff:10.0.0.1": "", "64:ff9b::10.0.0.1": "", "2002:a00:1::1": "",
+
+		"169.254.0.0": "link-local", "169.254.169.254": "link-local", "169.254.170.2": "link-local", "169.254.255.255": "link-local",
+		"fe80::1": "link-local", "fe80::1%eth0": "link-local", "febf::1": "link-local", "fe80::a9fe:a9fe": "link-local",
+		"0.0.0.0": "unspecified", "::": "unspecified",
+		"224.0.0.1": "multicast", "239.255.255.255": "multicast", "ff02::1": "multicast",
+		"fd00:ec2::254": "Amazon", "fd00:ec2::23": "Amazon", "fd20:ce::254": "Google", "fd00:42::42": "Scaleway", "fd00:a9fe:a9fe::1": "Akamai",
+		"100.100.100.200": "Alibaba", "fd00:100::100:200": "Alibaba", "168.63.129.16": "Azure",
+		"192.0.0.192": "Oracle", "fd00:c1::a9fe:a9fe": "Oracle",
+
+		"::ffff:169.254.169.254": "link-local", "::ffff:169.254.169.254%eth0": "link-local", "::ffff:0.0.0.0": "unspecified",
+		"::169.254.169.254": "link-local", "64:ff9b::169.254.169.254": "link-local", "64:ff9b:1::169.254.169.254": "link-local",
+		"2002:a9fe:a9fe::": "link-local", "2002:a9fe:a9fe:1234::5": "link-local",
+		"::ffff:100.100.100.200": "Alibaba", "64:ff9b::168.63.129.16": "Azure", "2002:c000:c0::1": "Oracle",
+	} {
+		why := Forbidden(netip.MustParseAddr(addr))
+		if (why == "") != (want == "") || !strings.Contains(why, want) {
+			t.Errorf("%s: %q, want %q", addr, why, want)
+		}
+	}
+	if Forbidden(netip.Addr{}) == "" {
+		t.Error("the zero address is good")
+	}
+}
+
+// FuzzForbidden checks that an IPv4 address gets the same result in each of its IPv6 forms, and that a zone never makes an address
+// allowed.
+func FuzzForbidden(f *testing.F) {
+	f.Add([]byte{169, 254, 169, 254}, "eth0")
+	f.Add([]byte{0, 0, 0, 0}, "")
+	f.Add([]byte{10, 0, 0, 1}, "1")
+	f.Add([]byte(netip.MustParseAddr("fd00:ec2::254").AsSlice()), "eth0")
+	f.Fuzz(func(t *testing.T, raw []byte, zone string) {
+		a, ok := netip.AddrFromSlice(raw)
+		if !ok {
+			return
+		}
+		want := Forbidden(a)
+		if got := Forbidden(a.WithZone(zone)); got != want {
+			t.Errorf("%s with a zone: %q, without %q", a, got, want)
+		}
+		if a.Is6() {
+			return
+		}
+		if want := a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified(); want && Forbidden(a) == "" {
+			t.Errorf("%s is good", a)
+		}
+		for form, b := range map[string][16]byte{
+			"mapped":     a.As16(),
+			"compatible": carried(a, nil, 12),
+			"NAT64":      carried(a, []byte{0, 0x64, 0xff, 0x9b}, 12),
+			"6to4":       carried(a, []byte{0x20, 0x02}, 2),
+		} {
+			if got := Forbidden(netip.AddrFrom16(b)); got != want {
+				t.Errorf("%s as %s, %s: %q, as such %q", a, netip.AddrFrom16(b), form, got, want)
+			}
+		}
+	})
+}
+
+// carried embeds an IPv4 address in an IPv6 address at byte offset at.
+func carried(a netip.Addr, prefix []byte, at int) (b [16]byte) {
+	copy(b[:], prefix)
+	copy(b[at:], a.AsSlice())
+	return b
 }

@@ -2,26 +2,30 @@ package logs
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net"
+	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/rs/zerolog"
 )
 
-// HCLog returns a logger for raft and raft-wal that writes to l. Their messages
-// and key-value pairs are kept; their levels are mapped one to one, with trace
-// below debug dropped, and two exceptions. An error of the network is a warning: a
-// peer that is away needs nobody to act here. And a warning, or such an error, that
-// comes again about the same peer within a minute goes to debug; the next one that is
-// shown says in the field "repeated" how many did. Errors of our own closing, and
-// those named in quiet, go to debug.
+// HCLog returns a logger for raft and raft-wal that writes to l. It keeps their messages, key-value pairs and levels, with these
+// exceptions:
+//
+//   - Trace messages are dropped.
+//   - A network error becomes a warning, because an unreachable peer requires no action on this node.
+//   - A warning that repeats for the same peer within a minute is logged at debug level. The next one that is shown counts the
+//     repetitions in the field "repeated".
+//   - net.ErrClosed and the errors in quiet are logged at debug level.
 func HCLog(l zerolog.Logger, quiet ...error) hclog.Logger {
 	il := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Debug, Output: io.Discard})
 	il.RegisterSink(&sink{log: l, quiet: append(quiet, net.ErrClosed)})
@@ -50,7 +54,7 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 			continue
 		}
 		if slices.Contains([]string{Node, Component, zerolog.TimestampFieldName, zerolog.LevelFieldName, zerolog.MessageFieldName}, key) {
-			key = "raft-" + key // ours stands in every line
+			key = "raft-" + key // Avoid a clash with the keys that every line has.
 		}
 		switch v := args[i+1].(type) {
 		case hclog.Format:
@@ -66,7 +70,7 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	e.Msg(msg)
 }
 
-// level says how loud a line is, and how many like it were not shown.
+// level returns the log level for a line, and the number of similar lines that were suppressed before it.
 func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, uint64) {
 	switch level {
 	case hclog.Debug:
@@ -75,7 +79,7 @@ func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, 
 	default:
 		return zerolog.InfoLevel, 0
 	}
-	if holds(args, s.quiet) { // the library cannot tell that we closed it on purpose
+	if holds(args, s.quiet) { // The library cannot know that these errors are expected.
 		return zerolog.DebugLevel, 0
 	}
 	if level == hclog.Error && !network(args) {
@@ -120,7 +124,7 @@ func (w lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// holds reports whether the arguments of a line hold one of some errors.
+// holds reports whether any of a line's arguments matches one of the given errors.
 func holds(args []any, some []error) bool {
 	for _, a := range args {
 		err, ok := a.(error)
@@ -129,4 +133,66 @@ func holds(args []any, some []error) bool {
 		}
 	}
 	return false
+}
+
+// Limits of a Damper.
+const (
+	dampFor   = time.Minute
+	dampKinds = 1024 // kinds of lines that are remembered
+)
+
+// Damper limits each kind of log line to one per minute. The zero value is ready to use. It is safe for concurrent use.
+type Damper struct {
+	mu    sync.Mutex
+	kinds map[string]*dampened
+}
+
+type dampened struct {
+	shown  time.Time
+	hidden uint64
+}
+
+// See reports whether to show a line, and if so, how many of its kind were suppressed since the last one shown.
+func (d *Damper) See(kind string, now time.Time) (show bool, hidden uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	k := d.kinds[kind]
+	switch {
+	case k == nil:
+		if len(d.kinds) >= dampKinds || d.kinds == nil {
+			d.kinds = map[string]*dampened{}
+		}
+		d.kinds[kind] = &dampened{shown: now}
+		return true, 0
+	case now.Sub(k.shown) < dampFor:
+		k.hidden++
+		return false, 0
+	}
+	hidden = k.hidden
+	*k = dampened{shown: now}
+	return true, hidden
+}
+
+// network reports whether a line's arguments include a network error, meaning that the peer is unreachable, slow or disconnected.
+func network(args []any) bool {
+	for _, a := range args {
+		var ne net.Error
+		var codec interface{ Cause() error } // raft's decoder does not unwrap its errors
+		err, ok := a.(error)
+		if ok && (errors.As(err, &ne) || errors.As(err, &codec) && network([]any{codec.Cause()})) {
+			return true
+		}
+	}
+	return holds(args, []error{io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, context.DeadlineExceeded, os.ErrDeadlineExceeded})
+}
+
+// aboutPeer returns the peer that a Raft log line refers to, or "" if there is none.
+func aboutPeer(args []any) string {
+	for i := 0; i+1 < len(args); i += 2 {
+		switch args[i] {
+		case "peer", "target", "server-id", "remote-address", "from", "candidate":
+			return fmt.Sprint(args[i+1])
+		}
+	}
+	return ""
 }

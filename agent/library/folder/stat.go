@@ -3,9 +3,12 @@ package folder
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/content"
@@ -88,21 +91,21 @@ func (f *Folder) read(name string) (record, error) {
 }
 
 // Stats returns the metadata of all files in the folder by path, and the places that could not be examined.
-func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Odd, error) {
-	s := scan{files: map[string]Stat{}, odd: Odd{}, dirs: map[string]bool{}, enter: func(string) {}}
-	return s.files, s.odd, s.walk(ctx, f.root.Root, ".")
+func (f *Folder) Stats(ctx context.Context) (map[string]Stat, Skipped, error) {
+	s := scan{files: map[string]Stat{}, skipped: Skipped{}, dirs: map[string]bool{}, enter: func(string) {}}
+	return s.files, s.skipped, s.walk(ctx, f.root.Root, ".")
 }
 
 // scan is one pass over the folder.
 type scan struct {
-	files map[string]Stat
-	dirs  map[string]bool // true if the directory is empty
-	odd   Odd
-	enter func(dir string) // is called before a directory is listed
+	files   map[string]Stat
+	dirs    map[string]bool // true if the directory is empty
+	skipped Skipped
+	enter   func(dir string) // is called before a directory is listed
 }
 
-// NotRegular is the reason that Odd gives for a link, pipe, socket or device.
-const NotRegular = "only ordinary files are carried, and no links"
+// NotRegular is the reason that Skipped gives for a link, pipe, socket or device.
+const NotRegular = "only regular files are replicated, not links or special files"
 
 // walk scans a directory. Unlike fs.WalkDir it enters directories whose names are not UTF-8: files that were moved there
 // must not look deleted.
@@ -130,22 +133,87 @@ func (s *scan) walk(ctx context.Context, parent *os.Root, at string) error {
 		case info.Mode().IsRegular():
 			s.files[name] = statOf(info)
 		case !info.IsDir():
-			s.odd[name] = NotRegular
+			s.skipped[name] = NotRegular
 		case name != own && name != "lost+found":
 			err = s.walk(ctx, dir, name)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.odd[name] = "it cannot be read: " + reason(err)
+			s.skipped[name] = "it cannot be read: " + reason(err)
 		}
 	}
 	return context.Cause(ctx)
 }
 
-// reason is what a system error says, without the path.
+// reason returns the text of a system error without its path.
 func reason(err error) string {
 	var at *fs.PathError
 	if errors.As(err, &at) {
 		return at.Err.Error()
 	}
 	return err.Error()
+}
+
+// dirEntry is the name of an empty file that stands for its directory. A library has only files, so this is how it carries
+// a directory that is or was empty. The file exists in the library and never on the disk.
+const dirEntry = ".usher-directory"
+
+// dirStat is the metadata of every directory entry.
+func dirStat() Stat { return Stat{Changed: 1} }
+
+// DirEntryOf returns the path that stands for a directory.
+func DirEntryOf(dir string) string { return dir + "/" + dirEntry }
+
+// IsDirEntry reports whether a path stands for the directory that contains it.
+func IsDirEntry(name string) bool { return strings.HasSuffix(name, "/"+dirEntry) }
+
+// IsLog reports whether a path is named like a log file. Any beginning of a log is useful, whereas half of a document is not.
+func IsLog(name string) bool {
+	name = strings.ToLower(name)
+	dir := path.Base(path.Dir(name))
+	return dir == "log" || dir == "logs" || slices.Contains([]string{".log", ".jsonl", ".ndjson"}, path.Ext(name))
+}
+
+// IsSideFile reports whether a path is the journal or shared memory of a SQLite or DuckDB database in the same directory.
+// Such a file belongs to the processes of one machine, and it damages the database on any other.
+func (f *Folder) IsSideFile(name string) bool {
+	for _, suffix := range []string{"-wal", "-shm", "-journal", ".wal"} {
+		if database, ok := strings.CutSuffix(name, suffix); ok {
+			return f.isDatabase(database)
+		}
+	}
+	return false
+}
+
+// isDatabase accepts the usual extensions, and any existing file with another one, because an encrypted database has no
+// header. A file without an extension must be empty or have SQLite's header, so that "travel-journal" next to "travel" is an
+// ordinary file.
+func (f *Folder) isDatabase(name string) bool {
+	if slices.Contains([]string{".db", ".sqlite", ".sqlite3", ".duckdb"}, strings.ToLower(path.Ext(name))) {
+		return true
+	}
+	info, err := f.root.Lstat(name)
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	if path.Ext(name) != "" || info.Size() == 0 {
+		return true
+	}
+	file, _ := f.openRegular(name)
+	if file == nil {
+		return false
+	}
+	defer file.Close()
+	var head [16]byte
+	_, err = io.ReadFull(file, head[:])
+	return err == nil && string(head[:]) == "SQLite format 3\x00"
+}
+
+// inUse reports whether replacing or deleting a file would take it away from a local program. That includes a journal that
+// a crashed program has left, because it may hold committed transactions.
+func (f *Folder) inUse(name string, had record) bool {
+	info, err := f.root.Lstat(name)
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	return f.Writers(name) == SomeWriters || f.IsSideFile(name) && !f.untouched(had)
 }

@@ -3,29 +3,31 @@ package folder
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// exchangeFiles lets two files change places, in one step.
+// exchangeFiles swaps two files atomically.
 func exchangeFiles(a *os.File, nameA string, b *os.File, nameB string) error {
 	return renameat2(a, nameA, b, nameB, unix.RENAME_EXCHANGE)
 }
 
-// moveNew moves a file to where there is none.
+// moveNew renames a file, and fails if the target exists.
 func moveNew(from *os.File, name string, to *os.File, newName string) error {
 	return renameat2(from, name, to, newName, unix.RENAME_NOREPLACE)
 }
 
-// moveFile moves a file, and replaces what is there.
+// moveFile renames a file, replacing any existing target.
 func moveFile(from *os.File, name string, to *os.File, newName string) error {
 	return renameat2(from, name, to, newName, 0)
 }
 
 func renameat2(from *os.File, name string, to *os.File, newName string, flags uint) error {
 	err := unix.Renameat2(int(from.Fd()), name, int(to.Fd()), newName, flags)
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) { // the file system, or the kernel, has no such call
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) { // The file system or the kernel does not support the call.
 		return fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	}
 	if err != nil {
@@ -34,8 +36,8 @@ func renameat2(from *os.File, name string, to *os.File, newName string, flags ui
 	return nil
 }
 
-// writersOf asks the system for a lease for reading, which goes back at once: it gives none while somebody has the file open for
-// writing. For other users' files that takes CAP_LEASE.
+// writersOf takes a read lease and releases it at once. The kernel refuses the lease while any process has the file open for
+// writing. Leasing another user's file requires CAP_LEASE.
 func writersOf(file *os.File) Writers {
 	_, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_RDLCK)
 	switch {
@@ -50,11 +52,57 @@ func writersOf(file *os.File) Writers {
 	return NoWriters
 }
 
-// syncSystem writes everything of a file system to the disk.
+// syncSystem syncs the whole file system that contains dir.
 func syncSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
 	return errors.Join(unix.Syncfs(int(d.Fd())), d.Close())
+}
+
+// identity returns a file's inode number, its status change time in nanoseconds, and whether it has other hard links.
+func identity(info fs.FileInfo) (inode uint64, touched int64, linked bool) {
+	s, ok := info.Sys().(*syscall.Stat_t)
+	if !ok {
+		return 0, 0, false
+	}
+	return s.Ino, s.Ctim.Nano(), s.Nlink > 1
+}
+
+// notifier reports whether anything has happened in a set of directories. It is polled, so it needs no goroutine. Events
+// are only a reason to scan early, so it does not matter which they are or whether some are lost.
+type notifier struct{ fd int } // negative if the system has refused an instance
+
+func newNotifier() notifier {
+	fd, err := unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC)
+	if err != nil {
+		return notifier{-1}
+	}
+	return notifier{fd}
+}
+
+// add watches a directory and reports whether that worked. Adding a directory again has no effect.
+func (n notifier) add(dir string) bool {
+	const events = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVE | unix.IN_MODIFY | unix.IN_ATTRIB | unix.IN_CLOSE_WRITE
+	_, err := unix.InotifyAddWatch(n.fd, dir, events|unix.IN_ONLYDIR)
+	return err == nil
+}
+
+// drain discards the queued events and reports whether there were any.
+func (n notifier) drain() (some bool) {
+	var buf [16 << 10]byte
+	for range 256 { // A busy writer must not keep the caller here.
+		if size, err := unix.Read(n.fd, buf[:]); err != nil || size <= 0 {
+			break
+		}
+		some = true
+	}
+	return some
+}
+
+func (n notifier) close() {
+	if n.fd >= 0 {
+		unix.Close(n.fd) //nolint:errcheck // nothing was written
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/ushercluster/usher/transport/rawio"
@@ -29,7 +31,7 @@ type Reader struct {
 	inHead      bool   // a head is partly read
 	reading     bool   // b.body is in use
 	full        bool   // the last read filled the buffer: there may be more
-	expectLarge bool   // a large buffer for the next message, as the last one had use for it
+	expectLarge bool   // use a large buffer for the next message, because the last one was large
 	pendingErr  error  // from ReadAvailable: the system reports a reset only once
 	first       [1]byte
 	yield       rawio.YieldBackoff
@@ -39,11 +41,11 @@ type Reader struct {
 type directRead struct {
 	raw     syscall.RawConn       // nil when only conn.Read can wait for a byte
 	attempt func(fd uintptr) bool // Reader.attempt, allocated once
-	fill    func(fd uintptr) bool // directRead.read, too
+	fill    func(fd uintptr) bool // directRead.read, allocated once
 	into    []byte                // where fill reads to
-	got     int                   // what was found
+	got     int                   // bytes read
 	err     error
-	tries   int // attempts to find it
+	tries   int // number of read attempts
 }
 
 // NewReader returns a Reader of conn, which may be any implementation.
@@ -204,7 +206,7 @@ func (r *Reader) fill() error {
 	r.end += n
 	r.full = r.end == len(r.b.buf)
 	if n > 0 {
-		return nil // an error comes again
+		return nil // The next read repeats any error.
 	}
 	if err == nil {
 		err = io.ErrNoProgress
@@ -212,7 +214,7 @@ func (r *Reader) fill() error {
 	return err
 }
 
-// mapEOF replaces io.EOF by the error that it means to the caller.
+// mapEOF replaces io.EOF with eof, and wraps any other error.
 func mapEOF(err, eof error) error {
 	if errors.Is(err, io.EOF) {
 		return eof
@@ -338,8 +340,8 @@ func (r *Reader) BodyDone() bool { return !r.unread() }
 // Chunked reports whether the current body is chunked.
 func (r *Reader) Chunked() bool { return r.b != nil && r.b.body.kind == Chunked }
 
-// Remaining is how many bytes of data can be read directly from the connection, for example by
-// splice, instead of by ReadBody: 0 unless Buffered is empty. Report them to Advance.
+// Remaining returns how many body bytes the caller may read directly from the connection, for example with splice, instead of
+// calling ReadBody. It is 0 unless Buffered is empty. Pass the number read to Advance.
 func (r *Reader) Remaining() int64 {
 	if !r.reading || r.start < r.end {
 		return 0
@@ -347,7 +349,7 @@ func (r *Reader) Remaining() int64 {
 	return r.b.body.Remaining()
 }
 
-// Advance reports that n of the Remaining bytes were read from the connection directly.
+// Advance records that n of the Remaining bytes were read directly from the connection.
 func (r *Reader) Advance(n int64) { r.b.body.Advance(n) }
 
 // waitByte waits for a first byte without a buffer. It works with any connection.
@@ -362,4 +364,84 @@ func (r *Reader) waitByte() error {
 	r.b = r.pool.get()
 	r.b.buf[0], r.end = r.first[0], 1
 	return nil
+}
+
+const (
+	smallBuffer = 8 << 10 // fits the header section of nearly every request, and pieces of its body
+	minPiece    = 2 << 10 // minimum space for the body after the header section
+
+	// largeBody is the body size at which the connection's next response is read into a large buffer. If that response is similar,
+	// a single read is enough.
+	largeBody = 16 << 10
+
+	// maxSpareLarge limits how many bodies at a time may use a large buffer merely for speed, so that slow readers cannot tie up
+	// much memory.
+	maxSpareLarge = 128
+)
+
+// Buffers is a pool of memory for Readers, so that idle connections hold none. Create one
+// with NewBuffers and share it; it is safe for concurrent use.
+type Buffers struct {
+	limits Limits
+	blocks sync.Pool // *block
+	large  sync.Pool // *[]byte, for a head of any size and a trailer section
+
+	spareLarge atomic.Int32 // bodies with a large buffer that they do not need
+}
+
+// NewBuffers returns a pool for Readers of messages within the limits.
+func NewBuffers(l Limits) *Buffers {
+	return &Buffers{limits: l.withDefaults()}
+}
+
+// block is the memory of a Reader that is reading a message.
+type block struct {
+	buf      []byte // small, or *large
+	small    []byte
+	large    *[]byte
+	spare    bool // large is used only for speed
+	request  Request
+	response Response
+	body     Body
+}
+
+// allowLarge reports whether a block may get a large buffer that it does not need.
+func (p *Buffers) allowLarge(b *block) bool {
+	if p.spareLarge.Add(1) > maxSpareLarge {
+		p.spareLarge.Add(-1)
+		return false
+	}
+	b.spare = true
+	return true
+}
+
+func (p *Buffers) get() *block {
+	if b, ok := p.blocks.Get().(*block); ok {
+		return b
+	}
+	small := make([]byte, max(smallBuffer, p.limits.Trailer))
+	return &block{buf: small, small: small}
+}
+
+// grow gives the block the large buffer, with the bytes [from, to) at its beginning.
+func (p *Buffers) grow(b *block, from, to int) {
+	l, ok := p.large.Get().(*[]byte)
+	if !ok {
+		s := make([]byte, p.limits.Head+max(p.limits.Trailer, smallBuffer))
+		l = &s
+	}
+	copy(*l, b.buf[from:to])
+	b.buf, b.large = *l, l
+}
+
+func (p *Buffers) put(b *block) {
+	if b.spare {
+		b.spare = false
+		p.spareLarge.Add(-1)
+	}
+	if b.large != nil {
+		p.large.Put(b.large)
+		b.buf, b.large = b.small, nil
+	}
+	p.blocks.Put(b)
 }

@@ -28,8 +28,8 @@ type ends struct {
 	ran      chan error
 }
 
-func join(dialled, accepted net.Conn) *ends {
-	e := &ends{New(dialled), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
+func join(dialed, accepted net.Conn) *ends {
+	e := &ends{New(dialed), NewServer(zerolog.Nop()), make(chan *Stream, maxStreams), make(chan error, 1)}
 	e.server.Serve(accepted, func(s *Stream) { e.accepted <- s })
 	go func() { e.ran <- e.Run() }()
 	return e
@@ -48,7 +48,7 @@ func (e *ends) open() (here, there *Stream) { return e.Open(), <-e.accepted }
 type wire struct {
 	*memnet.Net
 	a, b   *memnet.Host
-	writes atomic.Int64 // of the dialling side
+	writes atomic.Int64 // by the dialing side
 }
 
 type countedConn struct {
@@ -72,7 +72,7 @@ func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		dialled, err := w.a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
+		dialed, err := w.a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func bubble(t *testing.T, f func(t *testing.T, e *ends, w *wire)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := join(countedConn{dialled, &w.writes}, accepted)
+		e := join(countedConn{dialed, &w.writes}, accepted)
 		defer e.stop()
 		if e.State() != Busy {
 			t.Error("it takes work before it is answered")
@@ -105,7 +105,8 @@ func TestStreamIsAConn(t *testing.T) {
 	})
 }
 
-// TestBytesStayWithTheirStream has all streams send at once, in pieces of any size, to an echo that reads in others.
+// TestBytesStayWithTheirStream sends on all streams at once, in pieces of varying size, to an echo server that reads in different
+// sizes.
 func TestBytesStayWithTheirStream(t *testing.T) {
 	bubble(t, func(t *testing.T, e *ends, _ *wire) {
 		var all sync.WaitGroup
@@ -143,7 +144,7 @@ func TestWhatWaitsTogetherIsWrittenTogether(t *testing.T) {
 		}
 		w.Cut(w.a, w.b)
 		write(t, stuck, make([]byte, window))
-		for range 40 { // until the network takes no more
+		for range 40 { // Fill the network's buffers.
 			write(t, e.Open(), make([]byte, window))
 			synctest.Wait()
 		}
@@ -185,7 +186,8 @@ func TestStreamThatIsNotReadHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-// TestEnds tells a stream that was closed from one that broke: an answer without a length ends with the first.
+// TestEnds checks that a closed stream can be distinguished from a broken one, because only a close may end a response that has no
+// length.
 func TestEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		end   func(*ends, *wire, *Stream)
@@ -248,7 +250,7 @@ func TestLaden(t *testing.T) {
 			bytes int
 			later time.Duration
 			want  State
-		}{{maxData - 1, ladenFor / 2, Ready}, {maxData, ladenFor / 2, Busy}, {1, ladenFor, Ready}} {
+		}{{maxData - 1, busyAfterFullFrame / 2, Ready}, {maxData, busyAfterFullFrame / 2, Busy}, {1, busyAfterFullFrame, Ready}} {
 			write(t, there, make([]byte, step.bytes))
 			if time.Sleep(step.later); e.State() != step.want {
 				t.Errorf("%v after %d bytes: state %d, want %d", step.later, step.bytes, e.State(), step.want)
@@ -267,7 +269,7 @@ func TestCheck(t *testing.T) {
 			}
 		}
 		w.Cut(w.a, w.b)
-		for i := range 3 * lostAfter { // nothing is heard elsewhere either
+		for i := range 3 * lostAfter { // The peer is silent on other connections too.
 			if e.Check(false); (e.State() == Retired) != (i >= 2) {
 				t.Errorf("check %d: state %d", i, e.State())
 			}
@@ -291,11 +293,11 @@ func TestShutdownWaitsForTheLastAnswer(t *testing.T) {
 		w.Cut(w.a, w.b)
 		write(t, there, make([]byte, window))
 		there.Close()
-		time.AfterFunc(lastWords/2, w.HealAll)
+		time.AfterFunc(deliveryTimeout/2, w.HealAll)
 		began := time.Now()
 		e.server.Shutdown(context.Background())
 		e.server.Close()
-		if took := time.Since(began); took < lastWords/2 || took > lastWords/2+time.Second {
+		if took := time.Since(began); took < deliveryTimeout/2 || took > deliveryTimeout/2+time.Second {
 			t.Errorf("it took %v", took)
 		}
 		if got, err := io.ReadAll(here); len(got) != window || err != nil {
@@ -308,7 +310,7 @@ func TestShutdownWaitsForNoIdleTrunk(t *testing.T) {
 	bubble(t, func(t *testing.T, e *ends, w *wire) {
 		_, there := e.open()
 		write(t, there, []byte("long ago"))
-		time.Sleep(lastWords)
+		time.Sleep(deliveryTimeout)
 		w.Cut(w.a, w.b)
 		began := time.Now()
 		if e.server.Shutdown(context.Background()); time.Since(began) > 0 {

@@ -13,24 +13,23 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// maxLoops is how many loops there are at most: each can keep a core busy.
+// maxLoops limits the number of event loops, each of which can keep a core busy.
 const maxLoops = 4
 
-// lookEvery is how often polled tunnels are checked.
-const lookEvery = time.Second
+// checkEvery is how often polled tunnels are checked.
+const checkEvery = time.Second
 
 // eventLoops spreads tunnels over event loops, which it starts when the first tunnel comes.
 type eventLoops struct {
 	mu      sync.Mutex
 	loops   []*loop
 	next    int
-	done    bool // no loops can be had, or it is closed
+	done    bool // closed, or no loop could be created
 	stop    chan struct{}
 	running sync.WaitGroup
 }
 
-// addTunnel gives a tunnel to a loop. It returns false when the connections are not plain TCP, or the
-// system lacks something.
+// addTunnel hands a tunnel to a loop. It returns false if the connections are not plain TCP or a system call fails.
 func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	client, _ := rawio.AsSocket(plain(cfg.Client))
 	server, _ := rawio.AsSocket(cfg.Server)
@@ -51,7 +50,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 		_ = unix.Close(a)
 		return false
 	}
-	_ = client.Close() // the descriptors are ours now
+	_ = client.Close() // The loop uses the duplicates from now on.
 	_ = server.Close()
 	p := &polledTunnel{t: t, loop: lp, timeout: orElse(cfg.WriteTimeout, writeTimeout)}
 	if _, bare := rawio.AsSocket(cfg.Client); !bare {
@@ -67,7 +66,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	return true
 }
 
-// loop is the one that the next tunnel belongs to.
+// loop returns the loop for the next tunnel in round-robin order, or nil if none is available.
 func (k *eventLoops) loop(l *Group) *loop {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -96,13 +95,13 @@ func (k *eventLoops) loop(l *Group) *loop {
 	return k.loops[k.next]
 }
 
-// tick has the loops check their tunnels, until stop.
+// tick makes the loops check their tunnels periodically, until stop is closed.
 func tick(loops []*loop, stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
 			return
-		case <-cadence.Next(lookEvery):
+		case <-cadence.Next(checkEvery):
 			for _, lp := range loops {
 				lp.checkAll()
 			}
@@ -110,7 +109,7 @@ func tick(loops []*loop, stop <-chan struct{}) {
 	}
 }
 
-// close cuts the tunnels of all loops, and ends the loops.
+// close aborts all polled tunnels and stops the loops.
 func (k *eventLoops) close() {
 	k.mu.Lock()
 	k.done = true
@@ -127,7 +126,7 @@ func (k *eventLoops) close() {
 	k.running.Wait()
 }
 
-// plain is nc, or the connection that it is a mere wrapper of.
+// plain returns the connection inside nc if nc is a transparent wrapper, and otherwise nc.
 func plain(nc net.Conn) net.Conn {
 	if w, ok := nc.(interface{ Direct() net.Conn }); ok {
 		return w.Direct()
@@ -135,7 +134,7 @@ func plain(nc net.Conn) net.Conn {
 	return nc
 }
 
-// duplicate makes a second descriptor of a connection, which does not block, as the first.
+// duplicate returns a second descriptor for a socket. Like the original, it is non-blocking.
 func duplicate(s rawio.Socket) (fd int, err error) {
 	raw, err := s.SyscallConn()
 	if err != nil {
@@ -147,4 +146,24 @@ func duplicate(s rawio.Socket) (fd int, err error) {
 		return -1, cerr
 	}
 	return fd, err
+}
+
+// userTimeout is how long sent data may stay unacknowledged.
+const userTimeout = 60 * time.Second
+
+// keepAlive makes the kernel detect a dead peer, even while sent data is unacknowledged. It is best effort: a tunnel works without
+// it.
+func keepAlive(nc net.Conn) {
+	tc := tcpBelow(nc)
+	if tc == nil {
+		return
+	}
+	_ = tc.SetKeepAliveConfig(keepAliveConfig())
+	raw, err := tc.SyscallConn()
+	if err != nil {
+		return
+	}
+	_ = raw.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout.Milliseconds()))
+	})
 }

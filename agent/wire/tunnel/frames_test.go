@@ -98,8 +98,8 @@ func TestBadFrames(t *testing.T) {
 		{"fragmented control", false, []byte{0x09}, "control frame with fragments or reserved bits"},
 		{"reserved bit on control", false, []byte{0xc9}, "control frame with fragments or reserved bits"},
 		{"long control", false, []byte{0x89, 126}, "control frame is too long"},
-		{"continuation of nothing", false, []byte{0x80}, "continuation of nothing"},
-		{"message within a message", false, []byte{0x01, 0x00, 0x81}, "message within a message"},
+		{"continuation frame outside a message", false, []byte{0x80}, "continuation frame outside a message"},
+		{"new message before the previous one has ended", false, []byte{0x01, 0x00, 0x81}, "new message before the previous one has ended"},
 		{"padded 16 bit", false, []byte{0x82, 126, 0, 125}, "length is not in its shortest form"},
 		{"padded 64 bit", false, []byte{0x82, 127, 0, 0, 0, 0, 0, 0, 0xff, 0xff}, "length is not in its shortest form"},
 		{"64th bit", false, []byte{0x82, 127, 0x80, 0, 0, 0, 0, 0, 0, 0}, "length has more than 63 bits"},
@@ -199,4 +199,23 @@ func simpleFrames(b []byte, masked bool) (frames []uint64, ok bool) {
 		b = b2[n:]
 	}
 	return frames, true
+}
+
+func BenchmarkFrames(b *testing.B) {
+	in := make([]byte, 0, 64<<10)
+	for len(in) < 60<<10 {
+		in = append(in, frame(false, 0x82, make([]byte, 200))...)
+	}
+	b.SetBytes(int64(len(in)))
+	b.ReportAllocs()
+	for b.Loop() {
+		var s frameScanner
+		for p := in; len(p) > 0; {
+			n, _, err := s.scan(p, false)
+			if err != nil {
+				b.Fatal(err)
+			}
+			p = p[n:]
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -55,20 +56,20 @@ func inRig(t *testing.T, cfg Config, fn func(r *rig)) {
 	})
 }
 
-func tcpPair(t *testing.T, h *memnet.Host) (dialled, accepted net.Conn) {
+func tcpPair(t *testing.T, h *memnet.Host) (dialed, accepted net.Conn) {
 	t.Helper()
 	ln, err := h.Listen(t.Context(), "tcp", ":0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	if dialled, err = h.DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
+	if dialed, err = h.DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
 	if accepted, err = ln.Accept(); err != nil {
 		t.Fatal(err)
 	}
-	return dialled, accepted
+	return dialed, accepted
 }
 
 func (r *rig) send(c net.Conn, b []byte) {
@@ -88,7 +89,7 @@ func (r *rig) expect(c net.Conn, want []byte) {
 	}
 }
 
-// expectEnd reads to the end and wants nothing but want.
+// expectEnd reads until the connection ends and expects exactly want.
 func (r *rig) expectEnd(c net.Conn, want []byte) {
 	r.Helper()
 	got, err := io.ReadAll(c)
@@ -199,7 +200,7 @@ func TestTunnelPings(t *testing.T) {
 		if d := time.Since(r.began); d != 90*time.Second {
 			t.Errorf("three pings after %v, want 90s", d)
 		}
-		// Pongs that are not to our pings pass.
+		// Pongs that do not belong to the tunnel's pings are forwarded.
 		foreign := [][]byte{frame(true, 0x8a, nil), frame(true, 0x8a, []byte("twelve bytes")), frame(true, 0x8a, []byte("x"))}
 		_, payload := r.next(r.browser, false)
 		future := append([]byte(nil), payload...)
@@ -266,10 +267,10 @@ func TestTunnelIdle(t *testing.T) {
 			}
 		}()
 		time.Sleep(50 * time.Second)
-		r.send(r.browser, clientText) // user frames count
+		r.send(r.browser, clientText) // The client's messages reset the idle timer.
 		r.expect(r.engine, clientText)
 		time.Sleep(50 * time.Second)
-		r.send(r.engine, serverText)              // what the engine pushes does not, nobody may be there to see it
+		r.send(r.engine, serverText)              // The engine's messages do not, because the user may have left.
 		r.send(r.engine, frame(false, 0x89, nil)) // nor do pings
 		r.expect(r.engine, frame(true, 0x8a, nil))
 		op, payload := r.next(r.engine, true)
@@ -284,7 +285,7 @@ func TestTunnelIdle(t *testing.T) {
 func TestTunnelShutdown(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.Shutdown(1012, 10*time.Second)
-		r.Shutdown(1001, 0) // too late
+		r.Shutdown(1001, 0) // A second call has no effect.
 		_, toBrowser := r.next(r.browser, false)
 		_, toEngine := r.next(r.engine, true)
 		if binary.BigEndian.Uint16(toBrowser) != 1012 || binary.BigEndian.Uint16(toEngine) != 1012 {
@@ -395,7 +396,7 @@ func TestTunnelCancel(t *testing.T) {
 	})
 }
 
-// What one end had still to say reaches the other after the first has gone half-way.
+// After one end has half-closed, remaining data is still delivered.
 func TestTunnelLingers(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.send(r.browser, clientText)
@@ -410,8 +411,7 @@ func TestTunnelLingers(t *testing.T) {
 	})
 }
 
-// A browser that is closed says nothing more, and that is no error, though the engine
-// was still speaking.
+// A browser that disconnects without a close frame is not an error, even if the engine is still sending.
 func TestTunnelClientLeaves(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.browser.Close()
@@ -436,4 +436,68 @@ func TestTunnelClientDoesNotRead(t *testing.T) {
 			t.Errorf("after %v", r.after)
 		}
 	})
+}
+
+func (v action) String() string {
+	return [...]string{"wait", "ping", "warn", "close idle", "over"}[v]
+}
+
+func TestFate(t *testing.T) {
+	t0 := time.Unix(1000, 0)
+	at := func(s int) time.Time { return t0.Add(time.Duration(s) * time.Second) }
+	fresh := activity{lastRead: t0, user: t0}
+	for _, tc := range []struct {
+		name string
+		f    lifecycle
+		v    activity
+		now  int
+		want string
+	}{
+		{"nothing to do", lifecycle{}, fresh, 9999, "wait ever <nil>"},
+		{"ping later", lifecycle{ping: 30 * time.Second}, fresh, 10, "wait 30 <nil>"},
+		{"ping", lifecycle{ping: 30 * time.Second}, fresh, 30, "ping 30 <nil>"},
+		{"not again at once", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, fresh, 40, "wait 60 <nil>"},
+		{"heard since", lifecycle{ping: 30 * time.Second, pinged: at(30).UnixNano()}, activity{lastRead: at(35), user: t0}, 40, "wait 65 <nil>"},
+		{"unanswered", lifecycle{silence: time.Minute}, activity{lastRead: t0, user: t0, unanswered: at(30)}, 89, "wait 90 <nil>"},
+		{"silent", lifecycle{silence: time.Minute}, activity{lastRead: t0, user: t0, unanswered: at(30)}, 90, "over 90 " + ErrSilent.Error()},
+		{"idle later", lifecycle{idle: time.Minute, ping: 30 * time.Second, pinged: at(59).UnixNano()}, fresh, 59, "wait 60 <nil>"},
+		{"idle", lifecycle{idle: time.Minute, ping: 30 * time.Second}, fresh, 60, "close idle 60 " + ErrIdle.Error()},
+		{"pings are no use", lifecycle{idle: time.Minute}, activity{lastRead: at(59), user: t0}, 60, "close idle 60 " + ErrIdle.Error()},
+		{"warned later", lifecycle{idle: time.Minute, warn: 10 * time.Second}, fresh, 49, "wait 50 <nil>"},
+		{"warned", lifecycle{idle: time.Minute, warn: 10 * time.Second}, fresh, 50, "warn 50 <nil>"},
+		{"warned once", lifecycle{idle: time.Minute, warn: 10 * time.Second, warned: t0.UnixNano()}, fresh, 51, "wait 60 <nil>"},
+		{"warned, and used since", lifecycle{idle: time.Minute, warn: 10 * time.Second, warned: t0.UnixNano()}, activity{lastRead: at(55), user: at(55)}, 105, "warn 105 <nil>"},
+		{"too late to warn", lifecycle{idle: time.Minute, warn: 10 * time.Second}, fresh, 60, "close idle 60 " + ErrIdle.Error()},
+		{"one has closed", lifecycle{ping: time.Second, idle: time.Second}, activity{lastRead: t0, user: t0, serverClosed: true}, 2, "wait 32 <nil>"},
+		{"the other takes too long", lifecycle{finishBy: at(32).UnixNano()}, activity{lastRead: t0, user: t0, serverClosed: true}, 32, "over 32 <nil>"},
+		{"both closed by themselves", lifecycle{finishBy: at(32).UnixNano()}, activity{serverClosed: true, clientClosed: true}, 3, "wait 32 <nil>"},
+		{"both answered us", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace}, activity{serverClosed: true, clientClosed: true}, 3, "over 3 <nil>"},
+		{"one answered us", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace}, activity{clientClosed: true}, 3, "wait 9 <nil>"},
+		{"grace is over", lifecycle{closing: true, finishBy: at(9).UnixNano(), late: ErrGrace}, activity{clientClosed: true}, 9, "over 9 " + ErrGrace.Error()},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			v, next := tc.f.next(tc.v, at(tc.now))
+			when := "ever"
+			if !next.IsZero() {
+				when = fmt.Sprint(int(next.Sub(t0).Seconds()))
+			}
+			if d := cmp.Diff(tc.want, fmt.Sprintf("%v %s %v", v, when, tc.f.err)); d != "" {
+				t.Error(d)
+			}
+		})
+	}
+}
+
+func TestFateEndsOnlyEarlier(t *testing.T) {
+	now := time.Unix(1000, 0)
+	f := lifecycle{}
+	f.close(closing{1001, time.Minute}, nil, ErrGrace, now)
+	f.close(closing{1001, time.Hour}, nil, nil, now)
+	if f.finishBy != now.Add(time.Minute).UnixNano() {
+		t.Errorf("a second shutdown moved the end to %v", time.Unix(0, f.finishBy))
+	}
+	f.laneEnded(now)
+	if f.finishBy != now.Add(linger).UnixNano() {
+		t.Errorf("an end of one side left it at %v", time.Unix(0, f.finishBy))
+	}
 }

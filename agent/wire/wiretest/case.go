@@ -1,20 +1,24 @@
 package wiretest
 
-import "bytes"
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
 
-// Case is one of the corpus. It is not changed after Load.
+// Case is one test case of the corpus. It is immutable after Load.
 type Case struct {
-	Category string // the file's name without its ending
+	Category string // the file's name without its extension
 	Name     string // unique in the corpus
 	Line     int    // in the file
-	Only     Run    // Both, or the one run that it is for
+	Only     Run    // Both, or the only run that the case applies to
 	Outcomes []Outcome
 	End      End
-	Rule     string // sections and why
+	Rule     string // the relevant sections and the rationale
 
 	send    []byte
-	cookies []int // where in send the session's field line goes
-	placed  bool  // by \c
+	cookies []int // offsets in send at which the session's Cookie header is inserted
+	placed  bool  // the offsets were given with \c
 }
 
 // Run is a way to send a case.
@@ -22,15 +26,15 @@ type Run uint8
 
 // Runs.
 const (
-	Both  Run = iota // in Case.Only: it is for either
+	Both  Run = iota // in Case.Only, no restriction
 	New              // on a connection without a session
 	Bound            // on one that has a session, with its cookie
 )
 
-// String is for people.
+// String returns the run's name.
 func (r Run) String() string { return [...]string{"both", "new", "bound"}[r] }
 
-// End is what becomes of the connection.
+// End is the expected state of the connection after a case.
 type End uint8
 
 // Ends.
@@ -45,18 +49,18 @@ type Kind uint8
 
 // Kinds.
 const (
-	Pass   Kind = iota // to the engine, which answers 200
-	Switch             // to the engine, which answers 101
-	Own                // the door answers, and goes on
-	Deny               // the door answers, and closes
-	Begin              // it may reach the engine in part
+	Pass   Kind = iota // forwards it to the engine, which responds with 200
+	Switch             // forwards it to the engine, which responds with 101
+	Own                // responds itself and keeps the connection
+	Deny               // responds itself and closes the connection
+	Begin              // may forward part of it to the engine
 )
 
-// Outcome is what must become of a request, or of what is none.
+// Outcome is the expected handling of one request, which may be malformed.
 type Outcome struct {
 	Kind           Kind
 	Status         int    // of Own and Deny
-	Method, Target string // and Body: what the engine sees
+	Method, Target string // what the engine must receive, together with Body
 	Body           []byte
 	With           []Field
 	Without        []string
@@ -65,8 +69,7 @@ type Outcome struct {
 // Field is a field line.
 type Field struct{ Name, Value string }
 
-// Sent is what the client sends in a run: cookie is the value of the session's cookie pair
-// ("usher=..."), or empty.
+// Sent returns the bytes that the client sends. cookie is the session's cookie pair ("usher=..."), or empty.
 func (c *Case) Sent(cookie string) []byte {
 	if cookie == "" {
 		return c.send
@@ -82,11 +85,10 @@ func (c *Case) Sent(cookie string) []byte {
 	return b.Bytes()
 }
 
-// In reports whether the case is for that run.
+// In reports whether the case applies to run r.
 func (c *Case) In(r Run) bool { return c.Only == Both || c.Only == r }
 
-// placeCookie puts the session's cookie behind the first line when the case does not say where it
-// goes.
+// placeCookie places the session's cookie after the first line, unless the case specifies a position.
 func (c *Case) placeCookie() {
 	if c.placed {
 		return
@@ -102,4 +104,59 @@ func (c *Case) placeCookie() {
 		}
 		from += 2
 	}
+}
+
+// Stream is a case translated to an HTTP/2 request.
+type Stream struct {
+	Head []Field // pseudo-headers first; values may contain any bytes
+	Body []byte
+}
+
+// hopByHop lists the headers whose cases cannot be translated to HTTP/2 (RFC 9113 8.2.2).
+var hopByHop = []string{"connection", "keep-alive", "proxy-connection", "te", "trailer", "upgrade", "http2-settings", "expect"}
+
+// Stream translates a single-request case to HTTP/2 literally, preserving its defects. It returns false if HTTP/2 cannot express
+// the case, as with defects in line endings, chunks, versions or connection handling.
+func (c *Case) Stream(cookie string) (Stream, bool) {
+	head, body, ok := bytes.Cut(c.Sent(cookie), []byte("\r\n\r\n"))
+	if !ok || len(c.Outcomes) != 1 || c.End == Waits || c.Outcomes[0].Kind == Begin || c.Outcomes[0].Kind == Switch {
+		return Stream{}, false
+	}
+	lines := strings.Split(string(head), "\r\n")
+	words := strings.Split(lines[0], " ")
+	if len(words) != 3 || words[2] != "HTTP/1.1" || words[0] == "" || !strings.HasPrefix(words[1], "/") && words[1] != "*" {
+		return Stream{}, false
+	}
+	s := Stream{Head: []Field{{":method", words[0]}, {":scheme", "https"}, {":path", words[1]}}, Body: body}
+	sized, passes := false, c.Outcomes[0].Kind == Pass
+	var hosts []Field
+	for _, l := range lines[1:] {
+		name, value, ok := strings.Cut(l, ":")
+		name, value = strings.ToLower(name), strings.Trim(value, " \t")
+		switch {
+		// The last condition detects long runs of white space.
+		case !ok, strings.ContainsAny(name, " \t"), slices.Contains(hopByHop, name), len(l) > len(name)+len(value)+1<<10:
+			return Stream{}, false
+		case name == "host":
+			hosts = append(hosts, Field{name, value})
+			continue
+		case name == "transfer-encoding":
+			if !passes || value != "chunked" || !bytes.HasSuffix(body, []byte("\r\n0\r\n\r\n")) {
+				return Stream{}, false
+			}
+			s.Body, sized = c.Outcomes[0].Body, true
+			continue
+		case name == "content-length":
+			sized = true
+		}
+		s.Head = append(s.Head, Field{name, value})
+	}
+	if len(hosts) == 1 && hosts[0].Value != "" {
+		hosts[0].Name = ":authority"
+	}
+	s.Head = slices.Insert(s.Head, 3, hosts...)
+	if o := c.Outcomes[0]; passes && string(body) == string(o.Body)+"\r\n" { // an empty line before the next request
+		s.Body = o.Body
+	}
+	return s, sized || len(body) == 0
 }

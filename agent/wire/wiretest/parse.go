@@ -1,8 +1,11 @@
 package wiretest
 
 import (
+	"embed"
 	"errors"
 	"fmt"
+	"io/fs"
+	"path"
 	"strconv"
 	"strings"
 )
@@ -24,14 +27,13 @@ func Parse(category, text string) ([]Case, error) {
 	return p.cases, nil
 }
 
-// parser reads a file line by line. now is the case at hand, from its line "case" to its line
-// "rule".
+// parser reads a file line by line. now is the current case, from its "case" line to its "rule" line.
 type parser struct {
 	category string
 	cases    []Case
 	names    map[string]bool
 	now      *Case
-	thenRead bool // the line "then" was read: nothing more may be expected
+	thenRead bool // a "then" line was read, so no expectation may follow
 }
 
 func (p *parser) line(line string, number int) error {
@@ -45,7 +47,7 @@ func (p *parser) line(line string, number int) error {
 	case p.now == nil:
 		return fmt.Errorf("%q outside of a case", word)
 	case rest == "":
-		return fmt.Errorf("%q without anything behind it", word)
+		return fmt.Errorf("%q needs an argument", word)
 	}
 	switch word {
 	case "send":
@@ -59,7 +61,7 @@ func (p *parser) line(line string, number int) error {
 		return fmt.Errorf("%q before anything is sent", word)
 	}
 	if p.thenRead {
-		return fmt.Errorf("%q behind then", word)
+		return fmt.Errorf("%q must not follow then", word)
 	}
 	return p.expect(word, rest)
 }
@@ -71,7 +73,7 @@ func (p *parser) begin(name string, number int) error {
 	case name == "":
 		return errors.New("case without a name")
 	case p.names[name]:
-		return fmt.Errorf("second case %q", name)
+		return fmt.Errorf("duplicate case %q", name)
 	}
 	p.names[name], p.thenRead = true, false
 	p.now = &Case{Category: p.category, Name: name, Line: number}
@@ -81,7 +83,7 @@ func (p *parser) begin(name string, number int) error {
 func (p *parser) send(text string) error {
 	c := p.now
 	if len(c.Outcomes) > 0 || p.thenRead {
-		return errors.New("send behind what is expected")
+		return errors.New("send must come before the expectations")
 	}
 	b, cookies, err := unescape(text)
 	if err != nil {
@@ -117,7 +119,7 @@ func (p *parser) expect(word, rest string) error {
 	case "own", "deny":
 		n, err := strconv.Atoi(rest)
 		if err != nil || n < 200 || n > 599 {
-			return fmt.Errorf("%q is no status of an answer", rest)
+			return fmt.Errorf("%q is not a final response status", rest)
 		}
 		c.Outcomes = append(c.Outcomes, Outcome{Kind: map[string]Kind{"own": Own, "deny": Deny}[word], Status: n})
 		return nil
@@ -138,7 +140,7 @@ func (p *parser) expect(word, rest string) error {
 func (c *Case) expectField(word, rest string) error {
 	n := len(c.Outcomes)
 	if n == 0 || c.Outcomes[n-1].Kind != Pass && c.Outcomes[n-1].Kind != Switch {
-		return fmt.Errorf("%q belongs behind pass or switch", word)
+		return fmt.Errorf("%q must follow pass or switch", word)
 	}
 	o := &c.Outcomes[n-1]
 	if word == "without" {
@@ -162,7 +164,7 @@ func request(text string) (Outcome, error) {
 	method, rest, ok := strings.Cut(text, " ")
 	target, quoted, hasBody := strings.Cut(rest, " ")
 	if !ok || method == "" || target == "" {
-		return Outcome{}, errors.New("a method and a target are wanted")
+		return Outcome{}, errors.New("a method and a target are required")
 	}
 	t, none, err := unescape(target)
 	if err != nil {
@@ -173,7 +175,7 @@ func request(text string) (Outcome, error) {
 		inner, found := strings.CutPrefix(quoted, `"`)
 		inner, closed := strings.CutSuffix(inner, `"`)
 		if !found || !closed || inner == "" || strings.Contains(inner, `"`) {
-			return o, errors.New(`a body stands between two quotes, those in it as \x22; none is no body`)
+			return o, errors.New(`a body must be non-empty and between two quotes; write a quote inside it as \x22`)
 		}
 		var more []int
 		if o.Body, more, err = unescape(inner); err != nil {
@@ -192,7 +194,7 @@ func (p *parser) rule(text string) error {
 	c := p.now
 	sources, why, ok := strings.Cut(text, ": ")
 	if !ok || why == "" {
-		return errors.New("a rule is its sections, a colon, and why")
+		return errors.New("a rule needs sections, a colon, and a rationale")
 	}
 	for source := range strings.SplitSeq(sources, ", ") {
 		if !isSource(source) {
@@ -211,14 +213,13 @@ func (p *parser) rule(text string) error {
 	return nil
 }
 
-// checkEnd sets the end of a case that does not say it, and refuses one that contradicts the
-// outcomes.
+// checkEnd sets the default End of a case, and rejects an explicit one that contradicts the outcomes.
 func (c *Case) checkEnd(said bool) error {
 	for i, o := range c.Outcomes {
 		if last := i == len(c.Outcomes)-1; o.Kind == Deny && !last {
-			return errors.New("deny is the last that happens")
+			return errors.New("deny must be the last expectation")
 		} else if o.Kind == Begin && !last && (i != len(c.Outcomes)-2 || c.Outcomes[i+1].Kind != Deny) {
-			return errors.New("begin is the last that happens, but for deny")
+			return errors.New("only deny may follow begin")
 		}
 	}
 	if n := len(c.Outcomes); n > 0 && c.Outcomes[n-1].Kind >= Deny {
@@ -248,4 +249,120 @@ func isSource(s string) bool {
 		}
 	}
 	return true
+}
+
+// maxText limits the size of one line after its escapes are expanded.
+const maxText = 4 << 20
+
+// errCookie reports a \c where it is not allowed.
+var errCookie = errors.New(`\c belongs to a send line, outside of repetitions`)
+
+// unescape expands the escapes in s, and returns the offsets at which \c occurred.
+func unescape(s string) (out []byte, cookies []int, err error) {
+	for s != "" {
+		c := s[0]
+		if c < ' ' || c > '~' {
+			return nil, nil, fmt.Errorf("character %#x: write it as an escape", c)
+		}
+		if c != '\\' {
+			out, s = append(out, c), s[1:]
+			continue
+		}
+		if strings.HasPrefix(s, `\c`) {
+			cookies, s = append(cookies, len(out)), s[2:]
+			continue
+		}
+		var piece []byte
+		if piece, s, err = escape(s[1:]); err != nil {
+			return nil, nil, err
+		}
+		if len(out)+len(piece) > maxText {
+			return nil, nil, fmt.Errorf("more than %d bytes", maxText)
+		}
+		out = append(out, piece...)
+	}
+	return out, cookies, nil
+}
+
+// escape expands the escape that follows a backslash, and returns the remaining text.
+func escape(s string) (piece []byte, rest string, err error) {
+	if s == "" {
+		return nil, "", errors.New("a backslash at the end: write two")
+	}
+	const letters, values = `rnt0s\`, "\r\n\t\x00 \\"
+	if i := strings.IndexByte(letters, s[0]); i >= 0 {
+		return []byte{values[i]}, s[1:], nil
+	}
+	switch s[0] {
+	case 'x':
+		if len(s) < 3 {
+			return nil, "", errors.New(`\x without two hexadecimal digits`)
+		}
+		v, err := strconv.ParseUint(s[1:3], 16, 8)
+		if err != nil {
+			return nil, "", errors.New(`\x without two hexadecimal digits`)
+		}
+		return []byte{byte(v)}, s[3:], nil
+	case '(':
+		return repetition(s[1:])
+	}
+	return nil, "", fmt.Errorf(`unknown escape \%c`, s[0])
+}
+
+// repetition reads "3:ab\)".
+func repetition(s string) (piece []byte, rest string, err error) {
+	count, s, ok := strings.Cut(s, ":")
+	n, err := strconv.ParseUint(count, 10, 24)
+	if !ok || err != nil || n == 0 {
+		return nil, "", errors.New(`\( without a count and a colon`)
+	}
+	text, rest, ok := strings.Cut(s, `\)`)
+	if !ok {
+		return nil, "", errors.New(`\( without \)`)
+	}
+	if strings.Contains(text, `\(`) {
+		return nil, "", errors.New("repetitions cannot be nested")
+	}
+	one, cookies, err := unescape(text)
+	switch {
+	case err != nil:
+		return nil, "", err
+	case len(cookies) > 0:
+		return nil, "", errCookie
+	case len(one) == 0 || len(one)*int(n) > maxText:
+		return nil, "", fmt.Errorf("a repetition is empty or has more than %d bytes", maxText)
+	}
+	return []byte(strings.Repeat(string(one), int(n))), rest, nil
+}
+
+//go:embed testdata/*.txt
+var files embed.FS
+
+// Load reads the corpus: the files in the order of their names.
+func Load() ([]Case, error) {
+	names, err := fs.Glob(files, "testdata/*.txt")
+	if err != nil {
+		return nil, fmt.Errorf("list the corpus: %w", err)
+	}
+	var all []Case
+	where := map[string]string{}
+	for _, name := range names {
+		text, err := files.ReadFile(name)
+		if err != nil {
+			return nil, fmt.Errorf("read the corpus: %w", err)
+		}
+		cases, err := Parse(strings.TrimSuffix(path.Base(name), ".txt"), string(text))
+		if err != nil {
+			return nil, err
+		}
+		for i := range cases {
+			c := &cases[i]
+			if other, ok := where[c.Name]; ok {
+				return nil, fmt.Errorf("case %q is in %s and in %s", c.Name, other, c.Category)
+			}
+			where[c.Name] = c.Category
+		}
+		all = append(all, cases...)
+	}
+	return all, nil
 }

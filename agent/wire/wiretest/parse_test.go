@@ -67,7 +67,7 @@ rule door: why
 	}
 }
 
-// A typing error must not become another expectation.
+// A typo in a case must be an error rather than a different expectation.
 func TestParseRefuses(t *testing.T) {
 	replaced := func(old, new string) string { return strings.Replace(good, old, new, 1) }
 	cases := []struct{ name, text, want string }{
@@ -75,14 +75,14 @@ func TestParseRefuses(t *testing.T) {
 		{"no rule", strings.Split(good, "rule")[0], `case "a" has no rule`},
 		{"a case in a case", "case a\ncase b\n", `x.txt:2: case "a" has no rule`},
 		{"no name", "case\n", "without a name"},
-		{"the same name", good + good, `second case "a"`},
+		{"the same name", good + good, `duplicate case "a"`},
 		{"unknown word", replaced("pass", "pas"), `x.txt:4: unknown word "pas"`},
 		{"white space at the end", replaced("/a\n", "/a \n"), "ends in white space"},
 		{"a carriage return", replaced("/a\n", "/a\r\n"), "ends in white space"},
 		{"nothing sent", "case a\npass GET /a\n", "before anything is sent"},
 		{"nothing expected", "case a\nsend a\nrule http1: why\n", "nothing expected"},
-		{"sent too late", replaced("rule", "send a\nrule"), "send behind what is expected"},
-		{"no reason", replaced(": why", ""), "and why"},
+		{"sent too late", replaced("rule", "send a\nrule"), "send must come before the expectations"},
+		{"no reason", replaced(": why", ""), "and a rationale"},
 		{"no section", replaced("9112 3", "9112"), "neither a section"},
 		{"a section that is none", replaced("9112 3", "9112 3.x"), "neither a section"},
 		{"another source", replaced("RFC 9112 3", "nginx"), "neither a section"},
@@ -91,17 +91,17 @@ func TestParseRefuses(t *testing.T) {
 		{"empty body", replaced("GET /a\n", "GET /a \"\"\n"), "two quotes"},
 		{"a quote in a body", replaced("GET /a\n", "GET /a \"a\"b\"\n"), "two quotes"},
 		{"a cookie in a body", replaced("GET /a\n", "GET /a \"\\c\"\n"), `\c belongs`},
-		{"a status that is none", replaced("pass GET /a", "deny 4000"), "no status"},
-		{"an interim status", replaced("pass GET /a", "own 100"), "no status"},
-		{"something behind deny", replaced("pass", "deny 400\npass"), "deny is the last"},
-		{"something behind begin", replaced("pass", "begin GET /a\npass"), "begin is the last"},
+		{"a status that is none", replaced("pass GET /a", "deny 4000"), "not a final response status"},
+		{"an interim status", replaced("pass GET /a", "own 100"), "not a final response status"},
+		{"something behind deny", replaced("pass", "deny 400\npass"), "deny must be the last"},
+		{"something behind begin", replaced("pass", "begin GET /a\npass"), "only deny may follow begin"},
 		{"a refused connection that stays", replaced("pass GET /a", "deny 400\nthen stays"), "cannot stay"},
 		{"an unknown end", replaced("rule", "then goes\nrule"), "stays, closes or waits"},
-		{"something behind then", replaced("pass", "then closes\npass"), "behind then"},
-		{"a field of nothing", replaced("pass", "with A: b\npass"), "belongs behind pass"},
+		{"something behind then", replaced("pass", "then closes\npass"), "must not follow then"},
+		{"a field of nothing", replaced("pass", "with A: b\npass"), "must follow pass"},
 		{"a field without a colon", replaced("rule", "with A\nrule"), "NAME: VALUE"},
 		{"an unknown run", replaced("send", "only old\nsend"), "new or bound"},
-		{"a word alone", replaced("pass GET /a", "pass"), "without anything behind it"},
+		{"a word alone", replaced("pass GET /a", "pass"), "needs an argument"},
 		{"an unknown escape", replaced(`\r`, `\q`), `unknown escape \q`},
 		{"an open escape", replaced(`app\r\n\r\n`, `app\`), "a backslash at the end"},
 		{"half a byte", replaced(`app\r\n\r\n`, `app\x0`), "two hexadecimal digits"},
@@ -111,8 +111,8 @@ func TestParseRefuses(t *testing.T) {
 		{"an open repetition", replaced("app", `\(3:a`), `\( without \)`},
 		{"a repetition without a count", replaced("app", `\(:a\)`), "a count and a colon"},
 		{"no repetition", replaced("app", `\(0:a\)`), "a count and a colon"},
-		{"a repetition of nothing", replaced("app", `\(3:\)`), "repetition of nothing"},
-		{"a repetition of repetitions", replaced("app", `\(3:\(3:a\)\)`), "in a repetition"},
+		{"a repetition of nothing", replaced("app", `\(3:\)`), "repetition is empty"},
+		{"a repetition of repetitions", replaced("app", `\(3:\(3:a\)\)`), "cannot be nested"},
 		{"a huge repetition", replaced("app", `\(9999999:aa\)`), "more than"},
 		{"a cookie in a repetition", replaced("app", `\(3:\c\)`), `\c belongs`},
 	}
@@ -128,7 +128,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// What is read has all that it takes to be tried.
+// Every case that parses must be complete enough to run.
 func FuzzParse(f *testing.F) {
 	f.Add(good)
 	all, err := files.ReadDir("testdata")
@@ -156,4 +156,31 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestStream(t *testing.T) {
+	pass, deny := []Outcome{{Kind: Pass, Body: []byte("ab")}}, []Outcome{{Kind: Deny, Status: 400}}
+	for _, c := range []struct {
+		send     string
+		outcomes []Outcome
+		want     []Field // headers after :method and :scheme; nil if HTTP/2 cannot express the case
+		body     string
+	}{
+		{"GET /a HTTP/1.1\r\nHost: app\r\nX-A: \t b \r\n\r\n", pass, []Field{{":path", "/a"}, {":authority", "app"}, {"x-a", "b"}}, ""},
+		{"GET /a HTTP/1.1\r\nHost: a\r\nHost: b\r\nX: a\nb\r\n\r\n", deny, []Field{{":path", "/a"}, {"host", "a"}, {"host", "b"}, {"x", "a\nb"}}, ""},
+		{"GET /a HTTP/1.1\r\nContent-Length: 2\r\n\r\nab", pass, []Field{{":path", "/a"}, {"content-length", "2"}}, "ab"},
+		{"GET /a HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n", pass, []Field{{":path", "/a"}}, "ab"},
+		{"GET /a HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\nX: y\r\n\r\n", pass, nil, ""},
+		{"GET /a HTTP/1.1\r\nConnection: close\r\n\r\n", pass, nil, ""},
+		{"GET /a HTTP/1.0\r\n\r\n", pass, nil, ""},
+		{"GET /a HTTP/1.1\r\n\r\nGET /b HTTP/1.1\r\n\r\n", pass, nil, ""},
+		{"GET /a HTTP/1.1\r\n\r\n", append(pass, deny...), nil, ""},
+	} {
+		got, ok := (&Case{Outcomes: c.outcomes, send: []byte(c.send)}).Stream("")
+		if ok != (c.want != nil) {
+			t.Errorf("%q: %v", c.send, ok)
+		} else if ok && (!cmp.Equal(got.Head[2:], c.want) || string(got.Body) != c.body) {
+			t.Errorf("%q: %+v", c.send, got)
+		}
+	}
 }

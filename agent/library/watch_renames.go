@@ -1,0 +1,182 @@
+package library
+
+import (
+	"cmp"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// A scan sees a rename as a deletion and a new file. If the deletion were published and the new file refused, the other nodes
+// would have neither name. So changes that depend on each other form a group, which is published whole or not at all.
+
+// moveKey is what the two halves of a rename have in common. The zero key matches nothing.
+type moveKey struct {
+	inode         uint64
+	size, changed int64
+	name          string
+}
+
+// moveClue is one way to recognize a rename. A weak one applies only to changes that were first seen at about the same time.
+type moveClue struct {
+	key  func(*pendingChange) moveKey
+	weak bool
+}
+
+// moveClues returns the clues, the most reliable first.
+func moveClues() []moveClue {
+	return []moveClue{
+		{key: func(s *pendingChange) moveKey { return moveKey{inode: s.lastStat().Inode} }},
+		// An earlier scan has paired them, and an editor has replaced the file since.
+		{key: func(s *pendingChange) moveKey { return moveKey{name: cmp.Or(s.movedTo, s.Path)} }},
+		// The system has no inode numbers, or the file was moved by copying it.
+		{key: (*pendingChange).stamp, weak: true},
+		// The file was replaced just before its directory got a name that the library refuses.
+		{key: func(s *pendingChange) moveKey {
+			if !s.Gone && !s.badName {
+				return moveKey{}
+			}
+			return moveKey{name: path.Base(s.Path)}
+		}, weak: true},
+	}
+}
+
+// lastStat returns the metadata that a file has, or had before it was deleted.
+func (s *pendingChange) lastStat() folder.Stat {
+	if s.Gone {
+		return s.Was
+	}
+	return s.Stat
+}
+
+func (s *pendingChange) stamp() moveKey {
+	return moveKey{size: s.lastStat().Size, changed: s.lastStat().Changed}
+}
+
+// pairMoves sets movedTo for each deletion that looks like half of a rename. A wrong guess, such as a reused inode number,
+// only ties that deletion to an unrelated file.
+func pairMoves(all []*pendingChange) {
+	gone := slices.DeleteFunc(slices.Clone(all), func(s *pendingChange) bool { return !s.Gone })
+	paired := map[*pendingChange]bool{}
+	for _, clue := range moveClues() {
+		if len(gone) == 0 {
+			return
+		}
+		byKey := map[moveKey][]*pendingChange{}
+		for _, s := range all {
+			if key := clue.key(s); key != (moveKey{}) && !s.Gone && !paired[s] {
+				byKey[key] = append(byKey[key], s)
+			}
+		}
+		gone = slices.DeleteFunc(gone, func(s *pendingChange) bool {
+			key := clue.key(s)
+			if len(byKey[key]) == 0 || clue.weak && byKey[key][0].first.Sub(s.first).Abs() > stableDeleted {
+				return false
+			}
+			to := byKey[key][0]
+			byKey[key], paired[to] = byKey[key][1:], true
+			s.movedTo, s.survives = to.Path, s.stamp() == to.stamp()
+			return true
+		})
+	}
+	for _, s := range gone {
+		s.movedTo, s.survives = "", false
+	}
+}
+
+// groups pairs renames and divides changes into the groups that must be published together, in the order of their paths. It
+// leaves out files with names that the library refuses, and the deletions of their former names.
+func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
+	all := slices.SortedFunc(maps.Values(seen), func(a, b *pendingChange) int { return strings.Compare(a.Path, b.Path) })
+	pairMoves(all)
+	all = slices.DeleteFunc(all, func(s *pendingChange) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
+	sets := unions{}
+	for _, s := range all {
+		if s.movedTo != "" {
+			sets.join(s, seen[s.movedTo])
+		}
+	}
+	joinNames(sets, all)
+	at := map[*pendingChange]int{}
+	for _, s := range all {
+		root := sets.find(s)
+		if _, known := at[root]; !known {
+			at[root], out = len(out), append(out, nil)
+		}
+		out[at[root]] = append(out[at[root]], s)
+	}
+	return out
+}
+
+// nameUse is one spelling of a name, as a file or as a directory.
+type nameUse struct {
+	name string
+	file bool
+}
+
+// nameUses returns a path and the directories above it.
+func nameUses(name string) []nameUse {
+	out := []nameUse{{name, true}}
+	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
+		out = append(out, nameUse{dir, false})
+	}
+	return out
+}
+
+// joinNames joins each new file with the deletions that free its name: a file or directory whose name differs only in case,
+// a file that has become a directory, or the reverse.
+func joinNames(sets unions, all []*pendingChange) {
+	freed := map[string]map[nameUse][]*pendingChange{} // by folded name
+	for _, s := range all {
+		if !s.Gone {
+			continue
+		}
+		for _, use := range nameUses(s.Path) {
+			key := fsm.FoldPath(use.name)
+			if freed[key] == nil {
+				freed[key] = map[nameUse][]*pendingChange{}
+			}
+			freed[key][use] = append(freed[key][use], s)
+		}
+	}
+	for _, s := range all {
+		if s.Gone || len(freed) == 0 {
+			continue
+		}
+		for _, use := range nameUses(s.Path) {
+			uses := freed[fsm.FoldPath(use.name)]
+			for old, deletions := range uses {
+				if old == use {
+					continue
+				}
+				for _, gone := range deletions {
+					sets.join(s, gone)
+				}
+				uses[old] = deletions[:1] // They are one set now.
+			}
+		}
+	}
+}
+
+// unions is a disjoint-set forest. A change without an entry is the root of its set.
+type unions map[*pendingChange]*pendingChange
+
+func (u unions) find(s *pendingChange) *pendingChange {
+	for u[s] != nil {
+		if above := u[u[s]]; above != nil {
+			u[s] = above
+		}
+		s = u[s]
+	}
+	return s
+}
+
+func (u unions) join(a, b *pendingChange) {
+	if a, b = u.find(a), u.find(b); a != b {
+		u[a] = b
+	}
+}

@@ -1,0 +1,222 @@
+package upstream
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// silence tracks how long a destination has been unresponsive. Its times are Unix nanoseconds on the pool's clock.
+type silence struct {
+	waiting atomic.Int64 // exchanges that are dialing or waiting for response headers
+	since   atomic.Int64 // when waiting last rose from zero
+	heard   atomic.Int64 // when the last sign of life came: see Config.AnyByte
+}
+
+// await records that an exchange has started waiting for its response.
+func (s *silence) await(now func() time.Time) {
+	if s.waiting.Add(1) == 1 {
+		s.since.Store(now().UnixNano())
+	}
+}
+
+// done records that an exchange has received its response headers or has failed.
+func (s *silence) done(now func() time.Time, answered bool) {
+	if answered {
+		s.heard.Store(now().UnixNano())
+	}
+	s.waiting.Add(-1)
+}
+
+// Silence returns how long requests have been waiting without any sign of life from the destination on any connection. It is 0 if
+// no request is waiting.
+func (p *Pool) Silence() time.Duration {
+	if p.silence.waiting.Load() == 0 {
+		return 0
+	}
+	from := max(p.silence.since.Load(), p.silence.heard.Load())
+	return max(p.cfg.Now().Sub(time.Unix(0, from)), 0)
+}
+
+// Heard returns the time of the last sign of life, or the zero time if there has been none.
+func (p *Pool) Heard() time.Time {
+	if at := p.silence.heard.Load(); at != 0 {
+		return time.Unix(0, at)
+	}
+	return time.Time{}
+}
+
+// CutSilent gives up on a destination that hangs with its connections still open. It closes idle connections, aborts dials, and
+// aborts exchanges that have received no response bytes. Those fail with ErrCut, or with a NotSentError if nothing was sent.
+// Responses that have begun continue, and the pool stays usable.
+func (p *Pool) CutSilent() {
+	p.mu.Lock()
+	idle := p.idle
+	p.idle = nil
+	p.stopSweepLocked()
+	p.retireTrunk()
+	p.dialQueue.refuse(context.Canceled)
+	if p.endDials(); !p.closed {
+		p.dials, p.endDials = context.WithCancel(context.Background())
+	}
+	var silent []*conn
+	for c := range p.live {
+		if c.busy.Load() && !c.answered() {
+			silent = append(silent, c)
+		}
+	}
+	p.mu.Unlock()
+	for _, c := range silent {
+		if c.response.CompareAndSwap(awaited, cut) { // A response may have begun while the others were being closed.
+			c.nc.Close()
+		}
+	}
+	p.discard(idle)
+}
+
+// CheckSilent enables TCP keep-alive probes, once a second, on connections that have been waiting for a response since the previous
+// call. This detects half-open connections, which a firewall or a lost packet can cause: after an acknowledged request, the sender
+// would otherwise wait for the kernel's normal timeout. The peer responds to a probe with a reset (RFC 9293 3.10.7.1), and the
+// exchange fails. The probes are not meant to detect a peer that is completely silent. Trunks are checked with their own pings.
+func (p *Pool) CheckSilent() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.checkTrunks()
+	for c := range p.live {
+		if c.checked || !c.busy.Load() || c.answered() {
+			continue
+		}
+		if n := c.exchange.Load(); c.waited != n {
+			c.waited = n
+			continue
+		}
+		c.checked = true
+		checkOften(c.nc)
+	}
+}
+
+// heardConn records every successful read as a sign of life, for Config.AnyByte.
+type heardConn struct {
+	net.Conn
+	pool *Pool
+}
+
+// Read implements net.Conn.
+func (h *heardConn) Read(b []byte) (int, error) {
+	n, err := h.Conn.Read(b)
+	if n > 0 {
+		h.pool.silence.heard.Store(h.pool.cfg.Now().UnixNano())
+	}
+	return n, err
+}
+
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
+func (h *heardConn) NetConn() net.Conn { return h.Conn }
+
+// CloseWrite half-closes the wrapped connection if it supports that.
+func (h *heardConn) CloseWrite() error {
+	if c, ok := h.Conn.(interface{ CloseWrite() error }); ok {
+		return c.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+const (
+	endGrace     = 10 * time.Second // how long an open-ended response may continue after Pool.End has first picked it
+	downloadRate = 8 << 10          // bytes a second; an open-ended response with a higher average is a download
+)
+
+// End aborts the exchanges in progress for which pick returns true. They fail with ErrEnded, or their responses are truncated. pick
+// receives the exchange's session and whether its response is a stream (see EventStream). It is called with a lock held.
+//
+// An open-ended response (see OpenEnded) also counts as a stream, but it may be about to finish. It is aborted only once endGrace
+// has passed since it was first picked and it is slower than downloadRate, so call End repeatedly.
+func (p *Pool) End(pick func(session uint64, stream bool) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.live {
+		s, stream := c.session.Load(), c.stream.Load()
+		if (s != 0 || stream) && pick(s, stream) || c.downloadUntil.Load() != 0 && pick(s, true) && c.graceIsOver(p.cfg.Now()) {
+			c.ended.Store(true)
+			if tc := tcpBelow(c.nc); tc != nil {
+				_ = tc.Close() // Bypass TLS, whose shutdown can block.
+			} else {
+				_ = c.nc.Close()
+			}
+		}
+	}
+}
+
+// graceIsOver starts the grace period of an open-ended response, and reports whether it has passed. The pool's lock is held.
+func (c *conn) graceIsOver(now time.Time) bool {
+	if c.endBy.IsZero() {
+		c.endBy = now.Add(endGrace)
+	}
+	return !now.Before(c.endBy) && now.UnixNano() >= c.downloadUntil.Load()
+}
+
+// markOpenEnded notes that the response which begins now may never end.
+func (c *conn) markOpenEnded() { c.downloadUntil.Store(c.pool.cfg.Now().UnixNano()) }
+
+// received counts bytes of a response's body.
+func (c *conn) received(n int) {
+	if c.downloadUntil.Load() != 0 {
+		c.downloadUntil.Add(int64(n) * int64(time.Second/downloadRate))
+	}
+}
+
+// unused clears the per-exchange state that Pool.End reads. The caller holds the pool's lock.
+func (c *conn) unused() {
+	c.session.Store(0)
+	c.stream.Store(false)
+	c.downloadUntil.Store(0)
+	c.endBy = time.Time{}
+}
+
+// OpenEnded reports whether a response without a length may never end, like a log that is followed or a gRPC subscription.
+// Downloads end by themselves, and so do responses to other methods, such as those of language models.
+func OpenEnded(method, contentType []byte, hasDisposition bool) bool {
+	return string(method) == http.MethodGet && !hasDisposition || bytes.HasPrefix(contentType, []byte("application/grpc"))
+}
+
+// EventStream reports whether a response is an endless stream that browsers reopen automatically: server-sent events, or a
+// continuously replaced image. Only GET qualifies, because a stream in response to a POST, such as a language model's output, ends
+// on its own.
+func EventStream(method, contentType []byte) bool {
+	if string(method) != http.MethodGet {
+		return false
+	}
+	for i, c := range contentType {
+		if c == ';' || c == ' ' {
+			contentType = contentType[:i]
+			break
+		}
+	}
+	return bytes.EqualFold(contentType, []byte("text/event-stream")) || bytes.EqualFold(contentType, []byte("multipart/x-mixed-replace"))
+}
+
+// tcpBelow returns the TCP connection that nc is, or wraps as *tls.Conn does, or nil.
+func tcpBelow(nc net.Conn) *net.TCPConn {
+	for {
+		if tc, ok := nc.(*net.TCPConn); ok {
+			return tc
+		}
+		w, ok := nc.(interface{ NetConn() net.Conn })
+		if !ok {
+			return nil
+		}
+		nc = w.NetConn()
+	}
+}
+
+// checkOften enables frequent keep-alive probes to detect a half-open connection. Many may go unanswered, because their purpose is
+// not to detect a dead host.
+func checkOften(nc net.Conn) {
+	if tc := tcpBelow(nc); tc != nil {
+		_ = tc.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 60})
+	}
+}

@@ -1,0 +1,153 @@
+package upstream
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/wire/trunk"
+)
+
+const (
+	trunkBackoff = time.Minute // backoff after a rejected trunk, because the agent's version may not support trunks
+	heardLately  = 2 * time.Second
+)
+
+// shared is a pool's trunk with its idle streams. Pool.mu guards it.
+type shared struct {
+	trunk   *trunk.Trunk // the trunk for new requests, or nil
+	idle    []*conn      // its idle streams, oldest first
+	running []*trunk.Trunk
+	dialing bool
+	again   time.Time // earliest time for the next dial
+}
+
+// crowded reports whether enough requests are waiting for the next one to use the trunk.
+func (p *Pool) crowded() bool {
+	return p.cfg.DialTrunk != nil && p.silence.waiting.Load()+1 >= int64(p.cfg.Crowd)
+}
+
+// takeStream returns a trunk stream, or nil if none is available. If there is no trunk, it starts dialing one for later requests.
+func (p *Pool) takeStream() *conn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := &p.shared
+	if s.trunk == nil {
+		p.startTrunk()
+		return nil
+	}
+	switch s.trunk.State() {
+	case trunk.Ready:
+	case trunk.Busy:
+		return nil
+	case trunk.Retired:
+		p.retireTrunk()
+		return nil
+	}
+	for n := len(s.idle); n > 0; n-- {
+		c := s.idle[n-1]
+		s.idle[n-1], s.idle = nil, s.idle[:n-1]
+		if c.shared.Quiet() {
+			c.reused = true
+			return c
+		}
+		p.closeStream(c)
+	}
+	stream := s.trunk.Open()
+	if stream == nil {
+		return nil
+	}
+	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p}
+	p.live[c] = struct{}{}
+	return c
+}
+
+// releaseStream implements release for a trunk stream. The caller holds the lock.
+func (p *Pool) releaseStream(c *conn) {
+	if c.trunk != p.shared.trunk || c.ended.Load() {
+		p.closeStream(c)
+		return
+	}
+	c.busy.Store(false)
+	c.idleSince = p.cfg.Now()
+	p.shared.idle = append(p.shared.idle, c)
+}
+
+// closeStream closes an unused stream without blocking. The caller holds the lock.
+func (p *Pool) closeStream(c *conn) {
+	_ = c.shared.Close() // It never fails.
+	delete(p.live, c)
+}
+
+// retireTrunk stops using the trunk for new requests. Exchanges in progress continue. The caller holds the lock.
+func (p *Pool) retireTrunk() {
+	s := &p.shared
+	if s.trunk == nil {
+		return
+	}
+	for _, c := range s.idle {
+		p.closeStream(c)
+	}
+	if !s.trunk.Answered() {
+		s.again = p.cfg.Now().Add(trunkBackoff)
+	}
+	s.trunk.Retire()
+	s.trunk, s.idle = nil, nil
+}
+
+// checkTrunks closes expired idle streams and checks that the trunks are alive. The caller holds the lock.
+func (p *Pool) checkTrunks() {
+	s := &p.shared
+	for len(s.idle) > 0 && p.cfg.Now().Sub(s.idle[0].idleSince) >= p.cfg.IdleTimeout {
+		p.closeStream(s.idle[0])
+		s.idle[0], s.idle = nil, s.idle[1:]
+	}
+	if p.silence.waiting.Load() > 0 {
+		for _, t := range s.running {
+			t.Check(p.cfg.Now().Sub(p.Heard()) < heardLately)
+		}
+	}
+	if s.trunk != nil && s.trunk.State() == trunk.Retired {
+		p.retireTrunk()
+	}
+}
+
+// startTrunk dials and runs a trunk in the background, unless a dial is in progress or has failed recently. The caller holds the
+// lock.
+func (p *Pool) startTrunk() {
+	s := &p.shared
+	if s.dialing || p.closed || p.cfg.Now().Before(s.again) {
+		return
+	}
+	s.dialing = true
+	wanted := p.dials
+	p.trunks.Go(func() {
+		t := p.dialTrunk(wanted)
+		if t == nil {
+			return
+		}
+		_ = t.Run() // its streams fail with the same error
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		s.running = slices.DeleteFunc(s.running, func(other *trunk.Trunk) bool { return other == t })
+	})
+}
+
+// dialTrunk dials a trunk and makes it the current one. It returns nil on failure. Otherwise the caller must run the trunk.
+func (p *Pool) dialTrunk(ctx context.Context) *trunk.Trunk {
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
+	defer cancel()
+	nc, err := p.cfg.DialTrunk(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := &p.shared
+	if s.dialing = false; err != nil {
+		s.again = p.cfg.Now().Add(trunkBackoff)
+		return nil
+	}
+	t := trunk.New(nc)
+	if s.trunk, s.running = t, append(s.running, t); p.closed {
+		p.retireTrunk()
+	}
+	return t
+}

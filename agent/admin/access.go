@@ -16,10 +16,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Each node keeps who opened what there. The one that is asked has all of them look for the newest ones before a point, and
-// merges what they find. A point is a time and, among what happened at the same time, a node.
+// Each node keeps its own access log. The node that receives the request queries all nodes for their newest records before a
+// position, and merges the results. A position is a time plus a node ID, which orders records with the same time.
 
-// accessPoint is where a page ended: what is older, or as old and of a node with a lower ID, follows.
+// accessPoint is the position where a page ended. The next page has the records that are older, or that have the same time and a
+// lower node ID.
 type accessPoint struct {
 	at   time.Time
 	node peer.ID
@@ -35,7 +36,7 @@ func parseAccessPoint(text string) (accessPoint, bool) {
 	return accessPoint{time.Unix(0, n), peer.ID(node)}, ok && err == nil
 }
 
-// before is what a node is asked for: only what is older.
+// before returns the exclusive upper time limit for the query to a node.
 func (p accessPoint) before(node peer.ID) time.Time {
 	if node < p.node {
 		return p.at.Add(1)
@@ -60,7 +61,7 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 	if w.hasCursor() {
 		var ok bool
 		if from, ok = parseAccessPoint(w.after); !ok {
-			return none, invalidParameter("cursor", c.param("cursor"), "use next of the page before, as it is")
+			return none, invalidParameter("cursor", c.param("cursor"), "pass the field next of the previous page unchanged")
 		}
 	}
 	v, err := c.read()
@@ -86,7 +87,7 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 			}
 			return part, err
 		}
-		away := nodesBut(v, asked) // they have what happened there
+		away := nodesBut(v, asked) // These nodes are not queried, so their records are missing.
 		return gatherParts(c, refsOf(v, asked), soFar, ask, func(found []api.FoundAccesses) api.List[api.Access] {
 			page, next := mergeAccesses(found, w.limit)
 			out := api.List[api.Access]{Items: page, Missing: slices.Clone(away)}
@@ -98,8 +99,8 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 	})
 }
 
-// newestTimes are those of the rows that would make a page, of all that have come so far. Nodes that are asked later need not look
-// further back.
+// newestTimes tracks the times of the newest records received so far, up to a full page. Nodes that are queried later need not
+// search further back than that.
 type newestTimes struct {
 	mu    sync.Mutex
 	first firstOf[time.Time]
@@ -118,7 +119,7 @@ func (t *newestTimes) add(rows []api.Access) {
 	t.first.tighten()
 }
 
-// since is the time before which no row has room, or the one that the caller has asked for.
+// since returns the oldest time that still fits on the page. While the page is not full, it returns the requested time.
 func (t *newestTimes) since(asked time.Time) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -128,7 +129,7 @@ func (t *newestTimes) since(asked time.Time) time.Time {
 	return asked
 }
 
-// nodesBut are all nodes but some.
+// nodesBut returns all nodes except the given ones.
 func nodesBut(v fsm.View, some []peer.ID) (out []api.Ref) {
 	some = slices.Sorted(slices.Values(some))
 	for _, n := range v.Nodes() {
@@ -139,8 +140,8 @@ func nodesBut(v fsm.View, some []peer.ID) (out []api.Ref) {
 	return out
 }
 
-// mergeAccesses makes a page of what nodes have found, and says where the next one begins; the zero point: there is none. A node
-// that has not looked further back than to some time may have more from before it, so that nothing older is on this page.
+// mergeAccesses merges the nodes' records into one page. next is where the following page begins, or zero on the last page. If a
+// node stopped searching at some time, the page ends there, because that node may have more records before that time.
 func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, next accessPoint) {
 	for _, part := range found {
 		if part.Reached.After(next.at) {
@@ -193,7 +194,7 @@ func internalAccesses(c *call, _ api.Nothing) (api.FoundAccesses, error) {
 	return c.ownAccesses(q)
 }
 
-// accessQuery reads what the routes of the API and of nodes have in common.
+// accessQuery parses the parameters that the public and the internal route share.
 func (c *call) accessQuery() (q record.Query, err error) {
 	if q.Since, err = c.sinceParam(); err != nil {
 		return q, err
@@ -205,14 +206,14 @@ func (c *call) accessQuery() (q record.Query, err error) {
 	return q, nil
 }
 
-// ownAccesses are those of this node.
+// ownAccesses searches the local access log.
 func (c *call) ownAccesses(q record.Query) (api.FoundAccesses, error) {
 	if c.s.cfg.Accesses == nil {
 		return api.FoundAccesses{}, notFound("this agent does not keep who opened what")
 	}
 	found, err := c.s.cfg.Accesses(q)
 	if err != nil {
-		return api.FoundAccesses{}, problem(http.StatusInternalServerError, api.CodeInternal, "who opened what cannot be read: "+err.Error(), "")
+		return api.FoundAccesses{}, problem(http.StatusInternalServerError, api.CodeInternal, "cannot read the access log: "+err.Error(), "")
 	}
 	out := api.FoundAccesses{Items: make([]api.Access, 0, len(found.Records)), Reached: found.Reached}
 	for _, r := range found.Records {

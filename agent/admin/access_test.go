@@ -10,10 +10,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestMergeAccesses reads page by page from nodes that each look at few records at a time: nothing is missed or comes twice.
+// TestMergeAccesses pages through nodes that each scan only a few records per query. No record may be skipped or repeated.
 func TestMergeAccesses(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
-	nodes := map[peer.ID][]int{ // what happened at each, the newest first
+	nodes := map[peer.ID][]int{ // the times of each node's records, newest first
 		"a": {90, 80, 70, 50, 10, 9, 8, 7, 6}, "b": {80, 79, 50, 20}, "c": nil, "d": {100, 50, 5},
 	}
 	for _, limit := range []int{1, 2, 3, 7, 100} {
@@ -60,7 +60,7 @@ func TestMergeAccesses(t *testing.T) {
 	}
 }
 
-// TestHowFarBackNodesLook: as far as the caller wants, until there are rows enough for a page.
+// TestHowFarBackNodesLook checks that nodes search back to the requested time only until a page is full.
 func TestHowFarBackNodesLook(t *testing.T) {
 	newest, asked := newNewestTimes(3), time.Unix(1, 0)
 	for _, step := range []struct {

@@ -16,11 +16,11 @@ func applicationRoutes() []route {
 	const tables = fsm.InApplications | fsm.InNodes | fsm.InSettings
 	const one = "/v1/applications/{name}"
 	return []route{
-		readRoute("/v1/applications", fsm.RoleViewer, "The applications beside the default one", listApplications, withTables(tables), withPages),
-		readRoute(one, fsm.RoleViewer, "One application", showApplication, withTables(tables)),
-		readRoute(one+"/user", fsm.RoleViewer, "What the engines of an application call a user", showAssertedUser, withTables(fsm.InApplications|fsm.InSettings), withQuery("name", "the user's name, as doors know it")),
-		writeRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or change an application", putApplication, withCondition),
-		writeRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines go to the default one, but protected engines are closed", removeApplication, withCondition),
+		readRoute("/v1/applications", fsm.RoleViewer, "List the applications, except the default one", listApplications, withTables(tables), withPages),
+		readRoute(one, fsm.RoleViewer, "Show an application", showApplication, withTables(tables)),
+		readRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser, withTables(fsm.InApplications|fsm.InSettings), withQuery("name", "the user's name, as doors know it")),
+		writeRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", putApplication, withCondition),
+		writeRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the default application, but protected engines are closed", removeApplication, withCondition),
 	}
 }
 
@@ -44,7 +44,7 @@ func showApplication(c *call) (api.Application, error) {
 	return c.application(v, c.r.PathValue("name"))
 }
 
-// application is one with what keeps users from it.
+// application returns an application together with the problems that prevent users from reaching it.
 func (c *call) application(v fsm.View, name string) (api.Application, error) {
 	a, err := applicationIn(v, name)
 	if err == nil {
@@ -76,9 +76,9 @@ func showAssertedUser(c *call) (api.AssertedUser, error) {
 	case len(told.Headers) == 0:
 		out.Problem = "engine.identity is none"
 	case out.User == "":
-		out.Problem = "no user is named"
+		out.Problem = "no user was specified"
 	case out.Name == "":
-		out.Problem = "the name has no domain, and engine.identity_name asks for one"
+		out.Problem = "the name has no domain, but engine.identity_name requires one"
 	}
 	return out, nil
 }
@@ -88,9 +88,10 @@ func applicationIn(v fsm.View, name string) (api.Application, error) {
 		return applicationOf(v, row), nil
 	}
 	p := notFound("there is no application %q", truncate(name, 64))
-	p.Next = "usher application list shows the names"
+	p.Next = "run usher application list to see the names"
 	if name == fsm.DefaultApplication {
-		p.Next = "it is what no other application claims, and its settings are those of the cluster: usher setting list"
+		p.Next = "the default application gets all hosts and engines that no other one claims, and uses the cluster's settings: " +
+			"usher setting list"
 	}
 	return api.Application{}, p
 }
@@ -154,7 +155,7 @@ func removeApplication(c *call, _ api.Nothing) (api.Nothing, error) {
 	return api.Nothing{}, err
 }
 
-// applicationName is the name of an application; nil is the default one.
+// applicationName returns the name of an application. A nil application is the default one.
 func applicationName(a *fsm.Application) string {
 	if a == nil {
 		return fsm.DefaultApplication

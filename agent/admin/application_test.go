@@ -38,7 +38,7 @@ func testApplications(t *testing.T) {
 	want := spec
 	want.Hosts, want.AnswerHeaders, want.Settings = []string{"bi.example"}, map[string]string{}, map[string]string{"session.scope": "document", "door.head_timeout": "1m"}
 	if a.AnswerHeaders == nil {
-		a.AnswerHeaders = map[string]string{} // it was left out
+		a.AnswerHeaders = map[string]string{} // The empty map was omitted from the JSON.
 	}
 	if diff := cmp.Diff(want, a.ApplicationSpec); diff != "" || len(a.EngineIDs) == 0 || a.EngineIDs[0].Name() != "builtin" {
 		t.Errorf("engines %v, spec (-want +got):\n%s", a.EngineIDs, diff)

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// auditMatcher reports whether a row of the audit matches the query.
+// auditMatcher reports whether a row of the audit log matches the query.
 type auditMatcher func(*fsm.Audit) bool
 
 func listAudit(c *call) (api.List[api.Audit], error) {
@@ -24,8 +24,8 @@ func listAudit(c *call) (api.List[api.Audit], error) {
 	return c.auditPage(test)
 }
 
-// parseAuditFilter reads the filter from the query. It needs the state to become a matcher, because
-// people name nodes and rows hold their IDs.
+// parseAuditFilter parses the filter in the query. Building the matcher requires the state, because callers specify nodes by name
+// and audit rows store their IDs.
 func (c *call) parseAuditFilter() (func(fsm.View) auditMatcher, error) {
 	action, actor, target := c.param("action"), c.param("actor"), c.param("target")
 	since, err := c.sinceParam()
@@ -68,7 +68,7 @@ func (c *call) auditPage(test func(fsm.View) auditMatcher) (api.List[api.Audit],
 	before := ^uint64(0)
 	if w.hasCursor() {
 		if before, err = strconv.ParseUint(w.after, 10, 64); err != nil {
-			return api.List[api.Audit]{}, invalidParameter("cursor", c.param("cursor"), "use next of the page before, as it is")
+			return api.List[api.Audit]{}, invalidParameter("cursor", c.param("cursor"), "pass the field next of the previous page unchanged")
 		}
 	}
 	v, err := c.read()
@@ -117,8 +117,8 @@ func auditOf(v fsm.View, a *fsm.Audit) api.Audit {
 	return out
 }
 
-// exportAudit streams rows, oldest first: those that only this node's files still hold, then those
-// of the state.
+// exportAudit streams the audit log, oldest row first. It starts with the rows in this node's archive files and continues with
+// those in the state.
 func exportAudit(c *call) {
 	after, test, err := c.parseExportQuery()
 	if err != nil {
@@ -153,7 +153,7 @@ func exportAudit(c *call) {
 	case !out.started:
 		c.fail(err)
 	default:
-		c.s.log.Warn().Err(err).Msg("the audit was not exported completely")
+		c.s.log.Warn().Err(err).Msg("the export of the audit log was interrupted")
 		panic(http.ErrAbortHandler) // the status has been sent already
 	}
 }
@@ -168,8 +168,8 @@ func (c *call) parseExportQuery() (after uint64, test func(fsm.View) auditMatche
 	return after, test, err
 }
 
-// forEachAudit visits the rows from a revision on, including those that the view no longer has and
-// this node keeps in files.
+// forEachAudit calls each for every audit row from the given revision on, including rows that have moved from the state to this
+// node's archive files.
 func (c *call) forEachAudit(v fsm.View, from uint64, each func(*fsm.Audit) error) error {
 	held := v.Revision() + 1
 	for a := range v.Audit(0) {

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// renames applies n commands of a token, a minute apart.
+// renames applies n commands on behalf of a token, a minute apart.
 func (r *testCluster) renames(actor string, n int) {
 	r.t.Helper()
 	for i := range n {
@@ -31,7 +31,7 @@ func (r *testCluster) renames(actor string, n int) {
 	}
 }
 
-// replica is another state with the same commands so far.
+// replica returns an independent copy of the state machine.
 func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	t.Helper()
 	s, err := tr.fsm.Snapshot()
@@ -98,7 +98,7 @@ func TestAuditRowsTellWhatChanged(t *testing.T) {
 	}
 }
 
-// TestExportBeginsWithTheArchive also resumes an export where it ended.
+// TestExportBeginsWithTheArchive checks that an export starts with the archived rows, and can be resumed where it ended.
 func TestExportBeginsWithTheArchive(t *testing.T) { synctest.Test(t, testExportBeginsWithTheArchive) }
 
 func testExportBeginsWithTheArchive(t *testing.T) {
@@ -155,7 +155,7 @@ func testExportBeginsWithTheArchive(t *testing.T) {
 	}
 }
 
-// TestVerifyFindsADifference has one server with a different row.
+// TestVerifyFindsADifference gives one node a different audit row, and checks that verification finds it.
 func TestVerifyFindsADifference(t *testing.T) { synctest.Test(t, testVerifyFindsADifference) }
 
 func testVerifyFindsADifference(t *testing.T) {
@@ -189,7 +189,7 @@ func testVerifyFindsADifference(t *testing.T) {
 		t.Errorf("revision %d differs: %+v", at, got)
 	}
 
-	r.renames("ada", 1) // which the other has not seen
+	r.renames("ada", 1) // The other node lacks this command.
 	if got := verify(); got.Result != api.AuditIncomplete || got.Copies[1].Result != api.AuditMissing || !strings.Contains(got.Copies[1].Error, "has not reached") {
 		t.Errorf("a copy that is behind: %+v", got)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// internalAudit returns a digest of this node's rows.
+// internalAudit returns a digest of this node's audit rows.
 func internalAudit(c *call, _ api.Nothing) (rpc.AuditSum, error) {
 	from, err := strconv.ParseUint(c.param("from"), 10, 64)
 	if err != nil {
@@ -29,14 +29,15 @@ func internalAudit(c *call, _ api.Nothing) (rpc.AuditSum, error) {
 	return c.sumAudit(from, to)
 }
 
-// sumAudit waits briefly if this node has not reached the revision to.
+// sumAudit returns the digest of the local audit rows in a range of revisions. If this node has not reached the end of the range,
+// it waits briefly.
 func (c *call) sumAudit(from, to uint64) (rpc.AuditSum, error) {
 	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout/2)
 	defer cancel()
 	v, err := c.waitForRevision(ctx, to)
 	if errors.Is(err, context.DeadlineExceeded) {
 		at := c.s.cfg.Backend.View().Revision()
-		return rpc.AuditSum{}, problem(http.StatusServiceUnavailable, api.CodeBehind, fmt.Sprintf("it is at revision %d and has not reached %d", at, to), "")
+		return rpc.AuditSum{}, problem(http.StatusServiceUnavailable, api.CodeBehind, fmt.Sprintf("the node is at revision %d and has not reached %d", at, to), "")
 	}
 	if err != nil {
 		return rpc.AuditSum{}, err
@@ -44,14 +45,14 @@ func (c *call) sumAudit(from, to uint64) (rpc.AuditSum, error) {
 	return rpc.AuditSum{AuditDigest: v.AuditDigest(from, to), Level: fsm.AuditLevel}, nil
 }
 
-// auditCopy is a server's digest of its rows, or why there is none.
+// auditCopy is one node's digest of its audit rows, or the error that prevented getting it.
 type auditCopy struct {
 	node peer.ID
 	rpc.AuditSum
 	err error
 }
 
-// verifyAudit compares the audit rows of all servers.
+// verifyAudit compares the audit logs of all nodes that store the Raft log.
 func verifyAudit(c *call, _ api.Nothing) (api.AuditCheck, error) {
 	v, err := c.read()
 	if err != nil {
@@ -64,7 +65,7 @@ func verifyAudit(c *call, _ api.Nothing) (api.AuditCheck, error) {
 		}
 	}
 	if !slices.Contains(servers, c.self()) {
-		return api.AuditCheck{}, problem(http.StatusConflict, api.CodeConflict, "only a server may ask the others for their copies, and this node is not one", "ask a server, with --address")
+		return api.AuditCheck{}, problem(http.StatusConflict, api.CodeConflict, "this node cannot compare audit logs, because it does not store the Raft log", "use --address to send the request to another node")
 	}
 	out := api.AuditCheck{To: v.Revision()}
 	copies := c.alignedAuditCopies(servers, &out)
@@ -85,12 +86,11 @@ func verifyAudit(c *call, _ api.Nothing) (api.AuditCheck, error) {
 	return out, nil
 }
 
-// maxRangeAttempts bounds how often the servers are asked for a shorter range.
+// maxRangeAttempts limits how often the comparison is retried with a shorter range.
 const maxRangeAttempts = 5
 
-// alignedAuditCopies asks the servers for digests of the same rows. If one has dropped rows that
-// others still have, all are asked again from a little after that point, because it keeps dropping
-// rows.
+// alignedAuditCopies fetches digests of the same range of rows from all given nodes. If one node has already dropped the oldest
+// rows, it retries with a later start. Further retries add a margin, because that node keeps dropping rows.
 func (c *call) alignedAuditCopies(servers []peer.ID, out *api.AuditCheck) []auditCopy {
 	for n := 0; ; n++ {
 		copies := c.auditCopies(servers, out.From, out.To)
@@ -101,7 +101,7 @@ func (c *call) alignedAuditCopies(servers []peer.ID, out *api.AuditCheck) []audi
 		if n == maxRangeAttempts {
 			for i := range copies {
 				if copies[i].Since > out.From {
-					copies[i].err = errors.New("it drops rows faster than they can be compared: try again")
+					copies[i].err = errors.New("the node drops old rows faster than they can be compared; try again")
 				}
 			}
 			return copies
@@ -122,7 +122,7 @@ func latestStart(copies []auditCopy) (since uint64) {
 	return since
 }
 
-// auditCopies asks servers, this one included, for the digest of their rows.
+// auditCopies fetches the digest of a range of rows from the given nodes, which may include this one.
 func (c *call) auditCopies(servers []peer.ID, from, to uint64) []auditCopy {
 	out := make([]auditCopy, len(servers))
 	askEach(c.boundedContext(), refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
@@ -137,14 +137,14 @@ func (c *call) auditCopies(servers []peer.ID, from, to uint64) []auditCopy {
 			s.AuditSum, s.err = f.SumAudit(ctx, id, from, to)
 		}
 		if s.err == nil && s.Level != fsm.AuditLevel {
-			s.err = errors.New("it runs another version of usher, so its rows cannot be compared")
+			s.err = errors.New("the node runs another version of usher, so its rows cannot be compared")
 		}
 	})
 	return out
 }
 
-// compareAuditCopies reports for each copy whether it equals the majority's. Without a majority
-// among those that answered, nobody can say which one is right.
+// compareAuditCopies reports for each copy whether it equals the majority of the copies received. If there is no majority, all are
+// reported as different, because the correct one is unknown.
 func compareAuditCopies(copies []auditCopy) []string {
 	count, answered := map[fsm.AuditDigest]int{}, 0
 	for _, s := range copies {
@@ -167,7 +167,7 @@ func compareAuditCopies(copies []auditCopy) []string {
 	return out
 }
 
-// digest is the part that must be equal.
+// digest returns the fields that must be equal on all nodes.
 func (s auditCopy) digest() fsm.AuditDigest {
 	d := s.AuditDigest
 	d.Since = 0
@@ -184,8 +184,7 @@ func auditResult(copies []string) string {
 	return api.AuditSame
 }
 
-// firstDifference returns the revision of the first row that differs, or 0 if a server stops
-// answering.
+// firstDifference finds the revision of the first differing row by bisection. It returns 0 if a node stops responding.
 func (c *call) firstDifference(copies []auditCopy, from, to uint64) uint64 {
 	var servers []peer.ID
 	for _, s := range copies {

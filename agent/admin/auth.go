@@ -23,22 +23,22 @@ import (
 type caller struct {
 	kind    fsm.ActorKind
 	id      string // token ID, user name on the socket, or PROVIDER/NAME
-	name    string // of the token, or the user
+	name    string // name of the token or the user
 	role    fsm.Role
 	rule    string // the entry of settingRoles that gives a user the role
 	expires time.Time
-	secret  string // the token's text: the leader checks it again
-	scope   *scope // what the token is limited to; nil: everything
+	secret  string // the token's text, which the leader checks again
+	scope   *scope // the token's limits; nil if it has none
 	from    string // address of a caller over TCP
 
-	peer  peer.ID // of a call from another agent
+	peer  peer.ID // the calling node, on internal routes
 	class peer.Class
 
-	pass *consolePass // of a signed-in browser, whose secret is the pass's text; else nil
-	user *userPass    // likewise, of one who signed in with the company's account
+	pass *consolePass // set if a browser signed in with a token; secret is then the cookie's value
+	user *userPass    // set if the user signed in through the identity provider
 }
 
-// passTimes are those of a signed-in browser.
+// passTimes returns the times in the caller's sign-in cookie. The caller must have one.
 func (a caller) passTimes() passTimes {
 	if a.user != nil {
 		return a.user.passTimes
@@ -50,13 +50,13 @@ func (a caller) actor(via peer.ID) fsm.Actor {
 	return fsm.Actor{Kind: a.kind, ID: a.id, Via: via, From: a.from}
 }
 
-// checkStillValid checks a caller with a token, or one who has signed in, against a newer state.
+// checkStillValid checks the caller's token or sign-in again, against a newer state.
 func (a caller) checkStillValid(v fsm.View, now time.Time) error {
 	if a.user != nil {
 		if again, why := a.user.check(v, a.secret, now); why != "" {
 			return unauthenticated(why)
 		} else if !again.role.Includes(a.role) {
-			return unauthenticated("your role was changed meanwhile")
+			return unauthenticated("your role changed while the request was running")
 		}
 		return nil
 	}
@@ -67,8 +67,8 @@ func (a caller) checkStillValid(v fsm.View, now time.Time) error {
 	return unauthenticated(invalidToken)
 }
 
-// authenticate identifies the caller: the user at the other end of the socket, or the owner of the
-// bearer token, also on loopback.
+// authenticate identifies the caller. On the socket, that is the operating system's user. Over TCP, even on loopback, it is the
+// owner of the bearer token or sign-in cookie.
 func (c *call) authenticate() (caller, error) {
 	if c.from == originSocket {
 		return socketCaller(c.r)
@@ -79,7 +79,7 @@ func (c *call) authenticate() (caller, error) {
 			return c.authenticateBrowser(pass)
 		}
 		c.s.stats.refused.WithLabelValues("no_token").Inc()
-		return caller{}, unauthenticated("this needs an API token")
+		return caller{}, unauthenticated("this request needs an API token")
 	}
 	v := c.s.cfg.Backend.View()
 	who, why := c.s.checkBearer(v, text, c.now())
@@ -92,7 +92,7 @@ func (c *call) authenticate() (caller, error) {
 	return caller{}, c.rejectCredential(why)
 }
 
-// rejectCredential refuses an invalid token or pass, and counts it against the caller's address.
+// rejectCredential returns the error for an invalid token or sign-in cookie, and counts the failure against the client's address.
 func (c *call) rejectCredential(why string) error {
 	c.s.stats.refused.WithLabelValues("wrong_token").Inc()
 	if wait := c.s.failures.count(c.r.RemoteAddr); wait > 0 {
@@ -103,8 +103,8 @@ func (c *call) rejectCredential(why string) error {
 	return unauthenticated(why)
 }
 
-// bearer reads the Authorization header (RFC 6750). Any other scheme, and more than
-// one header, counts as a wrong token.
+// bearer returns the token in the Authorization header (RFC 6750). Another scheme, or more than one header, is treated as an
+// invalid token.
 func bearer(h http.Header) (token string, given bool) {
 	values := h.Values("Authorization")
 	if len(values) == 0 {
@@ -117,7 +117,7 @@ func bearer(h http.Header) (token string, given bool) {
 	return token, true
 }
 
-// Why a token is refused. Only a caller with the right secret learns that it was once valid.
+// Reasons for rejecting a token. Only a caller with the right secret learns that the token was once valid.
 const (
 	invalidToken = "the token is not valid"
 	expiredToken = "the token has expired or was revoked"
@@ -188,7 +188,7 @@ func tokenValid(row *fsm.Token, now time.Time) bool {
 
 func unauthenticated(detail string) *api.Problem {
 	return problem(http.StatusUnauthorized, api.CodeUnauthenticated, detail,
-		"give a token in USHER_TOKEN or with --token-file; make one on a node with: usher token create")
+		"pass a token in USHER_TOKEN or with --token-file; to create one, run this on a node: usher token create")
 }
 
 // socketUser is the user that ConnContext found at the other end of a socket connection.
@@ -203,22 +203,21 @@ type socketKey struct{}
 func socketCaller(r *http.Request) (caller, error) {
 	u, ok := r.Context().Value(socketKey{}).(socketUser)
 	if !ok || u.err != nil || u.name == "" {
-		return caller{}, problem(http.StatusForbidden, api.CodeDenied, "the socket is for root, the agent's own user and the group of --socket-group",
+		return caller{}, problem(http.StatusForbidden, api.CodeDenied, "only root, the agent's own user and members of --socket-group may use the socket",
 			"run this as one of them, or use --address http://... with a token")
 	}
 	return caller{kind: fsm.ActorLocal, id: u.name, role: u.role}, nil
 }
 
-// Limits for wrong tokens.
+// Rate limits for requests with invalid tokens.
 const (
 	maxAuthFailures     = 10
 	authFailureWindow   = time.Minute
 	maxFailingAddresses = 4096
 )
 
-// failureLimiter counts wrong tokens by address and slows down those who send many. Valid tokens
-// pass all the same: 192 random bits cannot be guessed, and blocking an address (a proxy, loopback)
-// would lock out the operators.
+// failureLimiter counts invalid tokens per address and throttles clients that send many. Valid tokens are always accepted: 192
+// random bits cannot be guessed, and blocking a shared address (a proxy or loopback) would lock out the operators.
 type failureLimiter struct {
 	now   func() time.Time
 	mu    sync.Mutex
@@ -234,8 +233,8 @@ func newFailureLimiter(now func() time.Time) *failureLimiter {
 	return &failureLimiter{now: now, table: map[netip.Addr]*authFailures{}}
 }
 
-// count counts a wrong token from host:port and returns how long to answer with 429: zero for the
-// first ten in the window.
+// count records an invalid token from host:port and returns how long such requests get status 429. It returns zero for the first
+// ten failures in a window.
 func (l *failureLimiter) count(remote string) time.Duration {
 	key, now := limitedAddress(remote), l.now()
 	l.mu.Lock()
@@ -252,7 +251,7 @@ func (l *failureLimiter) count(remote string) time.Duration {
 	return g.until.Sub(now)
 }
 
-// makeRoom keeps the table bounded: expired windows go first, then the oldest.
+// makeRoom keeps the table bounded. It evicts expired entries first, and then the oldest one.
 func (l *failureLimiter) makeRoom(now time.Time) {
 	if len(l.table) < maxFailingAddresses {
 		return
@@ -271,8 +270,8 @@ func (l *failureLimiter) makeRoom(now time.Time) {
 	}
 }
 
-// limitedAddress is the address that is counted: a whole /64 for IPv6, because one machine can use
-// any address in it. Everything that is not an address counts as one.
+// limitedAddress returns the rate limiter's key for a client. For IPv6 it is the whole /64, because one machine can use any address
+// in it. All unparsable addresses share one key.
 func limitedAddress(remote string) netip.Addr {
 	ap, err := netip.ParseAddrPort(remote)
 	if err != nil {
@@ -298,7 +297,7 @@ func lacksRole(needs, has fsm.Role) *api.Problem {
 	if n := len(able) - 1; n > 0 {
 		roles = strings.Join(able[:n], ", ") + " or " + able[n]
 	}
-	return problem(http.StatusForbidden, api.CodeDenied, "this needs the role "+roles+", and you have the role "+string(has),
+	return problem(http.StatusForbidden, api.CodeDenied, "this request needs the role "+roles+", but you have the role "+string(has),
 		"use sudo on a node, or a token with such a role: sudo usher token create NAME --role "+able[0])
 }
 
@@ -318,9 +317,8 @@ func (u *tokenUses) record(id, from string, at time.Time) {
 	u.last[id] = fsm.Use{ID: id, At: fsm.StampOf(at), From: from}
 }
 
-// pending returns the uses that the state does not have yet, sorted by ID, if one of them is newer
-// than the state's by at least behind. It forgets uses that the state has, and those of unknown
-// tokens.
+// pending returns the uses that are not in the state yet, sorted by token ID. It returns nil unless at least one of them is newer
+// than the stored use by behind or more. It drops uses that the state already has, and uses of unknown tokens.
 func (u *tokenUses) pending(v fsm.View, behind time.Duration) []fsm.Use {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -342,11 +340,11 @@ func (u *tokenUses) pending(v fsm.View, behind time.Duration) []fsm.Use {
 		return nil
 	}
 	slices.SortFunc(out, func(a, b fsm.Use) int { return cmp.Compare(a.ID, b.ID) })
-	return out[:min(len(out), fsm.MaxEntryItems)] // the rest follows next time
+	return out[:min(len(out), fsm.MaxEntryItems)] // The next call returns the rest.
 }
 
-// TokenUses returns the last uses of API tokens at this node that the state does not have yet, as
-// many as a fsm.NoteUses can hold, if one of them is newer than the state's by at least behind.
+// TokenUses returns the latest uses of API tokens on this node that are not in the state yet, up to the capacity of a fsm.NoteUses.
+// It returns nil unless at least one of them is newer than the stored use by behind or more.
 func (s *Server) TokenUses(v fsm.View, behind time.Duration) []fsm.Use {
 	return s.tokenUses.pending(v, behind)
 }

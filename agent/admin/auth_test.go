@@ -267,7 +267,7 @@ func refusedBy(k *tokenCache, v fsm.View, text string, now time.Time) bool {
 	return why != "" && who == caller{}
 }
 
-// mutated changes one of the texts one to three times.
+// mutated picks one of the valid tokens and applies one to three random changes.
 func mutated(random *rand.Rand, good []string) string {
 	const letters = "abcdefghijklmnopqrstuvwxyz234567"
 	b := []byte(good[random.IntN(len(good))])
@@ -289,7 +289,7 @@ func mutated(random *rand.Rand, good []string) string {
 			b[i] = strings.ToUpper(string(b[i : i+1]))[0]
 		case 5:
 			b = []byte(strings.ToUpper(string(b)))
-		case 6: // the bits of base32 that a body does not need
+		case 6: // Change the unused bits at the end of the base32 text.
 			b[len(b)-1] = letters[random.IntN(len(letters))]
 		case 7:
 			b[i] = letters[random.IntN(len(letters))]
@@ -297,7 +297,7 @@ func mutated(random *rand.Rand, good []string) string {
 			b = append([]byte([]string{"ushj_", "usht-", "USHT_", "usht__", "usht", ""}[random.IntN(6)]), b[min(5, len(b)):]...)
 		case 9:
 			b = append(b, good[random.IntN(len(good))]...)
-		case 10: // one's ID with the secret of another
+		case 10: // Combine one token's ID with another's secret.
 			b = append(b[:min(14, len(b))], good[random.IntN(len(good))][14:]...)
 		case 11:
 			b = append(b[:i:i], append([]byte([]string{" ", "\n", "=", "\x00", "_", "a"}[random.IntN(6)]), b[i:]...)...)
@@ -368,7 +368,7 @@ func TestRecordingATokenUseAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestForgedTokensAreRefused has valid checksums and wrong secrets.
+// TestForgedTokensAreRefused tries tokens that have valid checksums but wrong secrets.
 func TestForgedTokensAreRefused(t *testing.T) { synctest.Test(t, testForgedTokensAreRefused) }
 
 func testForgedTokensAreRefused(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// call is one request on its way through a route. It belongs to one goroutine.
+// call holds the state of one API request. Only one goroutine may use it.
 type call struct {
 	s            *Server
 	from         origin
@@ -31,11 +31,11 @@ type call struct {
 	bounded context.Context // ctx with callTimeout; nil before boundedContext was called
 	cancel  context.CancelFunc
 
-	values          url.Values // of the query, once it has been read
-	indexDone       bool       // ?index has been waited for; that happens once
-	holdsAnswerSlot bool       // it counts towards maxAnswering
+	values          url.Values // the parsed query, cached on first use
+	indexDone       bool       // the request has already waited for ?index, which it does only once
+	holdsAnswerSlot bool       // the request counts toward maxAnswering
 
-	view      fsm.View // the state that the answer shows, once it has been read
+	view      fsm.View // the state that the response is based on, once it has been read
 	viewSet   bool
 	stale     bool
 	age       time.Duration
@@ -48,8 +48,8 @@ func (s *Server) newCall(from origin, rt *route, w http.ResponseWriter, r *http.
 	return &call{s: s, from: from, route: rt, w: &recorder{ResponseWriter: w}, r: r, ctx: r.Context(), started: time.Now()}
 }
 
-// boundedContext is the context for work without a limit of its own. Its time starts with the first
-// call, and so after ?wait; streams have no limit.
+// boundedContext returns a context with callTimeout, for work that has no timeout of its own. The timeout starts on first use, so
+// it excludes ?wait. Streams have no timeout.
 func (c *call) boundedContext() context.Context {
 	if c.bounded == nil {
 		c.bounded = c.ctx
@@ -60,7 +60,7 @@ func (c *call) boundedContext() context.Context {
 	return c.bounded
 }
 
-// renewBound starts the time of boundedContext anew, for work in several steps.
+// renewBound restarts the timeout of boundedContext, for work that has several steps.
 func (c *call) renewBound() {
 	if c.cancel != nil {
 		c.cancel()
@@ -91,7 +91,7 @@ func (r *recorder) WriteHeader(status int) {
 // Unwrap lets http.ResponseController reach the connection.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
-// answer writes what a JSON handler returned.
+// answer writes the result of a JSON handler as the response.
 func (c *call) answer(out api.Answer, err error) {
 	if err != nil {
 		c.fail(err)
@@ -129,7 +129,7 @@ func (c *call) fail(err error) {
 		c.w.Header().Set("Retry-After", strconv.Itoa(p.RetryAfter))
 	}
 	if c.caller.scope != nil && p.Status == http.StatusNotFound {
-		p.Next = "the token sees only " + c.caller.scope.String()
+		p.Next = "the token is limited to " + c.caller.scope.String()
 	}
 	c.writeJSON(p.Status, api.ProblemType, p)
 }
@@ -141,8 +141,8 @@ func (c *call) writeJSON(status int, contentType string, body any) {
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(body); err != nil {
-		// Our own types cannot fail to encode, so this is a defect.
-		c.s.log.Error().Err(err).Str(logs.Path, c.route.pattern).Msg("cannot encode answer")
+		// The API's types always encode, so this is a bug.
+		c.s.log.Error().Err(err).Str(logs.Path, c.route.pattern).Msg("cannot encode response")
 		c.w.WriteHeader(http.StatusInternalServerError)
 		return
 	}
@@ -153,12 +153,12 @@ func (c *call) send(status int, contentType string, body []byte) {
 	c.setHeaders(contentType)
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	c.w.WriteHeader(status)
-	_, _ = c.w.Write(body) // the client may have gone
+	_, _ = c.w.Write(body) // The client may have disconnected.
 }
 
-// setHeaders sets the headers of every answer, besides the security headers.
+// setHeaders sets the headers that every response has, except the security headers.
 func (c *call) setHeaders(contentType string) {
-	c.releaseAnswerSlot() // a slow reader must not hold it
+	c.releaseAnswerSlot() // A slow client must not hold the slot.
 	h := c.w.Header()
 	h.Set("Content-Type", contentType)
 	h.Set(api.HeaderIndex, strconv.FormatUint(c.revision(), 10))
@@ -176,7 +176,7 @@ func (c *call) revision() uint64 {
 	return c.s.cfg.Backend.View().Revision()
 }
 
-// setView makes v the state that the answer shows.
+// setView records that the response is based on the state v.
 func (c *call) setView(v fsm.View) { c.view, c.viewSet = v, true }
 
 func (c *call) self() peer.ID  { return c.s.cfg.Backend.ID() }
@@ -186,7 +186,7 @@ func rowOf(m fsm.Meta) api.Row {
 	return api.Row{Etag: strconv.FormatUint(m.Modified, 10), Created: m.Created, Modified: m.Modified}
 }
 
-// list turns nil into an empty slice: JSON gets [] rather than null, because programs index into it.
+// list replaces a nil slice with an empty one, so that it is encoded as [] instead of null. Clients index into these arrays.
 func list[T any](in []T) []T {
 	if in == nil {
 		return []T{}
@@ -194,7 +194,7 @@ func list[T any](in []T) []T {
 	return in
 }
 
-// refOf names a node, even a removed one.
+// refOf returns the ID and name of a node, even if the node was removed.
 func refOf(v fsm.View, id peer.ID) api.Ref {
 	if n := v.Node(id); n != nil {
 		return api.Ref{ID: id, Name: n.Name}

@@ -11,10 +11,10 @@ import (
 func catalogueRoutes() []route {
 	const one = "/v1/catalogue/{document}"
 	return []route{
-		readRoute("/v1/catalogue", fsm.RoleViewer, "How the portal shows documents", listCatalogue, withTables(fsm.InCatalogue), withFind("document", "title", "category")),
-		readRoute(one, fsm.RoleViewer, "How the portal shows one document", showCatalogueEntry, withTables(fsm.InCatalogue)),
-		writeRoute(http.MethodPut, one, fsm.KindPutCatalogueEntry, "Change how the portal shows a document", putCatalogueEntry, withCondition),
-		writeRoute(http.MethodDelete, one, fsm.KindRemoveCatalogueEntry, "Have the portal show a document by its name alone", removeCatalogueEntry, withCondition),
+		readRoute("/v1/catalogue", fsm.RoleViewer, "List the portal's catalogue entries", listCatalogue, withTables(fsm.InCatalogue), withFind("document", "title", "category")),
+		readRoute(one, fsm.RoleViewer, "Show a document's catalogue entry", showCatalogueEntry, withTables(fsm.InCatalogue)),
+		writeRoute(http.MethodPut, one, fsm.KindPutCatalogueEntry, "Set how the portal shows a document", putCatalogueEntry, withCondition),
+		writeRoute(http.MethodDelete, one, fsm.KindRemoveCatalogueEntry, "Remove a catalogue entry; the portal then shows only the document's name", removeCatalogueEntry, withCondition),
 	}
 }
 
@@ -60,7 +60,7 @@ func catalogueEntryIn(v fsm.View, document string) (api.CatalogueEntry, error) {
 	row := v.CatalogueEntry(document)
 	if row == nil {
 		p := notFound("the catalogue has no document %q", truncate(document, 64))
-		p.Next = "usher catalogue set describes it"
+		p.Next = "add it with usher catalogue set"
 		return api.CatalogueEntry{}, p
 	}
 	return catalogueEntryOf(row), nil

@@ -30,7 +30,7 @@ func testUnreachable(t *testing.T) {
 	if !errors.Is(err, api.ErrUnreachable) || !errors.Is(err, syscall.ECONNREFUSED) || !strings.Contains(err.Error(), dead.Address()) {
 		t.Errorf("nobody listens: %v", err)
 	}
-	// Something else than usher answers, with redirects or pages.
+	// A service other than usher responds, with redirects or web pages.
 	for name, h := range map[string]http.HandlerFunc{
 		"page":          func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<html>") },
 		"error page":    func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", 500) },
@@ -96,7 +96,7 @@ func TestWatch(t *testing.T) {
 		var values []string
 		go func() {
 			for _, v := range []string{"warn", "error"} {
-				time.Sleep(3 * time.Minute) // longer than one question waits
+				time.Sleep(3 * time.Minute) // longer than one blocking query waits
 				r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: v})
 			}
 		}()

@@ -87,8 +87,8 @@ func moveCentral(c *call, in api.CentralMove) (api.Central, error) {
 		if c.awaitLeader(before, to) {
 			break
 		}
-		if try == moveTries { // a third node may win the election that the chosen one stands for
-			return api.Central{}, problem(http.StatusConflict, api.CodeConflict, "the chosen node did not take the central role", "see usher central show, and try again")
+		if try == moveTries { // Each try can fail because a third node wins the election.
+			return api.Central{}, problem(http.StatusConflict, api.CodeConflict, "the chosen node did not become the central node", "see usher central show, and try again")
 		}
 	}
 	c.setView(b.View())
@@ -109,7 +109,8 @@ func moveProblem(err error) error {
 
 const moveTries = 3
 
-// awaitLeader waits until this node knows the new leader: to, or any other than before. It reports whether there is one.
+// awaitLeader waits until this node sees the node to as the leader or, if to is empty, any node other than before. It returns false
+// on timeout.
 func (c *call) awaitLeader(before, to peer.ID) bool {
 	ctx, cancel := context.WithTimeout(c.boundedContext(), catchUp/moveTries)
 	defer cancel()
@@ -161,7 +162,7 @@ func rotateAuthority(c *call, _ api.Nothing) (api.Authority, error) {
 // checkRotation refuses to begin a replacement of the CA that would wait for nodes which are known to be down.
 func (s clusterState) checkRotation() error {
 	if row := s.view.Authority(); row != nil && row.Phase != fsm.CADone || !s.raft.Quorum {
-		return nil // the proposal fails with the more important reason
+		return nil // The proposal will fail with a more relevant error.
 	}
 	var down []string
 	for _, n := range s.nodes() {
@@ -189,7 +190,7 @@ func authorityOf(v fsm.View) (api.Authority, error) {
 	for i, der := range cluster.Roots {
 		sum := sha256.Sum256(der)
 		root := api.Root{Fingerprint: hex.EncodeToString(sum[:]), Signs: i == 0}
-		if cert, err := x509.ParseCertificate(der); err == nil { // a damaged one has no times
+		if cert, err := x509.ParseCertificate(der); err == nil { // A damaged certificate is shown without dates.
 			root.From, root.Until = cert.NotBefore, cert.NotAfter
 		}
 		out.Roots = append(out.Roots, root)

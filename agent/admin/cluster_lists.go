@@ -9,10 +9,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// clusterLists are what requests need of all nodes and tasks. Each list is made once, when it is first needed. Nobody changes
-// them.
+// clusterLists caches lists that cover all nodes or tasks. Each is built on first use. Callers must not modify them.
 type clusterLists struct {
-	members  func() []*fsm.Node // as the state has them
+	members  func() []*fsm.Node // in the state's order
 	nodes    func() []api.Node  // sorted by name
 	counts   func() api.Counts
 	warnings func() []api.Warning
@@ -33,8 +32,9 @@ func newClusterLists(s clusterState) *clusterLists {
 	return l
 }
 
-// sharedLists has the requests of a second share the lists of a large cluster, which take milliseconds. A change of the
-// state makes new ones; load reports are older than a second anyway. The zero value is ready for use.
+// sharedLists lets requests share one clusterLists for up to a second, because the lists of a large cluster take milliseconds to
+// build. Any change of the state invalidates them. Load reports do not, since they are more than a second old anyway. The zero
+// value is ready for use.
 type sharedLists struct {
 	mu       sync.Mutex
 	revision uint64

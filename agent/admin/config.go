@@ -21,71 +21,67 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Backend is what the API shows and changes: the rest of the agent. All methods
-// are safe for concurrent use.
+// Backend is the API's interface to the rest of the agent. All methods are safe for concurrent use.
 //
-// An error that is a *fsm.Error or a *Problem is a refusal and shown as it is;
-// consensus.ErrNoQuorum, consensus.ErrUnknown, consensus.ErrBusy and the context's errors have codes
-// of their own. Any other is a defect: it is logged, and the caller learns no more
-// than that.
+// A *fsm.Error or *api.Problem is passed on to the client. consensus.ErrNoQuorum, consensus.ErrUnknown, consensus.ErrBusy and
+// context errors have their own problem codes. Any other error is logged, and the client only sees an internal error.
 type Backend interface {
-	// View is the state as this node knows it.
+	// View returns the local state, which may be stale.
 	View() fsm.View
-	// Read is the state as a majority confirms it, wherever the leader is. It gives up
-	// after ten seconds, if ctx does not end before.
+	// Read returns the state after a quorum has confirmed that it is current. It works on any node, and gives up after ten seconds
+	// or when ctx ends.
 	Read(ctx context.Context) (fsm.View, error)
-	// Apply proposes a command, wherever the leader is. When it was asked for with
-	// a token, ctx carries that for the leader to check: see rpc.Client.
+	// Apply proposes a command, forwarding it to the leader if necessary. If the caller used a token, ctx carries it so that the
+	// leader can check it: see rpc.Client.
 	Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error)
-	// ReadHere and ProposeAll are the same on the leader alone, for calls that came
-	// from another node: they fail elsewhere and never forward again. Each command has
-	// its own outcome; one that certainly was not proposed has a *consensus.NotSentError.
+	// ReadHere and ProposeAll are like Read and Apply, but serve requests that another node has forwarded. They fail unless this
+	// node is the leader. Each command has its own outcome, which is a *consensus.NotSentError if it was certainly not proposed.
 	ReadHere(ctx context.Context) (fsm.View, error)
 	ProposeAll(ctx context.Context, ps []fsm.Proposal) []consensus.Outcome
-	// PushCommit tells a follower at once what is committed. It does not wait.
+	// PushCommit sends the commit index to a follower immediately. It does not block.
 	PushCommit(id peer.ID)
 
-	ID() peer.ID // of this node
+	ID() peer.ID // this node's ID
 	Raft() RaftStatus
-	// LogEnd is the newest entry of Raft's log that this node has, acknowledged or not.
+	// LogEnd returns the position of the last entry in the local Raft log, whether or not it has been acknowledged.
 	LogEnd() (index, term uint64)
-	// Peers is gossip's view, with load reports, this node included.
+	// Peers returns the nodes that gossip knows, including this one, with their load reports.
 	Peers() []peer.Peer
-	// Local is what only this node knows.
+	// Local returns the information that only this node has.
 	Local() rpc.Local
 
-	// Count is how many sessions this node's engines have at this moment.
+	// Count returns the current number of sessions on this node's engines.
 	Count() api.Count
-	// Sessions are those of this node's own engines, in any order. The filter is a
-	// hint: more than it asks for does no harm.
+	// Sessions returns the sessions on this node's engines, in any order. The filter is only a hint, so the result may include
+	// other sessions.
 	Sessions(f rpc.SessionFilter) []api.Session
-	// Explain says where this node's door would send a session that begins at a host, which may be "";
-	// false while it knows no cluster.
+	// Explain reports where this node's door would place a new session for a host, which may be "". It returns false while the node
+	// has no cluster state.
 	Explain(host string, q api.RouteQuery) (api.RouteView, bool)
-	// TestRule reports whether a checked rule applies to the document or task, and for each engine
-	// or node whether its condition holds. Nodes are named by ID only.
+	// TestRule reports whether a validated rule applies to the document or task, and whether its condition holds for each engine or
+	// node. The result identifies nodes by ID only.
 	TestRule(t api.RuleTest) (fits bool, engines []api.RuleTestEngine)
-	// CloseSession ends one of them; false if it is not here.
+	// CloseSession ends a local session. It returns false if the session is not on this node.
 	CloseSession(id string) bool
-	// MoveSession moves one of them to another engine, or chooses that. Where it stays, the error is a *SessionStaysError.
+	// MoveSession moves a local session to another engine or, with m.Choose, only chooses that engine. If the session cannot be
+	// moved, the error is a *SessionStaysError.
 	MoveSession(ctx context.Context, id string, m rpc.SessionMove) (rpc.SessionMoved, error)
 
-	// MoveCentral moves the central role to the voter to, or to any other if to is "". It returns
-	// when this node's part is done.
+	// MoveCentral transfers leadership to the given voter, or to any other voter if to is "". It returns when this node has done
+	// its part of the transfer.
 	MoveCentral(ctx context.Context, to peer.ID) error
-	// RemoveNode checks that the remaining voters are a majority, unless force is set, and applies
-	// p, whose command is a *fsm.RemoveNode.
+	// RemoveNode applies p, whose command is a *fsm.RemoveNode. Unless force is set, it first checks that the remaining voters keep
+	// a quorum.
 	RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (fsm.Result, error)
-	// Admit answers a machine that wants to join, for a node that is not the leader.
+	// Admit handles a join request that the node via has forwarded to the leader.
 	Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError)
-	// Forget removes the vote and the Raft membership of a node whose data directory was rolled
-	// back, wherever the leader is.
+	// Forget removes a node from the Raft configuration because its data directory was rolled back. It forwards the request to the
+	// leader if necessary.
 	Forget(ctx context.Context, id peer.ID) error
-	// Snapshot writes the state as this node has it, sealed to the recovery key; confirmed
-	// says whether a majority has confirmed that it is the newest.
+	// Snapshot writes the local state, encrypted to the recovery key. confirmed says whether a quorum has confirmed that this state
+	// is current.
 	Snapshot(w io.Writer, confirmed bool) error
-	// DialBack checks that a joining machine answers at addr, host:port, with the proof of its
-	// nonce.
+	// DialBack connects to a joining machine at addr (host:port) and checks that it proves knowledge of the nonce.
 	DialBack(ctx context.Context, addr string, nonce []byte) error
 }
 
@@ -96,120 +92,118 @@ type RaftStatus struct {
 	Term, LastIndex, CommitIndex, AppliedIndex uint64
 	Voters, Nonvoters                          []peer.ID
 	Quorum                                     bool
-	// LastContact is how long ago this node last knew that it was up to date:
-	// zero on a leader, negative when it never was.
+	// LastContact is the time since this node last knew that it was up to date. It is zero on the leader, and negative if the node
+	// has never been up to date.
 	LastContact time.Duration
 }
 
-// Config is what a Server works with.
+// Config holds the dependencies of a Server. Every field is required unless its comment gives a default.
 type Config struct {
 	Backend Backend
-	// Peers calls other nodes. Nil: there are none.
+	// Peers calls other nodes.
 	Peers *rpc.Client
 
 	// Hosts are the names and addresses, without ports, that clients may use for the TCP listener,
 	// besides localhost, 127.0.0.1 and ::1. Any other Host header is refused, so that a web page
 	// cannot reach the API by DNS rebinding.
 	Hosts []string
-	// SocketUser identifies the user at the other end of the socket and their role; an error
-	// refuses them. Nil asks the operating system, without a group: see SystemUser.
+	// SocketUser returns the name and role of the user at the other end of the socket. An error rejects the user. See SystemUser.
 	SocketUser func(net.Conn) (name string, role fsm.Role, err error)
 
 	ValidateTask func(fsm.Task) error
 	NextDue      func(task fsm.Task, after time.Time, n int) []time.Time
-	// WaitReason says why a pending occurrence of a task, or for nil one that is due, is not
-	// running; "" if it runs, or is about to. Nil: unknown.
+	// WaitReason explains why a pending occurrence is not running. If o is nil, it considers the task's due run instead. It returns
+	// "" if the run has started or is about to.
 	WaitReason func(v fsm.View, t *fsm.Task, o *fsm.Occurrence) string
-	// TaskPlaces are all places where a task could run now. Nil: unknown.
+	// TaskPlaces returns all nodes or engines where a task could run now.
 	TaskPlaces func(v fsm.View, t *fsm.Task) []fsm.Place
-	// DescribeSession adds seat, door and reason to a session of this node, for those that are shown. Nil: they are unknown.
+	// DescribeSession adds the seat, the door and the placement reason to a local session. It is called only for sessions that
+	// appear in a response.
 	DescribeSession func(*api.Session)
-	// TurnedAway are those who got no session at this node's door in the last day. Nil: it is not known.
+	// TurnedAway returns the users who were denied a session at this node's door in the last 24 hours.
 	TurnedAway func() []api.TurnedAway
-	// Accesses looks for who signed in, opened documents or was refused at this node. Nil: it is not kept.
+	// Accesses searches this node's access log, which records sign-ins, opened documents and denied requests.
 	Accesses func(record.Query) (record.Found, error)
-	// SavedSnapshots are those that this node has saved by itself. Nil: it saves none.
+	// SavedSnapshots lists the snapshots that this node has saved automatically.
 	SavedSnapshots  func() ([]api.SavedSnapshot, error)
-	ValidateSetting func(key, value string) error // beyond what package fsm checks; its error names the setting; nil: nothing
-	// Output reads what an attempt, named by its fence, printed on this node, from a byte offset
-	// on; fs.ErrNotExist if there is nothing. Nil: no output is kept.
+	ValidateSetting func(key, value string) error // checks what package fsm does not; the error names the setting
+	// Output reads the output of a local attempt, identified by its fence, starting at a byte offset. It returns fs.ErrNotExist if
+	// there is no output.
 	Output func(fence uint64, from int64) (api.OutputPage, error)
-	// Seal encrypts a secret under its name, so that only servers can open it, and returns the ID
-	// of the data key. Nil: secret settings cannot be set.
+	// Seal encrypts a named secret with the cluster's data key, and returns that key's ID.
 	Seal func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
-	// Open decrypts a secret of the state. Nil: this agent cannot.
+	// Open decrypts a secret that is stored in the state.
 	Open func(name string) ([]byte, error)
-	// ValidateRule checks a rule. An error with a method Marked shows the place in the
-	// condition. Nil: nothing is checked.
+	// ValidateRule checks a rule. If the error has a Marked method, that method shows the position of the mistake in the condition.
 	ValidateRule func(resource, condition string) error
 
-	// ValidateApplication checks what package fsm does not. Nil: nothing is checked.
+	// ValidateApplication checks the parts of an application that package fsm does not.
 	ValidateApplication func(*fsm.Application) error
 
-	// ValidateProvider likewise.
+	// ValidateProvider checks the parts of an identity provider that package fsm does not.
 	ValidateProvider func(*fsm.Provider) error
-	// TryProvider asks a provider whether it knows this cluster, and returns where it has to send users back to. Nil: this agent
-	// cannot.
+	// TryProvider checks that an identity provider recognizes this cluster. It returns the callback URL to which the provider must
+	// redirect users.
 	TryProvider func(ctx context.Context, name string) (callback string, err error)
-	// TryDirectory asks a directory, and has tell hear of each step. user and password may be "". Nil: this agent cannot.
+	// TryDirectory tests a directory or a SAML provider, and reports each step to the callback. user and password may be "".
 	TryDirectory func(ctx context.Context, provider, user, password string, tell func(format string, args ...any)) error
-	// NewProviderKey makes the key by which a provider by SAML knows this cluster. Nil: this agent cannot.
+	// NewProviderKey generates the key that identifies this cluster to a SAML provider.
 	NewProviderKey func() ([]byte, error)
-	// ProviderMetadata is what such a provider has to know of the cluster. Nil: this agent cannot tell.
+	// ProviderMetadata returns the cluster's metadata for a SAML provider.
 	ProviderMetadata func(ctx context.Context, name string) (api.ProviderMetadata, error)
-	// HashPassword makes the hash that the state keeps of a user's password. Nil: this agent cannot.
+	// HashPassword returns the hash of a password that is stored in the state.
 	HashPassword func(ctx context.Context, password string) (string, error)
-	// HostProblems says in words what keeps users from the hosts of an application, or with nil of all. Nil: nobody looks.
+	// HostProblems describes what prevents users from reaching an application's hosts. With a nil application it checks all hosts.
 	HostProblems func(fsm.View, *fsm.Application) []string
 
-	// Figures are the last day's. Nil: this agent keeps none.
+	// Figures holds the statistics of the last 24 hours.
 	Figures *stats.Keeper
 
-	// Files are this node's copies of libraries. Nil: it has none.
+	// Files gives access to this node's library replicas.
 	Files Files
 
-	// ArchivedAudit visits the audit rows that this node's state no longer has, from one revision
-	// to below another, oldest first. Nil: none are kept.
+	// ArchivedAudit visits the audit rows in the revision range [from, below) that have moved from the state to this node's
+	// archive, oldest first.
 	ArchivedAudit func(from, below uint64, each func(*fsm.Audit) error) error
 
-	// Metrics answers GET /metrics; nil: 404. With OpenMetrics it needs no token
-	// from loopback addresses.
+	// Metrics serves GET /metrics.
 	Metrics     http.Handler
 	OpenMetrics bool
 
-	// Console makes what serves /console/ on the TCP listener, to which / leads, too. It gets the handler of the API's own
-	// requests, by which it asks as the browser's user. Nil: there are no pages.
+	// Console builds the handler for /console/ on the TCP listener; / redirects there. It receives the API's handler, which it
+	// calls on behalf of the browser's user.
 	Console func(api http.Handler) http.Handler
-	// ConsoleURL is this node's console for browsers on its machine, as http://127.0.0.1:14748, for links to it. "": it has none.
+	// ConsoleURL is the console's address for browsers on this machine, such as http://127.0.0.1:14748. Sign-in links use it. It is
+	// "" if the API listens only on the socket.
 	ConsoleURL string
-	// FirstLink is the one that was made with the cluster. The zero value: there is none.
+	// FirstLink is the sign-in link that usher init printed. The zero value means that there is none.
 	FirstLink FirstLink
-	// ConsoleSealer seals the passes of signed-in browsers. Nil: browsers cannot sign in.
+	// ConsoleSealer encrypts the sign-in cookies of browsers that used a token or a link.
 	ConsoleSealer Sealer
-	// UserSealer seals those of users who signed in with the company's account. Nil: they cannot.
+	// UserSealer encrypts the sign-in cookies of users who signed in through the identity provider.
 	UserSealer *pass.Sealer
 
-	// Debug has the agent's diagnostic data.
+	// Debug provides the agent's diagnostic data.
 	Debug Debug
 
-	Now        func() time.Time      // nil: time.Now
-	Rand       io.Reader             // of tokens' secrets; nil: crypto/rand
-	Log        zerolog.Logger        // for the component admin
-	Registerer prometheus.Registerer // nil: metrics are not registered
+	Now        func() time.Time      // defaults to time.Now
+	Rand       io.Reader             // source of token secrets; defaults to crypto/rand
+	Log        zerolog.Logger        // logger of the admin component
+	Registerer prometheus.Registerer // by default, metrics are not registered
 }
 
-// Debug provides an agent's diagnostic data. A nil field is not available.
+// Debug provides an agent's diagnostic data.
 type Debug struct {
-	// Diagnose examines the node within ctx.
+	// Diagnose runs the checks of usher doctor on this node.
 	Diagnose func(ctx context.Context) ([]api.Line, error)
 	// Reach opens a new connection to another node and closes it.
 	Reach func(ctx context.Context, id peer.ID) error
-	// Config writes the configuration in force, without secrets.
+	// Config writes the effective configuration, without secrets.
 	Config func(w io.Writer) error
 	// Machine describes the process and its machine as JSON.
 	Machine func(ctx context.Context) ([]byte, error)
 	// Logs returns the last lines of the log, oldest first, and how many came before them.
 	Logs func() (lines [][]byte, before uint64)
-	// Scrub removes secrets from a text; nil leaves it unchanged.
+	// Scrub removes secrets from a text.
 	Scrub func(text []byte) []byte
 }

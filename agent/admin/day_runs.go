@@ -13,7 +13,7 @@ import (
 
 const (
 	dayOfRuns  = 24 * time.Hour
-	maxDayRuns = 150 // that a chart has room for
+	maxDayRuns = 150 // the number of runs that fit in a chart
 )
 
 func showDayRuns(c *call) (api.DayRuns, error) {
@@ -58,14 +58,14 @@ func showDayRuns(c *call) (api.DayRuns, error) {
 	return out, nil
 }
 
-// dayRun is an occurrence that was started, or failed without.
+// dayRun is an occurrence that has started, or that failed without starting.
 type dayRun struct {
 	*fsm.Occurrence
 	began, until fsm.Stamp
 	failed       bool
 }
 
-// before is the order in which runs get room: those that failed, the latest first, and then the longest.
+// before ranks runs for a place in the chart. Failed runs come first, most recent first, and then the others, longest first.
 func (r dayRun) before(other dayRun) int {
 	switch {
 	case r.failed && other.failed:
@@ -78,15 +78,15 @@ func (r dayRun) before(other dayRun) int {
 	return cmp.Compare(other.until-other.began, r.until-r.began)
 }
 
-// endedRuns has the runs of the last day by when they ended. The state has them, too, but going through 50,000 there takes
-// longer than a page may.
+// endedRuns caches the runs of the last 24 hours, ordered by end time. Scanning the up to 50,000 runs in the state would be too
+// slow for a console page.
 type endedRuns struct {
 	mu   sync.Mutex
 	runs []dayRun
-	read uint64 // the last change of occurrences by then
+	read uint64 // revision of the last change of occurrences that runs includes
 }
 
-// each goes through those that ended after from.
+// each calls f for every run that ended at or after from.
 func (e *endedRuns) each(v fsm.View, from fsm.Stamp, f func(dayRun)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -101,7 +101,7 @@ func (e *endedRuns) each(v fsm.View, from fsm.Stamp, f func(dayRun)) {
 	}
 }
 
-// catchUp adds those that have ended since it looked last.
+// catchUp appends the runs that have ended since the previous call.
 func (e *endedRuns) catchUp(v fsm.View, from fsm.Stamp) {
 	since := from
 	if n := len(e.runs); n > 0 {
@@ -110,7 +110,7 @@ func (e *endedRuns) catchUp(v fsm.View, from fsm.Stamp) {
 			e.runs, since = nil, from
 		}
 	}
-	for n := len(e.runs); n > 0 && e.runs[n-1].until == since; n-- { // others may have ended at the same moment since
+	for n := len(e.runs); n > 0 && e.runs[n-1].until == since; n-- { // Reread these, because more runs may now share their end time.
 		e.runs = e.runs[:n-1]
 	}
 	for o := range v.EndedSince(since.Time()) {

@@ -33,11 +33,11 @@ func testDayRuns(t *testing.T) {
 	expect("0, 0 failed:")
 	r.tr.failedRun(t, "load")
 	expect("1, 1 failed: load failed")
-	r.tr.run(t, "sales", "") // at the same moment
+	r.tr.run(t, "sales", "") // This run ends at the same time as the previous one.
 	expect("2, 1 failed: load failed sales succeeded")
 	r.tr.advance(time.Minute)
 	r.tr.must(t, &fsm.RequestRun{Task: "sales"})
-	expect("2, 1 failed: load failed sales succeeded") // it waits
+	expect("2, 1 failed: load failed sales succeeded") // A pending run is not listed.
 	id := r.tr.fsm.View().LastOccurrence("sales").ID()
 	claim := r.tr.must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n2, Engine: "builtin"})
 	r.tr.must(t, &fsm.StartOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n2})
@@ -55,7 +55,7 @@ func testDayRuns(t *testing.T) {
 	expect("0, 0 failed: sales started")
 }
 
-// Of many runs a chart has those that failed and the longest.
+// If there are too many runs for the chart, it keeps the failed and the longest ones.
 func TestFewOfManyRuns(t *testing.T) {
 	few := firstOf[dayRun]{most: maxDayRuns, compare: dayRun.before}
 	for i := range 5000 {

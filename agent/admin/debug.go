@@ -16,7 +16,7 @@ const (
 	mostProfile  = time.Minute
 )
 
-// text answers with a text after removing secrets.
+// text removes secrets from body and sends it as the response.
 func (c *call) text(contentType string, body []byte) {
 	if clean := c.s.cfg.Debug.Scrub; clean != nil {
 		body = clean(body)
@@ -54,7 +54,7 @@ func debugMachine(c *call) {
 	c.text("application/json", b)
 }
 
-// headerBefore counts the log lines that are no longer kept.
+// headerBefore is the response header with the number of log lines that are no longer in memory.
 const headerBefore = "X-Usher-Lines-Before"
 
 func debugLogs(c *call) {
@@ -75,7 +75,7 @@ func debugLogs(c *call) {
 func debugGoroutines(c *call) { c.profile("goroutine", 2) }
 func debugHeap(c *call)       { c.profile("heap", 1) }
 
-// profile answers with a runtime profile as text.
+// profile responds with a runtime profile in text format.
 func (c *call) profile(name string, level int) {
 	var b bytes.Buffer
 	if err := pprof.Lookup(name).WriteTo(&b, level); err != nil {
@@ -85,8 +85,8 @@ func (c *call) profile(name string, level int) {
 	c.text(plainText, b.Bytes())
 }
 
-// debugCPU may measure for longer than other requests take. A profile holds function names and
-// counts, and no data.
+// debugCPU records a CPU profile, which may take longer than callTimeout. The profile holds only function names and counts, so it
+// needs no scrubbing.
 func debugCPU(c *call) {
 	length := leastProfile
 	if text := c.param("seconds"); text != "" {
@@ -110,13 +110,13 @@ func debugCPU(c *call) {
 	}
 	pprof.StopCPUProfile()
 	if c.ctx.Err() != nil {
-		return // the client has gone
+		return // The client has disconnected.
 	}
 	c.send(http.StatusOK, "application/octet-stream", b.Bytes())
 }
 
-// runDoctor runs all checks. It changes nothing, but takes some seconds if others do not answer,
-// writes a few blocks to the disk, and makes the other nodes connect to this one.
+// runDoctor runs all diagnostic checks. It does not change the state, but it writes a few blocks to disk and makes the other nodes
+// connect to this one. It takes several seconds if they do not respond.
 func runDoctor(c *call, _ api.Nothing) (api.Doctor, error) {
 	diagnose := c.s.cfg.Debug.Diagnose
 	if diagnose == nil {

@@ -59,7 +59,7 @@ func TestCPUProfile(t *testing.T) {
 	c := r.local(n1)
 	began := time.Now()
 	b, err := c.CPUProfile(t.Context(), time.Second)
-	if err != nil || len(b) < 64 || b[0] != 0x1f || b[1] != 0x8b { // pprof's files are gzip
+	if err != nil || len(b) < 64 || b[0] != 0x1f || b[1] != 0x8b { // pprof files start with the gzip magic number.
 		t.Fatalf("%d bytes, %v", len(b), err)
 	}
 	if took := time.Since(began); took < time.Second {
@@ -72,7 +72,7 @@ func TestCPUProfile(t *testing.T) {
 	}
 }
 
-// Over TCP the pages are for callers on the machine itself.
+// Over TCP, only callers on the same machine may read the debug pages.
 func TestDebugIsForThisMachine(t *testing.T) { synctest.Test(t, testDebugIsForThisMachine) }
 
 func testDebugIsForThisMachine(t *testing.T) {

@@ -26,7 +26,7 @@ func (c *call) decode(into any) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return problem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the body is over %d bytes", maxBody), "")
+		return problem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the request body is larger than %d bytes", maxBody), "")
 	case err != nil:
 		return malformed("the body is incomplete", "")
 	}
@@ -43,7 +43,7 @@ func (c *call) decode(into any) error {
 		if c.route.in == nil || c.route.optional {
 			return nil
 		}
-		return malformed("a JSON object is needed", "see /v1/openapi.json for its fields")
+		return malformed("the request body must be a JSON object", "see /v1/openapi.json for its fields")
 	}
 	if c.route.in == nil {
 		return malformed("this request takes no body", "leave it out")
@@ -54,24 +54,24 @@ func (c *call) decode(into any) error {
 	return decodeJSON(b, into, c.from != originPeer)
 }
 
-// decodeLarge is decode for a long JSON object.
+// decodeLarge is like decode, but for a JSON object with its own size limit.
 func (c *call) decodeLarge(into any, most int64) error {
 	b, err := c.body(most)
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return problem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the body is over %d bytes", most), "send fewer changes at once")
+		return problem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the request body is larger than %d bytes", most), "send fewer changes at once")
 	case err != nil:
 		return malformed("the body is incomplete", "")
 	}
 	return decodeJSON(b, into, true)
 }
 
-// body is the whole body, of so many bytes at most.
+// body reads the whole request body. It fails if the body is larger than the given number of bytes.
 func (c *call) body(most int64) ([]byte, error) {
 	var b bytes.Buffer
 	if n := c.r.ContentLength; n > 0 && n <= most {
-		b.Grow(int(n) + bytes.MinRead) // ReadFrom needs the spare room
+		b.Grow(int(n) + bytes.MinRead) // ReadFrom needs spare capacity to detect the end.
 	}
 	_, err := b.ReadFrom(http.MaxBytesReader(c.w, c.r.Body, most))
 	if err == nil {
@@ -80,10 +80,10 @@ func (c *call) body(most int64) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// clearReadDeadline ends the time limit for sending the request. Otherwise net/http would close the
-// connection when it expires, however long the answer may take.
+// clearReadDeadline removes the deadline for reading the request. Otherwise net/http would close the connection at that deadline,
+// even if the response is still in progress.
 func (c *call) clearReadDeadline() {
-	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // fails on a closed connection, which ends the request
+	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // An error means that the connection is closed anyway.
 }
 
 // decodeJSON is a strict encoding/json: exactly one value, no duplicate fields, field names in
@@ -150,7 +150,7 @@ type jsonChecker struct {
 	depth  int
 }
 
-// value checks one value. t is nil where there are no known fields.
+// value checks the next JSON value against the type t. If t is nil, any field names are accepted.
 func (k *jsonChecker) value(t reflect.Type, path string) error {
 	tok, err := k.dec.Token()
 	if err != nil {
@@ -178,7 +178,7 @@ func (k *jsonChecker) value(t reflect.Type, path string) error {
 	} else if err := k.object(t, path); err != nil {
 		return err
 	}
-	if _, err := k.dec.Token(); err != nil { // the closing one
+	if _, err := k.dec.Token(); err != nil { // the closing bracket or brace
 		return malformed("the body is not JSON: "+truncate(err.Error(), 128), "")
 	}
 	return nil
@@ -214,8 +214,7 @@ func (k *jsonChecker) object(t reflect.Type, path string) error {
 	return nil
 }
 
-// differsOnlyInCase detects names that encoding/json would accept for one of ours despite their
-// different case.
+// differsOnlyInCase reports whether name matches a known field when case is ignored. encoding/json would accept such a name.
 func differsOnlyInCase(name string, fields map[string]reflect.Type) bool {
 	for f := range fields {
 		if strings.EqualFold(f, name) {

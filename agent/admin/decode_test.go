@@ -122,7 +122,7 @@ func FuzzDecode(f *testing.F) {
 			again := reflect.New(typ)
 			out, err := json.Marshal(v.Interface())
 			if err != nil {
-				continue // a year that RFC 3339 cannot show
+				continue // RFC 3339 cannot represent this year.
 			}
 			if err := decodeJSON(out, again.Interface(), closed); err != nil {
 				t.Fatalf("%s: own encoding %s of %q is refused: %v", typ, out, b, err)

@@ -37,7 +37,7 @@ func listDocuments(c *call) (api.List[api.Document], error) {
 	}, func(d *api.Document) api.Document { return c.describeDocument(v, *d) })
 }
 
-// documents are those that the caller may see, sorted by key. Nobody changes them.
+// documents returns the documents that the caller may see, sorted by key. They must not be modified.
 func (c *call) documents(v fsm.View) []*api.Document {
 	all := c.clusterState(v).documents()
 	if c.caller.scope == nil {
@@ -77,18 +77,18 @@ func showDocument(c *call) (api.Document, error) {
 	}
 	if len(out.Engines)+len(out.Tasks)+len(out.Sessions) == 0 && !sessions.Gathering {
 		p := notFound("no engine has document %q loaded, no session uses it, and no task reloads it", truncate(key, 64))
-		p.Next = "engines report documents that they have in memory; open it once"
+		p.Next = "engines only report documents that they have in memory; open the document once"
 		return api.Document{}, p
 	}
 	return out, nil
 }
 
-// reloadsLookedAt bounds the search for a task's last success: one that fails every minute has a long history.
+// reloadsLookedAt limits the search for a task's last successful run, because a task that fails every minute has a long history.
 const reloadsLookedAt = 100
 
-// describeDocument adds where a document is, and how fresh.
+// describeDocument adds the nodes that have the document loaded, and the time of its last reload.
 func (c *call) describeDocument(v fsm.View, d api.Document) api.Document {
-	for _, e := range d.Engines { // those of a node stand together
+	for _, e := range d.Engines { // The engines of a node are adjacent.
 		if n := len(d.Nodes); c.caller.scope == nil && (n == 0 || d.Nodes[n-1].ID != e.Node()) {
 			d.Nodes = append(d.Nodes, refOf(v, e.Node()))
 		}
@@ -107,7 +107,7 @@ func (c *call) describeDocument(v fsm.View, d api.Document) api.Document {
 	return d
 }
 
-// documentsOf are the documents that engines have loaded or tasks reload, by key.
+// documentsOf returns the documents that engines have loaded or tasks reload, sorted by key.
 func documentsOf(s clusterState) []*api.Document {
 	loaded, names, nodes := map[string][]peer.EngineID{}, document.NamesIn(s.view), s.nodes()
 	for i := range nodes {
@@ -135,7 +135,7 @@ func documentsOf(s clusterState) []*api.Document {
 	return out
 }
 
-// reloadedBy are the documents that tasks reload, by key, without engines.
+// reloadedBy returns the documents that the tasks reload, sorted by key. Their lists of engines are empty.
 func reloadedBy(v fsm.View, tasks []*taskRow) []*api.Document {
 	by, names, applications := map[string][]string{}, document.NamesIn(v), v.Applications()
 	for _, t := range tasks {

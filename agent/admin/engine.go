@@ -8,7 +8,7 @@ import (
 
 func drainEngine(c *call, in api.StateChange) (api.Engine, error) {
 	if in.Deadline != 0 || in.Then != "" {
-		return api.Engine{}, invalid("an engine drains until it is activated: deadline and then are for nodes", "leave them out")
+		return api.Engine{}, invalid("the fields deadline and then apply only to nodes; an engine drains until it is activated", "leave them out")
 	}
 	return c.setEngine(&fsm.SetEngine{State: peer.StateDraining, Reason: in.Reason})
 }
@@ -19,15 +19,15 @@ func activateEngine(c *call, in api.StateChange) (api.Engine, error) {
 
 func updateEngine(c *call, in api.EngineUpdate) (api.Engine, error) {
 	if in.Weight == nil {
-		return api.Engine{}, invalid("there is nothing to change", "give weight")
+		return api.Engine{}, invalid("there is nothing to change", "specify weight")
 	}
-	if *in.Weight < 1 { // 0 would leave it as it is
-		return api.Engine{}, invalid("the weight of an engine is 1 to 1000", "")
+	if *in.Weight < 1 { // The command treats 0 as "unchanged".
+		return api.Engine{}, invalid("the weight of an engine must be from 1 to 1000", "")
 	}
 	return c.setEngine(&fsm.SetEngine{Weight: *in.Weight})
 }
 
-// setEngine proposes a change of the engine that the path names.
+// setEngine proposes a change to the engine in the request path.
 func (c *call) setEngine(cmd *fsm.SetEngine) (api.Engine, error) {
 	v := c.s.cfg.Backend.View()
 	n, err := findNode(v, c.r.PathValue("node"))

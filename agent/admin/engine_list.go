@@ -30,7 +30,7 @@ func listEngines(c *call) (api.List[api.Engine], error) {
 	return find(q, all, engineFinder(), func(e api.Engine) api.Engine { return e })
 }
 
-// healthUnknown is the state of an engine of which nothing was reported.
+// healthUnknown is the list state of an engine whose health has not been reported.
 const healthUnknown = "unknown"
 
 func engineFinder() finder[api.Engine] {
@@ -53,11 +53,11 @@ func engineFinder() finder[api.Engine] {
 // engineKey sorts engines by the names of their nodes.
 func engineKey(e api.Engine) string { return e.Node.Name + "\x00" + e.Name }
 
-// askTimeout bounds a call to another node.
+// askTimeout limits the duration of a call to another node.
 const askTimeout = 2 * time.Second
 
-// showEngine asks the engine's own agent for what gossip does not carry. If it does not answer, the
-// rest is shown without it.
+// showEngine queries the engine's own agent for the details that gossip does not carry. If that agent does not respond, they are
+// omitted.
 func showEngine(c *call) (api.Engine, error) {
 	v, err := c.read()
 	if err != nil {
@@ -84,7 +84,7 @@ func showEngine(c *call) (api.Engine, error) {
 	return api.Engine{}, notFound("node %s has no engine %q", n.Name, truncate(c.r.PathValue("engine"), 64))
 }
 
-// engineRules are what the state says of engines. It is read once for all nodes.
+// engineRules holds the stored configuration of engines. It is read from the state once and used for all nodes.
 type engineRules struct {
 	applications []*fsm.Application
 	wishes       fsm.EngineWishes
@@ -92,8 +92,8 @@ type engineRules struct {
 
 func engineRulesIn(v fsm.View) engineRules { return engineRules{v.Applications(), v.EngineWishes()} }
 
-// enginesOf are a node's engines, sorted by name: those in its row and those that it reported. For
-// this node the agent's own data is used.
+// enginesOf returns a node's engines, sorted by name: those stored in the state and those in its load report. For the local node it
+// uses the agent's own data instead of the report.
 func enginesOf(s *clusterState, n *fsm.Node, rules engineRules) []api.Engine {
 	out := make([]api.Engine, 0, len(n.Engines))
 	get := func(name string) *api.Engine {
@@ -116,7 +116,7 @@ func enginesOf(s *clusterState, n *fsm.Node, rules engineRules) []api.Engine {
 			reported, _ := p.Load.Engine(l.Name)
 			e.Usage = api.UsageOf(reported.Usage)
 		}
-	} else if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // else what it reported is gone with it
+	} else if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // The report of a lost node is obsolete.
 		for _, l := range p.Load.Engines {
 			fromReport(get(l.Name), l, s.now.Time().Sub(p.Load.Received))
 		}
@@ -144,7 +144,7 @@ func fromReport(e *api.Engine, l peer.EngineLoad, age time.Duration) {
 	e.ReportAge, e.Usage = ageOfReport(age), api.UsageOf(l.Usage)
 }
 
-// ageOfReport is at least a millisecond, because zero stands for "none".
+// ageOfReport rounds the age of a load report. The result is at least a millisecond, because zero means that there is no report.
 func ageOfReport(d time.Duration) api.Duration {
 	return api.Duration(max(time.Millisecond, d.Round(time.Millisecond)))
 }

@@ -29,8 +29,8 @@ func invalidParameter(name, value, next string) *api.Problem {
 	return malformed(fmt.Sprintf("the parameter %s=%s is not valid", name, truncate(value, 64)), next)
 }
 
-// problemOf turns any error into the problem that the caller sees. The order matters: an error of
-// consensus may wrap the last attempt's, which says less.
+// problemOf converts any error to the problem document for the client. The order of the cases matters, because a consensus error
+// may wrap the less informative error of the last attempt.
 func (c *call) problemOf(err error) *api.Problem {
 	var refused *fsm.Error
 	var p *api.Problem
@@ -39,12 +39,13 @@ func (c *call) problemOf(err error) *api.Problem {
 		return c.stateProblem(refused)
 	case errors.Is(err, consensus.ErrNoQuorum):
 		q := problem(http.StatusServiceUnavailable, api.CodeNoQuorum, quorumDetail(err),
-			"bring a majority of the servers back: usher status shows which are away; if they are lost for good, run usher recover on one that is left")
+			"bring a majority of the voters back (usher status shows which are unreachable); if they are permanently lost, run usher "+
+				"recover on a remaining one")
 		q.MaybeDone = errors.Is(err, consensus.ErrUnknown)
 		return withRetry(q)
 	case errors.Is(err, consensus.ErrUnknown):
-		u := problem(http.StatusGatewayTimeout, api.CodeUnknownOutcome, "it was sent, but it is not known whether it was applied",
-			"read the state; with the same Idempotency-Key it can be repeated safely")
+		u := problem(http.StatusGatewayTimeout, api.CodeUnknownOutcome, "the change was sent, but it is not known whether it was applied",
+			"check the current state, or repeat the request with the same Idempotency-Key, which is safe")
 		u.MaybeDone = true
 		return u
 	case errors.Is(err, consensus.ErrDenied):
@@ -57,14 +58,14 @@ func (c *call) problemOf(err error) *api.Problem {
 	case errors.Is(err, consensus.ErrClosed), errors.Is(err, context.Canceled):
 		return stoppingProblem()
 	case errors.Is(err, context.DeadlineExceeded):
-		return withRetry(problem(http.StatusGatewayTimeout, api.CodeTimeout, "it was not done in time", "try again"))
+		return withRetry(problem(http.StatusGatewayTimeout, api.CodeTimeout, "the request timed out", "try again"))
 	case errors.Is(err, fsm.ErrNoState):
-		return withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, err.Error(), "wait until the node has reached the others"))
+		return withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, err.Error(), "wait until this node has connected to the other nodes"))
 	case errors.As(err, &p):
 		return p
 	}
 	c.s.log.Error().Err(err).Str(logs.Method, c.r.Method).Str(logs.Path, c.route.pattern).Msg("admin request failed")
-	return problem(http.StatusInternalServerError, api.CodeInternal, "the agent failed; its log says why", "")
+	return problem(http.StatusInternalServerError, api.CodeInternal, "internal error; see the agent's log for details", "")
 }
 
 func busyProblem() *api.Problem {
@@ -76,7 +77,7 @@ func withRetry(p *api.Problem) *api.Problem {
 	return p
 }
 
-// stateProblem is the problem for a command that the state refused.
+// stateProblem returns the problem for a command that the state machine rejected.
 func (c *call) stateProblem(e *fsm.Error) *api.Problem {
 	status := http.StatusConflict
 	next := ""
@@ -90,18 +91,19 @@ func (c *call) stateProblem(e *fsm.Error) *api.Problem {
 	case fsm.CodeConflict:
 		next = "read it again, then repeat the change"
 	case fsm.CodeSeat:
-		next = "usher license seats shows who has them; release one, or wait until one comes back"
+		next = "usher license seats shows who holds the seats; release one, or wait until one is free"
 	case fsm.CodeFeature:
-		next = "upgrade usher on every server"
+		next = "upgrade usher on every node"
 	}
-	absent := e.Code == fsm.CodeNotFound && c.r.Method == http.MethodPut && c.condition.match != fsm.Absent // else something else is missing
+	// If the caller expected the row to be absent, "not found" refers to something else.
+	absent := e.Code == fsm.CodeNotFound && c.r.Method == http.MethodPut && c.condition.match != fsm.Absent
 	if c.condition.given && (e.Code == fsm.CodeConflict || absent) {
 		return problem(http.StatusPreconditionFailed, api.CodePrecondition, e.Message, "read it again, then repeat the change")
 	}
 	return problem(status, api.Code(e.Code), e.Message, next)
 }
 
-// quorumDetail is the plain fact, without the attempts that led to it.
+// quorumDetail describes the loss of quorum, without the errors of the individual attempts.
 func quorumDetail(err error) string {
 	detail := consensus.ErrNoQuorum.Error()
 	var q *consensus.QuorumError

@@ -15,11 +15,11 @@ import (
 const (
 	// eventBatchInterval is how long changes are collected into one event.
 	eventBatchInterval = 200 * time.Millisecond
-	// heartbeat keeps proxies from closing a quiet stream, and detects a client that has gone or
-	// whose token has ended.
+	// heartbeat is the interval of keep-alive comments. They stop proxies from closing an idle stream, and reveal that a client has
+	// disconnected or that its token is no longer valid.
 	heartbeat = 15 * time.Second
 
-	eventTimeout = 10 * time.Second // of one write
+	eventTimeout = 10 * time.Second // limits each write
 )
 
 type eventTable struct {
@@ -34,7 +34,7 @@ func eventTableList() []eventTable {
 	}
 }
 
-// EventTables are the tables that an Event can name.
+// EventTables returns the table names that can appear in an api.Event.
 func EventTables() []string {
 	var out []string
 	for _, t := range eventTableList() {
@@ -50,9 +50,9 @@ func allEventTables() (all fsm.Tables) {
 	return all
 }
 
-// streamEvents reports changes until the client goes, the token ends or the server stops. An
-// event's ID is the revision that it leads to. A client that resumes from an older one is told that
-// all tables have changed: which ones did is no longer known, and naming too many does no harm.
+// streamEvents sends change events until the client disconnects, its token becomes invalid or the server stops. An event's ID is
+// the revision after the change. A client that resumes from an older revision gets an event that lists all tables, because the
+// actual changes are no longer known and listing too many is harmless.
 func streamEvents(c *call) {
 	after, resumed, err := lastEventID(c.r)
 	if err != nil {
@@ -62,7 +62,7 @@ func streamEvents(c *call) {
 	select {
 	case c.s.streams <- struct{}{}:
 	default:
-		c.fail(withRetry(problem(http.StatusServiceUnavailable, api.CodeTooMany, "too many streams of events are open", "close some, or ask another node")))
+		c.fail(withRetry(problem(http.StatusServiceUnavailable, api.CodeTooMany, "too many event streams are open", "close some, or use another node")))
 		return
 	}
 	c.s.stats.streams.Inc()
@@ -76,7 +76,7 @@ func streamEvents(c *call) {
 	if resumed && after != v.Revision() {
 		st.sendEvent(api.Event{Revision: v.Revision(), Tables: EventTables()})
 	}
-	c.view, c.viewSet = fsm.View{}, false // or the old state stays in memory
+	c.view, c.viewSet = fsm.View{}, false // Otherwise the stream would keep the old state in memory.
 	st.after = v.Revision()
 	st.follow()
 }
@@ -87,7 +87,7 @@ func lastEventID(r *http.Request) (after uint64, given bool, err error) {
 		return 0, false, nil
 	}
 	if after, err = strconv.ParseUint(id, 10, 64); err != nil {
-		return 0, false, malformed("Last-Event-ID is no revision", "send the id of the last event that you have seen")
+		return 0, false, malformed("Last-Event-ID is not a revision", "send the id of the last event that you have seen")
 	}
 	return after, true, nil
 }
@@ -103,7 +103,7 @@ func newEventStream(c *call) *eventStream {
 	st := &eventStream{c: c}
 	c.setHeaders("text/event-stream")
 	c.w.Header().Set("X-Accel-Buffering", "no")
-	c.w.Header().Set("Connection", "close") // the connection must not outlive the permission
+	c.w.Header().Set("Connection", "close") // The connection must not stay open after the caller loses access.
 	c.w.WriteHeader(http.StatusOK)
 	st.write(": usher\n\n")
 	return st
@@ -154,13 +154,13 @@ func (st *eventStream) follow() {
 	}
 }
 
-// batchInterval is how long changes are collected. It grows with the number of streams, because
-// each event costs the node about a tenth of a millisecond for each of them.
+// batchInterval returns how long changes are collected into one event. It grows with the number of streams, because sending an
+// event takes about 0.1 ms per stream.
 func (st *eventStream) batchInterval() time.Duration {
 	return eventBatchInterval + time.Duration(len(st.c.s.streams))*100*time.Microsecond
 }
 
-// sendChanges reports what has changed up to now.
+// sendChanges sends an event for the changes since the previous one.
 func (st *eventStream) sendChanges(now fsm.View) {
 	if tables := changedTables(st.after, now); len(tables) > 0 {
 		st.sendEvent(api.Event{Revision: now.Revision(), Tables: tables, Since: st.after})
@@ -168,7 +168,7 @@ func (st *eventStream) sendChanges(now fsm.View) {
 	st.after = now.Revision()
 }
 
-// changedTables are the tables with changes after a revision.
+// changedTables returns the names of the tables that changed after a revision.
 func changedTables(after uint64, now fsm.View) []string {
 	var out []string
 	for _, t := range eventTableList() {

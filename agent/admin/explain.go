@@ -14,9 +14,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Reasons that only the API gives, not a door.
+// Reasons for excluding an engine or node that the API handles itself.
 const (
-	reasonNoEngine = "no-engine" // a node that has none, or whose report has not come yet
+	reasonNoEngine = "no-engine" // the node has no engine, or its report has not arrived yet
 	reasonRule     = "rule"
 )
 
@@ -41,7 +41,7 @@ func setVerdicts(r *api.Route, v fsm.View, held peer.EngineID) {
 	r.Engines = append(r.Engines, nodesWithoutEngine(v, r.Engines)...)
 }
 
-// verdictText is the result as a sentence.
+// verdictText summarizes the placement decision in one sentence.
 func verdictText(r *api.Route, held peer.EngineID, best int) string {
 	in, unsaturated := 0, 0
 	for i := range r.Engines {
@@ -70,7 +70,8 @@ func verdictText(r *api.Route, held peer.EngineID, best int) string {
 	case in == 1:
 		return fmt.Sprintf("a new session goes to %s on node %s, the only engine that may take it", r.Engines[best].Engine.Name(), r.Engines[best].Node.Name)
 	}
-	return fmt.Sprintf("a new session goes to one of %d engines: a few are picked at random, the two best of them are asked, and the better one gets it; %s on node %s is the most likely now",
+	return fmt.Sprintf("a new session goes to one of %d engines: the door picks a few at random, queries the best two, and uses the "+
+		"better one; %s on node %s is currently the most likely",
 		in, r.Engines[best].Engine.Name(), r.Engines[best].Node.Name)
 }
 
@@ -79,12 +80,12 @@ func mustMove(e api.RouteEngine) bool {
 	return slices.Contains([]string{"node-lost", "node-standby", "engine-dead"}, e.Reason)
 }
 
-// noEngineText says why no engine is in. It names a rule if there would be an engine without it.
+// noEngineText explains why no engine is eligible. If a rule excludes an otherwise eligible engine, it names that rule.
 func noEngineText(r *api.Route) string {
 	counts := map[string]int{}
 	for _, e := range r.Engines {
 		if e.Reason == reasonRule {
-			return fmt.Sprintf("rule %s leaves no engine", e.Rule)
+			return fmt.Sprintf("rule %s excludes all available engines", e.Rule)
 		}
 		counts[e.Reason]++
 	}
@@ -92,7 +93,7 @@ func noEngineText(r *api.Route) string {
 		return "no node has an engine"
 	}
 	most := slices.MaxFunc(sortedReasons(counts), func(a, b string) int { return cmp.Compare(counts[a], counts[b]) })
-	return fmt.Sprintf("no engine takes sessions; %d of %d: %s", counts[most], len(r.Engines), most)
+	return fmt.Sprintf("no engine accepts sessions; most common reason (%d of %d engines): %s", counts[most], len(r.Engines), most)
 }
 
 func sortedReasons(counts map[string]int) []string {
@@ -104,7 +105,7 @@ func sortedReasons(counts map[string]int) []string {
 	return out
 }
 
-// nodesWithoutEngine are the nodes without a known engine.
+// nodesWithoutEngine returns an entry for each node that has no engine in known.
 func nodesWithoutEngine(v fsm.View, known []api.RouteEngine) []api.RouteEngine {
 	with := make(map[peer.ID]bool, len(known))
 	for i := range known {
@@ -119,7 +120,7 @@ func nodesWithoutEngine(v fsm.View, known []api.RouteEngine) []api.RouteEngine {
 	return out
 }
 
-// explainRoute says where a session would go.
+// explainRoute reports where the door would place a session.
 func explainRoute(c *call) (api.Route, error) {
 	most, err := c.limitOr(math.MaxInt)
 	if err != nil {
@@ -136,7 +137,7 @@ func explainRoute(c *call) (api.Route, error) {
 			return api.Route{}, err
 		}
 		if a := fsm.OwnerOf(v.Applications(), held.Engine.Name()); a != nil {
-			host = a.Hosts[0] // any of them says which application it is
+			host = a.Hosts[0] // Any of its hosts identifies the application.
 		}
 	}
 	q := api.RouteQuery{Document: documentKey(v, c.param("document")), User: canonicalUser(v, c.param("user")), Client: c.param("client"), Path: c.param("path")}
@@ -155,7 +156,7 @@ func explainRoute(c *call) (api.Route, error) {
 	return out, nil
 }
 
-// cutEngines keeps the first few, and the one that is chosen wherever it stands.
+// cutEngines truncates the list of engines, but always keeps the chosen one.
 func cutEngines(r *api.Route, most int) {
 	if len(r.Engines) <= most {
 		return
@@ -166,7 +167,7 @@ func cutEngines(r *api.Route, most int) {
 	r.Engines, r.MoreEngines = r.Engines[:most], len(r.Engines)-most
 }
 
-// explainNetworks says from where users may come, and whether the one who asks does.
+// explainNetworks adds the allowed client networks to r. If the client is outside all of them, it changes the verdict to a refusal.
 func explainNetworks(r *api.Route, v fsm.View) {
 	own := v.For(v.Application(r.Application))
 	r.Networks = own.List("door.allow_networks")
@@ -177,5 +178,5 @@ func explainNetworks(r *api.Route, v fsm.View) {
 	if err == nil && slices.ContainsFunc(own.Networks("door.allow_networks"), func(p netip.Prefix) bool { return p.Contains(a.Unmap().WithZone("")) }) {
 		return
 	}
-	r.Verdict = fmt.Sprintf("refused: %s is in no network from which users may come (door.allow_networks: %s)", r.Client, strings.Join(r.Networks, ", "))
+	r.Verdict = fmt.Sprintf("refused: %s is not in an allowed network (door.allow_networks: %s)", r.Client, strings.Join(r.Networks, ", "))
 }

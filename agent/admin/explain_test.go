@@ -34,8 +34,8 @@ func testRoute(t *testing.T) {
 	for _, k := range []struct {
 		name, session string
 		view          api.RouteView
-		verdicts      string // of the engines, in order
-		want          string // in the sentence
+		verdicts      string // the engines' verdicts, in order
+		want          string // a substring of the overall verdict
 	}{
 		{"two", "", view(in(n2), in(n1)), "chosen in", "one of 2 engines"},
 		{"one", "", view(in(n1), out(n2, "engine-full", "")), "chosen out", "the only engine"},
@@ -82,7 +82,8 @@ func testRoute(t *testing.T) {
 	}
 }
 
-// TestRouteFromElsewhere: who may not come from an address hears it, by the application's own networks where it has some.
+// TestRouteFromElsewhere checks that a client outside the allowed networks is reported as refused. An application's own networks
+// override the cluster's.
 func TestRouteFromElsewhere(t *testing.T) { synctest.Test(t, testRouteFromElsewhere) }
 
 func testRouteFromElsewhere(t *testing.T) {
@@ -110,7 +111,7 @@ func testRouteFromElsewhere(t *testing.T) {
 
 func TestRouteWithFewEngines(t *testing.T) {
 	for _, c := range []struct {
-		verdicts   string // c is the chosen one
+		verdicts   string // one letter per engine; c marks the chosen one
 		most, more int
 		want       string
 	}{{"cab", 3, 0, "cab"}, {"cabd", 2, 2, "ca"}, {"abdc", 2, 2, "ac"}, {"abd", 1, 2, "a"}} {

@@ -14,21 +14,21 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// maxStep is the longest step of figures.
+// maxStep is the longest interval that one value of the statistics may cover.
 const maxStep = time.Hour
 
 func figureRoutes() []route {
 	return []route{
-		readRoute("/v1/figures", fsm.RoleViewer, "The last day in figures, a value a minute: the cluster's, or a node's own", showFigures, withFallback,
-			withQuery("node", "this node's own figures, asked of it; name or ID"),
-			withQuery("since", "from this time on (RFC 3339), or from this long ago, such as 2h"),
-			withQuery("step", "a value for so long, such as 15m: whole minutes up to 1h, 1m by default")),
-		readRoute("/v1/figures/runs", fsm.RoleViewer, "The runs of tasks of the last day, for a chart: those that failed, and the longest", showDayRuns, withScope, withTables(fsm.InTasks|fsm.InOccurrences|fsm.InNodes),
-			withQuery("node", "only those on this node; name or ID")),
+		readRoute("/v1/figures", fsm.RoleViewer, "Show per-minute statistics of the last 24 hours, for the cluster or one node", showFigures, withFallback,
+			withQuery("node", "name or ID of the node whose statistics to fetch"),
+			withQuery("since", "start time, in RFC 3339 format or as a duration before now, such as 2h"),
+			withQuery("step", "interval between values, such as 15m: whole minutes up to 1h, 1m by default")),
+		readRoute("/v1/figures/runs", fsm.RoleViewer, "List the failed and the longest task runs of the last 24 hours, for a chart", showDayRuns, withScope, withTables(fsm.InTasks|fsm.InOccurrences|fsm.InNodes),
+			withQuery("node", "only runs on this node (name or ID)")),
 	}
 }
 
-// showFigures answers from this node's memory, unless another node's own figures are asked for.
+// showFigures responds from this node's memory, unless the request is for another node's statistics.
 func showFigures(c *call) (api.Figures, error) {
 	q, err := c.figuresQuery()
 	if err != nil {
@@ -61,7 +61,8 @@ func showFigures(c *call) (api.Figures, error) {
 	return out, err
 }
 
-// absences are those of one node, or of all for "", as this one saw them: a node that is cut off does not see itself go.
+// absences returns the outages of one node, or of all nodes if of is "". They are those that this node observed, because a node
+// that is cut off does not observe its own outage.
 func (c *call) absences(v fsm.View, since time.Time, of peer.ID) []api.Absence {
 	if c.s.cfg.Figures == nil {
 		return nil
@@ -106,7 +107,7 @@ func (c *call) figuresQuery() (rpc.FiguresQuery, error) {
 	return q, nil
 }
 
-// figures are what this node knows.
+// figures returns the statistics that this node has in memory.
 func (c *call) figures(q rpc.FiguresQuery) (api.Figures, error) {
 	keeper := c.s.cfg.Figures
 	if keeper == nil {
@@ -119,7 +120,7 @@ func (c *call) figures(q rpc.FiguresQuery) (api.Figures, error) {
 	return day.Figures(q.Since, c.now(), q.Step), nil
 }
 
-// askNode makes a call to another node for somebody who asked for it by name.
+// askNode calls another node that the client has named, and converts a failure to a problem that names the node.
 func (c *call) askNode(name string, patience time.Duration, ask func(context.Context, *rpc.Client) error) error {
 	if c.s.cfg.Peers == nil {
 		return errNoPeers
@@ -131,10 +132,11 @@ func (c *call) askNode(name string, patience time.Duration, ask func(context.Con
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &p) && p.Code == api.CodeNotFound && strings.Contains(p.Detail, " at /v1/internal/"): // in the words of any release
-		return problem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" runs an older usher, which cannot tell", "upgrade it")
+	// Every release has this text in its error for an unknown route.
+	case errors.As(err, &p) && p.Code == api.CodeNotFound && strings.Contains(p.Detail, " at /v1/internal/"):
+		return problem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" runs an older usher that does not support this request", "upgrade it")
 	case p != nil:
 		return p
 	}
-	return problem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" does not answer", "try again when it is back: usher node show "+name)
+	return problem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" does not respond", "try again when it is back: usher node show "+name)
 }

@@ -11,23 +11,23 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// findRequest is a page of a list that is searched, sorted and counted.
+// findRequest selects a page of a list that supports searching, sorting and counting.
 type findRequest struct {
 	pageRequest
-	words      []string // in lower case; each must be in a row's text
-	column     string   // "": the order of the keys
+	words      []string // search terms in lower case; a row must contain all of them
+	column     string   // sort column; "" sorts by key
 	descending bool
-	state      string // "": any
+	state      string // state to filter by; "" matches any
 }
 
-// finder says how to find rows of a list.
+// finder describes how to search, sort and count the rows of a list.
 type finder[R any] struct {
-	key     func(R) string                   // unique
-	text    func(R) string                   // that is searched
-	lower   bool                             // that text is in lower case
+	key     func(R) string                   // returns a row's unique key
+	text    func(R) string                   // returns the text to search
+	lower   bool                             // the text is already in lower case
 	states  func(r R, in func(state string)) // calls in for each state of a row
-	known   []string                         // states that are counted even if nothing is in them
-	columns map[string]func(R) string        // keys by which to sort: see numberKey for numbers
+	known   []string                         // states that appear in the totals even with a count of zero
+	columns map[string]func(R) string        // the sort key of each column; use numberKey for numbers
 }
 
 // withFind lets a list be searched and sorted by columns.
@@ -35,13 +35,13 @@ func withFind(columns ...string) attribute {
 	return func(r *route) {
 		r.columns = columns
 		withPages(r)
-		withQuery("search", "only those in which each of these words stands, in any case")(r)
-		withQuery("sort", "by this column, with - before it the highest first: "+strings.Join(columns, ", "))(r)
-		withQuery("state", "only those in this one of the states that totals counts")(r)
+		withQuery("search", "only items that contain all of these words, ignoring case")(r)
+		withQuery("sort", "column to sort by, with a leading - for descending order: "+strings.Join(columns, ", "))(r)
+		withQuery("state", "only items in this state; the field totals lists the states")(r)
 	}
 }
 
-// parseFind reads the page with its search, order and state.
+// parseFind parses the query parameters for paging, searching, sorting and filtering by state.
 func (c *call) parseFind() (findRequest, error) {
 	w, err := c.parsePage()
 	q := findRequest{pageRequest: w, state: c.param("state"), words: strings.Fields(strings.ToLower(c.param("search")))}
@@ -63,16 +63,17 @@ func (q findRequest) matchesLower(text string) bool {
 	return !slices.ContainsFunc(q.words, func(w string) bool { return !strings.Contains(text, w) })
 }
 
-// maxSortKey keeps cursors short: what is the same up to here is in the order of the keys.
+// maxSortKey limits the bytes of a column that are compared, to keep cursors short. Rows that are equal up to this length are
+// sorted by key.
 const maxSortKey = 200
 
-// sortKey is a text by which rows compare as they are to be sorted, and unique.
+// sortKey returns a unique string for a row. Comparing these strings gives the requested order.
 func sortKey[R any](q findRequest, f finder[R], r R) string {
-	var room [128]byte // for most keys, on the stack
+	var room [128]byte // Most keys fit in this stack buffer.
 	return string(append(appendColumn(room[:0], f.columns[q.column], q.descending, r), f.key(r)...))
 }
 
-// appendColumn appends what comes before a row's own key in its sortKey. column is nil for the order of the keys.
+// appendColumn appends the column's part of a sortKey, which precedes the row's unique key. If column is nil, it appends nothing.
 func appendColumn[R any](dst []byte, column func(R) string, descending bool, r R) []byte {
 	if column == nil {
 		return dst
@@ -85,15 +86,15 @@ func appendColumn[R any](dst []byte, column func(R) string, descending bool, r R
 	return dst
 }
 
-// numberKey is a text by which numbers compare as they do.
+// numberKey encodes a number so that string order equals numeric order.
 func numberKey(n int64) string {
 	return string(binary.BigEndian.AppendUint64(nil, uint64(n)^(1<<63)))
 }
 
-// lastKey is behind that of every other number or time.
+// lastKey sorts after the key of every other number or time.
 const lastKey = "\xff\xff\xff\xff\xff\xff\xff\xff"
 
-// timeKey is the same for times; the zero time is the earliest.
+// timeKey is like numberKey, but for times. The zero time sorts first.
 func timeKey(t time.Time) string {
 	if t.IsZero() {
 		return numberKey(math.MinInt64)
@@ -101,7 +102,7 @@ func timeKey(t time.Time) string {
 	return numberKey(t.UnixNano())
 }
 
-// keyed is a row with what it is sorted by.
+// keyed is a row with its sort key.
 type keyed[R any] struct {
 	key string
 	row R
@@ -120,7 +121,8 @@ func find[R, T any](q findRequest, rows []R, f finder[R], convert func(R) T) (ap
 	return out, nil
 }
 
-// match counts the rows that match, and returns those of the page in the order that is wanted, with one more if there is another page.
+// match counts all matching rows and returns those of the requested page, sorted. If another page follows, it returns one extra
+// row.
 func match[R any](q findRequest, rows []R, f finder[R]) ([]keyed[R], api.Totals) {
 	totals := api.Totals{States: map[string]int{}}
 	for _, s := range f.known {
@@ -148,7 +150,7 @@ func match[R any](q findRequest, rows []R, f finder[R]) ([]keyed[R], api.Totals)
 		totals.Rows++
 		key = append(appendColumn(key[:0], column, q.descending, r), f.key(r)...)
 		if last, full := page.last(); full && string(key) >= last.key || q.hasCursor() && string(key) <= q.after {
-			continue // as most do: their keys take no memory
+			continue // Most rows are skipped here, without allocating their keys.
 		}
 		page.add(keyed[R]{string(key), r})
 	}

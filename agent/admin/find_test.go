@@ -17,7 +17,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Pages of any size hold the same rows in the same order, each once, also where many are equal in the column.
+// Every page size yields the same rows in the same order, each exactly once, even if many rows have equal values in the sort
+// column.
 func TestFindInPages(t *testing.T) {
 	rows := make([]int, 50)
 	for i := range rows {
@@ -87,7 +88,7 @@ func testFindSessions(t *testing.T) {
 	busiest, err := api.All(t.Context(), func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		return c.Sessions(ctx, api.SessionFilter{}, append(opts, api.Page(4, ""), api.Sort("-requests"))...)
 	})
-	if err == nil { // All sets the page's size; the first page alone tells whether nodes sort
+	if err == nil { // api.All uses large pages. Only a small first page shows whether the nodes sort.
 		page, e := c.Sessions(t.Context(), api.SessionFilter{}, api.Page(4, ""), api.Sort("-requests"))
 		err = e
 		for i, s := range page.Items {
@@ -157,7 +158,7 @@ func testFindTasks(t *testing.T) {
 	}
 }
 
-// Every list that can be searched takes each of its columns, and says how many rows it has.
+// Every searchable list can be sorted by each of its columns, and reports its number of rows.
 func TestEveryColumnSorts(t *testing.T) { synctest.Test(t, testEveryColumnSorts) }
 
 func testEveryColumnSorts(t *testing.T) {
@@ -222,7 +223,7 @@ func testFiguresAnswer(t *testing.T) {
 	}
 }
 
-// A log is read only by those whose reading the audit shows, and without secrets.
+// Reading a node's log requires that the access is audited, and reveals no secrets.
 func TestLogOfAnotherNode(t *testing.T) { synctest.Test(t, testLogOfAnotherNode) }
 
 func testLogOfAnotherNode(t *testing.T) {
@@ -257,7 +258,7 @@ func testLogOfAnotherNode(t *testing.T) {
 	}
 }
 
-// TestLastLinesOfALog: those that are wanted, also where the last lines of all are not.
+// TestLastLinesOfALog checks that the last matching lines are found even if the newest lines do not match.
 func TestLastLinesOfALog(t *testing.T) { synctest.Test(t, testLastLinesOfALog) }
 
 func testLastLinesOfALog(t *testing.T) {

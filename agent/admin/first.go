@@ -2,15 +2,16 @@ package admin
 
 import "slices"
 
-// firstOf keeps the first rows of many, in an order: most of them are then compared once, and not sorted.
+// firstOf keeps the first N of many rows in sort order. Most rows are discarded after one comparison, which is cheaper than sorting
+// them all.
 type firstOf[R any] struct {
 	most    int
 	compare func(a, b R) int
 	rows    []R
-	full    bool // rows[most-1] is the last that has room
+	full    bool // N rows have been sorted, so the Nth one is the cutoff
 }
 
-// last is a row behind which there is no room; false while there is no such.
+// last returns the cutoff: rows that sort after it are discarded. full is false while there is no cutoff yet.
 func (f *firstOf[R]) last() (r R, full bool) {
 	if f.full {
 		r = f.rows[f.most-1]
@@ -27,14 +28,14 @@ func (f *firstOf[R]) add(r R) {
 	}
 }
 
-// tighten makes last exact; add alone lets it lag behind.
+// tighten brings the cutoff up to date. Adding rows updates it only occasionally.
 func (f *firstOf[R]) tighten() {
 	if len(f.rows) > f.most {
 		f.sorted()
 	}
 }
 
-// sorted are those that have room.
+// sorted returns the first N rows in order.
 func (f *firstOf[R]) sorted() []R {
 	slices.SortFunc(f.rows, f.compare)
 	if len(f.rows) >= f.most {

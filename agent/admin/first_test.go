@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestFirstOf: it has what sorting all and cutting them would leave.
+// TestFirstOf compares the result with sorting all rows and truncating them.
 func TestFirstOf(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 500 {

@@ -18,11 +18,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// pastRunsOfFull is how many runs each task has behind it in a full cluster: the state keeps 50,000 in all.
+// pastRunsOfFull is the number of past runs per task in a full cluster. The state keeps 50,000 runs in total.
 const pastRunsOfFull = 5
 
-// newFullCluster has as many tasks as a cluster may have. They are due by the clock of a zone; every tenth starts the one
-// behind it, and one in a hundred has failed.
+// newFullCluster returns a cluster with the maximum number of tasks. They have cron schedules in a time zone. Every tenth task
+// triggers the next one, and one in a hundred has failed.
 func newFullCluster(b testing.TB) *testCluster {
 	r := newTestCluster(b, func(_ peer.ID, c *Config) {
 		c.ValidateTask, c.NextDue = scheduler.Validate, scheduler.NewCalendar().Next
@@ -33,7 +33,7 @@ func newFullCluster(b testing.TB) *testCluster {
 		c.TaskPlaces = func(v fsm.View, t *fsm.Task) []fsm.Place { return scheduler.Places(v, peers(), nil, c.Now(), t) }
 	})
 	var puts []fsm.Command
-	for i := range fsm.MaxTasks - 1 { // one is there
+	for i := range fsm.MaxTasks - 1 { // The seed already has one task.
 		t := fsm.Task{Name: fullTask(i), Document: fmt.Sprintf("doc-%d", i%3000), Cron: fmt.Sprintf("%d %d * * *", i%60, i%24), Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}
 		if i%10 == 1 {
 			t.Cron, t.Triggers = "", []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{fullTask(i - 1)}, On: fsm.OccurrenceSucceeded}}
@@ -62,7 +62,7 @@ func newFullCluster(b testing.TB) *testCluster {
 
 func fullTask(i int) string { return fmt.Sprintf("task-%05d", i) }
 
-// mustAll applies many commands, some at a time. Each takes one revision.
+// mustAll applies many commands in batches. Each command gets its own revision.
 func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 	t.Helper()
 	const some = 64
@@ -95,7 +95,7 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 	}
 }
 
-// BenchmarkFullCluster asks for pages of the console where there are 10,000 tasks. Each is to take less than 30 ms.
+// BenchmarkFullCluster requests console pages from a cluster with 10,000 tasks. Each should take less than 30 ms.
 func BenchmarkFullCluster(b *testing.B) {
 	r := newFullCluster(b)
 	s := r.node[n1]
@@ -128,8 +128,8 @@ func BenchmarkFullCluster(b *testing.B) {
 	}
 }
 
-// processorTime is how many seconds of it this process has used, to within a hundredth: a busy machine does not count. It is
-// known on Linux alone.
+// processorTime returns the CPU time of this process in seconds, with a resolution of 10 ms. Unlike wall time, it does not depend
+// on the machine's load. It works only on Linux.
 func processorTime() float64 {
 	text, _ := os.ReadFile("/proc/self/stat")
 	f := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))

@@ -12,16 +12,16 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// Some lists are in no state: each node has its part, and the one that is asked gathers them.
+// Some lists are not in the replicated state. Each node has a part, and the node that receives the request collects the parts.
 
 const (
-	// maxAsked bounds how many nodes are asked at the same time. One that takes longer than soonAnswered does not count: those
-	// that hang would keep the others from being asked.
+	// maxAsked limits how many nodes are queried concurrently. A query that takes longer than soonAnswered gives up its slot, so
+	// that hanging nodes do not delay the others.
 	maxAsked     = 32
 	soonAnswered = 50 * time.Millisecond
 )
 
-// askEach calls ask for every node, several at a time, and returns when all are done.
+// askEach calls the function for every node, several at a time, and returns when all calls have finished.
 func askEach(ctx context.Context, nodes []api.Ref, ask func(context.Context, api.Ref)) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -47,10 +47,11 @@ func askEach(ctx context.Context, nodes []api.Ref, ask func(context.Context, api
 	wg.Wait()
 }
 
-// gatherParts makes a list of what nodes answer; Missing are those that do not. merge must leave the parts as they are.
+// gatherParts queries the nodes and merges their responses into one list. Nodes that fail to respond are listed in Missing. merge
+// must not modify the parts.
 func gatherParts[P, T any](c *call, nodes []api.Ref, soFar *progress[T], ask func(context.Context, api.Ref) (P, error), merge func([]P) api.List[T]) api.List[T] {
 	var mu sync.Mutex
-	var parts []P // are only appended
+	var parts []P // append-only
 	missing := make(map[api.Ref]bool, len(nodes))
 	for _, n := range nodes {
 		missing[n] = true
@@ -76,7 +77,7 @@ func gatherParts[P, T any](c *call, nodes []api.Ref, soFar *progress[T], ask fun
 	return merged()
 }
 
-// firstOfParts merges parts into their first rows in an order.
+// firstOfParts returns a merge function for gatherParts that sorts the rows of all parts and keeps the first ones.
 func firstOfParts[T any](most int, compare func(a, b *T) int) func([][]T) api.List[T] {
 	return func(parts [][]T) api.List[T] {
 		first := firstOf[*T]{most: most, compare: compare}

@@ -10,53 +10,53 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// Lists in a large cluster take longer to gather than people want to wait for a page: a thousand nodes are asked,
-// and some are always late. Whoever asks with ?soon gets what is there after a moment. The rest is gathered all the same, for
-// everybody who asks that in the next seconds.
+// In a large cluster, collecting a list takes too long for a console page, because some of a thousand nodes are always slow. A
+// request with ?soon gets the partial result after a short wait. Collection continues in the background, and the complete list is
+// cached for identical requests in the next few seconds.
 const (
 	soonAfter     = 10 * time.Millisecond
-	keepGathered  = 10 * time.Second // for a list that took longer than soonAfter; others are gathered each time
-	showGathered  = time.Minute      // while it is being renewed
+	keepGathered  = 10 * time.Second // how long a list is cached; lists that took at most soonAfter are not cached
+	showGathered  = time.Minute      // how long an old list is served while it is being refreshed
 	maxGatherings = 16
 )
 
-// gatherings are the lists that are being gathered, and those that were. The zero value is ready for use.
+// gatherings holds the running and finished collections of one kind of list. The zero value is ready for use.
 type gatherings[T any] struct {
 	mu  sync.Mutex
-	all map[string]*gathering[T] // by what was asked
+	all map[string]*gathering[T] // by request path and query
 }
 
-// gathering asks all nodes for one question.
+// gathering is one collection of a list from all nodes.
 type gathering[T any] struct {
 	began  time.Time
 	soFar  progress[T]
-	before *gatheredList[T] // what they answered the last time; may be nil
+	before *gatheredList[T] // the previous result; may be nil
 
 	done  chan struct{} // closed once whole is set
 	whole *gatheredList[T]
 }
 
-// progress is where a list that is being gathered says how to get what there is so far. Nil: nobody wants that.
+// progress gives access to the partial result of a running collection. It is nil if no caller needs partial results.
 type progress[T any] struct {
 	list atomic.Pointer[func() api.List[T]]
 }
 
-// offer counts the first time only.
+// offer registers the function that returns the partial result. Later calls are ignored.
 func (p *progress[T]) offer(list func() api.List[T]) {
 	if p != nil {
 		p.list.CompareAndSwap(nil, &list)
 	}
 }
 
-// gatheredList does not change.
+// gatheredList is the immutable result of a finished collection.
 type gatheredList[T any] struct {
 	api.List[T]
 	took     time.Duration
 	at       time.Time
-	outdated bool // something has been changed here since
+	outdated bool // this node has since changed one of the items
 }
 
-// keptFor is how much longer the list is the answer.
+// keptFor returns how much longer the list may be served without refreshing it.
 func (l *gatheredList[T]) keptFor(now time.Time) time.Duration {
 	if l.outdated || l.took <= soonAfter {
 		return 0
@@ -73,7 +73,7 @@ func (g *gathering[T]) isDone() bool {
 	}
 }
 
-// latest is the last list for which all nodes were asked; nil if there is none, or an old one.
+// latest returns the most recent finished result, or nil if there is none or it is too old.
 func (g *gathering[T]) latest(now time.Time) *gatheredList[T] {
 	l := g.before
 	if g.isDone() {
@@ -89,7 +89,8 @@ func (g *gathering[T]) isGood(now time.Time) bool {
 	return !g.isDone() || g.whole.keptFor(now) > 0
 }
 
-// of returns what is there for a question, or has begin gather it. It returns nil where that is not possible now.
+// of returns the running or cached collection for a key. If there is none, it calls begin to start one. It returns nil if none can
+// be started now.
 func (a *gatherings[T]) of(question string, begin func(*gathering[T]) bool) *gathering[T] {
 	now := time.Now()
 	a.mu.Lock()
@@ -112,7 +113,7 @@ func (a *gatherings[T]) of(question string, begin func(*gathering[T]) bool) *gat
 	return next
 }
 
-// makeRoom forgets the oldest list if there are many; false if all of them are being gathered.
+// makeRoom evicts the oldest finished list if the cache is full. It returns false if all entries are still running.
 func (a *gatherings[T]) makeRoom() bool {
 	if a.all == nil {
 		a.all = map[string]*gathering[T]{}
@@ -130,8 +131,8 @@ func (a *gatherings[T]) makeRoom() bool {
 	return oldest != ""
 }
 
-// answer is the list that gather makes, or with ?soon what there is of it after a moment. gather must not use the request's call,
-// which may have ended; it gets one of its own.
+// answer returns the list that gather builds or, with ?soon, whatever is available after a short wait. gather may outlive the
+// request, so it must use only the call that it is passed.
 func (a *gatherings[T]) answer(c *call, gather func(*call, *progress[T]) api.List[T]) (api.List[T], error) {
 	soon, err := c.boolParam("soon")
 	if err != nil {
@@ -165,7 +166,8 @@ func (a *gatherings[T]) answer(c *call, gather func(*call, *progress[T]) api.Lis
 		out, c.age = l.List, max(c.age, time.Since(l.at))
 		out.Renewing = asking
 		if left := l.keptFor(time.Now()); !asking && left > 0 {
-			c.w.Header().Set(api.HeaderKept, (left + time.Millisecond - 1).Truncate(time.Millisecond).String()) // never too early
+			// Round up, so that the client never retries too early.
+			c.w.Header().Set(api.HeaderKept, (left + time.Millisecond - 1).Truncate(time.Millisecond).String())
 		}
 		return out, nil
 	}
@@ -176,7 +178,7 @@ func (a *gatherings[T]) answer(c *call, gather func(*call, *progress[T]) api.Lis
 	return out, nil
 }
 
-// question tells lists apart.
+// question returns the key under which the requested list is cached.
 func (c *call) question() string {
 	q := maps.Clone(c.query())
 	for _, name := range []string{"stale", "index", "wait"} {
@@ -185,7 +187,8 @@ func (c *call) question() string {
 	return c.r.URL.Path + "?" + q.Encode()
 }
 
-// withSoon lets somebody ask with ?soon.
+// withSoon adds the ?soon parameter to a route.
 func withSoon(r *route) {
-	withQuery("soon", "answer after a moment with what is known by then: gathering says that nodes are being asked for the first time, renewing that they are asked again, age how old the list is, and the header "+api.HeaderKept+" for how much longer it is the answer")(r)
+	withQuery("soon", "respond quickly with what is known so far: gathering marks a partial list, renewing marks an old list that is "+
+		"being refreshed, age is the list's age, and the header "+api.HeaderKept+" says how much longer it is cached")(r)
 }

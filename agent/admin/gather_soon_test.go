@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestSessionsSoon: who does not want to wait gets what is there, and the whole list once it has been gathered.
+// TestSessionsSoon checks that ?soon returns a partial list first, and the complete list once it has been collected.
 func TestSessionsSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -58,11 +58,12 @@ func TestSessionsSoon(t *testing.T) {
 		if err := c.CloseSession(context.Background(), "other"); err != nil {
 			t.Fatal(err)
 		}
-		look("after one has ended", soonAfter, 2, 0) // with beta, and without the one that has ended
+		look("after one has ended", soonAfter, 2, 0) // The list includes beta's sessions, but not the ended one.
 	})
 }
 
-// TestOtherListsSoon: the same for all lists of which each node has a part, and each says while nodes are being asked.
+// TestOtherListsSoon checks ?soon on the other lists that are collected from all nodes, including the flags that show a running
+// collection.
 func TestOtherListsSoon(t *testing.T) {
 	type state struct {
 		rows, missing       int
@@ -85,7 +86,7 @@ func TestOtherListsSoon(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newTestCluster(t, func(id peer.ID, c *Config) {
-					rows := func() int { // beta is slow, and alone has two
+					rows := func() int { // Only beta is slow and has two rows.
 						if id == n2 {
 							time.Sleep(time.Second)
 							return 2

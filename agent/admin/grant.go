@@ -15,10 +15,10 @@ import (
 func grantRoutes() []route {
 	const one = "/v1/grants/{name}"
 	return []route{
-		readRoute("/v1/grants", fsm.RoleViewer, "Who may open which documents and paths", listGrants, withTables(fsm.InGrants), withFind("name", "application")),
-		readRoute(one, fsm.RoleViewer, "One grant", showGrant, withTables(fsm.InGrants|fsm.InApplications|fsm.InSettings)),
-		writeRoute(http.MethodPut, one, fsm.KindPutGrant, "Create or change a grant; the first one of an application closes it to whomever no grant names", putGrant, withCondition),
-		writeRoute(http.MethodDelete, one, fsm.KindRemoveGrant, "Remove a grant; what is open because of it ends", removeGrant, withCondition),
+		readRoute("/v1/grants", fsm.RoleViewer, "List the grants, which give users access to documents and paths", listGrants, withTables(fsm.InGrants), withFind("name", "application")),
+		readRoute(one, fsm.RoleViewer, "Show a grant", showGrant, withTables(fsm.InGrants|fsm.InApplications|fsm.InSettings)),
+		writeRoute(http.MethodPut, one, fsm.KindPutGrant, "Create or update a grant; after an application's first grant, only users with a grant have access", putGrant, withCondition),
+		writeRoute(http.MethodDelete, one, fsm.KindRemoveGrant, "Remove a grant, and end the access that depends on it", removeGrant, withCondition),
 	}
 }
 
@@ -34,7 +34,7 @@ func listGrants(c *call) (api.List[api.Grant], error) {
 	return find(q, v.Grants(), grantFinder(strings.Join(q.words, " ")), grantOf)
 }
 
-// grantFinder also finds the grants of a document that somebody searches by its name.
+// grantFinder searches grants. A search for a document's name also finds the grants whose patterns match that name.
 func grantFinder(searched string) finder[*fsm.Grant] {
 	isWho := strings.HasPrefix(searched, fsm.ToUser) || strings.HasPrefix(searched, fsm.ToGroup)
 	return finder[*fsm.Grant]{
@@ -63,7 +63,7 @@ func grantIn(v fsm.View, name string) (api.Grant, error) {
 	row := v.Grant(name)
 	if row == nil {
 		p := notFound("there is no grant %q", truncate(name, 64))
-		p.Next = "usher grant list shows the names"
+		p.Next = "run usher grant list to see the names"
 		return api.Grant{}, p
 	}
 	out := grantOf(row)
@@ -78,7 +78,7 @@ func grantOf(g *fsm.Grant) api.Grant {
 	}
 }
 
-// grantWarnings say where a grant does less than it seems to.
+// grantWarnings describes the ways in which a grant has less effect than an operator might expect.
 func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 	var out []string
 	a := v.Application(g.Application)
@@ -88,30 +88,31 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
 	switch source := v.For(a).Text("user.source"); {
 	case source == "none" && !slices.Equal(g.To, []string{fsm.ToAnyone}):
-		out = append(out, fmt.Sprintf("application %s signs nobody in, because user.source is none there: only grants to anyone let somebody in", g.Application))
+		out = append(out, fmt.Sprintf("application %s has no sign-in, because its user.source is none: only grants to anyone give access", g.Application))
 	case (source == "header" || source == "jwt") && toGroups:
-		out = append(out, fmt.Sprintf("users of application %s have no groups, because user.source is %s there", g.Application, source))
+		out = append(out, fmt.Sprintf("users of application %s have no groups, because its user.source is %s", g.Application, source))
 	}
 	if g.Document != "" && g.Document != "*" {
-		out = append(out, "this fences only requests that name the document: if pages load its data from other addresses, grant these by path, too")
+		out = append(out, "this grant protects only requests that name the document: if pages load its data from other paths, add "+
+			"grants for those paths too")
 	}
 	return out
 }
 
 const settingAccess = "sign_in.access"
 
-// nextGranted says what to do if the grants of an application admit nobody.
+// nextGranted returns advice for an application whose grants give no user access.
 func nextGranted(v fsm.View, a *fsm.Application) string {
 	if slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == applicationName(a) }) {
-		return "set user.source so that the door knows its users: see docs/sign-in.md"
+		return "set user.source so that the door can identify users: see docs/sign-in.md"
 	}
 	if a == nil {
-		return "usher grant add lets users in, and so does usher setting set " + settingAccess + " signed-in"
+		return "give users access with usher grant add, or with usher setting set " + settingAccess + " signed-in"
 	}
-	return fmt.Sprintf("usher grant add --application %s lets users in, and so does usher application set %[1]s --setting %s=signed-in", a.Name, settingAccess)
+	return fmt.Sprintf("give users access with usher grant add --application %s, or with usher application set %[1]s --setting %s=signed-in", a.Name, settingAccess)
 }
 
-// grantWarnings are about applications that admit nobody, grants without effect, and closed engines.
+// grantWarnings warns about applications that no user can access, grants without effect, and closed engines.
 func (s clusterState) grantWarnings() []api.Warning {
 	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "application", Name: name} }
 	var out []api.Warning
@@ -119,7 +120,7 @@ func (s clusterState) grantWarnings() []api.Warning {
 		name := applicationName(l.Application)
 		code, next := api.WarnNobodyGranted, nextGranted(s.view, l.Application)
 		if l.NoEngine {
-			code, next = api.WarnNoEngine, "usher engine list shows their names; correct the pattern with usher application set "+name+" --engines PATTERN"
+			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+name+" --engines PATTERN"
 		}
 		out = append(out, warning(code, object(name), l.Text, next))
 	}
@@ -139,17 +140,17 @@ func (s clusterState) grantWarnings() []api.Warning {
 	return out
 }
 
-// withoutEffect explains why a grant decides nothing; "" if it does.
+// withoutEffect explains why a grant has no effect. It returns "" if the grant is effective.
 func withoutEffect(v fsm.View, g *fsm.Grant) string {
 	if access := v.Access(v.Application(g.Application)); access != fsm.AccessGranted {
-		return fmt.Sprintf("grants of application %s do not count, because sign_in.access is %s there", g.Application, access)
+		return fmt.Sprintf("the grants of application %s are ignored, because its sign_in.access is %s", g.Application, access)
 	}
 	return grant.NeverMatches(v, g)
 }
 
-const nextClosed = "give them to an application, or open them to the default one: usher setting unset " + fsm.SettingClosed
+const nextClosed = "assign them to an application, or open them to the default application: usher setting unset " + fsm.SettingClosed
 
-// closedEngines names the engines that no user reaches; "" if there are none.
+// closedEngines returns a message that lists the engines closed to all users, or "" if there are none.
 func closedEngines(v fsm.View) string {
 	owners := v.Owners()
 	closed := slices.DeleteFunc(grant.Engines(v), func(engine string) bool { return applicationName(fsm.OwnerOf(owners, engine)) != fsm.ClosedEngines })
@@ -173,7 +174,8 @@ func removeGrant(c *call, _ api.Nothing) (api.Nothing, error) {
 	return api.Nothing{}, err
 }
 
-// explainGrants says which grant lets the user in, or which one would. inPath are the documents that the path names.
+// explainGrants adds to r the grant that gives the user access or, if there is none, the grant that would be needed. inPath lists
+// the documents that the request path refers to.
 func explainGrants(r *api.Route, v fsm.View, groups, inPath []string) {
 	a := v.Application(r.Application)
 	if v.Access(a) != fsm.AccessGranted {
@@ -199,16 +201,16 @@ func explainGrants(r *api.Route, v fsm.View, groups, inPath []string) {
 	if r.Grant = answer.By; r.Grant != "" {
 		return
 	}
-	needs := "any grant of the application, but one of a path to anyone"
+	needs := "any grant in the application (other than a path grant to anyone)"
 	switch {
 	case answer.Document != nil:
-		needs = "a grant of the document " + string(answer.Document)
+		needs = "a grant for the document " + string(answer.Document)
 	case answer.Path:
-		needs = "a grant of the path " + r.Path
+		needs = "a grant for the path " + r.Path
 	}
-	to := "to anyone, because nobody is signed in"
+	to := "to anyone, because the user is not signed in"
 	if r.User != "" {
-		to = "to user:" + r.User + ", to a group of theirs, or to signed-in"
+		to = "to user:" + r.User + ", to one of the user's groups, or to signed-in"
 	}
-	r.Refused = fmt.Sprintf("this needs %s, %s", needs, to)
+	r.Refused = fmt.Sprintf("access requires %s, %s", needs, to)
 }

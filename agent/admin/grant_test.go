@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestFindGrants: by whom they name, and by the name of a document that they are for.
+// TestFindGrants searches grants by grantee, and by the name of a document that they match.
 func TestFindGrants(t *testing.T) { synctest.Test(t, testFindGrants) }
 
 func testFindGrants(t *testing.T) {
@@ -42,7 +42,8 @@ func testFindGrants(t *testing.T) {
 	}
 }
 
-// TestNobodyGranted: whoever closes an application that has no grant hears it at once, and everybody as long as it is so.
+// TestNobodyGranted restricts an application that has no grants. The response must warn about that, and so must the list of
+// warnings until it is fixed.
 func TestNobodyGranted(t *testing.T) { synctest.Test(t, testNobodyGranted) }
 
 func testNobodyGranted(t *testing.T) {
@@ -99,7 +100,8 @@ func testNobodyGranted(t *testing.T) {
 	}
 }
 
-// TestGrantOfNoApplication: that its name is free is the condition, and that holds.
+// TestGrantOfNoApplication checks that an unknown application is not reported as a failed precondition, which only requires the
+// grant's name to be free.
 func TestGrantOfNoApplication(t *testing.T) { synctest.Test(t, testGrantOfNoApplication) }
 
 func testGrantOfNoApplication(t *testing.T) {

@@ -99,7 +99,7 @@ func fakeDebug(n *clusterNode) Debug {
 type testCluster struct {
 	t    testing.TB
 	net  *memnet.Net
-	hub  *memnet.Host // where callers are
+	hub  *memnet.Host // the host of the clients
 	tr   *sharedState
 	tok  tokens
 	node map[peer.ID]*clusterNode
@@ -116,7 +116,7 @@ type clusterNode struct {
 	served sync.WaitGroup
 }
 
-// peerOf identifies the dialling node: a host's name is the node's ID.
+// peerOf identifies the dialing node by its address.
 func (r *testCluster) peerOf(c net.Conn) (peer.ID, peer.Class, bool) {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	for id, n := range r.node {
@@ -194,7 +194,7 @@ func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster
 			ConsoleSealer: testSealer{},
 			Metrics:       http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "usher_up 1\n") }),
 		}
-		if id != n3 { // an older one keeps none
+		if id != n3 {
 			cfg.Figures = stats.NewKeeper(stats.Config{Self: id})
 		}
 		for _, c := range change {
@@ -238,7 +238,7 @@ func (r *testCluster) close() {
 	}
 }
 
-// client is a Client of a node's TCP listener.
+// client returns a client for a node's TCP listener.
 func (r *testCluster) client(id peer.ID, token string) *api.Client {
 	r.t.Helper()
 	c, err := api.NewClient(api.ClientConfig{Address: "http://" + r.node[id].host.IP() + ":14748", Token: token, Dial: r.hub.DialContext})
@@ -263,22 +263,22 @@ func (r *testCluster) local(id peer.ID) *api.Client {
 type fakeBackend struct {
 	*sharedState
 	self    peer.ID
-	forward *rpc.Client // what a follower applies and reads through
+	forward *rpc.Client // forwards a follower's commands to the leader
 
 	mu        sync.Mutex
 	sessions  []api.Session
 	contact   time.Duration
 	moved     []peer.ID
-	removed   []bool // force
+	removed   []bool // the argument force of each RemoveNode call
 	forgot    []peer.ID
 	readWait  bool // reads hang until their context ends
 	onApply   func(fsm.Proposal) error
-	reads     atomic.Int64 // that a majority had to confirm
+	reads     atomic.Int64 // number of linearizable reads
 	joinErr   *pki.JoinError
-	explained api.RouteQuery // what was asked last
+	explained api.RouteQuery // the last query passed to Explain
 	tested    api.RuleTest
-	route     api.RouteView            // the answer
-	behind    atomic.Pointer[fsm.View] // what this node shows, in place of the truth; nil: it is up to date
+	route     api.RouteView            // the result of Explain
+	behind    atomic.Pointer[fsm.View] // an outdated state for View to return; nil if the node is up to date
 }
 
 func (b *fakeBackend) View() fsm.View {
@@ -288,7 +288,7 @@ func (b *fakeBackend) View() fsm.View {
 	return b.fsm.View()
 }
 
-// open opens what the test's Seal has sealed.
+// open decrypts a secret that the test's Seal has stored.
 func (b *fakeBackend) open(name string) ([]byte, error) {
 	row := b.View().Secret(name)
 	if row == nil {
@@ -319,7 +319,7 @@ func (b *fakeBackend) Read(ctx context.Context) (fsm.View, error) {
 	case leader == "":
 		return fsm.View{}, consensus.ErrNoQuorum
 	}
-	return b.fsm.View(), nil // it waits until the node has caught up
+	return b.fsm.View(), nil // Ignore behind, because a real read waits until the node has caught up.
 }
 
 func (b *fakeBackend) ReadHere(context.Context) (fsm.View, error) {
@@ -527,20 +527,19 @@ const (
 	n3 = peer.ID("aaaaaaaaaaaaaaad")
 )
 
-// epoch is the clock that the tests start with.
+// epoch returns the time at which the tests' clock starts.
 func epoch() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
 
-// sharedState is a real FSM with a stamped clock, shared by the backends of a test as if
-// it were replicated.
+// sharedState is a real FSM with a manual clock. The backends of a test share it to simulate replication.
 type sharedState struct {
-	morePeers []peer.Peer // that gossip knows besides alpha and beta
+	morePeers []peer.Peer // gossip entries in addition to alpha and beta
 
 	mu      sync.Mutex
 	fsm     *fsm.FSM
 	now     time.Time
 	leader  peer.ID
 	quorum  bool
-	applied int // commands
+	applied int // number of commands applied
 }
 
 func newSharedState() *sharedState {
@@ -617,7 +616,7 @@ func testNode(id peer.ID, name string, class peer.Class) fsm.Node {
 // tokens are API tokens of the test cluster.
 type tokens struct{ viewer, operator, admin, expired, revoked, unknown string }
 
-// seed makes the cluster, its tokens, a task, and a run of it.
+// seed creates the cluster with its nodes, tokens, a rule and a task.
 func (tr *sharedState) seed(t testing.TB) tokens {
 	t.Helper()
 	draw := func() (pki.APIToken, []byte) {
@@ -661,7 +660,7 @@ func (tr *sharedState) seed(t testing.TB) tokens {
 	return out
 }
 
-// token makes an API token of the test cluster, which may be limited.
+// token creates an API token, optionally with a scope.
 func (r *testCluster) token(role fsm.Role, documents, tags []string) string {
 	r.t.Helper()
 	tok, err := pki.NewAPIToken(rand.Reader)
@@ -673,7 +672,7 @@ func (r *testCluster) token(role fsm.Role, documents, tags []string) string {
 	return tok.Reveal()
 }
 
-// reply is a raw answer.
+// reply is a raw HTTP response.
 type reply struct {
 	status int
 	header http.Header
@@ -692,7 +691,7 @@ func (p reply) problem(t testing.TB) api.Problem {
 	return out
 }
 
-const originLoopback origin = "loopback" // TCP, in tests
+const originLoopback origin = "loopback" // TCP from the node's own machine; used only in tests
 
 // request is a raw request of a test.
 type request struct {
@@ -781,7 +780,7 @@ func mustJSON(t testing.TB, v any) string {
 	return string(b)
 }
 
-// requests counts what a node has answered on a route.
+// requests returns how many requests a node has served on a route.
 func (r *testCluster) requests(id peer.ID, route string) float64 {
 	r.t.Helper()
 	families, err := r.registry[id].Gather()

@@ -14,29 +14,29 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// internalRoutes are for other agents, on the cluster port only. Every agent with a certificate may
-// send commands; the rest is for servers, because edges are exposed to attacks.
+// internalRoutes returns the routes for other agents, which are served only on the cluster port. Every agent with a certificate may
+// forward commands. The other routes are closed to edge nodes, which are exposed to attacks.
 func internalRoutes() []route {
 	return []route{
 		internalRoute(http.MethodPost, "/v1/internal/apply", "Propose commands at the leader", internalApply, withEdges),
 		internalRoute(http.MethodPost, "/v1/internal/move", "Move the central role", internalMove),
 		internalRoute(http.MethodPost, "/v1/internal/join", "Admit a joining machine", internalJoin),
 		internalRoute(http.MethodPost, "/v1/internal/dialback", "Try to reach a joining machine", internalDialBack),
-		internalRoute(http.MethodGet, "/v1/internal/boot", "The caller's last start, as the node table has it", internalBoot),
+		internalRoute(http.MethodGet, "/v1/internal/boot", "Show the caller's last recorded start", internalBoot),
 		internalRoute(http.MethodPost, "/v1/internal/forget", "Remove the caller, which was rolled back, from Raft", internalForget),
-		internalRoute(http.MethodGet, "/v1/internal/clock", "This node's wall clock", internalClock),
+		internalRoute(http.MethodGet, "/v1/internal/clock", "Read this node's wall clock", internalClock),
 		internalRoute(http.MethodPost, "/v1/internal/reach", "Try a new connection to the caller", internalReach),
-		internalRoute(http.MethodGet, "/v1/internal/audit", "A digest of this node's audit rows", internalAudit, withQuery("from", ""), withQuery("to", "")),
-		internalRoute(http.MethodGet, "/v1/internal/output", "The output of an attempt on this node", internalOutput, withQuery("fence", ""), withQuery("from", "")),
-		internalRoute(http.MethodGet, "/v1/internal/local", "This node's own data", internalLocal),
-		internalRoute(http.MethodGet, "/v1/internal/figures", "The last day in figures", internalFigures, withQuery("own", ""), withQuery("nodes", ""), withQuery("since", ""), withQuery("step", "")),
-		internalRoute(http.MethodGet, "/v1/internal/log", "The last lines of this node's log, without secrets", internalLog, logQuery),
+		internalRoute(http.MethodGet, "/v1/internal/audit", "Compute a digest of this node's audit rows", internalAudit, withQuery("from", ""), withQuery("to", "")),
+		internalRoute(http.MethodGet, "/v1/internal/output", "Read the output of an attempt on this node", internalOutput, withQuery("fence", ""), withQuery("from", "")),
+		internalRoute(http.MethodGet, "/v1/internal/local", "Show this node's local data", internalLocal),
+		internalRoute(http.MethodGet, "/v1/internal/figures", "Show the statistics of the last 24 hours", internalFigures, withQuery("own", ""), withQuery("nodes", ""), withQuery("since", ""), withQuery("step", "")),
+		internalRoute(http.MethodGet, "/v1/internal/log", "Read the last lines of this node's log, without secrets", internalLog, logQuery),
 		internalRoute(http.MethodPost, "/v1/internal/doctor", "Check this node", runDoctor),
-		internalRoute(http.MethodGet, "/v1/internal/turned-away", "Who got no session at this node's door", internalTurnedAway),
-		internalRoute(http.MethodGet, "/v1/internal/access", "Who signed in, opened documents or was refused at this node", internalAccesses,
+		internalRoute(http.MethodGet, "/v1/internal/turned-away", "List the users who were denied a session at this node's door", internalTurnedAway),
+		internalRoute(http.MethodGet, "/v1/internal/access", "Search this node's access log", internalAccesses,
 			withQuery("since", ""), withQuery("before", ""), withQuery("kind", ""), withQuery("user", ""), withQuery("document", ""), withQuery("limit", "")),
-		internalRoute(http.MethodGet, "/v1/internal/snapshots", "The snapshots that this node has saved", internalSnapshots),
-		internalRoute(http.MethodGet, "/v1/internal/sessions", "This node's sessions", internalSessions, withFind(slices.Sorted(maps.Keys(sessionFinder().columns))...),
+		internalRoute(http.MethodGet, "/v1/internal/snapshots", "List the snapshots that this node has saved", internalSnapshots),
+		internalRoute(http.MethodGet, "/v1/internal/sessions", "List this node's sessions", internalSessions, withFind(slices.Sorted(maps.Keys(sessionFinder().columns))...),
 			withQuery("engine", ""), withQuery("document", ""), withQuery("user", ""), withQuery("before", "")),
 		internalRoute(http.MethodDelete, "/v1/internal/sessions/{id}", "End one of this node's sessions", internalCloseSession),
 		internalRoute(http.MethodPost, "/v1/internal/sessions/{id}/move", "Move one of this node's sessions to another engine, or choose the engine", internalMoveSession),
@@ -49,22 +49,22 @@ func internalRoute[In, Out any, P answer[Out]](method, pattern, summary string, 
 
 func withEdges(r *route) { r.edges = true }
 
-// admitPeer admits agents of this cluster.
+// admitPeer checks that the caller is an agent of this cluster and may use the route.
 func (c *call) admitPeer() error {
 	p, ok := c.r.Context().Value(peerKey{}).(peerIdentity)
 	switch {
 	case !ok || !p.id.Valid():
-		return problem(http.StatusForbidden, api.CodeDenied, "this is for agents of the cluster", "")
+		return problem(http.StatusForbidden, api.CodeDenied, "only agents of this cluster may use this route", "")
 	case c.s.cfg.Backend.View().Removed(p.id):
 		return problem(http.StatusForbidden, api.CodeDenied, "the node was removed from the cluster", "")
 	case p.class != peer.ClassServer && !c.route.edges:
-		return problem(http.StatusForbidden, api.CodeDenied, "this is for servers", "")
+		return problem(http.StatusForbidden, api.CodeDenied, "edge nodes may not use this route", "")
 	}
 	c.caller = caller{peer: p.id, class: p.class}
 	return nil
 }
 
-// checkLeader fails on a node that is not the leader, before anything has been done.
+// checkLeader returns an error unless this node is the leader. Handlers call it before they change anything.
 func (c *call) checkLeader() error {
 	if c.s.cfg.Backend.Raft().Leader == c.self() {
 		return nil
@@ -73,7 +73,7 @@ func (c *call) checkLeader() error {
 }
 
 func notLeader() *api.Problem {
-	return problem(http.StatusServiceUnavailable, api.CodeNotLeader, "this node is not the leader", "ask the leader")
+	return problem(http.StatusServiceUnavailable, api.CodeNotLeader, "this node is not the leader", "send the request to the leader")
 }
 
 func internalMove(c *call, in rpc.MoveRequest) (api.Nothing, error) {
@@ -135,7 +135,7 @@ func internalSessions(c *call, _ api.Nothing) (api.List[api.Session], error) {
 func internalCloseSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	id := c.r.PathValue("id")
 	if !c.s.cfg.Backend.CloseSession(id) {
-		return api.Nothing{}, notFound("the session is not here")
+		return api.Nothing{}, notFound("the session is not on this node")
 	}
 	return api.Nothing{}, nil
 }
@@ -155,9 +155,8 @@ func internalReach(c *call, _ api.Nothing) (rpc.ReachAnswer, error) {
 	return rpc.ReachAnswer{}, nil
 }
 
-// internalBoot tells a node about its own last start, so that it notices if its data directory was
-// rolled back. It answers from this node's state: the caller asks every member and believes the
-// newest.
+// internalBoot returns the calling node's last recorded start, so that the node can detect that its data directory was rolled back.
+// The local state is sufficient, because the caller queries every member and uses the newest response.
 func internalBoot(c *call, _ api.Nothing) (rpc.Boot, error) {
 	v := c.s.cfg.Backend.View()
 	c.setView(v)
@@ -180,14 +179,13 @@ func internalForget(c *call, in rpc.ForgetRequest) (api.Nothing, error) {
 	return api.Nothing{}, c.s.cfg.Backend.Forget(c.boundedContext(), id)
 }
 
-// internalApply proposes the commands that other agents forward. Each is authorised as if its
-// caller had come here.
+// internalApply proposes the commands that other agents forward. Each is authorized as if its client had called this node directly.
 func internalApply(c *call, in rpc.ApplyRequest) (rpc.ApplyAnswer, error) {
 	if err := c.checkLeader(); err != nil {
 		return rpc.ApplyAnswer{}, err
 	}
 	if n := len(in.Items); n == 0 || n > fsm.MaxEntryItems {
-		return rpc.ApplyAnswer{}, malformed("give 1 to 256 items", "")
+		return rpc.ApplyAnswer{}, malformed("a batch must have 1 to 256 items", "")
 	}
 	v := c.s.cfg.Backend.View()
 	out := rpc.ApplyAnswer{Items: make([]rpc.ApplyResult, len(in.Items))}
@@ -197,7 +195,7 @@ func internalApply(c *call, in rpc.ApplyRequest) (rpc.ApplyAnswer, error) {
 	for i, it := range in.Items {
 		p, refused := c.checkItem(v, it, &known)
 		if refused != nil && refused.Status < http.StatusInternalServerError && !confirmed {
-			// A newly elected leader may not have the token yet, or what it is for.
+			// A newly elected leader's state may still lack the token, or the object that the command refers to.
 			if now, err := c.s.cfg.Backend.ReadHere(c.boundedContext()); err == nil {
 				v, confirmed = now, true
 				known = callerCache{}
@@ -213,7 +211,7 @@ func internalApply(c *call, in rpc.ApplyRequest) (rpc.ApplyAnswer, error) {
 	for i, o := range c.s.cfg.Backend.ProposeAll(c.boundedContext(), ready) {
 		out.Items[place[i]] = applyResultOf(o)
 	}
-	c.s.cfg.Backend.PushCommit(c.caller.peer) // it answers from its own state
+	c.s.cfg.Backend.PushCommit(c.caller.peer) // The follower needs the commit before it can respond to its client.
 	return out, nil
 }
 
@@ -238,7 +236,7 @@ func applyResultOf(o consensus.Outcome) rpc.ApplyResult {
 func (c *call) checkItem(v fsm.View, it rpc.ApplyItem, known *callerCache) (fsm.Proposal, *api.Problem) {
 	cmd, err := fsm.Decode(it.Command)
 	if it.ID == (fsm.CommandID{}) || err != nil {
-		return fsm.Proposal{}, invalid("the command is malformed, or newer than this usher", "upgrade usher on every server")
+		return fsm.Proposal{}, invalid("the command is malformed, or newer than this usher", "upgrade usher on every node")
 	}
 	actor, refused := c.s.authorise(v, c.now(), peerIdentity{c.caller.peer, c.caller.class}, it, cmd, known)
 	if refused != nil {
@@ -247,8 +245,8 @@ func (c *call) checkItem(v fsm.View, it rpc.ApplyItem, known *callerCache) (fsm.
 	return fsm.Proposal{ID: it.ID, Known: it.Known, Actor: actor, Command: cmd}, nil
 }
 
-// callerCache is the last token of a batch and its caller, in one view of the state: most commands
-// of a batch come from one program.
+// callerCache remembers the result of the last token check in a batch, because most commands in a batch come from one program. It
+// is valid for one view of the state.
 type callerCache struct {
 	text string
 	who  caller
@@ -263,13 +261,13 @@ func (k *callerCache) check(s *Server, v fsm.View, text string, now time.Time) (
 	return k.who, k.why
 }
 
-// authorise identifies an item's actor and decides whether it may propose the command.
+// authorise identifies the actor of a forwarded command and checks that it may propose the command. There are three kinds:
 //
-//	token  the token's owner, by role and scope; never what an agent claims
-//	local  a user of the sender's own socket: a server is trusted on that
-//	node   the sender itself, about itself
+//	token   the token's owner, checked by role and scope; the sending agent's claims are ignored
+//	local   a user of the sending node's socket; the sender is trusted unless it is an edge node
+//	node    the sending node, for commands about itself
 //
-// Nothing else is accepted; commands of the leader's own are never forwarded.
+// Nothing else is accepted. Commands that only the leader may propose are never forwarded.
 func (s *Server) authorise(v fsm.View, now time.Time, from peerIdentity, it rpc.ApplyItem, cmd fsm.Command, known *callerCache) (fsm.Actor, *api.Problem) {
 	kind := fsm.KindOf(cmd)
 	byOperator := kind.Proposer() == fsm.ByOperator && kind.Role() != ""

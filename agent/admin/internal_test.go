@@ -271,7 +271,7 @@ func TestCommandsAreBatched(t *testing.T) {
 				}
 				revisions[i] = res.Revision
 			})
-			synctest.Wait() // the first leaves alone, the rest waits
+			synctest.Wait() // The first command is sent alone, and the rest queue behind it.
 		}
 		waiting, calls := r.node[n2].f.Waiting(n1)
 		if waiting != callers-1 || calls != 1 {
@@ -333,7 +333,7 @@ func TestSlowCallsToTheLeader(t *testing.T) {
 		}
 		time.Sleep(rpc.CallPatience)
 		synctest.Wait()
-		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 { // the second has come back
+		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 { // The second call has returned.
 			t.Errorf("%d calls after %v", n, time.Since(began))
 		}
 		for id := byte(1); id <= rpc.MaxCalls+1; id++ { // all slow
@@ -363,7 +363,7 @@ func TestNotSentAndUnknown(t *testing.T) {
 			var not *consensus.NotSentError
 			return errors.As(err, &not), err
 		}
-		// No listener: not sent.
+		// Without a listener, the command is not sent.
 		r.net.Reset(r.node[n1].host)
 		r.node[n1].served.Wait()
 		if not, err := apply(context.Background(), 1); !not {
@@ -373,7 +373,7 @@ func TestNotSentAndUnknown(t *testing.T) {
 		if _, err := apply(context.Background(), 2); err != nil {
 			t.Fatal(err)
 		}
-		// The leader dies while it works: unknown.
+		// If the leader dies while applying the command, the outcome is unknown.
 		r.node[n1].b.onApply = func(fsm.Proposal) error {
 			r.net.Reset(r.node[n1].host)
 			return errors.New("dead")
@@ -385,7 +385,7 @@ func TestNotSentAndUnknown(t *testing.T) {
 		r.node[n1].served.Wait()
 		r.node[n1].b.onApply = nil
 		r.start(r.node[n1])
-		// A black hole on a new connection: the dial times out, not sent.
+		// If the network drops the packets of a new connection, the dial times out and the command is not sent.
 		r.net.Cut(r.node[n1].host, r.node[n2].host)
 		ctx, cancel := context.WithTimeout(context.Background(), 7*time.Second)
 		defer cancel()
@@ -394,7 +394,7 @@ func TestNotSentAndUnknown(t *testing.T) {
 			t.Errorf("black hole: not sent %v after %v, %v", not, time.Since(began), err)
 		}
 		r.net.HealAll()
-		// A black hole behind a live connection: sent, no answer, unknown.
+		// If it drops the packets of an established connection, the command is sent but the outcome is unknown.
 		if _, err := apply(context.Background(), 5); err != nil {
 			t.Fatal(err)
 		}
@@ -405,12 +405,12 @@ func TestNotSentAndUnknown(t *testing.T) {
 			t.Errorf("no answer: not sent %v, %v", not, err)
 		}
 		r.net.HealAll()
-		// The node answers that it is not the leader: not sent.
+		// If the node responds that it is not the leader, the command counts as not sent.
 		r.tr.setLeader(n3)
 		if not, err := apply(context.Background(), 7); !not || !errors.Is(err, consensus.ErrNotLeader) {
 			t.Errorf("not the leader: not sent %v, %v", not, err)
 		}
-		// It lost the leadership in the middle of a batch.
+		// The same applies if the node loses leadership in the middle of a batch.
 		r.tr.setLeader(n1)
 		r.node[n1].b.onApply = func(fsm.Proposal) error { return &consensus.NotSentError{Err: consensus.ErrNotLeader} }
 		if not, err := apply(context.Background(), 8); !not {
@@ -442,7 +442,7 @@ func TestCancelledCommandIsNotSent(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range rpc.MaxCalls {
 			wg.Go(func() { _, _ = r.node[n2].f.Apply(context.Background(), n1, localRun(byte(i))) })
-			time.Sleep(2 * rpc.CallPatience) // each in a call of its own
+			time.Sleep(2 * rpc.CallPatience) // Each command gets its own call.
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()

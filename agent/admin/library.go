@@ -25,7 +25,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Files are this node's copies of libraries.
+// Files gives access to this node's library replicas.
 type Files interface {
 	Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error)
 	Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
@@ -39,32 +39,32 @@ type Files interface {
 func libraryRoutes() []route {
 	const tables = fsm.InLibraries | fsm.InFiles | fsm.InNodes
 	const one = "/v1/libraries/{name}"
-	few := withQuery("carriers", "at most so many of a library: the node that answers, then those that are behind; without it all")
+	few := withQuery("carriers", "maximum number of replicas to show per library, preferring the responding node and replicas that are behind; all by default")
 	return []route{
-		readRoute("/v1/libraries", fsm.RoleViewer, "The libraries", listLibraries, withFallback, withTables(tables), withPages, few),
-		readRoute(one, fsm.RoleViewer, "One library, and how far its copies are", showLibrary, withFallback, withTables(tables), few),
-		writeRoute(http.MethodPut, one, fsm.KindPutLibrary, "Create or change a library", putLibrary, withCondition, withOptionalBody),
+		readRoute("/v1/libraries", fsm.RoleViewer, "List the libraries", listLibraries, withFallback, withTables(tables), withPages, few),
+		readRoute(one, fsm.RoleViewer, "Show a library and the state of its replicas", showLibrary, withFallback, withTables(tables), few),
+		writeRoute(http.MethodPut, one, fsm.KindPutLibrary, "Create or update a library", putLibrary, withCondition, withOptionalBody),
 		writeRoute(http.MethodDelete, one, fsm.KindRemoveLibrary, "Remove a library; its files stay in the folders", removeLibrary, withCondition),
-		writeRoute(http.MethodPost, one+"/clean", fsm.KindCleanFiles, "Forget past versions of files", cleanLibrary),
-		actionRoute(http.MethodPost, one+"/confirm", fsm.RoleAdmin, "Let this node use a folder that it left alone, or delete what is gone from one", confirmFolder, withOptionalBody),
-		readRoute(one+"/folder", fsm.RoleOperator, "This node's own copy: what is missing, and what was set aside", showFolder, withFallback),
-		readRoute(one+"/files", fsm.RoleViewer, "The files of a library", listFiles, withScope, withFallback, withTables(tables), withPages,
-			withQuery("prefix", "only those whose paths begin with this"), withQuery("deleted", "deleted ones, too"),
-			withQuery("past", "past versions, too, each behind the one that replaced it")),
-		readRoute(one+"/browse", fsm.RoleViewer, "A folder of a library: its files, and its folders with what is below them", browseLibrary, withScope, withFallback, withTables(tables), withFind("name", "size", "published"),
-			withQuery("folder", "path of the folder; a search finds files in all folders below it"), withQuery("deleted", "deleted files, too")),
-		readRoute(one+"/missing", fsm.RoleViewer, "Versions of files whose bytes no node has that answers", listMissingFiles, withScope, withFallback, withTables(tables), withPages,
-			withQuery("past", "past versions, too")),
-		readRoute(one+"/files/{path...}", fsm.RoleViewer, "The versions of a file, the newest first", showFile, withScope, withFallback, withTables(tables)),
-		fileRoute(http.MethodGet, one+"/content/{path...}", "A file's bytes", serveFile, withQuery("revision", "of a past version, instead of the present one")),
-		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the body", putFile, withCondition),
-		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its past versions stay for a while", deleteFile, withCondition),
-		fileRoute(http.MethodPost, one+"/uploads", "Send bytes that a change will use", uploadFile),
-		fileRoute(http.MethodPost, one+"/changes", "Change files together, or none of them", changeFiles, withQuery("progress", "answer with lines that say how far it is")),
+		writeRoute(http.MethodPost, one+"/clean", fsm.KindCleanFiles, "Delete old versions of files", cleanLibrary),
+		actionRoute(http.MethodPost, one+"/confirm", fsm.RoleAdmin, "Confirm that this node may take over a folder, or that files missing from it may be deleted", confirmFolder, withOptionalBody),
+		readRoute(one+"/folder", fsm.RoleOperator, "Show the missing and set-aside files of this node's replica", showFolder, withFallback),
+		readRoute(one+"/files", fsm.RoleViewer, "List the files of a library", listFiles, withScope, withFallback, withTables(tables), withPages,
+			withQuery("prefix", "only files whose paths have this prefix"), withQuery("deleted", "include deleted files"),
+			withQuery("past", "include old versions, each listed after the version that replaced it")),
+		readRoute(one+"/browse", fsm.RoleViewer, "List the files and subfolders in a folder of a library", browseLibrary, withScope, withFallback, withTables(tables), withFind("name", "size", "published"),
+			withQuery("folder", "path of the folder; a search also covers all subfolders"), withQuery("deleted", "include deleted files")),
+		readRoute(one+"/missing", fsm.RoleViewer, "List the file versions whose content is on no reachable node", listMissingFiles, withScope, withFallback, withTables(tables), withPages,
+			withQuery("past", "include old versions")),
+		readRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first", showFile, withScope, withFallback, withTables(tables)),
+		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file", serveFile, withQuery("revision", "revision of an old version to download instead of the current one")),
+		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body", putFile, withCondition),
+		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while", deleteFile, withCondition),
+		fileRoute(http.MethodPost, one+"/uploads", "Upload content for a later change", uploadFile),
+		fileRoute(http.MethodPost, one+"/changes", "Change several files atomically", changeFiles, withQuery("progress", "stream the progress as JSON lines")),
 	}
 }
 
-// fileRoute is a route whose bodies are files: they have no limit of size, nor of time while bytes come.
+// fileRoute returns a route that transfers files. Its bodies have no size limit, and it does not time out while data is flowing.
 func fileRoute(method, pattern, summary string, handle func(*call), as ...attribute) route {
 	r := route{method: method, pattern: pattern, access: access{role: fsm.RoleAuthor, scoped: true}, summary: summary, status: http.StatusOK, handle: handle}
 	if method != http.MethodGet {
@@ -113,11 +113,12 @@ func libraryIn(v fsm.View, name string) (*fsm.Library, error) {
 		return row, nil
 	}
 	p := notFound("there is no library %q", truncate(name, 64))
-	p.Next = "usher library list shows the names"
+	p.Next = "run usher library list to see the names"
 	return nil, p
 }
 
-// library is the one that a request names. After a start this node's state may be too old to have it.
+// library returns the library in the request path. If the local state lacks it, as can happen just after a start, it tries a
+// linearizable read.
 func (c *call) library() (*fsm.Library, error) {
 	name := c.r.PathValue("name")
 	if row := c.s.cfg.Backend.View().Library(name); row != nil {
@@ -130,7 +131,7 @@ func (c *call) library() (*fsm.Library, error) {
 	return libraryIn(v, name)
 }
 
-// alive are the nodes that gossip sees.
+// alive returns the set of nodes that gossip considers alive or suspect.
 func (c *call) alive() map[peer.ID]bool {
 	out := map[peer.ID]bool{c.self(): true}
 	for _, p := range c.s.cfg.Backend.Peers() {
@@ -147,7 +148,7 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 	reported := map[peer.ID]bool{}
 	for _, c := range v.Carriers(l.ID()) {
 		reported[c.Node] = true
-		// A node says at once when something is missing, and only now and then that nothing is.
+		// A node reports missing files immediately, but confirms that it is complete only occasionally.
 		n := api.Carrier{Node: refOf(v, c.Node), Folder: c.Folder, Complete: c.Missing == 0 && c.Stopped() == "", Missing: c.Missing, Problem: c.Stopped(), At: c.At.Time()}
 		var texts []string
 		for _, w := range c.Warnings() {
@@ -155,7 +156,7 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 		}
 		n.Warning = strings.Join(texts, "; ")
 		if !alive[c.Node] && c.Complete < l.Latest {
-			n.Complete, n.Problem = false, cmp.Or(n.Problem, "the node does not answer, and lacks the latest changes")
+			n.Complete, n.Problem = false, cmp.Or(n.Problem, "the node is unreachable and lacks the latest changes")
 		}
 		out.Carriers = append(out.Carriers, n)
 	}
@@ -163,7 +164,7 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 		if library.Carries(l, n, false) && !reported[n.ID] {
 			soon := api.Carrier{Node: api.Ref{ID: n.ID, Name: n.Name}}
 			if !alive[n.ID] {
-				soon.Problem = "the node does not answer"
+				soon.Problem = "the node is unreachable"
 			}
 			out.Carriers = append(out.Carriers, soon)
 		}
@@ -181,7 +182,8 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 
 func byCarrierName(a, b api.Carrier) int { return byName(a.Node, b.Node) }
 
-// withFewCarriers keeps this node, then those that are behind, then others. With most 0 it keeps all.
+// withFewCarriers limits the number of replicas in l. It prefers this node, and then replicas that are behind. A limit of 0 keeps
+// all.
 func withFewCarriers(l api.Library, most int, self peer.ID) api.Library {
 	if most == 0 || len(l.Carriers) <= most {
 		return l
@@ -251,7 +253,7 @@ func cleanLibrary(c *call, in api.CleanSpec) (api.Cleaned, error) {
 		return api.Cleaned{}, err
 	}
 	if in.Older < 0 {
-		return api.Cleaned{}, invalid("older cannot be negative", "")
+		return api.Cleaned{}, invalid("the field older must not be negative", "")
 	}
 	before := fsm.StampOf(c.now().Add(-time.Duration(in.Older)))
 	var out api.Cleaned
@@ -322,7 +324,7 @@ func matchesAny(patterns []string, text string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return rules.Matches(p, text) })
 }
 
-// includesFile reports whether a file is in scope: the patterns of documents are those of LIBRARY/PATH.
+// includesFile reports whether a file is in scope. The token's document patterns are matched against LIBRARY/PATH.
 func (s *scope) includesFile(library, path string) bool {
 	return s == nil || len(s.Tags)+len(s.Tasks) == 0 && matchesAny(s.Documents, library+"/"+path)
 }
@@ -360,7 +362,7 @@ func listFiles(c *call) (api.List[api.File], error) {
 		if len(some) == 0 {
 			continue
 		}
-		if len(out.Items) >= w.limit { // a file's versions are not torn apart
+		if len(out.Items) >= w.limit { // The versions of one file stay on the same page.
 			out.Next = cursorOf(last)
 			break
 		}
@@ -372,7 +374,7 @@ func listFiles(c *call) (api.List[api.File], error) {
 	return out, nil
 }
 
-// versionsOf are those versions of a file that have bytes: the present one, and with past the others.
+// versionsOf returns the current version of a file and, if past is set, its old versions. Deletions are omitted.
 func versionsOf(f *fsm.File, past bool) []fsm.Version {
 	if !past {
 		if version, there := f.Present(); there {
@@ -402,7 +404,7 @@ func fileOf(v fsm.View, l *fsm.Library, f *fsm.File, version fsm.Version) api.Fi
 	return out
 }
 
-// fileIn finds a file of the request that its caller may know of.
+// fileIn returns the file in the request path. A file outside the caller's scope is reported as not found.
 func (c *call) fileIn(v fsm.View) (*fsm.Library, *fsm.File, error) {
 	row, err := libraryIn(v, c.r.PathValue("name"))
 	if err != nil {
@@ -442,7 +444,7 @@ func showFile(c *call) (api.FileVersions, error) {
 	return out, nil
 }
 
-// serveFile sends a file so that no browser ever shows it as a page of the console.
+// serveFile sends a file as a download, so that a browser never renders it with the console's origin.
 func serveFile(c *call) {
 	v, err := c.read()
 	if err != nil {
@@ -474,7 +476,7 @@ func serveFile(c *call) {
 	http.ServeContent(slowWriter{c.w, &streamWriter{c: c}}, c.r, "", version.Changed.Time(), file)
 }
 
-// slowWriter lets an answer take as long as somebody reads it.
+// slowWriter lets a response take any amount of time, as long as the client keeps reading.
 type slowWriter struct {
 	http.ResponseWriter
 	stream *streamWriter
@@ -483,7 +485,7 @@ type slowWriter struct {
 // Write implements io.Writer.
 func (w slowWriter) Write(b []byte) (int, error) { return w.stream.Write(b) }
 
-// versionOf is a version by its revision; "" is the present one.
+// versionOf returns the version of a file with the given revision, or the current version if revision is "".
 func versionOf(f *fsm.File, revision string) (fsm.Version, error) {
 	if revision == "" {
 		if version, there := f.Present(); there {
@@ -499,7 +501,7 @@ func versionOf(f *fsm.File, revision string) (fsm.Version, error) {
 	return fsm.Version{}, notFound("%s has no version %s", f.Path, truncate(revision, 32))
 }
 
-// filesProblem explains what a node's copy of a library cannot do.
+// filesProblem converts an error of the local replica to a problem with advice.
 func (c *call) filesProblem(row *fsm.Library, err error) error {
 	if err == nil {
 		return nil
@@ -511,14 +513,14 @@ func (c *call) filesProblem(row *fsm.Library, err error) error {
 	case errors.Is(err, library.ErrNotHere):
 		return problem(http.StatusMisdirectedRequest, api.CodeNotCarrier, err.Error(), otherCarriers(c.s.cfg.Backend.View(), row))
 	case errors.Is(err, library.ErrNobodyHas):
-		return problem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start the nodes that had it: usher file history")
+		return problem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start the nodes that had the file; usher file history lists them")
 	case errors.Is(err, library.ErrFewDisks):
-		return problem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start more nodes that carry it: usher library status "+row.Name)
+		return problem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start more nodes that have a replica: usher library status "+row.Name)
 	}
 	return err
 }
 
-// otherCarriers says who has what this node does not.
+// otherCarriers returns advice that names nodes with a working replica of the library.
 func otherCarriers(v fsm.View, row *fsm.Library) string {
 	var names []string
 	for _, c := range v.Carriers(row.ID()) {
@@ -528,12 +530,12 @@ func otherCarriers(v fsm.View, row *fsm.Library) string {
 	}
 	slices.Sort(names)
 	if len(names) == 0 {
-		return "no node has one yet: usher library status " + row.Name
+		return "no node has a replica yet: usher library status " + row.Name
 	}
-	return "ask a node that has one: " + strings.Join(names[:min(len(names), 5)], ", ")
+	return "use a node that has a replica: " + strings.Join(names[:min(len(names), 5)], ", ")
 }
 
-// uploadReader reads an upload: there is no limit but that something comes.
+// uploadReader reads a request body of any size. It times out only if the client stops sending.
 type uploadReader struct{ c *call }
 
 // Read implements io.Reader.
@@ -561,7 +563,8 @@ func uploadFile(c *call) {
 	c.answer(&api.Upload{Content: content.ID(id).String(), Size: size}, err)
 }
 
-// target is the library and the path of a change to one file. What is out of scope is refused before anything is sent.
+// target returns the library and path for a change to one file. It rejects a path outside the caller's scope before the body is
+// uploaded.
 func (c *call) target() (*fsm.Library, string, error) {
 	row, err := c.library()
 	if err != nil {
@@ -603,7 +606,7 @@ func deleteFile(c *call) {
 	c.answer(&out, err)
 }
 
-// publish carries changes out in the caller's name.
+// publish applies file changes on behalf of the caller.
 func (c *call) publish(row *fsm.Library, changes []fsm.FileChange, tell func(library.Progress)) (api.Published, error) {
 	for i := range changes {
 		if err := ignored(row, changes[i].Path); err != nil {
@@ -611,7 +614,7 @@ func (c *call) publish(row *fsm.Library, changes []fsm.FileChange, tell func(lib
 		}
 	}
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
-		c.renewBound() // waiting for copies may have taken long
+		c.renewBound() // Waiting for the replicas may have used up the timeout.
 		return c.propose(&fsm.PublishFiles{Library: row.Name, Publication: p})
 	}
 	out, err := c.s.cfg.Files.Publish(c.ctx, row.ID(), changes, commit, tell)
@@ -623,7 +626,7 @@ func (c *call) publish(row *fsm.Library, changes []fsm.FileChange, tell func(lib
 
 func ignored(row *fsm.Library, path string) error {
 	if rules.Ignores(row.Ignore, path) {
-		return invalid(fmt.Sprintf("library %s takes no file %s", row.Name, truncate(path, 256)), "see ignore in usher library show")
+		return invalid(fmt.Sprintf("library %s ignores the file %s", row.Name, truncate(path, 256)), "usher library show lists its ignore patterns")
 	}
 	return nil
 }
@@ -652,10 +655,10 @@ func changeFiles(c *call) {
 	c.publishWithProgress(row, changes)
 }
 
-// maxChangesBody has room for fsm.MaxPublished changes.
+// maxChangesBody is large enough for fsm.MaxPublished changes.
 const maxChangesBody = 16 << 20
 
-// publishWithProgress answers with lines. The status is sent before the outcome is known.
+// publishWithProgress streams the progress as JSON lines. The HTTP status is sent before the outcome is known.
 func (c *call) publishWithProgress(row *fsm.Library, changes []fsm.FileChange) {
 	c.setHeaders("application/x-ndjson")
 	lines := lineWriter{c, json.NewEncoder(&streamWriter{c: c})}
@@ -671,7 +674,7 @@ func (c *call) publishWithProgress(row *fsm.Library, changes []fsm.FileChange) {
 	lines.write(api.PublishLine{Published: &out})
 }
 
-// lineWriter sends each line at once. The client may have gone: the changes go on.
+// lineWriter flushes each line immediately. It ignores write errors, because publishing continues if the client disconnects.
 type lineWriter struct {
 	c   *call
 	enc *json.Encoder
@@ -683,7 +686,7 @@ func (w lineWriter) write(line api.PublishLine) {
 	}
 }
 
-// changesOf turns what a caller asks for into changes of the state.
+// changesOf validates the requested changes and converts them for the state machine.
 func (c *call) changesOf(in api.FileChanges) (*fsm.Library, []fsm.FileChange, error) {
 	v, err := c.read()
 	if err != nil {
@@ -694,7 +697,7 @@ func (c *call) changesOf(in api.FileChanges) (*fsm.Library, []fsm.FileChange, er
 		return nil, nil, err
 	}
 	if len(in.Changes) == 0 || len(in.Changes) > fsm.MaxPublished {
-		return nil, nil, invalid(fmt.Sprintf("%d changes: 1 to %d can take effect together", len(in.Changes), fsm.MaxPublished), "")
+		return nil, nil, invalid(fmt.Sprintf("the request has %d changes, but must have 1 to %d", len(in.Changes), fsm.MaxPublished), "")
 	}
 	out := make([]fsm.FileChange, len(in.Changes))
 	for i, change := range in.Changes {
@@ -717,7 +720,7 @@ func (c *call) changeOf(v fsm.View, row *fsm.Library, in api.FileChange) (fsm.Fi
 	case in.Etag == "*":
 		out.If = fsm.Absent
 	case in.Etag != "" && (err != nil || rev == 0):
-		return out, invalid(fmt.Sprintf("%s: %q is no etag", out.Path, truncate(in.Etag, 64)), "use the file's etag, or *")
+		return out, invalid(fmt.Sprintf("%s: %q is not an etag", out.Path, truncate(in.Etag, 64)), "use the file's etag, or *")
 	default:
 		out.If = fsm.Match(rev)
 	}
@@ -728,7 +731,7 @@ func (c *call) changeOf(v fsm.View, row *fsm.Library, in api.FileChange) (fsm.Fi
 		}
 	}
 	if given != 1 {
-		return out, invalid(out.Path+": give one of content, from and delete", "")
+		return out, invalid(out.Path+": specify exactly one of content, from and delete", "")
 	}
 	if in.Delete {
 		return out, nil
@@ -743,13 +746,13 @@ func (c *call) changeOf(v fsm.View, row *fsm.Library, in api.FileChange) (fsm.Fi
 	}
 	id, err := content.Parse(in.Content)
 	if err != nil {
-		return out, invalid(out.Path+": "+err.Error(), "use content of an upload")
+		return out, invalid(out.Path+": "+err.Error(), "use the content ID that the upload returned")
 	}
 	out.Content = fsm.Content(id)
 	return out, nil
 }
 
-// sourceOf is the version that PATH or PATH@REVISION names.
+// sourceOf returns the version that PATH or PATH@REVISION refers to.
 func (c *call) sourceOf(v fsm.View, row *fsm.Library, from string) (fsm.Version, error) {
 	path, revision := norm.NFC.String(from), ""
 	f := v.File(row.ID(), path)

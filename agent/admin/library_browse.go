@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// browseLibrary lists a folder of a library: files, and folders with what is below them. A search finds the files of all
-// folders below it.
+// browseLibrary lists the files and subfolders in a folder of a library, with totals for each subfolder. A search instead lists the
+// matching files at any depth.
 func browseLibrary(c *call) (api.List[api.Entry], error) {
 	q, err := c.parseFind()
 	if err != nil {
@@ -35,7 +35,7 @@ func browseLibrary(c *call) (api.List[api.Entry], error) {
 	}
 	var all []*api.Entry
 	for f := range v.FilesBelow(row.ID(), dir, "") {
-		if !q.matches(f.Path[len(dir):]) { // before its row is unpacked
+		if !q.matches(f.Path[len(dir):]) { // Filter first, to avoid decoding the file's versions.
 			continue
 		}
 		version, there := f.Present()
@@ -46,13 +46,13 @@ func browseLibrary(c *call) (api.List[api.Entry], error) {
 		if below, _, is := strings.Cut(f.Path[len(dir):], "/"); is && len(q.words) == 0 {
 			one.Path, one.Folder, one.Deleted = f.Path[:len(dir)+len(below)+1], true, false
 		}
-		if folder.IsDirEntry(f.Path) { // It only makes its folder appear.
+		if folder.IsDirEntry(f.Path) { // A directory entry makes its folder visible, but is not a file.
 			if !one.Folder {
 				continue
 			}
 			one.Files = 0
 		}
-		if n := len(all); one.Folder && n > 0 && samePath(all[n-1].Path, one.Path) { // what is in one folder comes together
+		if n := len(all); one.Folder && n > 0 && samePath(all[n-1].Path, one.Path) { // The files of a folder are adjacent.
 			of := all[n-1]
 			of.Files, of.Size = of.Files+one.Files, of.Size+one.Size
 			if one.At.After(of.At) {

@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	missingBatch = 1_000  // versions that the nodes are asked about together
-	missingPage  = 20_000 // versions after which a page ends, however few of them are missing
+	missingBatch = 1_000  // number of versions in one query to the nodes
+	missingPage  = 20_000 // number of versions checked per page, even if few of them are missing
 )
 
-// listMissingFiles lists what is lost unless a node that is away has it, or a backup.
+// listMissingFiles lists the file versions that no reachable node has. They are lost unless an unreachable node or a backup has
+// them.
 func listMissingFiles(c *call) (api.List[api.File], error) {
 	w, err := c.parsePage()
 	if err != nil {
@@ -58,7 +59,7 @@ func listMissingFiles(c *call) (api.List[api.File], error) {
 	return s.out, err
 }
 
-// missingSearch finds out which versions nobody has.
+// missingSearch checks in batches which file versions no node has.
 type missingSearch struct {
 	c     *call
 	view  fsm.View
@@ -72,7 +73,7 @@ type fileVersion struct {
 	version fsm.Version
 }
 
-// ask lists those of the batch that nobody has, and begins another one.
+// ask queries the nodes about the current batch, adds the missing versions to the result, and empties the batch.
 func (s *missingSearch) ask() error {
 	if len(s.batch) == 0 {
 		return nil
@@ -104,7 +105,7 @@ func (s *missingSearch) addSilent(nodes []peer.ID) {
 	slices.SortFunc(s.out.Missing, func(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// cut ends the page at its limit, but tears no file's versions apart.
+// cut truncates the page at limit, but keeps the versions of one file together.
 func (s *missingSearch) cut(limit int) {
 	all := s.out.Items
 	for limit < len(all) && all[limit].Path == all[limit-1].Path {

@@ -24,16 +24,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// fakeFiles is a node's copy of every library, in memory.
+// fakeFiles is an in-memory replica of every library.
 type fakeFiles struct {
 	t testing.TB
 	b *fakeBackend
 
 	mu        sync.Mutex
 	bytes     map[fsm.Content][]byte
-	err       error // of every call
+	err       error // returned by every call
 	confirmed []string
-	silent    []peer.ID // do not say what they have
+	silent    []peer.ID // nodes that Missing reports as unresponsive
 	aside     map[peer.ID][]folder.Aside
 }
 
@@ -127,10 +127,10 @@ func (f *fakeFiles) Status(uint64) (library.Status, error) {
 	return library.Status{Folder: "/srv/usher/sales", Missing: []string{"feb.csv"}, Aside: []folder.Aside{{Path: "jan.csv", Kept: "/srv/usher/sales/.usher/aside/1/jan.csv", At: epoch(), Size: 3}}, Free: 1 << 30}, f.err
 }
 
-// files are the fake files of a node.
+// files returns a node's fake replica.
 func (r *testCluster) files(id peer.ID) *fakeFiles { return r.node[id].s.cfg.Files.(*fakeFiles) }
 
-// seedLibrary makes the library sales, which alpha carries, with the file 2030/jan.csv.
+// seedLibrary creates the library sales, with a replica on alpha and the file 2030/jan.csv.
 func (r *testCluster) seedLibrary() {
 	r.t.Helper()
 	r.tr.must(r.t, &fsm.PutLibrary{Name: "sales", Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
@@ -203,7 +203,7 @@ func testFilesAreSentChangedAndRestored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	body := strings.NewReader(strings.Repeat("x", 2<<20)) // so long that the node is asked first
+	body := strings.NewReader(strings.Repeat("x", 2<<20)) // large enough for Expect: 100-continue
 	up, err := c.Upload(ctx, "sales", body, body.Size())
 	if err != nil || up.Size != 2<<20 {
 		t.Fatalf("%+v, %v", up, err)
@@ -323,7 +323,7 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 	}
 }
 
-// TestLibraryOfANodeThatHasStarted: its state is that of the last snapshot for a moment.
+// TestLibraryOfANodeThatHasStarted uses a library through a node that still has only the state of its last snapshot.
 func TestLibraryOfANodeThatHasStarted(t *testing.T) {
 	synctest.Test(t, testLibraryOfANodeThatHasStarted)
 }
@@ -354,7 +354,7 @@ func testLibraryOfANodeWithoutAFolder(t *testing.T) {
 	}
 }
 
-// TestMissingFiles: pages end where they should, and a file's versions stay together.
+// TestMissingFiles checks the page boundaries, and that a file's versions stay on one page.
 func TestMissingFiles(t *testing.T) { synctest.Test(t, testMissingFiles) }
 
 func testMissingFiles(t *testing.T) {
@@ -440,7 +440,7 @@ func testConfirmAndClean(t *testing.T) {
 	}
 }
 
-// What is read by HTTP never runs in a browser as a page of the console.
+// A browser must never render a downloaded file with the console's origin.
 func TestFilesAreNoPages(t *testing.T) { synctest.Test(t, testFilesAreNoPages) }
 
 func testFilesAreNoPages(t *testing.T) {
@@ -454,7 +454,7 @@ func testFilesAreNoPages(t *testing.T) {
 	}
 }
 
-// TestBrowse goes through folders as people do, and searches below one.
+// TestBrowse navigates through folders and searches within one.
 func TestBrowse(t *testing.T) { synctest.Test(t, testBrowse) }
 
 func testBrowse(t *testing.T) {

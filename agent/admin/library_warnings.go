@@ -13,16 +13,16 @@ func (s clusterState) libraryWarnings() []api.Warning {
 	for _, l := range s.view.Libraries() {
 		about := api.WarningObject{Kind: "library", Name: l.Name}
 		if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
-			w := warning(api.WarnLibraryQuota, about, fmt.Sprintf("library %s has %d%% of its quota in use", l.Name, used),
-				"delete files, or raise it: usher library set "+l.Name+" --quota SIZE")
-			if used >= api.QuotaUrgent { // soon nothing can be put into it
+			w := warning(api.WarnLibraryQuota, about, fmt.Sprintf("library %s uses %d%% of its quota", l.Name, used),
+				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE")
+			if used >= api.QuotaUrgent { // Writes to the library will soon fail.
 				w.Severity = api.SeverityCritical
 			}
 			out = append(out, w)
 		}
 		if l.Files > 0 && !s.hasWholeCopy(l) {
-			out = append(out, warning(api.WarnLibraryMissing, about, "no copy of library "+l.Name+" that can be reached has all files",
-				"usher library status "+l.Name+" says what is missing"))
+			out = append(out, warning(api.WarnLibraryMissing, about, "no reachable replica of library "+l.Name+" has all files",
+				"usher library status "+l.Name+" shows what is missing"))
 		}
 		for _, c := range s.view.Carriers(l.ID()) {
 			out = append(out, s.copyWarnings(l, c)...)
@@ -31,8 +31,8 @@ func (s clusterState) libraryWarnings() []api.Warning {
 	return out
 }
 
-// unpublishedFolders counts the copies that report unpublished files. A stopped copy in mode folder cannot report them, so it
-// counts too.
+// unpublishedFolders counts the replicas that report unpublished files. It includes stopped replicas in folder mode, because they
+// cannot report such files.
 func (s clusterState) unpublishedFolders() (n int) {
 	for _, l := range s.view.Libraries() {
 		for _, c := range s.view.Carriers(l.ID()) {
@@ -44,11 +44,11 @@ func (s clusterState) unpublishedFolders() (n int) {
 	return n
 }
 
-// copyWarnings returns the warnings that one node has reported about its copy of a library.
+// copyWarnings returns the warnings that one node has reported about its replica of a library.
 func (s clusterState) copyWarnings(l *fsm.Library, c *fsm.Carrier) (out []api.Warning) {
 	all, node := c.Warnings(), refOf(s.view, c.Node).Name
-	if why := c.Stopped(); why != "" && c.Node != s.self && s.alive(c.Node) { // That node itself has a notice.
-		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the copy is not kept up to date: " + why})
+	if why := c.Stopped(); why != "" && c.Node != s.self && s.alive(c.Node) { // The affected node shows its own notice.
+		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the replica is not being updated: " + why})
 	}
 	for _, reported := range all {
 		next := "run usher library status " + l.Name + " on " + node
@@ -62,7 +62,7 @@ func (s clusterState) copyWarnings(l *fsm.Library, c *fsm.Carrier) (out []api.Wa
 	return out
 }
 
-// hasWholeCopy reports whether a node that is there lacks no file of a library.
+// hasWholeCopy reports whether a reachable node has all files of a library.
 func (s clusterState) hasWholeCopy(l *fsm.Library) bool {
 	for _, c := range s.view.Carriers(l.ID()) {
 		if c.Missing == 0 && s.alive(c.Node) {

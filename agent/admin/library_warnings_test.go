@@ -46,7 +46,7 @@ func testLibraryWarnings(t *testing.T) {
 	}
 }
 
-// TestCopyWarnings checks that one node shows what another has reported about its copy.
+// TestCopyWarnings checks that one node shows the warnings that another has reported about its replica.
 func TestCopyWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)

@@ -23,15 +23,14 @@ func showLicense(c *call) (api.License, error) {
 	return currentLicense(v, c.now()), nil
 }
 
-// parsedLicense is a license file that was read.
+// parsedLicense is a parsed and validated license file.
 type parsedLicense struct {
 	row     fsm.License // as it would be stored
-	lines   string      // without the signature
+	lines   string      // the text without the signature
 	control string
 }
 
-// parseLicense reads a license by the cluster's settings. It refuses malformed lines and untrusted
-// signers.
+// parseLicense parses a license according to the cluster's settings. It rejects malformed lines and untrusted signers.
 func parseLicense(v fsm.View, in api.LicenseSpec, now time.Time) (parsedLicense, error) {
 	f, err := license.Parse([]byte(in.Text))
 	if err != nil {
@@ -49,10 +48,10 @@ func parseLicense(v fsm.View, in api.LicenseSpec, now time.Time) (parsedLicense,
 		return parsedLicense{}, malformedLicense(err)
 	}
 	if len(terms) > fsm.MaxLicenseTerms {
-		return parsedLicense{}, malformedLicense(fmt.Errorf("%d of its lines count something, and at most %d may", len(terms), fsm.MaxLicenseTerms))
+		return parsedLicense{}, malformedLicense(fmt.Errorf("the license has %d terms, but at most %d are supported", len(terms), fsm.MaxLicenseTerms))
 	}
 	if strings.ContainsFunc(in.Serial+in.Control, func(r rune) bool { return r < ' ' || r == 0x7f }) || len(in.Serial) > fsm.MaxNameBytes || len(in.Control) > fsm.MaxNameBytes {
-		return parsedLicense{}, invalid(fmt.Sprintf("a serial and a control number have at most %d printable bytes", fsm.MaxNameBytes), "")
+		return parsedLicense{}, invalid(fmt.Sprintf("the serial number and the control number must each be at most %d printable bytes", fsm.MaxNameBytes), "")
 	}
 	o := parsedLicense{row: fsm.License{Text: f.Export(), Serial: in.Serial, Signer: f.Signer, Until: endStamp(f.Until())}, lines: f.Text, control: in.Control}
 	o.row.Terms = fsmTerms(terms)
@@ -67,8 +66,7 @@ func fsmTerms(terms []license.Term) []fsm.Term {
 	return out
 }
 
-// endStamp is the stamp of an end. A stamp of 0 means never, so the one moment that has it is moved
-// by a nanosecond.
+// endStamp converts an expiry time to a stamp. Stamp 0 means "never", so the one time that maps to 0 is moved by a nanosecond.
 func endStamp(t time.Time) fsm.Stamp {
 	s := fsm.StampOf(t)
 	if s == 0 && !t.IsZero() {
@@ -78,10 +76,10 @@ func endStamp(t time.Time) fsm.Stamp {
 }
 
 func malformedLicense(err error) *api.Problem {
-	return invalid("the license cannot be read, and nothing was changed:\n"+err.Error(), "correct the file, or ask for it again: docs/licensing.md has the format")
+	return invalid("the license cannot be read, and nothing was changed:\n"+err.Error(), "correct the file, or request a new one; docs/licensing.md describes the format")
 }
 
-// checkSigner accepts or refuses a signer, "" for a file without a signature.
+// checkSigner checks a signer against the trusted keys. signer is "" if the file is not signed.
 func checkSigner(keys []string, signer string) error {
 	switch {
 	case signer == "" && len(keys) > 0:
@@ -93,7 +91,8 @@ func checkSigner(keys []string, signer string) error {
 	return nil
 }
 
-// lastLicenseChange is the row that a change is based on; Absent if there never was a license.
+// lastLicenseChange returns the latest license row as the precondition for the next change. It returns fsm.Absent if there has
+// never been a license.
 func lastLicenseChange(v fsm.View) (fsm.Match, fsm.Meta) {
 	if all := v.Licenses(); len(all) > 0 {
 		last := all[len(all)-1].Meta
@@ -120,8 +119,8 @@ func (c *call) compareLicense(v fsm.View, o parsedLicense) api.LicenseChange {
 	return out
 }
 
-// isCurrentLicense reports whether the same license was applied last. The control number is sealed:
-// a node that cannot open it assumes that it differs.
+// isCurrentLicense reports whether o equals the current license. If this node cannot decrypt the stored control number, it returns
+// false.
 func (c *call) isCurrentLicense(v fsm.View, o parsedLicense) bool {
 	l := v.License()
 	if l == nil || l.Text != o.row.Text || l.Serial != o.row.Serial || l.Until != o.row.Until || !slices.Equal(l.Terms, o.row.Terms) {
@@ -131,7 +130,7 @@ func (c *call) isCurrentLicense(v fsm.View, o parsedLicense) bool {
 	return err == nil && control == o.control
 }
 
-// controlNumber is the control number of the license in force.
+// controlNumber decrypts the control number of the current license.
 func (c *call) controlNumber() (string, error) {
 	if c.s.cfg.Open == nil {
 		return "", problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot open secrets", "")
@@ -142,7 +141,7 @@ func (c *call) controlNumber() (string, error) {
 	}
 	var sealed license.Sealed
 	if err := json.Unmarshal(plain, &sealed); err != nil {
-		return "", fmt.Errorf("read what is sealed of the license: %w", err)
+		return "", fmt.Errorf("decode the license's secret: %w", err)
 	}
 	return sealed.Control, nil
 }
@@ -181,15 +180,15 @@ func applyLicense(c *call, in api.LicenseSpec) (api.LicenseChange, error) {
 // sealLicense encrypts the confidential part of a license.
 func (c *call) sealLicense(v fsm.View, o parsedLicense) (keyID uint64, sealed []byte, err error) {
 	if n := v.Node(c.self()); c.s.cfg.Seal == nil || n != nil && n.Class == peer.ClassEdge {
-		return 0, nil, problem(http.StatusServiceUnavailable, api.CodeInternal, "this node has no keys to seal the license with", "apply it on a server: --address names another node")
+		return 0, nil, problem(http.StatusServiceUnavailable, api.CodeInternal, "this node has no keys to encrypt the license", "use --address to apply it on a node that is not an edge node")
 	}
 	key, err := license.ProofKey(o.row.Serial, o.control, o.lines)
 	if err != nil {
-		return 0, nil, fmt.Errorf("make the license's proof key: %w", err)
+		return 0, nil, fmt.Errorf("derive the license's proof key: %w", err)
 	}
 	plain, err := json.Marshal(license.Sealed{Control: o.control, Key: key})
 	if err != nil {
-		return 0, nil, fmt.Errorf("encode what is sealed of the license: %w", err)
+		return 0, nil, fmt.Errorf("encode the license's secret: %w", err)
 	}
 	return c.s.cfg.Seal(fsm.LicenseSecret, plain)
 }
@@ -233,7 +232,7 @@ func showLicenseFile(c *call) (api.LicenseFile, error) {
 	out := api.LicenseFile{Row: rowOf(l.Meta), LicenseSpec: api.LicenseSpec{Text: l.Text, Serial: l.Serial}, Withheld: true}
 	if c.caller.role.Includes(fsm.RoleLicense) {
 		out.Control, err = c.controlNumber()
-		out.Withheld = err != nil // the file is useful without it
+		out.Withheld = err != nil // The file is still useful without the control number.
 	}
 	return out, nil
 }
@@ -260,7 +259,7 @@ func licenseChange(s clusterState, next *fsm.License) api.LicenseChange {
 	return out
 }
 
-// licenseFacts are the facts to compare between licenses, always in the same order.
+// licenseFacts returns the properties by which licenses are compared, as name and value pairs in a fixed order.
 func licenseFacts(l api.License) [][2]string {
 	const any = "no limit"
 	nodes, end := any, ""
@@ -285,7 +284,7 @@ func licenseFacts(l api.License) [][2]string {
 	return out
 }
 
-// licenseLosses are sentences about what stops working under another license.
+// licenseLosses describes what would stop working under the license next.
 func licenseLosses(s clusterState, next *fsm.License) []string {
 	v, at := s.view, s.now
 	out := []string{}
@@ -317,7 +316,7 @@ func licenseLosses(s clusterState, next *fsm.License) []string {
 		}
 	}
 	if open := countsOf(s).Sessions; !had.Seats && open > total {
-		out = append(out, fmt.Sprintf("sessions need seats from then on: %d are open, and the license has %d", open, total))
+		out = append(out, fmt.Sprintf("sessions will need seats: %d sessions are open, and the license has %d seats", open, total))
 	}
 	return out
 }

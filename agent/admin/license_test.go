@@ -86,7 +86,7 @@ func testLicenseLifecycle(t *testing.T) {
 	}
 }
 
-// TestControlNumber checks that only the role license sees it.
+// TestControlNumber checks that only the license role can see the control number.
 func TestControlNumber(t *testing.T) { synctest.Test(t, testControlNumber) }
 
 func testControlNumber(t *testing.T) {
@@ -118,7 +118,7 @@ func testControlNumber(t *testing.T) {
 	}
 }
 
-// longLicense has one term too many.
+// longLicense returns a license with one term too many.
 func longLicense() string {
 	var b strings.Builder
 	for i := range fsm.MaxLicenseTerms + 1 {
@@ -145,7 +145,7 @@ func testLicenseRefused(t *testing.T) {
 	for _, tt := range []struct {
 		name, text string
 		keys       string
-		detail     string // "" for none: it is taken
+		detail     string // the expected error; "" if the license is accepted
 		next       string
 	}{
 		{"malformed", "A;1\nNAMED_CALS 5\nB;1;soon", "", "line 2: \"NAMED_CALS 5\" has no semicolon: write ATTRIBUTE;VALUE\nline 3: VALID_FROM", "correct the file"},
@@ -183,7 +183,7 @@ func testLicenseRefused(t *testing.T) {
 	}
 }
 
-// TestLicenseEndsAtTheEpoch checks that this end is not taken for never, the zero stamp.
+// TestLicenseEndsAtTheEpoch checks that an expiry at the Unix epoch is not mistaken for stamp 0, which means "never".
 func TestLicenseEndsAtTheEpoch(t *testing.T) { synctest.Test(t, testLicenseEndsAtTheEpoch) }
 
 func testLicenseEndsAtTheEpoch(t *testing.T) {
@@ -194,7 +194,7 @@ func testLicenseEndsAtTheEpoch(t *testing.T) {
 	}
 }
 
-// TestLicenseOnAnEdge checks that nodes without keys refer to a server.
+// TestLicenseOnAnEdge checks that a node without keys tells the caller to use another node.
 func TestLicenseOnAnEdge(t *testing.T) { synctest.Test(t, testLicenseOnAnEdge) }
 
 func testLicenseOnAnEdge(t *testing.T) {
@@ -206,8 +206,8 @@ func testLicenseOnAnEdge(t *testing.T) {
 	}
 }
 
-// TestDuplicateLicense checks the warning about another cluster with the same license, and that the
-// younger cluster yields if a setting says so.
+// TestDuplicateLicense checks the warning about another cluster with the same license, and that the newer cluster refuses new
+// sessions if it is configured to.
 func TestDuplicateLicense(t *testing.T) { synctest.Test(t, testDuplicateLicense) }
 
 func testDuplicateLicense(t *testing.T) {
@@ -257,7 +257,7 @@ func testLicenseHints(t *testing.T) {
 	}
 }
 
-// TestSenseLicense applies a license of Qlik Sense, which counts no nodes: all of them stay active.
+// TestSenseLicense applies a Qlik Sense license. It does not limit nodes, so all of them stay active.
 func TestSenseLicense(t *testing.T) { synctest.Test(t, testSenseLicense) }
 
 func testSenseLicense(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// currentLicense is the license in force and how much of it is in use.
+// currentLicense returns the current license and its usage.
 func currentLicense(v fsm.View, now time.Time) api.License {
 	out := licenseOf(v, v.License(), now)
 	if _, last := lastLicenseChange(v); last.Modified != 0 {
@@ -27,13 +27,13 @@ func currentLicense(v fsm.View, now time.Time) api.License {
 		out.Notes = append(out.Notes, slices.Concat(licenseHints(out), fileNotes(v.License()))...)
 	}
 	if readDifferently(v) {
-		out.Notes = append(out.Notes, "the license file would grant something else today, because license.aliases or usher changed after it was applied: apply it again")
+		out.Notes = append(out.Notes, "the license file would now be interpreted differently, because license.aliases or usher "+
+			"changed after it was applied: apply it again")
 	}
 	return out
 }
 
-// licenseOf shows the cluster under a license, which may be another than the one in force; nil is
-// none.
+// licenseOf describes the cluster's usage under the license l, which need not be the current one. A nil l means no license.
 func licenseOf(v fsm.View, l *fsm.License, now time.Time) api.License {
 	at := fsm.StampOf(now)
 	out := api.License{
@@ -78,11 +78,11 @@ func termsOf(v fsm.View, l *fsm.License, at fsm.Stamp) []api.LicenseTerm {
 	return out
 }
 
-// anyNodes reports whether a term lets as many nodes be active as there are.
+// anyNodes reports whether a term allows an unlimited number of active nodes.
 func anyNodes(t fsm.Term) bool { return t.Kind == fsm.CountNodes && t.Count == license.AnyNumber }
 
-// attributesOf are the names that the file has for what its terms count, which the state does not
-// keep; all "" if the file would be read differently now.
+// attributesOf returns the attribute name that the license file uses for each term. The state does not store these names. They are
+// all "" if the file would now be interpreted differently.
 func attributesOf(v fsm.View, l *fsm.License) []string {
 	out := make([]string, len(l.Terms))
 	if terms, ok := readAgain(v, l); ok && slices.Equal(fsmTerms(terms), l.Terms) {
@@ -93,18 +93,18 @@ func attributesOf(v fsm.View, l *fsm.License) []string {
 	return out
 }
 
-// readAgain is what the file of a license grants by today's settings.
+// readAgain parses a stored license file with the current settings and returns its terms.
 func readAgain(v fsm.View, l *fsm.License) ([]license.Term, bool) {
 	f, err := license.Parse([]byte(l.Text))
 	if err != nil {
-		return nil, false // another version of usher wrote it
+		return nil, false // Another version of usher stored the file.
 	}
 	aliases, err := license.ParseAliases(v.List("license.aliases"))
 	if err != nil {
 		return nil, false
 	}
 	terms, err := f.Terms(aliases)
-	if !slices.Equal(fsmTerms(terms), l.Terms) { // else it stays as it was accepted, perhaps by a more lenient release
+	if !slices.Equal(fsmTerms(terms), l.Terms) { // Unchanged terms stay valid, even if a more lenient release accepted them.
 		if accepted, err := f.Accept(aliases, l.At.Time()); err == nil {
 			return accepted, true
 		}
@@ -112,33 +112,33 @@ func readAgain(v fsm.View, l *fsm.License) ([]license.Term, bool) {
 	return terms, err == nil
 }
 
-// fileNotes describe the parts of a license's file that were kept but not understood. l may be nil.
+// fileNotes describes the parts of a license file that were stored but not understood. l may be nil.
 func fileNotes(l *fsm.License) []string {
 	if l == nil {
 		return nil
 	}
 	f, err := license.Parse([]byte(l.Text))
 	if err != nil {
-		return nil // another version of usher wrote it
+		return nil // Another version of usher stored the file.
 	}
 	return f.Notes
 }
 
-// unknownLines are the lines of the file that usher does not know.
+// unknownLines returns the lines of the license file that usher does not recognize.
 func unknownLines(v fsm.View, l *fsm.License) []string {
 	out := []string{}
 	f, err := license.Parse([]byte(l.Text))
 	if err != nil {
-		return out // another version of usher wrote it
+		return out // Another version of usher stored the file.
 	}
-	aliases, _ := license.ParseAliases(v.List("license.aliases")) // none if the setting is malformed
+	aliases, _ := license.ParseAliases(v.List("license.aliases")) // A malformed setting yields no aliases.
 	for _, line := range f.Unused(aliases) {
 		out = append(out, line.Raw)
 	}
 	return out
 }
 
-// seatsOf shows the use of each kind of seat that the license has or that somebody still holds.
+// seatsOf returns the usage of each kind of seat that the license includes or that a user still holds.
 func seatsOf(v fsm.View, owned fsm.Owned, at fsm.Stamp) []api.SeatUse {
 	count := v.SeatCount(at)
 	returning := returningSeats(v, at)
@@ -183,7 +183,7 @@ func returningSeats(v fsm.View, at fsm.Stamp) map[fsm.SeatKind]int {
 	return out
 }
 
-// nodesOverLimit are the active nodes beyond a limit, in the order in which they go on standby.
+// nodesOverLimit returns the active nodes that exceed a limit, in the order in which they would go on standby.
 func (s clusterState) nodesOverLimit(limit int) []placement.EngineNode {
 	var nodes []placement.EngineNode
 	for _, n := range s.members() {
@@ -194,22 +194,22 @@ func (s clusterState) nodesOverLimit(limit int) []placement.EngineNode {
 	return placement.Surplus(nodes, limit)
 }
 
-// LicenseWarnings are sentences for an operator about problems of the license. Duplicates are left
-// to DuplicateLicenseWarnings.
+// LicenseWarnings describes the problems of the current license for an operator. Use of the license by another cluster is reported
+// by DuplicateLicenseWarnings instead.
 func LicenseWarnings(v fsm.View, now time.Time) []string {
 	at, l := fsm.StampOf(now), v.License()
 	out := []string{}
 	if l == nil {
 		if v.Bool("license.required") {
-			out = append(out, "there is no license, and without one no session opens (license.required): usher license apply FILE")
+			out = append(out, "there is no license, so no session can be opened (license.required): usher license apply FILE")
 		}
 		return out
 	}
 	if text := licenseStateText(l, now); text != "" {
-		out = append(out, text+": usher license apply FILE applies the next one")
+		out = append(out, text+": apply a new license with usher license apply FILE")
 	}
 	if limit, active := l.Nodes(at), v.ServingNodes(); active > limit {
-		out = append(out, fmt.Sprintf("the license allows %s, and there are %d: those beyond it go on standby", fsm.CountNodes.Counted(limit), active))
+		out = append(out, fmt.Sprintf("the license allows %s, but there are %d: the extra nodes go on standby", fsm.CountNodes.Counted(limit), active))
 	}
 	if owned, is := l.Owned(at), l.Standing(at); owned.Seats && is != fsm.LicenseExpired && is != fsm.LicenseEarly {
 		if text := unusableSeatsText(v, owned); text != "" {
@@ -220,23 +220,23 @@ func LicenseWarnings(v fsm.View, now time.Time) []string {
 	return out
 }
 
-// licenseStateText says what is wrong with a license now or soon; "" for nothing.
+// licenseStateText describes a license that expires soon, has expired or is not valid yet. Otherwise it returns "".
 func licenseStateText(l *fsm.License, now time.Time) string {
 	at := fsm.StampOf(now)
 	switch l.Standing(at) {
 	case fsm.LicenseEnding:
 		return licenseEndSubject(l, at) + " " + licenseEndText(l.Ends(at), now)
 	case fsm.LicenseExpired:
-		return "the license has ended, and no new session opens"
+		return "the license has expired, so no new session can be opened"
 	case fsm.LicenseEarly:
-		return "the license begins on " + l.Begins(at).Time().Format(minuteFormat) + ", and no new session opens before"
+		return "the license begins on " + l.Begins(at).Time().Format(minuteFormat) + ", and no new session can be opened before then"
 	}
 	return ""
 }
 
 const minuteFormat = "2006-01-02 15:04Z"
 
-// licenseEndText says when a license ends; for the end of a day it gives the date.
+// licenseEndText formats the time at which a license expires. If that is midnight, it gives the last valid date instead.
 func licenseEndText(end fsm.Stamp, now time.Time) string {
 	t := end.Time()
 	on := "at " + t.Format(minuteFormat)
@@ -253,7 +253,7 @@ func licenseEndText(end fsm.Stamp, now time.Time) string {
 	}
 }
 
-// licenseEndSubject names what ends next, with the verb.
+// licenseEndSubject returns the start of a sentence that says what expires next: the whole license or some of its terms.
 func licenseEndSubject(l *fsm.License, at fsm.Stamp) string {
 	next := l.Ends(at)
 	var parts []string
@@ -263,12 +263,12 @@ func licenseEndSubject(l *fsm.License, at fsm.Stamp) string {
 		}
 	}
 	if next == l.Until || len(parts) == len(l.Terms) {
-		return "the license ends"
+		return "the license expires"
 	}
-	return "a part of the license, " + strings.Join(parts, " and ") + ", ends"
+	return "a part of the license, " + strings.Join(parts, " and ") + ", expires"
 }
 
-// termText is what a term grants, in words.
+// termText describes a license term in words.
 func termText(t fsm.Term) string {
 	if anyNodes(t) {
 		return "any number of active nodes"
@@ -290,19 +290,20 @@ func (s clusterState) nodesOverLimitText(limit int) string {
 	if len(names) > 1 {
 		verb = " go on standby"
 	}
-	return fmt.Sprintf("the license allows %s, and there are %d: %s%s", fsm.CountNodes.Counted(limit), limit+len(over), strings.Join(names, ", then "), verb)
+	return fmt.Sprintf("the license allows %s, but there are %d: %s%s", fsm.CountNodes.Counted(limit), limit+len(over), strings.Join(names, ", then "), verb)
 }
 
-// unusableSeatsText says if all seats of a license need known users and the doors know none; else
-// "".
+// unusableSeatsText returns a warning if all seats of a license require identified users but the doors do not identify users.
+// Otherwise it returns "".
 func unusableSeatsText(v fsm.View, o fsm.Owned) string {
 	if o.Named+o.Document == 0 || o.Session+o.Usage+o.Tokens > 0 || v.Text("user.source") != "none" {
 		return ""
 	}
-	return "the license only has seats for known users, and the doors know no users: no new session opens until user.source is set"
+	return "the license only has seats for identified users, but the doors do not identify users: no new session can be opened until " +
+		"user.source is set"
 }
 
-// overcommittedSeats says for which kinds more seats are taken than the license has.
+// overcommittedSeats returns a warning for each kind of seat of which more are taken than the license allows.
 func overcommittedSeats(o fsm.Owned, c fsm.SeatCount) []string {
 	var out []string
 	for _, k := range fsm.SeatKinds() {
@@ -310,47 +311,49 @@ func overcommittedSeats(o fsm.Owned, c fsm.SeatCount) []string {
 		switch bought := o.Tokens > 0 && (k == fsm.SeatNamed || k == fsm.SeatUsage); {
 		case over <= 0:
 		case o.Of(k) == 0 && !bought:
-			out = append(out, fmt.Sprintf("the license has none of the seats in use (%s): existing ones stay, and nobody else can have one", k.Counted(over)))
+			out = append(out, fmt.Sprintf("the license does not include a kind of seat that is in use (%s): current holders keep theirs, but no more are assigned", k.Counted(over)))
 		default:
-			out = append(out, fmt.Sprintf("more seats are in use than the license has (%s): existing ones stay; none is free until %d are returned", k.Counted(o.Of(k)), over+1))
+			out = append(out, fmt.Sprintf("more seats are in use than the license has (%s): current holders keep theirs, but none is free until %d are returned", k.Counted(o.Of(k)), over+1))
 		}
 	}
 	return out
 }
 
-// DuplicateLicenseWarnings name the clusters that have proved to have the same license, and the
+// DuplicateLicenseWarnings returns a warning for each other cluster that has proved that it uses the same license, including the
 // consequences.
 func DuplicateLicenseWarnings(v fsm.View, now time.Time) []string {
 	var out []string
 	for _, t := range v.Twins(fsm.StampOf(now)) {
-		text := fmt.Sprintf("the cluster %s (%s) has the same license since %s, and a license is for one: apply another to one of the two", t.Name, t.Cluster, t.First.Time().Format(minuteFormat))
+		text := fmt.Sprintf("the cluster %s (%s) has used the same license since %s, but a license is valid for one cluster only: "+
+			"apply a different license to one of them", t.Name, t.Cluster, t.First.Time().Format(minuteFormat))
 		if from := v.YieldsFrom(t); from != 0 {
-			text += "; until then this cluster, which is the younger one, opens no new session from " + from.Time().Format(minuteFormat) + " on"
+			text += "; otherwise this cluster, which is the newer one, refuses new sessions from " + from.Time().Format(minuteFormat) + " on"
 		}
 		out = append(out, text)
 	}
 	return out
 }
 
-// licenseHints explain what is correct but may surprise.
+// licenseHints explains effects of a license that are correct but may be surprising.
 func licenseHints(l api.License) []string {
 	out := []string{}
 	if l.Nodes.Limit > 0 && !slices.ContainsFunc(l.Terms, func(t api.LicenseTerm) bool { return t.Kind == string(fsm.CountNodes) }) {
-		out = append(out, "the license does not say how many nodes may be active (NUMBER_OF_CLUSTER_NODES): one is")
+		out = append(out, "the license does not say how many nodes may be active (NUMBER_OF_CLUSTER_NODES), so only one may be")
 	}
 	switch {
 	case !l.Limited && len(l.Unknown) > 0:
-		out = append(out, "the license has no seats that usher knows, so sessions need none; if one of the unknown lines counts seats: usher setting set license.aliases TAG=named, then apply the file again")
+		out = append(out, "usher recognizes no seats in the license, so sessions need none; if an unknown line specifies seats, run "+
+			"usher setting set license.aliases TAG=named, then apply the file again")
 	case !l.Limited:
 		out = append(out, "the license has no seats, so sessions need none")
-	case l.Standing != string(fsm.LicenseValid) && l.Standing != string(fsm.LicenseEnding): // a warning says so already
+	case l.Standing != string(fsm.LicenseValid) && l.Standing != string(fsm.LicenseEnding): // A warning already covers this case.
 	case !slices.ContainsFunc(l.Seats, func(u api.SeatUse) bool { return u.Free > 0 }):
 		out = append(out, "no seat is free: users without one are refused; usher license seats shows who has them")
 	}
 	return out
 }
 
-// readDifferently reports whether the file in force would have other terms if it were applied now.
+// readDifferently reports whether the current license file would yield different terms if it were applied now.
 func readDifferently(v fsm.View) bool {
 	l := v.License()
 	if l == nil {

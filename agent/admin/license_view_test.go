@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLicenseLosses checks that a check and an application announce the same losses.
+// TestLicenseLosses checks that previewing and applying a license report the same losses.
 func TestLicenseLosses(t *testing.T) {
 	const has = "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;5\n"
 	for _, tt := range []struct {
@@ -31,9 +31,10 @@ func TestLicenseLosses(t *testing.T) {
 			[]string{"more seats are in use than the license has (1 named seat): existing ones stay; none is free until 3 are returned"}},
 		{"tokens in their place", has, "NUMBER_OF_CLUSTER_NODES;3\nTOKENS;3\nSESSION_CALS;5", []string{}},
 		{"a kind gone", has, "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5", []string{
-			"the license only has seats for known users, and the doors know no users: no new session opens until user.source is set",
+			"the license only has seats for identified users, but the doors do not identify users: no new session can be opened " +
+				"until user.source is set",
 			"5 session seats: the license no longer has any"}},
-		{"ended", has, has + "TIMELIMIT;2026-02-28", []string{"the license has ended, and no new session opens",
+		{"ended", has, has + "TIMELIMIT;2026-02-28", []string{"the license has expired, so no new session can be opened",
 			"the license has none of the seats in use (3 named seats): existing ones stay, and nobody else can have one", "5 session seats: the license no longer has any"}},
 		{"not begun", has, "NUMBER_OF_CLUSTER_NODES;3;2027-01-01", []string{"the license begins on 2027-01-01 00:00Z, and no new session opens before"}},
 		{"the first that counts seats", "NUMBER_OF_CLUSTER_NODES;3", "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;1",
@@ -62,8 +63,7 @@ func TestLicenseLosses(t *testing.T) {
 	}
 }
 
-// TestLicenseWarnings checks that status and license show the same warnings, from 30 days before
-// the end.
+// TestLicenseWarnings checks that the status and the license show the same warnings, starting 30 days before expiry.
 func TestLicenseWarnings(t *testing.T) {
 	const nodes = "NUMBER_OF_CLUSTER_NODES;3\n"
 	for _, tt := range []struct {

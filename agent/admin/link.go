@@ -18,13 +18,13 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// signInLinks are links that sign a browser in, once, as whoever made them:
+// signInLinks stores one-time links that sign a browser in as the link's creator:
 //
-//	usher console --socket or token--> POST /v1/sign-in/links          a code, good for two minutes
-//	browser  GET /console/link/CODE  -> GET  /v1/sign-in/links/{code}  who that would be; programs that look at links do no harm
-//	browser  POST, by its button     -> POST /v1/sign-in/links/{code}  the browser's pass; the code is used up
+//	usher console --socket or token--> POST /v1/sign-in/links          returns a code that is valid for two minutes
+//	browser GET /console/link/CODE --> GET  /v1/sign-in/links/{code}   shows the creator; link scanners do not consume the code
+//	browser POST, from a button -----> POST /v1/sign-in/links/{code}   sets the sign-in cookie and consumes the code
 //
-// They are in this node's memory alone, so that they work without a majority, too. The zero value is ready for use.
+// Links are kept only in this node's memory, so they work without a quorum. The zero value is ready for use.
 type signInLinks struct {
 	mu    sync.Mutex
 	links map[[sha256.Size]byte]signInLink // by the code's hash
@@ -35,9 +35,9 @@ type signInLink struct {
 	until time.Time
 }
 
-// FirstLink signs a browser in once, as whoever made the cluster: usher init prints it before there is an agent.
+// FirstLink is a one-time link that signs a browser in as the cluster's creator. usher init prints it before the agent runs.
 type FirstLink struct {
-	Hash  [sha256.Size]byte // of its code
+	Hash  [sha256.Size]byte // hash of the link's code
 	Until time.Time
 }
 
@@ -66,7 +66,7 @@ func (l *signInLinks) add(code string, who caller, now time.Time) bool {
 	return true
 }
 
-// find returns who made a link that is still good. With use it is good no longer.
+// find returns the creator of a valid link. If use is set, it also consumes the link.
 func (l *signInLinks) find(code string, now time.Time, use bool) (who caller, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,13 +80,13 @@ func (l *signInLinks) find(code string, now time.Time, use bool) (who caller, ok
 
 func makeSignInLink(c *call, _ api.Nothing) (api.SignInLink, error) {
 	if c.s.cfg.ConsoleURL == "" || c.s.cfg.ConsoleSealer == nil {
-		return api.SignInLink{}, problem(http.StatusConflict, api.CodeConflict, "this node has no console: its admin API listens on the socket alone", "give it an address with --api, or ask another node")
+		return api.SignInLink{}, problem(http.StatusConflict, api.CodeConflict, "this node has no console, because its admin API listens only on the socket", "give it an address with --api, or use another node")
 	}
 	if _, byBrowser := bearer(c.r.Header); c.from == originTCP && !byBrowser {
-		return api.SignInLink{}, invalid("a browser that is signed in cannot make links", "use the command line")
+		return api.SignInLink{}, invalid("a browser cannot create sign-in links", "use the command line")
 	}
 	if c.caller.kind == fsm.ActorUser {
-		return api.SignInLink{}, invalid("a login cannot be handed on", "sign in with the company's account in the browser, too")
+		return api.SignInLink{}, invalid("a sign-in from usher login cannot be transferred to a browser", "sign in with your company account in the browser")
 	}
 	b := make([]byte, 24)
 	if _, err := io.ReadFull(c.s.cfg.Rand, b); err != nil {
@@ -107,7 +107,7 @@ func (c *call) followLink(use bool) (api.Whoami, error) {
 	now := c.now()
 	who, ok := c.s.links.find(c.r.PathValue("code"), now, use)
 	if !ok || c.from != originTCP || who.checkStillValid(c.s.cfg.Backend.View(), now) != nil {
-		return api.Whoami{}, problem(http.StatusNotFound, api.CodeNotFound, "this link was used, or is too old", "make another one with usher console")
+		return api.Whoami{}, problem(http.StatusNotFound, api.CodeNotFound, "this link has expired or was already used", "create a new link with usher console")
 	}
 	c.caller = who
 	out, err := whoami(c)
@@ -116,13 +116,13 @@ func (c *call) followLink(use bool) (api.Whoami, error) {
 	}
 	text, err := c.s.sealPassOf(c.s.cfg.Backend.View(), who, now)
 	if err != nil {
-		return api.Whoami{}, withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has reached the others"))
+		return api.Whoami{}, withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
 	c.setPassCookie(text)
 	return out, nil
 }
 
-// sealPassOf makes the pass of a browser that gets somebody's rights.
+// sealPassOf returns the value of a sign-in cookie that gives a browser the permissions of who.
 func (s *Server) sealPassOf(v fsm.View, who caller, now time.Time) (string, error) {
 	if who.kind == fsm.ActorLocal {
 		return s.sealLocalPass(who, now)
@@ -132,17 +132,17 @@ func (s *Server) sealPassOf(v fsm.View, who caller, now time.Time) (string, erro
 	return s.sealPass(p)
 }
 
-// A local pass is for who came by the socket of a node, where the operating system has said who that is. There is no token
-// that could be revoked, so it names user and role, and ends after passLifetime however busy the browser is.
+// A local sign-in cookie is issued to a user whom the operating system identified on a node's socket. There is no token that could
+// be revoked, so the cookie contains the user and the role, and expires after passLifetime regardless of activity.
 //
 //	"ushm_" base64url(sealed: "local" signedIn role 0 user)
 const (
 	localPassPrefix = "ushm_"
-	localPassKind   = "local" // nothing else that is sealed with the same keys begins so
+	localPassKind   = "local" // No other plaintext under the same keys has this prefix.
 )
 
 func (s *Server) sealLocalPass(who caller, now time.Time) (string, error) {
-	b := binary.BigEndian.AppendUint64([]byte(localPassKind), uint64(now.UnixNano())) //nolint:gosec // read back as it was
+	b := binary.BigEndian.AppendUint64([]byte(localPassKind), uint64(now.UnixNano())) //nolint:gosec // decoding reverses the conversion
 	sealed, err := s.cfg.ConsoleSealer.Seal(append(b, string(who.role)+"\x00"+who.id...))
 	return localPassPrefix + base64.RawURLEncoding.EncodeToString(sealed), err
 }
@@ -166,7 +166,7 @@ func (s *Server) openLocalPass(text string, now time.Time) (who caller, ok bool)
 	return caller{kind: fsm.ActorLocal, id: id, role: fsm.Role(role), expires: signedIn.Add(passLifetime)}, ok
 }
 
-// authenticateBrowser identifies the user of a signed-in browser, whichever kind of pass it has.
+// authenticateBrowser identifies a browser's user from any kind of sign-in cookie.
 func (c *call) authenticateBrowser(text string) (caller, error) {
 	text, isLocal := strings.CutPrefix(text, localPassPrefix)
 	if !isLocal {
@@ -179,10 +179,11 @@ func (c *call) authenticateBrowser(text string) (caller, error) {
 	return who, c.checkBrowserBody()
 }
 
-// checkBrowserBody refuses what a form could send: see http.CrossOriginProtection for the other half.
+// checkBrowserBody requires a JSON content type for writes, which an HTML form cannot send. Together with
+// http.CrossOriginProtection, this prevents cross-site request forgery.
 func (c *call) checkBrowserBody() error {
 	if mt, _, err := mime.ParseMediaType(c.r.Header.Get("Content-Type")); c.r.Method != http.MethodGet && c.r.Method != http.MethodHead && (err != nil || mt != "application/json") {
-		return problem(http.StatusUnsupportedMediaType, api.CodeMediaType, "a browser's request must be JSON", "send Content-Type: application/json, also without a body")
+		return problem(http.StatusUnsupportedMediaType, api.CodeMediaType, "a browser's request must be JSON", "send Content-Type: application/json, even without a body")
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 
 func withConsoleURL(_ peer.ID, c *Config) { c.ConsoleURL = "http://127.0.0.1:14748" }
 
-// link makes one as a caller of the socket, or with a token.
+// link creates a sign-in link, over the socket or with a token.
 func (r *testCluster) link(from origin, token string) string {
 	r.t.Helper()
 	got := r.do(context.Background(), n1, from, request{method: "POST", path: "/v1/sign-in/links", token: token})
@@ -39,12 +39,12 @@ func testSignInLinks(t *testing.T) {
 	}{"by the socket": {originSocket, "", `"kind":"local"`}, "with a token": {originTCP, r.tok.operator, `"kind":"token"`}} {
 		runStep(t, name, func(t *testing.T) {
 			link, b := r.link(c.from, c.token), &browser{r: r}
-			for range 2 { // looking at it does not use it up
+			for range 2 { // A GET does not consume the link.
 				if got := b.do(n1, "GET", link, ""); got.status != 200 || !strings.Contains(string(got.body), c.kind) || b.cookie != nil {
 					t.Errorf("%d %s, cookie %v", got.status, got.body, b.cookie)
 				}
 			}
-			b.want(404, n2, "POST", link, "") // which has not made it
+			b.want(404, n2, "POST", link, "") // n2 did not create the link.
 			b.want(200, n1, "POST", link, "")
 			b.want(404, n1, "POST", link, "")
 			if b.cookie == nil {
@@ -57,7 +57,7 @@ func testSignInLinks(t *testing.T) {
 				b.want(200, id, "POST", "/v1/nodes/beta/drain", "{}")
 				b.want(415, id, "POST", "/v1/nodes/beta/drain", "{}", func(h map[string]string) { h["Content-Type"] = "text/plain" })
 			}
-			b.want(422, n1, "POST", "/v1/sign-in/links", "") // a browser hands its rights to nobody
+			b.want(422, n1, "POST", "/v1/sign-in/links", "") // A browser cannot create links.
 		})
 	}
 }

@@ -23,7 +23,7 @@ const (
 	headerTimeout = 5 * time.Second
 	bodyTimeout   = 30 * time.Second
 	idleTimeout   = 2 * time.Minute
-	closeTimeout  = 5 * time.Second // for requests under way when the listener stops
+	closeTimeout  = 5 * time.Second // grace period for running requests when the listener stops
 )
 
 // ServeLocal serves the agent's own socket, whose callers are identified by their user, until ctx
@@ -44,7 +44,7 @@ func (s *Server) ServeTCP(ctx context.Context, ln net.Listener) error {
 	return s.serve(ctx, allowedListener{ln, s}, listenerKind{s.tcp, false, nil})
 }
 
-// NoGroup tells SystemUser that there is no group of operators.
+// NoGroup tells SystemUser that no group of operators is configured.
 const NoGroup = -1
 
 type peerKey struct{}
@@ -67,7 +67,7 @@ func (s *Server) ServePeers(ctx context.Context, ln net.Listener, peerOf func(ne
 	}})
 }
 
-// listenerKind is what distinguishes the listeners.
+// listenerKind holds the settings that differ between the socket, TCP and peer listeners.
 type listenerKind struct {
 	handler     http.Handler
 	fromPeers   bool // its callers are agents
@@ -75,7 +75,7 @@ type listenerKind struct {
 }
 
 func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) error {
-	// Running requests may outlive ctx for a while; those that wait for changes do not.
+	// Running requests get a grace period after ctx ends, but requests that wait for changes end immediately.
 	stopping, stop := context.WithCancel(ctx)
 	defer stop()
 	base, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), stopKey{}, stopping.Done()))
@@ -97,7 +97,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) er
 		},
 		ConnState: conns.connState,
 
-		DisableGeneralOptionsHandler: true, // it would answer without our headers
+		DisableGeneralOptionsHandler: true, // It would respond without the security headers.
 		ErrorLog:                     logs.Std(s.log, zerolog.DebugLevel),
 	}
 	if !of.fromPeers {
@@ -130,25 +130,23 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) er
 const (
 	// maxConns is enough for ten thousand clients that wait for changes.
 	maxConns = 12_288
-	// maxPendingConns bounds the connections that have not authenticated yet, so that they cannot
-	// take the places of those that have.
+	// maxPendingConns limits the unauthenticated connections, so that they cannot crowd out authenticated ones.
 	maxPendingConns = 512
-	// pendingGrace is how long a connection may stay unauthenticated while others wait for its
-	// place.
+	// pendingGrace is how long a connection may stay unauthenticated when all slots for such connections are taken.
 	pendingGrace = time.Second
 )
 
-// limitedListener accepts while fewer than maxConns are open and fewer than maxPendingConns have
-// not authenticated. Beyond that the oldest unauthenticated connection is closed in the end:
-// otherwise 512 silent connections would keep everybody out.
+// limitedListener accepts connections while fewer than maxConns are open and fewer than maxPendingConns are unauthenticated. At the
+// second limit, it closes the oldest unauthenticated connection after pendingGrace. Otherwise 512 idle connections would block all
+// clients.
 type limitedListener struct {
 	net.Listener
-	placeFreed chan struct{} // there may be a free place; holds one
+	placeFreed chan struct{} // signals that a slot may be free; has capacity 1
 	done       chan struct{}
 	once       sync.Once
 
 	mu      sync.Mutex
-	open    map[net.Conn]*linked.Element // its element in pending; nil once authenticated
+	open    map[net.Conn]*linked.Element // each connection's element in pending; nil once authenticated
 	pending linked.List                  // oldest first
 }
 
@@ -161,7 +159,7 @@ func newLimitedListener(ln net.Listener) *limitedListener {
 	return &limitedListener{Listener: ln, placeFreed: make(chan struct{}, 1), done: make(chan struct{}), open: map[net.Conn]*linked.Element{}}
 }
 
-// Accept implements net.Listener, for one goroutine.
+// Accept implements net.Listener. Only one goroutine may call it.
 func (c *limitedListener) Accept() (net.Conn, error) {
 	for wait := c.placeIn(); wait > 0; wait = c.placeIn() {
 		select {
@@ -181,13 +179,13 @@ func (c *limitedListener) Accept() (net.Conn, error) {
 	return conn, nil
 }
 
-// placeIn returns how long to wait for a free place at most; 0 if there is one. It may close the
-// oldest unauthenticated connection for that.
+// placeIn returns 0 if a connection slot is free, and otherwise how long to wait before checking again. It may free a slot by
+// closing the oldest unauthenticated connection.
 func (c *limitedListener) placeIn() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= maxConns {
-		return idleTimeout // or until a place is freed
+		return idleTimeout // Accept wakes earlier if a slot is freed.
 	}
 	if c.pending.Len() < maxPendingConns {
 		return 0
@@ -201,7 +199,7 @@ func (c *limitedListener) placeIn() time.Duration {
 	return 0
 }
 
-// markAuthenticated removes a connection from those that are pending. c is locked.
+// markAuthenticated removes a connection from the pending list. The caller holds c.mu.
 func (c *limitedListener) markAuthenticated(conn net.Conn) {
 	if e := c.open[conn]; e != nil {
 		c.pending.Remove(e)
@@ -213,7 +211,7 @@ func (c *limitedListener) markAuthenticated(conn net.Conn) {
 func (c *limitedListener) wakeAccept() {
 	select {
 	case c.placeFreed <- struct{}{}:
-	default: // Accept will wake already
+	default: // A wake-up is already pending.
 	}
 }
 
@@ -239,7 +237,7 @@ func (c *limitedListener) Close() error {
 	return err
 }
 
-// connState implements http.Server's hook.
+// connState is the http.Server.ConnState hook. It frees the slot of a closed connection.
 func (c *limitedListener) connState(conn net.Conn, state http.ConnState) {
 	if state != http.StateClosed {
 		return
@@ -253,7 +251,7 @@ func (c *limitedListener) connState(conn net.Conn, state http.ConnState) {
 
 type markAuthenticatedKey struct{}
 
-// connContext implements http.Server's hook: a request finds its connection by its context.
+// connContext is the http.Server.ConnContext hook. It lets a request mark its connection as authenticated.
 func (c *limitedListener) connContext(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, markAuthenticatedKey{}, func() {
 		c.mu.Lock()
@@ -302,7 +300,7 @@ func (g *requestTracker) begin() bool {
 	return true
 }
 
-// background runs work as if it were a request of its own.
+// background runs work in a goroutine that is tracked like a request. It returns false if the tracker is closed.
 func (g *requestTracker) background(ctx context.Context, work func(context.Context)) bool {
 	if !g.begin() {
 		return false
@@ -322,7 +320,7 @@ func (g *requestTracker) end() {
 	}
 }
 
-// closeAndWait is called once; no request begins after it.
+// closeAndWait rejects new requests and waits for the running ones. It must be called only once.
 func (g *requestTracker) closeAndWait() {
 	g.mu.Lock()
 	g.closed = true

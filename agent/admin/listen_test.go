@@ -27,7 +27,7 @@ func (r *testCluster) raw(text string) net.Conn {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	if text == "" { // even that cannot be written to one that is refused at once
+	if text == "" { // Even an empty write fails if the connection was closed immediately.
 		return c
 	}
 	if _, err := io.WriteString(c, text); err != nil {
@@ -102,8 +102,8 @@ func TestConnectionsAreBounded(t *testing.T) {
 	})
 }
 
-// TestUnauthenticatedConnsKeepNobodyOut holds connections open, refused or silent, until they have
-// to make room.
+// TestUnauthenticatedConnsKeepNobodyOut holds rejected or idle connections open, and checks that they are closed to admit new
+// clients.
 func TestUnauthenticatedConnsKeepNobodyOut(t *testing.T) {
 	for name, says := range map[string]string{"in silence": "", "after a refusal": "GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\n\r\n"} {
 		t.Run(name, func(t *testing.T) {
@@ -158,8 +158,7 @@ func TestUnauthenticatedConnsStayWhileThereIsRoom(t *testing.T) {
 	})
 }
 
-// TestAuthenticatedConnsAreNotPending checks that authenticated connections do not take the places
-// of new ones.
+// TestAuthenticatedConnsAreNotPending checks that authenticated connections do not count toward maxPendingConns.
 func TestAuthenticatedConnsAreNotPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -213,7 +212,7 @@ func TestStopLetsRequestsEnd(t *testing.T) {
 			defer r.close()
 			n := r.node[n1]
 			n.b.onApply = func(fsm.Proposal) error {
-				time.Sleep(min(work, 8*time.Second)) // a backend that does not look at its context
+				time.Sleep(min(work, 8*time.Second)) // This backend ignores its context.
 				return nil
 			}
 			c := r.client(n1, r.tok.admin)

@@ -18,26 +18,26 @@ type requestStats struct {
 	refused  *prometheus.CounterVec
 	streams  prometheus.Gauge
 	parked   prometheus.Gauge
-	counters sync.Map // of requests: requestLabels to prometheus.Counter
+	counters sync.Map // caches the children of requests, by requestLabels
 }
 
 func newStats(reg prometheus.Registerer) *requestStats {
 	s := &requestStats{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "usher_admin_requests_total", Help: "Requests of the admin API, by origin, route and status.",
+			Name: "usher_admin_requests_total", Help: "Admin API requests, by origin, route and status.",
 		}, []string{"origin", "route", "status"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "usher_admin_request_seconds", Help: "Time to answer requests that did not wait for news, by origin.",
+			Name: "usher_admin_request_seconds", Help: "Duration of requests that did not wait for changes, by origin.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}, []string{"origin"}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "usher_admin_unauthenticated_total", Help: "Requests without a token or with one that is not valid.",
+			Name: "usher_admin_unauthenticated_total", Help: "Requests with a missing or invalid token.",
 		}, []string{"reason"}),
 		streams: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "usher_admin_event_streams", Help: "Streams of events that are open.",
+			Name: "usher_admin_event_streams", Help: "Open event streams.",
 		}),
 		parked: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "usher_admin_parked_connections", Help: "Requests that wait for news.",
+			Name: "usher_admin_parked_connections", Help: "Requests that are waiting for changes.",
 		}),
 	}
 	if reg != nil {
@@ -52,8 +52,8 @@ type requestLabels struct {
 	status          int
 }
 
-// counter caches the counters in use: a look-up by label values costs as much as routing the
-// request.
+// counter returns the request counter for a set of labels. Counters are cached, because a lookup by label values costs as much as
+// routing the request.
 func (s *requestStats) counter(l requestLabels) prometheus.Counter {
 	if c, ok := s.counters.Load(l); ok {
 		return c.(prometheus.Counter)
@@ -67,7 +67,7 @@ func (s *requestStats) counter(l requestLabels) prometheus.Counter {
 	return c
 }
 
-// observe counts an answer. Routes are patterns, so the number of labels is bounded.
+// observe records a finished request. The route label is a pattern, so its number of values is bounded.
 func (s *requestStats) observe(c *call, took time.Duration) {
 	status := c.w.status
 	if status == 0 {

@@ -15,10 +15,10 @@ import (
 // allowNetworksKey is the setting with the networks that may use the TCP listener.
 const allowNetworksKey = "api.allow_networks"
 
-// allowedNetworks is the parsed setting, valid while no setting has changed since revision.
+// allowedNetworks caches the parsed setting. It is valid until any setting changes after revision.
 type allowedNetworks struct {
 	revision uint64
-	networks []netip.Prefix // none: all networks
+	networks []netip.Prefix // empty allows all networks
 }
 
 // networkAllowed reports whether a client at host:port may use the TCP listener. Loopback always may,
@@ -33,7 +33,7 @@ func (s *Server) networkAllowed(remote string) bool {
 	return addressAllowed(a.networks, remote)
 }
 
-// networkAllowed checks the client of a connected request again.
+// networkAllowed reports whether the request's client is still in an allowed network.
 func (c *call) networkAllowed() bool {
 	return c.from != originTCP || c.s.networkAllowed(c.r.RemoteAddr)
 }
@@ -73,8 +73,8 @@ func (l allowedListener) Accept() (net.Conn, error) {
 		if err != nil || l.s.networkAllowed(c.RemoteAddr().String()) {
 			return c, err
 		}
-		l.s.log.Debug().Stringer(logs.Addr, c.RemoteAddr()).Msg("closed a connection from outside of " + allowNetworksKey)
-		_ = c.Close() // an error changes nothing
+		l.s.log.Debug().Stringer(logs.Addr, c.RemoteAddr()).Msg("closed a connection from outside " + allowNetworksKey)
+		_ = c.Close() // The connection is being dropped anyway.
 	}
 }
 
@@ -102,14 +102,13 @@ func hostOf(s string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// contentPolicy is the Content-Security-Policy (CSP 3) of answers. They are data: a browser may
-// load and run nothing from them, and nobody may frame them. The console's pages have their own
-// policy.
+// contentPolicy is the Content-Security-Policy (CSP 3) of API responses. They are data, so a browser must not load or run anything
+// from them, or show them in a frame. The console's pages have their own policy.
 const contentPolicy = "default-src 'none'; frame-ancestors 'none'"
 
 type header struct{ name, value string }
 
-// securityHeaders are in every answer, except to agents.
+// securityHeaders returns the headers that are added to every response, except responses to other agents.
 func securityHeaders() []header {
 	return []header{
 		{"Cache-Control", "no-store"},
@@ -121,8 +120,8 @@ func securityHeaders() []header {
 	}
 }
 
-// withSecurityHeaders sets the security headers in every answer of next, including errors of the
-// mux and the requestTracker. Answers of net/http to malformed requests do not have them.
+// withSecurityHeaders adds the security headers to every response of next, including errors from the mux and the requestTracker.
+// The responses that net/http itself sends to malformed requests lack them.
 func withSecurityHeaders(next http.Handler) http.Handler {
 	fixed := http.Header{}
 	for _, f := range securityHeaders() {
@@ -131,7 +130,7 @@ func withSecurityHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		for name, values := range fixed {
-			h[name] = values // at capacity, so that appending copies it
+			h[name] = values // Sharing is safe: the slice is at capacity, so append copies it.
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -146,11 +145,11 @@ func (s *Server) guardTCP(next http.Handler) http.Handler {
 		}
 		if !s.hosts[hostOf(r.Host)] {
 			s.refuseAddress(w, r, problem(http.StatusMisdirectedRequest, api.CodeWrongHost,
-				"this admin API is not called "+truncate(r.Host, 128), "use its address, or configure the name with --api-name"))
+				"this admin API does not accept the host name "+truncate(r.Host, 128), "use its address, or configure the name with --api-name"))
 			return
 		}
 		if err := s.crossOrigin.Check(r); err != nil {
-			s.refuseAddress(w, r, problem(http.StatusForbidden, api.CodeCrossOrigin, "pages of other sites may not do this", ""))
+			s.refuseAddress(w, r, problem(http.StatusForbidden, api.CodeCrossOrigin, "requests from pages of other sites are not allowed", ""))
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -67,12 +67,13 @@ func testAllowedNetworks(t *testing.T) {
 	}
 	r.tr.must(t, &fsm.SetSetting{Key: allowNetworksKey, Value: "192.0.2.0/24"})
 	for name, c := range open {
-		if name != "a stream" { // which ends by itself
+		if name != "a stream" { // A stream ends without another request.
 			io.WriteString(c, status+head+"\r\n") // fails if it has been closed already
 		}
-		c.SetReadDeadline(time.Now().Add(2 * time.Minute)) // a stream that does not end is seen by its heartbeats
+		c.SetReadDeadline(time.Now().Add(2 * time.Minute)) // A stream that stays open sends heartbeats within this time.
 		b, err := io.ReadAll(c)
-		if errors.Is(err, os.ErrDeadlineExceeded) || strings.Contains(string(b), "HTTP/1.1 ") { // beside the rest of the first answer
+		// Only the rest of the first response may arrive.
+		if errors.Is(err, os.ErrDeadlineExceeded) || strings.Contains(string(b), "HTTP/1.1 ") {
 			t.Errorf("%s was answered: %s, %v", name, b, err)
 		}
 		c.Close()
@@ -111,7 +112,7 @@ func TestNetworkAllowedAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestSecurityHeaders requests answers of all kinds, each over its own connection.
+// TestSecurityHeaders checks every kind of response, each on its own connection.
 func TestSecurityHeaders(t *testing.T) { synctest.Test(t, testSecurityHeaders) }
 
 func testSecurityHeaders(t *testing.T) {
@@ -155,7 +156,7 @@ func testSecurityHeaders(t *testing.T) {
 	}
 }
 
-// ask sends a request as written, with a Host header unless head has one.
+// ask sends a raw request. It adds a Host header if there is none.
 func (r *testCluster) ask(t *testing.T, line, head string) *http.Response {
 	t.Helper()
 	c, err := r.hub.DialContext(context.Background(), "tcp", r.node[n1].host.IP()+":14748")

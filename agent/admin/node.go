@@ -27,7 +27,7 @@ func listNodes(c *call) (api.List[api.Node], error) {
 	}
 	s := c.clusterState(v)
 	all := s.nodes()
-	if c.caller.scope != nil { // filterNode changes them
+	if c.caller.scope != nil { // filterNode modifies the nodes, so build a private list.
 		all = nodesOf(s)
 	}
 	inside := inScope(c.caller.scope, all, func(n api.Node) bool { return c.caller.scope.includesNode(n.Tags) })
@@ -39,7 +39,7 @@ func listNodes(c *call) (api.List[api.Node], error) {
 	})
 }
 
-// stateAway is the state of a node or engine that does not answer, beside what operators want of it.
+// stateAway is the list state of an unreachable node. It applies in addition to the state that an operator has set.
 const stateAway = "away"
 
 func nodeFinder() finder[api.Node] {
@@ -60,7 +60,7 @@ func nodeFinder() finder[api.Node] {
 			"state":    func(n api.Node) string { return string(n.State) },
 			"sessions": func(n api.Node) string { return numberKey(int64(n.Load.Sessions)) },
 			"cpu":      func(n api.Node) string { return numberKey(int64(n.Load.CPUPermille)) },
-			"memory": func(n api.Node) string { // the share in use
+			"memory": func(n api.Node) string { // the fraction in use
 				return numberKey(int64(float64(n.Load.MemTotalBytes-n.Load.MemFreeBytes) / float64(max(n.Load.MemTotalBytes, 1)) * 1e6))
 			},
 		},
@@ -88,8 +88,7 @@ func showNode(c *call) (api.Node, error) {
 	return out, nil
 }
 
-// nodeInScope is the node that the path names. One outside of the caller's scope is reported as not
-// found.
+// nodeInScope returns the node in the request path. A node outside the caller's scope is reported as not found.
 func (c *call) nodeInScope(v fsm.View) (*fsm.Node, error) {
 	return c.findNodeInScope(v, c.r.PathValue("id"))
 }
@@ -103,7 +102,7 @@ func (c *call) findNodeInScope(v fsm.View, name string) (*fsm.Node, error) {
 	return n, err
 }
 
-// sessionCount asks the node itself; nil if it does not answer.
+// sessionCount queries a node for its current number of sessions. It returns nil if the node does not respond.
 func (c *call) sessionCount(id peer.ID) *api.Count {
 	if id == c.self() {
 		own := c.s.cfg.Backend.Count()
@@ -136,11 +135,11 @@ func findNode(v fsm.View, s string) (*fsm.Node, error) {
 
 func unknownNode(s string) *api.Problem {
 	p := notFound("there is no node %q", truncate(s, 64))
-	p.Next = "usher node list shows names and IDs"
+	p.Next = "run usher node list to see names and IDs"
 	return p
 }
 
-// nodesOf are all members, sorted by name.
+// nodesOf returns all members, sorted by name.
 func nodesOf(s clusterState) []api.Node {
 	rows := slices.Clone(s.members())
 	slices.SortFunc(rows, func(a, b *fsm.Node) int { return strings.Compare(a.Name, b.Name) })
@@ -151,7 +150,7 @@ func nodesOf(s clusterState) []api.Node {
 	return out
 }
 
-// node is one of nodesOf.
+// node returns the API representation of one node.
 func (s clusterState) node(n *fsm.Node) api.Node { return nodeOf(&s, n, engineRulesIn(s.view)) }
 
 func nodeOf(s *clusterState, n *fsm.Node, rules engineRules) api.Node {
@@ -172,7 +171,7 @@ func nodeOf(s *clusterState, n *fsm.Node, rules engineRules) api.Node {
 		if p.Version != "" {
 			out.Version = p.Version
 		}
-		if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // else its last report describes the past
+		if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // The report of a lost node is obsolete.
 			out.Load = api.NodeLoad{CPUPermille: p.Load.CPUPermille, MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes}
 		}
 		if !p.Load.Received.IsZero() {
@@ -193,7 +192,7 @@ func updateNode(c *call, in api.NodeUpdate) (api.Node, error) {
 		return api.Node{}, err
 	}
 	if in == (api.NodeUpdate{}) {
-		return api.Node{}, invalid("there is nothing to change", "give weight, priority, tags or public_name")
+		return api.Node{}, invalid("there is nothing to change", "specify weight, priority, tags or public_name")
 	}
 	return c.changeNode(n.ID, &fsm.UpdateNode{
 		ID: n.ID, If: c.condition.match, Weight: in.Weight, Priority: in.Priority, Tags: in.Tags, PublicName: in.PublicName,
@@ -204,7 +203,7 @@ func (c *call) changeNode(id peer.ID, cmd fsm.Command) (api.Node, error) {
 	if _, err := c.propose(cmd); err != nil {
 		return api.Node{}, err
 	}
-	n, err := findNode(c.view, string(id)) // it may have been removed since
+	n, err := findNode(c.view, string(id)) // The node may have been removed in the meantime.
 	if err != nil {
 		return api.Node{}, err
 	}
@@ -231,13 +230,13 @@ func (c *call) setNodeState(to peer.State, in api.StateChange) (api.Node, error)
 	}
 	cmd := &fsm.SetNodeState{ID: n.ID, If: c.condition.match, State: to, Reason: in.Reason}
 	if in.Reason == "" && to == peer.StateDraining && n.State == to && !n.Waits() {
-		cmd.Reason = n.StateReason // a second drain is often only to wait for the first
+		cmd.Reason = n.StateReason // Operators often repeat a drain just to wait for it, so keep the reason.
 	}
 	switch {
 	case in.Deadline < 0, in.Deadline != 0 && to != peer.StateDraining:
-		return api.Node{}, invalid("a deadline is only for a drain, and must be in the future", "leave deadline out, or give a duration such as 30m")
+		return api.Node{}, invalid("a deadline applies only to a drain, and must be in the future", "leave deadline out, or give a duration such as 30m")
 	case in.Deadline > api.Duration(maxDrain):
-		return api.Node{}, invalid("the deadline is more than 30 days away", "for longer, put the node on standby")
+		return api.Node{}, invalid("the deadline is more than 30 days away", "for a longer period, put the node on standby")
 	case in.Deadline > 0:
 		cmd.Until = fsm.StampOf(c.now().Add(in.Deadline.D()))
 	}
@@ -245,7 +244,7 @@ func (c *call) setNodeState(to peer.State, in api.StateChange) (api.Node, error)
 	case in.Then == "":
 		return c.changeNode(n.ID, cmd)
 	case to != peer.StateDraining || in.Then != peer.StateStandby:
-		return api.Node{}, invalid("only a drain can be followed by another state, and only by standby", `leave then out, or give "standby" with a drain`)
+		return api.Node{}, invalid("only a drain can be followed by another state, and only by standby", `omit the field then, or set it to "standby" in a drain`)
 	}
 	return c.changeNode(n.ID, &fsm.DrainNode{ID: n.ID, If: cmd.If, Until: cmd.Until, Reason: cmd.Reason, Then: in.Then})
 }
@@ -265,7 +264,7 @@ func removeNode(c *call, _ api.Nothing) (api.Nothing, error) {
 	}
 	r, err := c.s.cfg.Backend.RemoveNode(c.contextWithCredential(), p, force)
 	if n.ID == c.self() && err == nil && r.Err() == nil {
-		return api.Nothing{}, nil // a removed node gets no more updates, so it cannot wait for this one
+		return api.Nothing{}, nil // A removed node gets no more updates, so it cannot wait for its own removal.
 	}
 	_, err = c.awaitApplied(r, err)
 	return api.Nothing{}, err

@@ -20,31 +20,31 @@ import (
 
 const (
 	defaultLogLines = 200
-	// logAuditEvery is how long one row in the audit stands for all that somebody reads of a node's log. A page that
-	// is renewed every few seconds would push everything else out.
+	// logAuditEvery is the minimum time between audit rows for the same caller reading the same node's log. Otherwise a page that
+	// refreshes every few seconds would flood the audit log.
 	logAuditEvery = 10 * time.Minute
-	// doctorTime bounds the examination of another node, which takes ten seconds at most.
+	// doctorTime is the timeout for running the checks on another node, which take at most ten seconds.
 	doctorTime = 12 * time.Second
 )
 
-// nodeRoutesRemote answer for other nodes than the one that is asked.
+// nodeRoutesRemote returns the routes that fetch diagnostic data from other nodes.
 func nodeRoutesRemote() []route {
 	return []route{
-		readRoute("/v1/nodes/{id}/log", fsm.RoleOperator, "The last lines of a node's log, without secrets; the audit says who read them", showLog, withTables(fsm.InNodes), logQuery),
-		actionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator, "Check a node, its machine and its connections to the others", runDoctorOf, withOptionalBody),
-		readRoute("/v1/snapshots", fsm.RoleViewer, "The snapshots that servers have saved by themselves, the latest first", listSnapshots, withFallback, withSoon,
-			withQuery("limit", "at most so many: 1 to 1000; without it all")),
+		readRoute("/v1/nodes/{id}/log", fsm.RoleOperator, "Read the last lines of a node's log, without secrets; the audit log records the access", showLog, withTables(fsm.InNodes), logQuery),
+		actionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator, "Check a node, its machine and its connections to other nodes", runDoctorOf, withOptionalBody),
+		readRoute("/v1/snapshots", fsm.RoleViewer, "List the snapshots that nodes have saved automatically, newest first", listSnapshots, withFallback, withSoon,
+			withQuery("limit", "maximum number of items, 1 to 1000; all by default")),
 	}
 }
 
 func logQuery(r *route) {
-	withQuery("level", "only this level and worse: debug, info, warn or error")(r)
-	withQuery("search", "only lines in which each of these words stands, in any case")(r)
-	withQuery("since", "only lines after this time (RFC 3339), or from this long ago, such as 2h")(r)
-	withQuery("lines", fmt.Sprintf("at most so many, the last ones: 1 to %d, %d by default", logs.RingLines, defaultLogLines))(r)
+	withQuery("level", "minimum level: debug, info, warn or error")(r)
+	withQuery("search", "only lines that contain all of these words, ignoring case")(r)
+	withQuery("since", "only lines after this time (RFC 3339, or a duration before now such as 2h)")(r)
+	withQuery("lines", fmt.Sprintf("maximum number of lines, counted from the end: 1 to %d, %d by default", logs.RingLines, defaultLogLines))(r)
 }
 
-// showLog writes the row in the audit first: whoever is refused there sees nothing.
+// showLog records the access in the audit log before it returns any lines. If that fails, the caller sees nothing.
 func showLog(c *call) (api.NodeLog, error) {
 	if _, err := c.logFilter(); err != nil {
 		return api.NodeLog{}, err
@@ -75,7 +75,7 @@ func showLog(c *call) (api.NodeLog, error) {
 	return out, err
 }
 
-// readLately reports whether the audit has a young row that the caller read this node's log.
+// readLately reports whether the audit log shows that the caller recently read the given node's log.
 func (c *call) readLately(v fsm.View, node peer.ID) bool {
 	who := c.caller.actor(c.self()).String()
 	for a := range v.AuditBefore(math.MaxUint64) {
@@ -91,7 +91,7 @@ func (c *call) readLately(v fsm.View, node peer.ID) bool {
 
 func internalLog(c *call, _ api.Nothing) (api.NodeLog, error) { return c.ownLog() }
 
-// levels are those of a log, the least first.
+// levels returns the log levels, least severe first.
 func levels() []string { return []string{"debug", "info", "warn", "error", "fatal", "panic"} }
 
 type logFilter struct {
@@ -119,7 +119,8 @@ func (c *call) logFilter() (logFilter, error) {
 	return f, err
 }
 
-// ownLog is what this node has in memory. Secrets are taken out before anything is searched: nobody can guess at them.
+// ownLog returns the log lines in this node's memory. It removes secrets before it applies the search, so that searches cannot be
+// used to guess them.
 func (c *call) ownLog() (api.NodeLog, error) {
 	f, err := c.logFilter()
 	if err != nil {
@@ -131,7 +132,7 @@ func (c *call) ownLog() (api.NodeLog, error) {
 	}
 	lines, before := show()
 	out, cut := api.NodeLog{Lines: []api.LogLine{}, Before: before}, max(0, len(lines)-f.lines)
-	for _, part := range [][][]byte{lines[cut:], lines[:cut]} { // mostly the last ones are enough
+	for _, part := range [][][]byte{lines[cut:], lines[:cut]} { // The newest lines are usually enough.
 		if len(part) == 0 || len(out.Lines) == f.lines {
 			break
 		}
@@ -145,7 +146,7 @@ func (c *call) ownLog() (api.NodeLog, error) {
 	return out, nil
 }
 
-// appendBackward appends the lines of a text that are wanted, the last one first, until there are enough.
+// appendBackward appends the matching lines of text to dst, last line first, until the limit is reached.
 func (f logFilter) appendBackward(dst []api.LogLine, text []byte) []api.LogLine {
 	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
 		if len(dst) == f.lines {
@@ -161,7 +162,7 @@ func (f logFilter) appendBackward(dst []api.LogLine, text []byte) []api.LogLine 
 	return dst
 }
 
-// readLogLine takes a line of JSON apart. One that was too long to be kept whole is its own message.
+// readLogLine parses a JSON log line. A line that does not parse, because it was truncated, becomes the message.
 func readLogLine(line []byte) api.LogLine {
 	var fields map[string]json.RawMessage
 	out := api.LogLine{Level: "info"}
@@ -177,7 +178,7 @@ func readLogLine(line []byte) api.LogLine {
 	for key, raw := range fields {
 		var text string
 		if json.Unmarshal(raw, &text) != nil {
-			text = string(raw) // a number, or what holds several
+			text = string(raw) // a number, an array or an object
 		}
 		if out.Fields == nil {
 			out.Fields = map[string]string{}

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The node itself counts its sessions, whichever node is asked, and only on request.
+// With ?count, and only then, a node reports its exact number of sessions, regardless of which node receives the request.
 func TestNodeCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -98,8 +98,8 @@ func testNodesAndCentral(t *testing.T) {
 	}
 }
 
-// TestNodeRemovesItself is answered at once, although its state never shows the removal: the other
-// nodes no longer talk to it.
+// TestNodeRemovesItself checks that the node responds immediately. Its own state never shows the removal, because the other nodes
+// stop replicating to it.
 func TestNodeRemovesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -128,7 +128,7 @@ func testEngineAsksItsAgent(t *testing.T) {
 	if err != nil || e.URL != "http://127.0.0.1:8787" || e.Node.Name != "beta" || e.ReportAge != 0 {
 		t.Errorf("%+v, %v", e, err)
 	}
-	r.node[n2].stop() // its agent is gone: gossip's word has to do
+	r.node[n2].stop() // Without the agent, only gossip data is available.
 	r.node[n2].served.Wait()
 	if e, err = c.Engine(ctx, peer.MakeEngineID(n2, "builtin")); err != nil || e.URL != "" || e.Sessions != 2 || e.ReportAge.D() != time.Second {
 		t.Errorf("without its agent: %+v, %v", e, err)

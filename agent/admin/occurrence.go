@@ -52,7 +52,7 @@ func (c *call) occurrences(task string) (api.List[api.Occurrence], error) {
 
 // occurrenceFilter selects occurrences by state and time.
 type occurrenceFilter struct {
-	states []fsm.OccurrenceState // none: all
+	states []fsm.OccurrenceState // empty matches all states
 	since  fsm.Stamp
 }
 
@@ -110,7 +110,7 @@ func occurrenceRows(v fsm.View, task string, w occurrenceFilter) []*fsm.Occurren
 	return rows
 }
 
-// occurrenceKey sorts the latest due time first: it counts down.
+// occurrenceKey returns a key that sorts occurrences by descending due time.
 func occurrenceKey(o *fsm.Occurrence) string {
 	down := strconv.FormatUint(1<<63-uint64(max(0, o.Due)), 10)
 	return strings.Repeat("0", 20-len(down)) + down + "@" + o.Task
@@ -128,11 +128,11 @@ func showOccurrence(c *call) (api.Occurrence, error) {
 	return c.occurrenceIn(v, id)
 }
 
-// occurrenceID is the one in the path.
+// occurrenceID parses the occurrence ID in the request path.
 func (c *call) occurrenceID() (fsm.OccurrenceID, error) {
 	id, ok := parseOccurrenceID(c.r.PathValue("id"))
 	if !ok {
-		return id, malformed("the ID of an occurrence is TASK@DUE", "as in sales@2026-01-31T06:00:00Z")
+		return id, malformed("the ID of an occurrence must have the form TASK@DUE", "for example, sales@2026-01-31T06:00:00Z")
 	}
 	return id, nil
 }
@@ -215,7 +215,7 @@ func occurrenceOf(v fsm.View, o *fsm.Occurrence) api.Occurrence {
 	return out
 }
 
-// showOutput asks the node that ran the last attempt, or the attempt that the caller names.
+// showOutput fetches the output of an attempt from the node that ran it. The default is the last attempt.
 func showOutput(c *call) (api.Output, error) {
 	id, err := c.occurrenceID()
 	if err != nil {
@@ -275,7 +275,7 @@ func (c *call) outputOn(v fsm.View, node peer.ID, fence uint64, from int64) (api
 	if err == nil || errors.As(err, &p) {
 		return page, err
 	}
-	return page, problem(http.StatusBadGateway, api.CodeUnreachable, "the output is on node "+name+", which does not answer", "try again when it is back; "+next)
+	return page, problem(http.StatusBadGateway, api.CodeUnreachable, "the output is on node "+name+", which does not respond", "try again when it is back; "+next)
 }
 
 func (s *Server) output(fence uint64, from int64) (api.OutputPage, error) {
@@ -292,7 +292,7 @@ func (s *Server) output(fence uint64, from int64) (api.OutputPage, error) {
 func internalOutput(c *call, _ api.Nothing) (api.OutputPage, error) {
 	fence, err := strconv.ParseUint(c.param("fence"), 10, 64)
 	if err != nil {
-		return api.OutputPage{}, invalidParameter("fence", c.param("fence"), "use that of an attempt")
+		return api.OutputPage{}, invalidParameter("fence", c.param("fence"), "use the fence of an attempt")
 	}
 	from, err := c.intParam("from", 1<<62)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // not, and one that was removed.
 func TestOutputOfAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var fence uint64 // set before anybody asks
+		var fence uint64 // set before the first request
 		r := newTestCluster(t, func(id peer.ID, c *Config) {
 			c.Output = func(of uint64, from int64) (api.OutputPage, error) {
 				if id != n2 || of != fence {
@@ -56,7 +56,7 @@ func TestOutputOfAnotherNode(t *testing.T) {
 	})
 }
 
-// A single task or run is shown with what it waits for.
+// The response for a single task or run includes the reason why it is waiting.
 func TestWaitReasons(t *testing.T) { synctest.Test(t, testWaitReasons) }
 
 func testWaitReasons(t *testing.T) {

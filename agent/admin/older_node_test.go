@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// olderNode has beta answer as the first release does: it neither searches, sorts nor counts, and knows no later questions.
+// olderNode makes beta respond like the first release, which does not search, sort or count, and lacks the newer routes.
 func (r *testCluster) olderNode(sessions ...api.Session) {
 	r.t.Helper()
 	host := r.net.Host("older", "10.0.0.9")
@@ -80,7 +80,8 @@ func testOlderNode(t *testing.T) {
 	}
 }
 
-// TestLimitedTokensAndNewQuestions: previews are for what the token may create, and an engine shows no documents of others.
+// TestLimitedTokensAndNewQuestions checks that a scoped token can preview only tasks that it may create, and sees only in-scope
+// documents on an engine.
 func TestLimitedTokensAndNewQuestions(t *testing.T) {
 	synctest.Test(t, testLimitedTokensAndNewQuestions)
 }

@@ -13,8 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// The OpenAPI document (version 3.1) is made from the table of routes and from the
-// Go types of its bodies, so that it always matches the code.
+// The OpenAPI 3.1 document is generated from the route table and the Go types of the bodies, so it always matches the code.
 
 func serveOpenAPI(c *call) { c.writeJSON(http.StatusOK, "application/json", describe(routes())) }
 
@@ -36,7 +35,8 @@ func describe(table []route) object {
 		"openapi": "3.1.0",
 		"info": object{
 			"title": "usher admin API", "version": "v1",
-			"description": "Reads are linearizable unless ?stale is given. Every answer names its revision in X-Usher-Index. Errors are problem documents (RFC 9457).",
+			"description": "Reads are linearizable unless ?stale is given. Every response has its revision in X-Usher-Index. Errors " +
+				"are problem documents (RFC 9457).",
 		},
 		"paths": paths,
 		"components": object{
@@ -63,14 +63,14 @@ func (d *describer) operation(r route) object {
 		op["x-usher-role"] = string(r.role)
 	}
 	if r.scoped {
-		op["x-usher-scoped"] = true // tokens for a part of the cluster may use it
+		op["x-usher-scoped"] = true // Scoped tokens may use the route.
 	}
 	if r.open {
 		op["security"] = []object{}
 	}
 	if r.in != nil {
 		op["requestBody"] = object{"required": !r.optional, "content": object{"application/json": object{"schema": d.schema(r.in)}}}
-		// Answers may gain fields; requests are refused with ones that are not known.
+		// Responses may gain fields, but requests with unknown fields are rejected.
 		d.schemas[r.in.Name()].(object)["additionalProperties"] = false
 	}
 	return op
@@ -78,9 +78,9 @@ func (d *describer) operation(r route) object {
 
 func (d *describer) success(r route) object {
 	ok := object{"description": "Done", "headers": object{
-		api.HeaderIndex: object{"description": "revision that the answer shows", "schema": object{"type": "integer"}},
-		api.HeaderStale: object{"description": "true: not confirmed by a majority", "schema": object{"type": "boolean"}},
-		api.HeaderAge:   object{"description": "maximum age of a stale answer in seconds", "schema": object{"type": "integer"}},
+		api.HeaderIndex: object{"description": "revision that the response is based on", "schema": object{"type": "integer"}},
+		api.HeaderStale: object{"description": "true if no quorum has confirmed the response", "schema": object{"type": "boolean"}},
+		api.HeaderAge:   object{"description": "maximum age of a stale response in seconds", "schema": object{"type": "integer"}},
 	}}
 	switch {
 	case r.out != nil:
@@ -96,7 +96,7 @@ func operationID(r route) string {
 	return strings.ToLower(r.method) + "_" + strings.Trim(path, "_")
 }
 
-// pathParameters are the names in braces.
+// pathParameters returns the names in braces in a route pattern.
 func pathParameters(pattern string) []string {
 	var out []string
 	for part := range strings.SplitSeq(pattern, "/") {
@@ -125,8 +125,8 @@ func (d *describer) parameters(r route) []object {
 		}
 	}
 	if r.conditional {
-		shared("If-Match", "header", "only while the row has this etag, in quotes; *: while there is a row")
-		shared("If-None-Match", "header", "*: only while there is no row")
+		shared("If-Match", "header", "apply the change only if the resource has this etag (in quotes) or, with *, only if it exists")
+		shared("If-None-Match", "header", "with *, apply the change only if the resource does not exist")
 	}
 	if r.kind != 0 {
 		shared(api.HeaderIdempotency, "header", "a repeated request with the same key gets the result of the first")
@@ -137,7 +137,7 @@ func (d *describer) parameters(r route) []object {
 	return out
 }
 
-// schema is the JSON Schema of a type.
+// schema returns the JSON Schema of a type.
 func (d *describer) schema(t reflect.Type) object {
 	switch {
 	case t.Kind() == reflect.Pointer:
@@ -165,13 +165,13 @@ func (d *describer) schema(t reflect.Type) object {
 	case reflect.Struct:
 		return d.named(t)
 	}
-	panic(fmt.Sprintf("admin: no schema for %s", t)) // a defect of a type in the table
+	panic(fmt.Sprintf("admin: no schema for %s", t)) // The route table uses an unsupported type.
 }
 
-// named describes a struct once and refers to it.
+// named registers the schema of a struct on first use and returns a reference to it.
 func (d *describer) named(t reflect.Type) object {
 	name := t.Name()
-	if elem, ok := strings.CutPrefix(name, "List["); ok { // List[path/to/admin.Node]
+	if elem, ok := strings.CutPrefix(name, "List["); ok { // such as List[path/to/api.Node]
 		name = strings.TrimSuffix(elem[strings.LastIndexByte(elem, '.')+1:], "]") + "List"
 	}
 	ref := object{"$ref": "#/components/schemas/" + name}
@@ -179,7 +179,7 @@ func (d *describer) named(t reflect.Type) object {
 		return ref
 	}
 	s := object{"type": "object"}
-	d.schemas[name] = s // before its fields, which may refer to it
+	d.schemas[name] = s // Register it first, because its fields may refer to it.
 	fields, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {
 		tag, options, _ := strings.Cut(f.Tag.Get("json"), ",")

@@ -24,7 +24,7 @@ func TestOpenAPIGolden(t *testing.T) {
 	golden(t, "openapi.json", append(b, '\n'))
 }
 
-// schemaCheck is the part of JSON Schema that our document uses.
+// schemaCheck validates values against the subset of JSON Schema that the OpenAPI document uses.
 type schemaCheck struct{ schemas map[string]any }
 
 func (s schemaCheck) check(schema map[string]any, v any, path string) error {
@@ -113,8 +113,7 @@ func typeOf(v any) string {
 	return "object"
 }
 
-// TestAnswersAreAsDescribed calls every route successfully and validates the answers against the
-// server's own OpenAPI document.
+// TestAnswersAreAsDescribed calls every route successfully and validates the responses against the server's own OpenAPI document.
 func TestAnswersAreAsDescribed(t *testing.T) { synctest.Test(t, testAnswersAreAsDescribed) }
 
 func testAnswersAreAsDescribed(t *testing.T) {
@@ -160,9 +159,9 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	s := schemaCheck{doc.Components.Schemas}
 	checked := 0
 	table := routes()
-	slices.SortStableFunc(table, func(a, b route) int { return requestOrder(a) - requestOrder(b) }) // what removes comes last
+	slices.SortStableFunc(table, func(a, b route) int { return requestOrder(a) - requestOrder(b) }) // Removals come last.
 	for _, rt := range table {
-		if rt.out == nil || rt.pattern == terminalRoute().pattern { // for signed-in users alone: see TestTerminal
+		if rt.out == nil || rt.pattern == terminalRoute().pattern { // That route needs a signed-in user: see TestTerminal.
 			continue
 		}
 		q := r.sampleRequest(rt)

@@ -18,13 +18,13 @@ func providerRoutes() []route {
 	const tables = fsm.InSignIns | fsm.InSettings
 	const one = "/v1/providers/{name}"
 	return []route{
-		readRoute("/v1/providers", fsm.RoleViewer, "The providers that can sign users in", listProviders, withTables(tables), withPages),
-		readRoute(one, fsm.RoleViewer, "One provider", showProvider, withTables(tables)),
-		readRoute(one+"/metadata", fsm.RoleViewer, "What a provider by SAML has to know of this cluster", showProviderMetadata),
-		writeRoute(http.MethodPut, one, fsm.KindPutProvider, "Create or change a provider; users sign in again if it admits others than before", putProvider, withCondition),
-		writeRoute(http.MethodDelete, one, fsm.KindRemoveProvider, "Remove a provider that signs nobody in", removeProvider, withCondition),
-		actionRoute(http.MethodPost, one+"/test", fsm.RoleAdmin, "Ask a provider whether it knows this cluster", testProvider, withOptionalBody),
-		writeRoute(http.MethodPost, "/v1/users/{user}/sign-out", fsm.KindSignOutUser, "Sign a user out everywhere; their sessions end", signOutUser),
+		readRoute("/v1/providers", fsm.RoleViewer, "List the identity providers", listProviders, withTables(tables), withPages),
+		readRoute(one, fsm.RoleViewer, "Show an identity provider", showProvider, withTables(tables)),
+		readRoute(one+"/metadata", fsm.RoleViewer, "Show the cluster's metadata for a SAML provider", showProviderMetadata),
+		writeRoute(http.MethodPut, one, fsm.KindPutProvider, "Create or update an identity provider; users must sign in again if it now admits different users", putProvider, withCondition),
+		writeRoute(http.MethodDelete, one, fsm.KindRemoveProvider, "Remove an identity provider that is not in use", removeProvider, withCondition),
+		actionRoute(http.MethodPost, one+"/test", fsm.RoleAdmin, "Test whether an identity provider recognizes this cluster", testProvider, withOptionalBody),
+		writeRoute(http.MethodPost, "/v1/users/{user}/sign-out", fsm.KindSignOutUser, "Sign a user out everywhere, and end the user's sessions", signOutUser),
 	}
 }
 
@@ -53,7 +53,7 @@ func providerIn(v fsm.View, name string) (api.Provider, error) {
 		return providerOf(v, row), nil
 	}
 	p := notFound("there is no provider %q", truncate(name, 64))
-	p.Next = "usher provider list shows the names"
+	p.Next = "run usher provider list to see the names"
 	return api.Provider{}, p
 }
 
@@ -107,7 +107,7 @@ func putProvider(c *call, in api.ProviderChange) (api.Provider, error) {
 	}
 	cmd := &fsm.PutProvider{Provider: row, If: c.condition.match, NoKeytab: in.NoKeytab}
 	if row.Kind == fsm.ProviderSAML && in.Secret != "" {
-		return api.Provider{}, invalid("a provider by SAML has no secret: the cluster makes a key for it", "")
+		return api.Provider{}, invalid("a SAML provider takes no secret, because the cluster generates a key for it", "")
 	}
 	if row.Kind == fsm.ProviderSAML && !c.hasKeyFor(name) {
 		if c.s.cfg.NewProviderKey == nil || c.s.cfg.Seal == nil {
@@ -123,7 +123,7 @@ func putProvider(c *call, in api.ProviderChange) (api.Provider, error) {
 	}
 	if in.Secret != "" {
 		if len(in.Secret) > fsm.MaxSecretBytes || strings.ContainsAny(in.Secret, "\r\n\x00") {
-			return api.Provider{}, invalid(fmt.Sprintf("the secret of a provider is one line of at most %d bytes", fsm.MaxSecretBytes), "")
+			return api.Provider{}, invalid(fmt.Sprintf("a provider's secret must be one line of at most %d bytes", fsm.MaxSecretBytes), "")
 		}
 		if c.s.cfg.Seal == nil {
 			return api.Provider{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot seal secrets", "")
@@ -144,7 +144,7 @@ func putProvider(c *call, in api.ProviderChange) (api.Provider, error) {
 	return providerIn(c.view, name)
 }
 
-// hasKeyFor reports whether there is a key for a provider by SAML, and not the secret of another kind.
+// hasKeyFor reports whether the provider already has a SAML key. The secret of another kind of provider does not qualify.
 func (c *call) hasKeyFor(name string) bool {
 	v := c.s.cfg.Backend.View()
 	old := v.Provider(name)
@@ -157,7 +157,7 @@ func showProviderMetadata(c *call) (api.ProviderMetadata, error) {
 	case err != nil:
 		return api.ProviderMetadata{}, err
 	case p.Kind != fsm.ProviderSAML:
-		return api.ProviderMetadata{}, invalid(fmt.Sprintf("provider %s does not sign users in by SAML, and wants no metadata", p.Name), "")
+		return api.ProviderMetadata{}, invalid(fmt.Sprintf("provider %s does not use SAML, so it needs no metadata", p.Name), "")
 	case c.s.cfg.ProviderMetadata == nil:
 		return api.ProviderMetadata{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot tell", "")
 	}
@@ -168,7 +168,7 @@ func showProviderMetadata(c *call) (api.ProviderMetadata, error) {
 	return out, nil
 }
 
-// sealKeytab takes the keys of a keytab that count. Those of the present one go on for a while.
+// sealKeytab encrypts the usable keys of a keytab and adds them to cmd. The keys of the previous keytab stay valid for a while.
 func (c *call) sealKeytab(cmd *fsm.PutProvider, in api.ProviderChange) error {
 	keys, err := kerberos.ReadKeytab(in.Keytab, in.KeytabRC4)
 	if err != nil {
@@ -194,7 +194,7 @@ func (c *call) sealKeytab(cmd *fsm.PutProvider, in api.ProviderChange) error {
 		return err
 	}
 	if len(b) > fsm.MaxSecretBytes {
-		return invalid(fmt.Sprintf("the keytab has %d keys of web services, which is too much: have it made for sign_in.url alone", len(keys)), "")
+		return invalid(fmt.Sprintf("the keytab has too many keys for web services (%d); create one for the host of sign_in.url only", len(keys)), "")
 	}
 	cmd.KeytabKeyID, cmd.Keytab, err = c.s.cfg.Seal(name, b)
 	return err
@@ -226,7 +226,7 @@ func (c *call) tryProvider(p api.Provider, in api.ProviderTestUser) (api.Provide
 		return c.testDirectory(name, p.Callback, in)
 	}
 	if in.User != "" {
-		return api.ProviderTest{}, invalid(fmt.Sprintf("provider %s tells nothing of a user who is not there: only a directory can be asked for one", name), "")
+		return api.ProviderTest{}, invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be tested with a user name", name), "")
 	}
 	if c.s.cfg.TryProvider == nil {
 		return api.ProviderTest{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot ask providers", "")
@@ -239,7 +239,7 @@ func (c *call) tryProvider(p api.Provider, in api.ProviderTestUser) (api.Provide
 	return out, nil
 }
 
-// testDirectory tells step by step what a directory says, or a provider by SAML.
+// testDirectory tests a directory or a SAML provider and reports each step.
 func (c *call) testDirectory(name, callback string, in api.ProviderTestUser) (api.ProviderTest, error) {
 	if c.s.cfg.TryDirectory == nil {
 		return api.ProviderTest{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot ask providers", "")

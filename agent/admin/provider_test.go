@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestProviders: the secret of a provider goes in and never comes out, and stays when the rest changes.
+// TestProviders checks that a provider's secret is never returned, and survives changes to other fields.
 func TestProviders(t *testing.T) { synctest.Test(t, testProviders) }
 
 func testProviders(t *testing.T) {

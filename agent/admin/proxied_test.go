@@ -27,7 +27,7 @@ func TestBrowserBehindAProxyIsToldWhatToConfigure(t *testing.T) {
 				t.Errorf("%s: %d %s", tt.name, got.status, body)
 			}
 			q.path = "/v1/sign-in"
-			r.do(t.Context(), n1, originTCP, q).problem(t) // the API stays JSON
+			r.do(t.Context(), n1, originTCP, q).problem(t) // API paths still get a JSON error.
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// query parses the query as far as possible: checkQuery refuses malformed ones.
+// query returns the parsed query and skips malformed parts. checkQuery is what rejects them.
 func (c *call) query() url.Values {
 	if c.values == nil && c.r.URL.RawQuery != "" {
 		c.values = c.r.URL.Query()
@@ -22,18 +22,18 @@ func (c *call) query() url.Values {
 	return c.values
 }
 
-// parameters are the query parameters that the route accepts.
+// parameters returns the query parameters that the route accepts.
 func (r *route) parameters() []parameter {
 	var out []parameter
 	if r.method == http.MethodGet && r.out != nil && !r.open {
 		out = append(out,
-			parameter{"stale", "answer from this node's own state, without asking a majority"},
-			parameter{"index", "answer when the data is newer than this revision, or wait is over"},
-			parameter{"wait", "how long to wait for that, at most 60s"},
+			parameter{"stale", "respond from this node's local state, without consulting a quorum"},
+			parameter{"index", "block until the data is newer than this revision, or until wait has elapsed"},
+			parameter{"wait", "how long to block with index, at most 60s"},
 		)
 	}
 	if r.list {
-		out = append(out, parameter{"limit", "items per page, 1 to 1000, 100 by default"}, parameter{"cursor", "next of the page before"})
+		out = append(out, parameter{"limit", "items per page, 1 to 1000, 100 by default"}, parameter{"cursor", "the field next of the previous page"})
 	}
 	return append(out, r.query...)
 }
@@ -88,19 +88,19 @@ func (c *call) boolParam(name string) (bool, error) {
 
 func (c *call) param(name string) string { return c.query().Get(name) }
 
-// sinceParam reads ?since; the zero time without it.
+// sinceParam parses ?since. It returns the zero time if the parameter is absent.
 func (c *call) sinceParam() (time.Time, error) { return c.timeParam("since") }
 
-// timeParam reads a point in time; the zero time without it.
+// timeParam parses a time or a duration before now. It returns the zero time if the parameter is absent.
 func (c *call) timeParam(name string) (time.Time, error) {
 	at, err := api.ParseSince(c.param(name), c.now())
 	if err != nil {
-		return at, invalidParameter(name, c.param(name), "use a time such as 2030-01-02T03:04:05Z, or how long ago, such as 2h")
+		return at, invalidParameter(name, c.param(name), "use a time such as 2030-01-02T03:04:05Z, or a duration before now, such as 2h")
 	}
 	return at, nil
 }
 
-// suggest names the most likely intended name, or all known ones.
+// suggest returns advice for a mistyped name: the closest known name or, if none is close, all of them.
 func suggest(got string, known []string) string {
 	best, least := "", 3
 	for _, k := range known {
@@ -114,10 +114,10 @@ func suggest(got string, known []string) string {
 	case len(known) == 0:
 		return "leave it out"
 	}
-	return "there are: " + strings.Join(known, ", ")
+	return "valid names are: " + strings.Join(known, ", ")
 }
 
-// editDistance is the Levenshtein distance. Long strings are never close to anything.
+// editDistance returns the Levenshtein distance, or 64 if either string is longer than 64 bytes.
 func editDistance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return 64
@@ -166,19 +166,19 @@ func (c *call) parsePage() (pageRequest, error) {
 	return w, err
 }
 
-// cursorParam reads the key that a cursor stands for; "" if there is none.
+// cursorParam decodes a cursor parameter to a row key. It returns "" if the parameter is absent.
 func (c *call) cursorParam(name string) (string, error) {
 	if !c.query().Has(name) {
 		return "", nil
 	}
 	b, err := base64.RawURLEncoding.DecodeString(c.param(name))
 	if err != nil || len(b) == 0 || len(b) > 1024 {
-		return "", invalidParameter(name, c.param(name), "use next of the page before, as it is")
+		return "", invalidParameter(name, c.param(name), "pass the field next of the previous page unchanged")
 	}
 	return string(b), nil
 }
 
-// limitOr is the limit of a list that has no pages; all is what counts without one.
+// limitOr parses ?limit for a list without pages. It returns all if the parameter is absent.
 func (c *call) limitOr(all int) (int, error) {
 	if !c.query().Has("limit") {
 		return all, nil
@@ -201,7 +201,7 @@ func pageOf[T any](w pageRequest, rows []T, key func(T) string) (page []T, next 
 	return rows[:w.limit], cursorOf(key(rows[w.limit-1]))
 }
 
-// listOf converts a page of rows.
+// listOf selects the requested page of sorted rows and converts them to an api.List.
 func listOf[R, T any](w pageRequest, rows []R, key func(R) string, convert func(R) T) api.List[T] {
 	page, next := pageOf(w, rows, key)
 	out := api.List[T]{Items: make([]T, 0, len(page)), Next: next}
@@ -211,7 +211,7 @@ func listOf[R, T any](w pageRequest, rows []R, key func(R) string, convert func(
 	return out
 }
 
-// intParam reads a number from 0 to most; 0 if it is missing.
+// intParam parses a number between 0 and the given maximum. It returns 0 if the parameter is absent.
 func (c *call) intParam(name string, most int64) (int64, error) {
 	text := c.param(name)
 	if text == "" {

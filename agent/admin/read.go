@@ -15,9 +15,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// read returns the state that the answer shows: newer than ?index if that is given; linearizable,
-// unless ?stale; or this node's own state, marked as stale, if the route allows that and no
-// majority answers in time.
+// read returns the state to build the response from. With ?index, it first waits for a newer revision. The read is linearizable
+// unless ?stale is set. If no quorum responds in time and the route allows it, it falls back to the local state and marks the
+// response as stale.
 func (c *call) read() (fsm.View, error) {
 	if err := c.waitForIndex(); err != nil {
 		return fsm.View{}, err
@@ -41,15 +41,15 @@ func (c *call) read() (fsm.View, error) {
 	return c.authorizeView(v)
 }
 
-// isLeaderless reports whether this node has known no leader for a while, or never: then it does not wait for one, because
-// on a machine that is so busy the answer itself takes long enough.
+// isLeaderless reports whether this node has had no leader for a while, or never had one. Reads then fall back without waiting for
+// a leader, because the machine may be so busy that the response is slow anyway.
 func (c *call) isLeaderless() bool {
 	raft := c.s.cfg.Backend.Raft()
 	return raft.Leader == "" && (raft.LastContact < 0 || raft.LastContact > leaderlessAfter)
 }
 
-// readContext limits a linearizable read that has a stale fallback. Others give up by themselves,
-// long before callTimeout.
+// readContext returns a context with a short timeout if the route can fall back to a stale read. Other reads have their own
+// timeout, which is well below callTimeout.
 func (c *call) readContext() (context.Context, context.CancelFunc) {
 	if c.route.fallback {
 		return context.WithTimeout(c.ctx, fallbackAfter)
@@ -57,12 +57,12 @@ func (c *call) readContext() (context.Context, context.CancelFunc) {
 	return c.ctx, func() {}
 }
 
-// canonicalUser writes a user's name as doors do.
+// canonicalUser normalizes a user name in the same way as the doors.
 func canonicalUser(v fsm.View, name string) string {
 	return user.Canonical(name, v.Bool("user.ignore_case"))
 }
 
-// documentKey is how the cluster knows a document that a caller names.
+// documentKey normalizes a document name to the key under which the cluster knows it.
 func documentKey(v fsm.View, name string) string { return document.NamesIn(v).Key(name) }
 
 // readLocal returns this node's own state, marked as stale.
@@ -72,8 +72,8 @@ func (c *call) readLocal() (fsm.View, error) {
 	return c.authorizeView(v)
 }
 
-// viewAge is how old a view may be: the time since this node knew that it was up to date or, if it
-// never did, since the view's last command.
+// viewAge returns the maximum age of a view: the time since this node last knew that it was up to date or, if it never did, the
+// time since the view's last command.
 func (c *call) viewAge(v fsm.View) time.Duration {
 	if contact := c.s.cfg.Backend.Raft().LastContact; contact >= 0 && !v.Cached() {
 		return contact
@@ -84,8 +84,8 @@ func (c *call) viewAge(v fsm.View) time.Duration {
 	return max(0, c.now().Sub(v.At()))
 }
 
-// authorizeView checks the caller's token again in the state that the answer will show: this node
-// may have learned of a revocation only now.
+// authorizeView checks the caller's token again, against the state that the response will be based on. This node may have just
+// learned that the token was revoked.
 func (c *call) authorizeView(v fsm.View) (fsm.View, error) {
 	if v.Revision() != c.authRevision || v.Cached() {
 		if err := c.caller.checkStillValid(v, c.now()); err != nil {
@@ -124,7 +124,7 @@ func (c *call) waitForIndex() error {
 	}
 }
 
-// releaseAnswerSlot lets another request that has waited continue.
+// releaseAnswerSlot frees this request's slot, so that another woken request can build its response.
 func (c *call) releaseAnswerSlot() {
 	if c.holdsAnswerSlot {
 		c.holdsAnswerSlot = false
@@ -137,7 +137,7 @@ func (c *call) parseIndex() (after uint64, wait time.Duration, err error) {
 	q := c.query()
 	if !q.Has("index") {
 		if q.Has("wait") {
-			return 0, 0, invalidParameter("wait", q.Get("wait"), "it needs index, the revision that you have")
+			return 0, 0, invalidParameter("wait", q.Get("wait"), "wait requires the parameter index, set to the revision that you have")
 		}
 		return 0, 0, nil
 	}
@@ -154,10 +154,10 @@ func (c *call) parseIndex() (after uint64, wait time.Duration, err error) {
 	return after, min(wait, maxWait), nil
 }
 
-// judging are the tables by which a signed-in user is judged.
+// judging is the set of tables that determine a signed-in user's permissions.
 const judging = fsm.InSignIns | fsm.InSettings
 
-// waitForNews waits for a change of the route's data. A user who loses their rights does not wait on.
+// waitForNews waits for a change to the route's data. It fails early if a signed-in user loses access.
 func (c *call) waitForNews(after uint64, wait time.Duration) (news bool, err error) {
 	if c.caller.user == nil {
 		return c.waitForTables(c.route.tables, after, wait)
@@ -176,8 +176,8 @@ func (c *call) waitForNews(after uint64, wait time.Duration) (news bool, err err
 	}
 }
 
-// waitForTables returns true when one of the tables has changed after a revision, and false after
-// d. It fails if the client goes or the server stops. Without tables it waits for d.
+// waitForTables returns true as soon as one of the tables has changed after the given revision, or false when d has elapsed. It
+// fails if the client disconnects or the server stops. Without tables, it just waits for d.
 func (c *call) waitForTables(tables fsm.Tables, after uint64, d time.Duration) (news bool, err error) {
 	c.s.stats.parked.Inc()
 	defer c.s.stats.parked.Dec()
@@ -221,21 +221,21 @@ func (c *call) waitForRevision(ctx context.Context, rev uint64) (fsm.View, error
 }
 
 func stoppingProblem() *api.Problem {
-	p := problem(http.StatusServiceUnavailable, api.CodeClosing, "the agent is stopping", "ask another node, or ask again later")
+	p := problem(http.StatusServiceUnavailable, api.CodeClosing, "the agent is stopping", "use another node, or try again later")
 	p.RetryAfter = 1
 	return p
 }
 
-// changeWatcher wakes only the requests whose tables have changed: with thousands of them, waking
-// all would cost more than the write itself. One goroutine for each set of tables looks at every
-// new state until a table has changed or nobody waits any more.
+// changeWatcher wakes only the requests whose tables have changed. Waking thousands of requests for every write would cost more
+// than the write itself. For each set of tables, one goroutine checks every new state until a table changes or no request is
+// waiting.
 type changeWatcher struct {
 	view   func() fsm.View
 	mu     sync.Mutex
 	groups map[fsm.Tables]*watcherGroup
 }
 
-// watcherGroup are the requests that wait for the next change of the same tables.
+// watcherGroup represents the requests that wait for the next change to the same tables.
 type watcherGroup struct {
 	changed   chan struct{}
 	size      int
@@ -276,7 +276,7 @@ func (n *changeWatcher) unwatch(tables fsm.Tables, a *watcherGroup) {
 	}
 }
 
-// forget makes the next request start a new group. n is locked.
+// forget makes the next request start a new group. The caller holds n.mu.
 func (n *changeWatcher) forget(tables fsm.Tables, a *watcherGroup) {
 	if n.groups[tables] == a {
 		delete(n.groups, tables)

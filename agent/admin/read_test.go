@@ -138,7 +138,7 @@ func TestBlockingQuery(t *testing.T) {
 			name  string
 			index uint64
 			wait  time.Duration
-			after time.Duration // of the change; 0: none
+			after time.Duration // when the change happens; 0 for no change
 			took  time.Duration
 		}{
 			{"news", 0, 30 * time.Second, 7 * time.Second, 7 * time.Second},
@@ -204,7 +204,7 @@ func testParameters(t *testing.T) {
 		{"/v1/nodes?limit=0", "limit=0", "1 to 1000"},
 		{"/v1/nodes?limit=1001", "limit=1001", "1 to 1000"},
 		{"/v1/nodes?limt=5", "no parameter limt", "did you mean limit?"},
-		{"/v1/nodes?cursor=%21", "cursor=!", "next of the page before"},
+		{"/v1/nodes?cursor=%21", "cursor=!", "the field next of the previous page"},
 		{"/v1/nodes?stale=maybe", "stale=maybe", "true or false"},
 		{"/v1/nodes?index=abc", "index=abc", "revision"},
 		{"/v1/nodes?wait=5s", "wait=5s", "index"},
@@ -213,7 +213,7 @@ func testParameters(t *testing.T) {
 		{"/v1/nodes?a;b", "malformed", ""},
 		{"/v1/status?limit=1", "no parameter limit", ""},
 		{"/v1/occurrences?state=running", "state=running", "claimed"},
-		{"/v1/audit?cursor=Zm9v", "cursor=Zm9v", "next of the page before"},
+		{"/v1/audit?cursor=Zm9v", "cursor=Zm9v", "the field next of the previous page"},
 	}
 	for _, c := range cases {
 		got := r.admin(request{method: "GET", path: c.path})
@@ -312,7 +312,7 @@ func testAuditPagesNewestFirst(t *testing.T) {
 	}
 }
 
-// parked is the number of waiting requests, from the server's metrics.
+// parked returns the number of waiting requests, from the server's metrics.
 func parked(t testing.TB, reg *prometheus.Registry) int {
 	t.Helper()
 	families, err := reg.Gather()
@@ -363,8 +363,7 @@ func (l *pipelinedConn) readAnswer() (status int, body string) {
 
 func (r *testCluster) revision() string { return strconv.FormatUint(r.tr.fsm.View().Revision(), 10) }
 
-// TestOneConnectionForAllRequests sends waiting and other requests on one connection, one after the
-// other and also before the previous answer.
+// TestOneConnectionForAllRequests sends blocking and ordinary requests on one connection, both sequentially and pipelined.
 func TestOneConnectionForAllRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -390,7 +389,7 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 		if n := parked(t, r.registry[n1]); n != 0 {
 			t.Errorf("%d are parked", n)
 		}
-		// A request that is sent before the answer waits for it.
+		// A pipelined request waits for the previous response.
 		began := time.Now()
 		l.send("/v1/settings/log.level?wait=60s&index=" + r.revision())
 		synctest.Wait()
@@ -400,7 +399,7 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 				t.Errorf("after %v: %d %s", time.Since(began), status, body)
 			}
 		}
-		// Nobody asks again: the connection ends.
+		// Without further requests, the idle connection is closed.
 		l.send("/v1/settings/log.level?wait=1s&index=" + r.revision())
 		l.readAnswer()
 		began = time.Now()
@@ -410,8 +409,7 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 	})
 }
 
-// TestWaitingClientsThatLeave checks that clients that disconnect free their places: there are more
-// clients than places.
+// TestWaitingClientsThatLeave checks that a waiting client frees its slot when it disconnects.
 func TestWaitingClientsThatLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -441,7 +439,7 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 	})
 }
 
-// TestOnlyAffectedRequestsWake changes one table after the other.
+// TestOnlyAffectedRequestsWake changes one table at a time and checks which blocking queries return.
 func TestOnlyAffectedRequestsWake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -471,7 +469,7 @@ func TestOnlyAffectedRequestsWake(t *testing.T) {
 	})
 }
 
-// TestFewAnswerAtATime checks that a change that many wait for does not start all answers at once.
+// TestFewAnswerAtATime checks that the many requests woken by one change do not all build their responses at once.
 func TestFewAnswerAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -497,13 +495,13 @@ func TestFewAnswerAtATime(t *testing.T) {
 	})
 }
 
-// TestSlowReadersDoNotKeepOthersWaiting has more clients that do not read their answer than may
-// answer at a time.
+// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than maxAnswering others do not read their
+// responses.
 func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		r.node[n1].b.sessions = []api.Session{testSession("nothing", n1, strings.Repeat("x", 1<<20))} // more than fits into a socket
+		r.node[n1].b.sessions = []api.Session{testSession("nothing", n1, strings.Repeat("x", 1<<20))} // larger than a socket buffer
 		var slow []*pipelinedConn
 		for range 2 * maxAnswering {
 			l := r.pipelinedConn()
@@ -579,8 +577,7 @@ func TestPanicWhileWaiting(t *testing.T) {
 	})
 }
 
-// TestStaleReadsAskNobody checks that ?stale is answered from this node's own state, without the
-// leader and without a majority.
+// TestStaleReadsAskNobody checks that ?stale reads use the local state, without contacting the leader or a quorum.
 func TestStaleReadsAskNobody(t *testing.T) { synctest.Test(t, testStaleReadsAskNobody) }
 
 func testStaleReadsAskNobody(t *testing.T) {
@@ -589,7 +586,7 @@ func testStaleReadsAskNobody(t *testing.T) {
 		if rt.method != "GET" || rt.out == nil || rt.open || rt.pattern == "/v1/whoami" {
 			continue
 		}
-		if rt.pattern == "/v1/nodes/{id}/log" { // nobody reads a log without a row in the audit
+		if rt.pattern == "/v1/nodes/{id}/log" { // Reading a log writes an audit row, which needs a quorum.
 			continue
 		}
 		q := r.sampleRequest(rt)

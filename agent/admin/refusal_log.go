@@ -17,12 +17,11 @@ import (
 // Limits for log lines about refused requests.
 const (
 	refusalWindow   = time.Minute
-	maxRefusalKinds = 100 // kinds in a window with lines of their own
+	maxRefusalKinds = 100 // number of distinct kinds that are logged per window
 )
 
-// refusalLog limits the log lines about refused requests, so that nobody can fill the disk with
-// them: one line for each kind in a minute, and then how many more there were. The end of the
-// minute is noticed with the next request.
+// refusalLog limits the log lines about refused requests, so that clients cannot fill the disk. Each kind of refusal is logged once
+// per minute, followed by a count of the omitted ones. The first request after the minute triggers that count.
 type refusalLog struct {
 	now       func() time.Time
 	windowEnd atomic.Int64 // when the minute ends, in Unix nanoseconds; 0: none has started
@@ -31,7 +30,7 @@ type refusalLog struct {
 	overflow  int             // not logged because there were too many kinds
 }
 
-// refusal is a kind of refused requests.
+// refusal identifies a kind of refused request.
 type refusal struct {
 	addr   netip.Addr
 	status int
@@ -71,7 +70,7 @@ func (r *refusalLog) windowOver() bool {
 	return due != 0 && r.now().UnixNano() >= due
 }
 
-// omittedSince returns what was not logged in the minute that has ended, once.
+// omittedSince returns and resets the counts of unlogged refusals if the minute has ended. Otherwise it returns nil.
 func (r *refusalLog) omittedSince() []omittedRefusals {
 	if !r.windowOver() {
 		return nil
@@ -104,7 +103,7 @@ func (c *call) logRefusal(p *api.Problem) {
 	}
 	k := refusal{limitedAddress(c.r.RemoteAddr), p.Status, string(p.Code)}
 	if p.Status == http.StatusUnauthorized {
-		k.reason = p.Detail // one of a few texts; others may contain what the caller sent
+		k.reason = p.Detail // This is one of a few fixed texts. The details of other statuses may contain client input.
 	}
 	if !c.s.refusals.add(k) {
 		return
@@ -125,7 +124,7 @@ func refusalLevel(status int) zerolog.Level {
 	return zerolog.InfoLevel
 }
 
-// tokenID is the ID in the token's text, whether such a token exists or not; "" if there is none.
+// tokenID returns the ID in the request's bearer token, even if no such token exists. It returns "" without a well-formed token.
 func (c *call) tokenID() string {
 	text, _ := bearer(c.r.Header)
 	t, err := pki.ParseAPIToken(text)
@@ -135,7 +134,7 @@ func (c *call) tokenID() string {
 	return t.ID()
 }
 
-// logOmittedRefusals logs how many refusals had no line.
+// logOmittedRefusals logs how many refusals were not logged individually.
 func (s *Server) logOmittedRefusals() {
 	for _, l := range s.refusals.omittedSince() {
 		e := s.log.WithLevel(refusalLevel(l.status)).Int("count", l.count)

@@ -50,7 +50,7 @@ func TestRefusalLogIsLimited(t *testing.T) {
 		if !r.add(kind(1, 401)) || r.add(kind(1, 401)) {
 			t.Error("the next minute does not begin anew")
 		}
-		for host := range 10 * maxRefusalKinds { // from everywhere
+		for host := range 10 * maxRefusalKinds { // many different addresses
 			r.add(kind(host+9, 401))
 		}
 		time.Sleep(refusalWindow)

@@ -15,8 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// sampleRequest is valid enough to be admitted to a route. Whether the handler finds what it names
-// does not matter.
+// sampleRequest returns a request that is valid enough to reach the route's handler. The objects that it names need not exist.
 func (r *testCluster) sampleRequest(rt route) request {
 	path := strings.NewReplacer("{path...}", "2030/jan.csv", "{key}/history", "log.level/history", "/v1/settings/{key}", "/v1/settings/log.level", "{node}/{engine}", "alpha/builtin",
 		"{name}", "sales", "{key}", "sales", "/v1/nodes/{id}", "/v1/nodes/gamma", "/v1/occurrences/{id}", "/v1/occurrences/sales@2026-01-01T00:00:00Z", "{id}", "nothing", "{user}", "ada", "{group}", "finance", "{document}", "sales").Replace(rt.pattern)
@@ -67,11 +66,11 @@ type testCaller struct {
 	host   string
 	header map[string]string
 
-	role   string // "" is nobody
+	role   string // "" for an unauthenticated client
 	scoped bool
 }
 
-// identities are clients of all kinds. The limited ones have access to what sampleRequest names.
+// identities returns clients of all kinds. The scoped ones can access the objects that sampleRequest names.
 func (r *testCluster) identities() []testCaller {
 	r.tr.must(r.t, &fsm.UpdateNode{ID: n3, Tags: &[]string{"dmz"}})
 	sales := *r.tr.fsm.View().Task("sales")
@@ -106,7 +105,7 @@ func (r *testCluster) identities() []testCaller {
 	return ids
 }
 
-// expects is the expected answerClass, independent of the code under test.
+// expects returns the expected answerClass, computed independently of the code under test.
 func (n accessRule) expects(method string, id testCaller) string {
 	switch {
 	case id.host == "evil.example":
@@ -129,7 +128,7 @@ func (n accessRule) expects(method string, id testCaller) string {
 	return "in"
 }
 
-// answerClass sorts answers by what they mean for access.
+// answerClass classifies a response by whether and why access was denied.
 func answerClass(got reply) string {
 	switch {
 	case got.status == http.StatusUnauthorized, got.status == http.StatusTooManyRequests:
@@ -141,7 +140,7 @@ func answerClass(got reply) string {
 	case got.status == http.StatusNotFound && strings.Contains(string(got.body), "there is no resource at "):
 		return "absent"
 	}
-	return "in" // whatever the handler says
+	return "in" // The request reached the handler, whatever its result.
 }
 
 func TestEveryRouteWithEveryIdentity(t *testing.T) {
@@ -168,7 +167,7 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 				if rt.streams && want == "in" {
 					continue // never ends; see TestEventsNeedARole
 				}
-				r.tr.setLeader(n1) // a route may have moved it
+				r.tr.setLeader(n1) // An earlier route may have moved the leader.
 				q := r.sampleRequest(rt)
 				q.token, q.host, q.header = id.token, id.host, id.header
 				if tok, err := pki.ParseAPIToken(id.token); err == nil && rt.kind == fsm.KindSignOut {
@@ -265,15 +264,14 @@ func ExampleDuration() {
 
 // accessRule is what a route requires.
 type accessRule struct {
-	role   string // the roles that may use it; "" for none: it is open, or another agent's
-	scoped bool   // so may tokens for a part of the cluster
-	local  bool   // but only on the agent's own machine
-	open   bool   // everybody may
-	peers  string // agents of these classes may, and nobody else
+	role   string // the roles that may use it; "" for open and internal routes
+	scoped bool   // scoped tokens may use it too
+	local  bool   // it is available only on the agent's own machine
+	open   bool   // it needs no credentials
+	peers  string // only agents of these classes may use it
 }
 
-// Who may do what, written by hand: for readers, and to detect accidental changes in the table
-// of routes.
+// The expected permissions are listed independently of the route table, to document them and to detect accidental changes.
 const (
 	anyone     = "viewer runner operator scheduler license author admin"
 	runners    = "runner operator scheduler admin"
@@ -401,7 +399,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/license":                       {role: anyone},
 		"PUT /v1/license":                       {role: licensers},
 		"DELETE /v1/license":                    {role: licensers},
-		"POST /v1/license/check":                {role: licensers}, // it tells whether a control number is the right one
+		"POST /v1/license/check":                {role: licensers}, // It reveals whether a control number is correct.
 		"GET /v1/license/history":               {role: anyone},
 		"GET /v1/license/file":                  {role: anyone}, // without the control number; see TestControlNumber
 		"GET /v1/seats":                         {role: anyone},
@@ -436,18 +434,18 @@ func accessTable() map[string]accessRule {
 		"GET /v1/tokens/{id}":           {role: admins},
 		"POST /v1/tokens":               {role: admins},
 		"POST /v1/tokens/{id}/rotate":   {role: admins},
-		"POST /v1/tokens/{id}/sign-out": {role: anyone, scoped: true}, // of one's own token; see TestSignOut
+		"POST /v1/tokens/{id}/sign-out": {role: anyone, scoped: true}, // only for the caller's own token; see TestSignOut
 		"DELETE /v1/tokens/{id}":        {role: admins},
 
 		"GET /v1/sign-in": {open: true},
 
 		"POST /v1/sign-in/terminal": {role: anyone},
-		"POST /v1/sign-in":          {open: true}, // by the token in its body
-		"DELETE /v1/sign-in":        {open: true}, // of this browser alone
+		"POST /v1/sign-in":          {open: true}, // The body contains the token.
+		"DELETE /v1/sign-in":        {open: true}, // It affects only the calling browser.
 
 		"POST /v1/sign-in/links":        {role: anyone, scoped: true},
-		"GET /v1/sign-in/links/{code}":  {open: true}, // by the code
-		"POST /v1/sign-in/links/{code}": {open: true}, // likewise
+		"GET /v1/sign-in/links/{code}":  {open: true}, // The code is the credential.
+		"POST /v1/sign-in/links/{code}": {open: true}, // The code is the credential.
 
 		"POST /v1/doctor":          {role: operators},
 		"GET /v1/debug/config":     {role: admins, local: true},

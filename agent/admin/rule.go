@@ -10,7 +10,7 @@ import (
 
 const defaultRulePriority = 100
 
-// actionOf converts a rule's action from the API's word to the state's.
+// actionOf converts a rule's action from its API name to the stored value.
 func actionOf(word string) fsm.RuleAction {
 	if word == api.RuleOpens {
 		return fsm.RuleOpen
@@ -74,16 +74,15 @@ func putRule(c *call, in api.RuleSpec) (api.Rule, error) {
 	return c.ruleIn(c.view, name)
 }
 
-// checkRule compiles a rule, so that a typing error never reaches a door. The error shows the
-// place.
+// checkRule compiles a rule, so that a typo never reaches a door. The error marks the position of the mistake.
 func (c *call) checkRule(resource, condition string) error {
 	err := c.s.cfg.ValidateRule(resource, condition)
 	if err == nil {
 		return nil
 	}
-	next := "see docs/rules.md for what a condition may say"
-	if m, ok := err.(interface{ Marked() string }); ok && m.Marked() != "" { //nolint:errorlint // the check makes it, nobody wraps it
-		next = "correct it at the mark:\n" + m.Marked()
+	next := "see docs/rules.md for the syntax of conditions"
+	if m, ok := err.(interface{ Marked() string }); ok && m.Marked() != "" { //nolint:errorlint // the error is never wrapped
+		next = "correct the condition at the marked position:\n" + m.Marked()
 	}
 	return invalid(err.Error(), next)
 }
@@ -118,7 +117,7 @@ func testRule(c *call, in api.RuleTest) (api.RuleTested, error) {
 func (c *call) completeTest(v fsm.View, in *api.RuleTest) error {
 	switch {
 	case in.Name != "" && in.Action+in.Resource+in.Condition != "":
-		return invalid("name stands for a stored rule; action, resource and condition for another", "give one or the other")
+		return invalid("name selects a stored rule, so it cannot be combined with action, resource or condition", "give one or the other")
 	case in.Name != "":
 		row, err := c.ruleIn(v, in.Name)
 		if err != nil {
@@ -139,11 +138,11 @@ func checkTest(t api.RuleTest) error {
 	case t.Action != api.RuleOpens && t.Action != api.RuleRuns:
 		return invalid(fmt.Sprintf("action %q is unknown", truncate(t.Action, 32)), "use open or run")
 	case t.Action == api.RuleOpens && t.Task != "":
-		return invalid("a rule with the action open is about sessions, not about tasks", "leave task out, or ask a rule with the action run")
+		return invalid("a rule with the action open applies to sessions, not to tasks", "leave task out, or test a rule with the action run")
 	case t.Action == api.RuleRuns && request != (api.RouteQuery{}):
-		return invalid("a rule with the action run is about tasks, which have no user", "leave user, client and path out")
+		return invalid("a rule with the action run applies to tasks, which have no user", "leave user, client and path out")
 	case t.InForce() && (t.Action == api.RuleOpens || t.Task == ""):
-		return invalid("there is no rule to test", "name one, or give a condition; with the action run, a task tests all rules")
+		return invalid("there is no rule to test", "specify a rule's name or a condition; with the action run, specify only a task to test all rules")
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// markedError is how an agent refuses a condition.
+// markedError is a validation error that marks a position in a condition.
 type markedError struct{}
 
 func (markedError) Error() string  { return "condition: line 1, column 6: unknown name" }

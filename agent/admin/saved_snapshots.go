@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// listSnapshots asks all servers what they hold.
+// listSnapshots collects the lists of saved snapshots from all nodes that store the Raft log.
 func listSnapshots(c *call) (api.List[api.SavedSnapshot], error) {
 	most, err := c.limitOr(math.MaxInt / 2)
 	if err != nil {

@@ -13,31 +13,33 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// scope is the part of the cluster that a token is limited to; nil is all of it. Everything
-// that is not listed here is out of scope:
+// scope is the part of the cluster that a token is limited to. A nil scope is unlimited. Anything that this table does not list is
+// out of scope:
 //
-//	                 documents only          tags only                        both
-//	task, its runs   its document fits       its tag is one of them           both hold
-//	session          all its documents fit   its node has one of them         both hold
-//	document         its key fits            such a node holds it, or         both hold
-//	                                         such a task reloads it
-//	node             none                    it has one of them               it has one of them
-//	file             LIBRARY/PATH fits       none                             none
+//	token limited by:   documents only            tags only                     both
+//	task and its runs   its document matches      its tag is listed             both conditions
+//	session             all its documents match   its node has a listed tag     both conditions
+//	document            its key matches           such a node has loaded it,    both conditions
+//	                                              or such a task reloads it
+//	node                never                     it has a listed tag           it has a listed tag
+//	file                LIBRARY/PATH matches      never                         never
 //
-// A token that names tasks is limited to those of them for which the above holds; if it names
-// only tasks, it is for nothing else. It may run a task that reloads no document, but not create
-// one: what such a task does is for others to decide.
+// So a token limited only by documents cannot access nodes, which also serve other documents. A token limited by tags cannot access
+// tasks that may run on any node.
 //
-// Where the case of names does not count, sessions and what engines hold are known by keys, and a pattern is for all
-// that has the key of something that it is for. What a task reloads must fit as it is typed: so the engine gets it, and
-// one that tells case apart would open a document for which the token is not.
+// If the token also lists task names, a task must match one of them too. If it lists only task names, it can access nothing but
+// those tasks. It may run a task that does not reload a document, but not create one, because it must not choose what such a task
+// does.
 //
-// Documents are known by NAME:DOCUMENT where the engine belongs to an application, also those that tasks reload. A task that
-// names no engine is the default application's.
+// If document names are case-insensitive, sessions and loaded documents are matched by their normalized keys. The document of a
+// reload task must still match exactly as written. The engine receives that spelling, and a case-sensitive engine might otherwise
+// open a document outside the scope.
 //
-// So a token for documents only has no access to nodes, because they serve other documents
-// too, and one for tags has none to tasks that may run anywhere. Documents are patterns, as in
-// rules, which have the application before the name: grafana:sales. Only routes marked withScope accept a limited token at all.
+// Documents are given as patterns, as in rules. If an engine belongs to an application, its documents are named
+// APPLICATION:DOCUMENT, such as grafana:sales. This includes the documents of tasks; a task without an engine belongs to the
+// default application.
+//
+// Only routes marked withScope accept a scoped token at all.
 type scope fsm.Token
 
 // scopeOf returns nil for an unlimited token.
@@ -63,23 +65,24 @@ func (s *scope) String() string {
 	return strings.Join(parts, " and ")
 }
 
-// matchesDocument reports whether the scope's documents allow a document that is known by that name. A name with ..
-// matches no pattern: an engine might take it for a path and open another document. names is how names are read.
+// matchesDocument reports whether a document name matches the scope's patterns, after names has normalized both. A name with a ".."
+// element never matches, because an engine might treat it as a path and open another document.
 func (s *scope) matchesDocument(names document.Names, name string) bool {
 	if s == nil || len(s.Documents) == 0 {
 		return true
 	}
-	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' || r == '\\' || r == ':' }) // behind an application's name, or a drive's
+	// A colon follows an application name or a drive letter.
+	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' || r == '\\' || r == ':' })
 	key := names.Key(name)
 	return !slices.Contains(parts, "..") && slices.ContainsFunc(s.Documents, func(p string) bool { return rules.Matches(names.Key(p), key) })
 }
 
-// matchesTags reports whether the scope's tags allow something with these tags.
+// matchesTags reports whether one of the tags is in the scope. It is true if the scope lists no tags.
 func (s *scope) matchesTags(tags ...string) bool {
 	return s == nil || len(s.Tags) == 0 || slices.ContainsFunc(tags, func(t string) bool { return slices.Contains(s.Tags, t) })
 }
 
-// matchesNode reports whether the scope's tags allow what is on a node.
+// matchesNode reports whether the scope's tags allow access to the sessions and documents on a node.
 func (s *scope) matchesNode(v fsm.View, id peer.ID) bool {
 	if s == nil || len(s.Tags) == 0 {
 		return true
@@ -93,7 +96,7 @@ func (s *scope) includesNode(tags []string) bool {
 	return s == nil || len(s.Tags) > 0 && s.matchesTags(tags...)
 }
 
-// includesTask reports whether a task is in scope; nil, a removed one, is not.
+// includesTask reports whether a task is in scope. A removed (nil) task is visible only to unlimited tokens.
 func (s *scope) includesTask(v fsm.View, t *fsm.Task) bool {
 	switch {
 	case s == nil:
@@ -162,28 +165,27 @@ func inScope[R any](s *scope, rows []R, includes func(R) bool) []R {
 	return out
 }
 
-// checkPermission decides whether a caller with the necessary role may propose a command. The node
-// that was asked checks it, and the leader again in its own state, which may lack the latest
-// entries of the log. A missing row is no reason to refuse: the state reports it, as when a removal
-// is sent twice.
+// checkPermission decides whether a caller who has the required role may propose a command. The receiving node runs this check, and
+// the leader repeats it against its own state, which may lack the latest log entries. A missing row is not rejected here, because
+// the state machine reports it, for example when a removal is sent twice.
 func checkPermission(v fsm.View, who caller, cmd fsm.Command) *api.Problem {
 	if c, ok := cmd.(*fsm.SignOut); ok {
 		if who.role == fsm.RoleAdmin || who.kind == fsm.ActorToken && who.id == c.ID {
 			return nil
 		}
-		return problem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out browsers that signed in with another token", "use that token, or an admin's")
+		return problem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out browsers that signed in with another token", "use that token, or an admin token")
 	}
 	if c, ok := cmd.(*fsm.SignOutUser); ok {
 		if who.role == fsm.RoleAdmin || who.user != nil && who.user.Name == c.User {
 			return nil
 		}
-		return problem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out somebody else", "use an admin's token")
+		return problem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out another user", "use an admin token")
 	}
 	s := who.scope
 	if s == nil {
 		return nil
 	}
-	task := func(name string) *api.Problem { // does not reveal whether there is one
+	task := func(name string) *api.Problem { // The error does not reveal whether the task exists.
 		if t := v.Task(name); t != nil && !s.includesTask(v, t) {
 			return notFound("there is no task %q", truncate(name, 64))
 		}
@@ -201,7 +203,7 @@ func checkPermission(v fsm.View, who caller, cmd fsm.Command) *api.Problem {
 			return outOfScope(s, "the new task")
 		}
 		if task(c.Task.Name) != nil {
-			return outOfScope(s, "the task of that name")
+			return outOfScope(s, "the existing task with that name")
 		}
 		for _, name := range addedUpstream(v.Task(c.Task.Name), &c.Task) {
 			if !s.includesTask(v, v.Task(name)) {
@@ -228,7 +230,7 @@ func checkPermission(v fsm.View, who caller, cmd fsm.Command) *api.Problem {
 		return node(c.ID)
 	case *fsm.SetEngine:
 		return node(c.ID.Node())
-	case *fsm.MoveSession: // whoever asked for it has checked the session
+	case *fsm.MoveSession: // The handler has already checked that the session is in scope.
 		for _, engine := range []string{c.From, c.To} {
 			name, _, _ := strings.Cut(engine, "/")
 			if n := v.FindNode(name); s.tasksOnly() || n != nil && !s.matchesTags(n.Tags...) {
@@ -247,14 +249,14 @@ func checkPermission(v fsm.View, who caller, cmd fsm.Command) *api.Problem {
 	return outOfScope(s, fsm.KindOf(cmd).String())
 }
 
-// outOfScope refuses what the scope does not include.
+// outOfScope returns the problem for an object or action outside the token's scope.
 func outOfScope(s *scope, what string) *api.Problem {
 	return problem(http.StatusForbidden, api.CodeDenied, fmt.Sprintf("the token is limited to %s, and %s is out of its scope", s, what),
 		"use a token with a wider scope")
 }
 
-// checkScope refuses a limited token on routes that do not respect its scope. Nor may it wait for
-// changes: they would reveal those out of scope.
+// checkScope rejects a scoped token on routes that do not respect scopes. It also rejects waiting for changes, which would reveal
+// changes outside the scope.
 func (c *call) checkScope() error {
 	if c.caller.scope == nil {
 		return nil
@@ -262,8 +264,8 @@ func (c *call) checkScope() error {
 	if !c.route.scoped {
 		return outOfScope(c.caller.scope, c.route.method+" "+c.route.pattern)
 	}
-	if _, wait, _ := c.parseIndex(); wait > 0 { // malformed ones are refused later
-		return outOfScope(c.caller.scope, "to wait for changes")
+	if _, wait, _ := c.parseIndex(); wait > 0 { // Malformed parameters are rejected later.
+		return outOfScope(c.caller.scope, "waiting for changes")
 	}
 	return nil
 }

@@ -73,8 +73,8 @@ func TestScope(t *testing.T) {
 	}
 }
 
-// permitCases are commands, and whether two limited tokens may propose them: one for the documents
-// sales*, one for the tag dmz. The only task is sales, without a tag; only gamma has the tag.
+// permitCases returns commands, and whether each of two scoped tokens may propose them. One token is limited to the documents
+// sales*, the other to the tag dmz. The only task is sales, which has no tag. Only the node gamma has the tag.
 func permitCases() map[string]struct {
 	cmd          fsm.Command
 	docs, tagged bool
@@ -145,7 +145,7 @@ func TestPermits(t *testing.T) {
 	}
 }
 
-// TestLeaderChecksTheScope has a follower that checks nothing.
+// TestLeaderChecksTheScope checks that the leader enforces a token's scope even if the forwarding follower does not.
 func TestLeaderChecksTheScope(t *testing.T) { synctest.Test(t, testLeaderChecksTheScope) }
 
 func testLeaderChecksTheScope(t *testing.T) {
@@ -169,7 +169,7 @@ func testLeaderChecksTheScope(t *testing.T) {
 	}
 }
 
-// TestLimitedTokensSeeTheirScope tries every read that accepts them.
+// TestLimitedTokensSeeTheirScope tries every read route that accepts scoped tokens.
 func TestLimitedTokensSeeTheirScope(t *testing.T) { synctest.Test(t, testLimitedTokensSeeTheirScope) }
 
 func testLimitedTokensSeeTheirScope(t *testing.T) {
@@ -203,7 +203,7 @@ func testLimitedTokensSeeTheirScope(t *testing.T) {
 		{"/v1/nodes/alpha", "404", "404"},
 		{"/v1/tasks?index=1", "403", "403"},
 		{"/v1/tasks?index=1&wait=1ms", "403", "403"},
-		{"/v1/tasks?index=1&wait=0s", "sales", "hr"}, // so the console asks
+		{"/v1/tasks?index=1&wait=0s", "sales", "hr"}, // The console sends this query.
 		{"/v1/engines", "403", "403"},
 	}
 	for _, c := range cases {
@@ -237,8 +237,9 @@ func testLimitedTokensSeeTheirScope(t *testing.T) {
 	}
 }
 
-// TestScopeWhereCaseDoesNotCount: a token sees the sessions on its documents by whatever name, and no others. It may have
-// reloaded only what its patterns fit as they are written: an engine gets the name as typed, and may tell case apart.
+// TestScopeWhereCaseDoesNotCount uses case-insensitive document names. A token sees exactly the sessions on its documents, in any
+// spelling. But it may reload only names that match its patterns exactly, because the engine receives the name as written and may
+// be case-sensitive.
 func TestScopeWhereCaseDoesNotCount(t *testing.T) { synctest.Test(t, testScopeWhereCaseDoesNotCount) }
 
 func testScopeWhereCaseDoesNotCount(t *testing.T) {
@@ -264,8 +265,8 @@ func testScopeWhereCaseDoesNotCount(t *testing.T) {
 	}
 }
 
-// TestLimitedTokensLearnNoNames asks for a task out of scope, one that was removed while it ran,
-// and one that never existed: except for the name, the answers are the same, and nothing happens.
+// TestLimitedTokensLearnNoNames requests a task outside the scope, one that was removed while it ran, and one that never existed.
+// The responses must differ only in the name, and nothing may change.
 func TestLimitedTokensLearnNoNames(t *testing.T) { synctest.Test(t, testLimitedTokensLearnNoNames) }
 
 func testLimitedTokensLearnNoNames(t *testing.T) {
@@ -312,7 +313,7 @@ func testLimitedTokensLearnNoNames(t *testing.T) {
 	}
 }
 
-// seenIn lists the names in an answer, or its status if it is a refusal.
+// seenIn returns the names in a response, or its status code if the request failed.
 func seenIn(t *testing.T, got reply) string {
 	t.Helper()
 	if got.status != http.StatusOK {

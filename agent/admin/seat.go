@@ -53,8 +53,8 @@ type seatRow struct {
 	key string
 }
 
-// takenSeats are all seats that are not free, by kind and user. The state has separate tables for
-// those of users, of sessions, of sessions that ended early, and for usage passes.
+// takenSeats returns all seats that are not free, sorted by kind and user. It merges four tables: seats assigned to users, seats of
+// open sessions, seats of sessions that ended early, and usage passes.
 func takenSeats(v fsm.View, now fsm.Stamp) []seatRow {
 	var out []seatRow
 	add := func(s api.Seat, m fsm.Meta, sub string) {
@@ -159,7 +159,7 @@ func assignSeat(c *call, in api.SeatSpec) (api.Seat, error) {
 	return c.seatOf(kind, user, document), nil
 }
 
-// seatKind is a document seat if there is a document, else a named one.
+// seatKind returns SeatDocument if a document is given, and SeatNamed otherwise.
 func seatKind(document string) fsm.SeatKind {
 	if document != "" {
 		return fsm.SeatDocument
@@ -167,7 +167,7 @@ func seatKind(document string) fsm.SeatKind {
 	return fsm.SeatNamed
 }
 
-// seatOf is a user's seat after a change; a free one if it was released at once.
+// seatOf returns a user's seat after a change. If the seat was freed immediately, it returns a placeholder that is free as of now.
 func (c *call) seatOf(k fsm.SeatKind, user, document string) api.Seat {
 	for _, r := range takenSeats(c.view, fsm.StampOf(c.now())) {
 		if r.Kind == string(k) && r.User == user && r.Document == document {
@@ -187,7 +187,8 @@ func releaseSeat(c *call, _ api.Nothing) (api.Seat, error) {
 		return api.Seat{}, err
 	}
 	kind := seatKind(document)
-	if v.Assignment(kind, user, document) == nil { // else it has an old spelling, and was not merged yet
+	// Prefer an exact match, which may be a seat under an old spelling that has not been merged yet.
+	if v.Assignment(kind, user, document) == nil {
 		user, document = canonicalUser(v, user), documentKey(v, document)
 	}
 	if _, err := c.propose(&fsm.ReleaseSeat{Kind: kind, User: user, Document: document, If: c.condition.match}); err != nil {

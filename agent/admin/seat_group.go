@@ -22,7 +22,7 @@ func listSeatGroups(c *call) (api.List[api.SeatGroup], error) {
 	return listOf(w, v.SeatGroups(), func(g *fsm.SeatGroup) string { return g.Group }, func(g *fsm.SeatGroup) api.SeatGroup { return seatGroupOf(g, seats[g.Group]) }), nil
 }
 
-// groupSeats are those that a group has brought.
+// groupSeats counts the seats that were assigned through a group.
 type groupSeats struct{ users, inUse int }
 
 func seatsByGroup(v fsm.View) map[string]groupSeats {
@@ -60,25 +60,25 @@ func putSeatGroup(c *call, _ api.Nothing) (api.SeatGroup, error) {
 	return out, nil
 }
 
-// seatGroupWarnings say why groups bring less than it seems, or are not alone in that.
+// seatGroupWarnings explains why members of a group may get no seats, or why users outside it get seats too.
 func seatGroupWarnings(v fsm.View) []string {
 	var out []string
 	signIn := func(v fsm.View) bool {
 		return slices.Contains([]string{"sign-in", "forward-auth"}, v.Text("user.source"))
 	}
 	if !signIn(v) && !slices.ContainsFunc(v.Applications(), func(a *fsm.Application) bool { return signIn(v.For(a)) }) {
-		out = append(out, "nobody is known to be in a group, because user.source is not sign-in or forward-auth")
+		out = append(out, "the groups of users are unknown, because user.source is not sign-in or forward-auth")
 	}
 	if l := v.License(); l == nil || l.Owned(fsm.StampOf(v.At())).Named+l.Owned(fsm.StampOf(v.At())).Tokens == 0 {
 		out = append(out, "the license has no named seats")
 	}
 	if assign := v.Text("license.assign"); assign == "both" || assign == string(fsm.SeatNamed) {
-		out = append(out, fmt.Sprintf("others get named seats, too, while some are free, because license.assign is %s", assign))
+		out = append(out, fmt.Sprintf("users outside the group also get named seats while some are free, because license.assign is %s", assign))
 	}
 	return out
 }
 
-// removeSeatGroup answers with the seats that were taken back.
+// removeSeatGroup responds with the number of seats that were released.
 func removeSeatGroup(c *call, _ api.Nothing) (api.SeatGroup, error) {
 	v, err := c.read()
 	if err != nil {

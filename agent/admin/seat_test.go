@@ -72,7 +72,7 @@ func testSeats(t *testing.T) {
 		"session   192.0.2.2 in_use@alpha", "session eve  192.0.2.3 returning 15m",
 		"usage fay x  returning 672h",
 	}, "\n")
-	all = strings.Replace(all, "session eve  192.0.2.3", "session eve  ", 1) // of a held seat only the client is known
+	all = strings.Replace(all, "session eve  192.0.2.3", "session eve  ", 1) // A held seat stores only the user, not the address.
 	if diff := cmp.Diff(all, strings.ReplaceAll(list(api.SeatFilter{}), "session  x ", "session   ")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
@@ -113,7 +113,7 @@ func testSeats(t *testing.T) {
 	}
 }
 
-// TestSeatsOfUsersInUpperCase: if doors ignore the case of names, operators may too.
+// TestSeatsOfUsersInUpperCase checks that the API ignores the case of user names if the doors do.
 func TestSeatsOfUsersInUpperCase(t *testing.T) { synctest.Test(t, testSeatsOfUsersInUpperCase) }
 
 func testSeatsOfUsersInUpperCase(t *testing.T) {
@@ -133,14 +133,14 @@ func testSeatsOfUsersInUpperCase(t *testing.T) {
 	if l, err := c.Seats(ctx, api.SeatFilter{User: "ADA"}); err != nil || len(l.Items) != 1 || l.Items[0].User != "ada" {
 		t.Errorf("%+v, %v", l.Items, err)
 	}
-	for _, want := range []string{"Ada", "ada"} { // the older one can be told apart
+	for _, want := range []string{"Ada", "ada"} { // The seat under the old spelling can still be addressed.
 		if s, err := c.ReleaseSeat(ctx, "Ada", ""); err != nil || s.User != want {
 			t.Errorf("%+v, %v; want the seat of %s", s, err, want)
 		}
 	}
 }
 
-// TestASeatForEachSpelling assigns seats as operators type names: the user whom doors know gets one seat.
+// TestASeatForEachSpelling assigns seats under different spellings of a name, and checks that the user gets only one.
 func TestASeatForEachSpelling(t *testing.T) { synctest.Test(t, testASeatForEachSpelling) }
 
 func testASeatForEachSpelling(t *testing.T) {
@@ -160,7 +160,7 @@ func testASeatForEachSpelling(t *testing.T) {
 	}
 }
 
-// TestSeatsByGroup: who looks sees how many seats a group has brought, and learns why it may bring none.
+// TestSeatsByGroup checks the count of seats assigned through a group, and the warnings that explain why it may get none.
 func TestSeatsByGroup(t *testing.T) { synctest.Test(t, testSeatsByGroup) }
 
 func testSeatsByGroup(t *testing.T) {

@@ -34,11 +34,11 @@ func secretOf(s *fsm.Secret, users map[string][]string) api.Secret {
 	return api.Secret{Row: rowOf(s.Meta), Name: secretName(s), At: s.At.Time(), Tasks: list(users[secretName(s)])}
 }
 
-// putSecret encrypts the value before it leaves this node: the log never has it in the clear.
+// putSecret encrypts the value before it leaves this node, so the Raft log never contains the plaintext.
 func putSecret(c *call, in api.SecretValue) (api.Secret, error) {
 	name := c.r.PathValue("name")
 	if len(in.Value) == 0 || len(in.Value) > fsm.MaxSecretBytes || strings.ContainsAny(in.Value, "\r\n\x00") {
-		return api.Secret{}, invalid(fmt.Sprintf("a secret is one line of 1 to %d bytes", fsm.MaxSecretBytes), "")
+		return api.Secret{}, invalid(fmt.Sprintf("a secret must be one line of 1 to %d bytes", fsm.MaxSecretBytes), "")
 	}
 	if c.s.cfg.Seal == nil {
 		return api.Secret{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot seal secrets", "")

@@ -17,8 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Server answers the admin API on any number of listeners: see ServeLocal, ServeTCP
-// and ServePeers. It is safe for concurrent use.
+// Server serves the admin API on any number of listeners: see ServeLocal, ServeTCP and ServePeers. It is safe for concurrent use.
 type Server struct {
 	cfg         Config
 	log         zerolog.Logger
@@ -29,8 +28,8 @@ type Server struct {
 	refusals    *refusalLog
 	tokens      tokenCache
 	tokenUses   tokenUses
-	streams     chan struct{} // one for each open stream
-	answerSlots chan struct{} // one for each request that has waited and is being answered
+	streams     chan struct{} // semaphore for open event streams
+	answerSlots chan struct{} // semaphore for woken requests that are building their responses
 	changes     changeWatcher
 	links       signInLinks
 	ended       endedRuns
@@ -40,7 +39,7 @@ type Server struct {
 	accesses    gatherings[api.Access]
 	turnedAway  gatherings[api.TurnedAway]
 	snapshots   gatherings[api.SavedSnapshot]
-	metricsRead atomic.Pointer[api.TokenUse] // the last time; nil: nobody has yet
+	metricsRead atomic.Pointer[api.TokenUse] // the last scrape; nil if there has been none
 
 	socket, tcp, peers http.Handler
 	allowedNetworks    atomic.Pointer[allowedNetworks] // see networkAllowed
@@ -50,17 +49,17 @@ type Server struct {
 const (
 	maxBody    = 1 << 20
 	maxStreams = 10_240
-	// maxAnswering keeps writes, and Raft, from queueing behind thousands of readers that one
-	// change has woken.
+	// maxAnswering limits how many woken requests build their responses at once. Otherwise writes and Raft would queue behind the
+	// thousands of readers that one change can wake.
 	maxAnswering = 64
 
-	callTimeout     = 15 * time.Second       // of a request, without ?wait
-	fallbackAfter   = 700 * time.Millisecond // of a request with a stale fallback
-	leaderlessAfter = 2 * time.Second        // without a leader reads with a stale fallback do not wait for one
-	catchUp         = 5 * time.Second        // until this node has an accepted write
+	callTimeout     = 15 * time.Second       // limits a request, not counting ?wait
+	fallbackAfter   = 700 * time.Millisecond // how long a read waits for a quorum before it falls back to stale data
+	leaderlessAfter = 2 * time.Second        // after this long without a leader, reads fall back immediately
+	catchUp         = 5 * time.Second        // how long a committed write may take to reach the local state
 )
 
-// New makes a server without listeners. cfg.Backend, ValidateTask and NextDue must be set.
+// New returns a server that is not listening yet.
 func New(cfg Config) *Server {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -103,7 +102,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// origin is how a request arrived.
+// origin is the kind of listener on which a request arrived.
 type origin string
 
 const (
@@ -112,7 +111,7 @@ const (
 	originPeer   origin = "peer"
 )
 
-// mux serves the table, and nothing else.
+// mux returns a handler for the routes in table and, over TCP, for the console.
 func (s *Server) mux(from origin, table []route) http.Handler {
 	mux := http.NewServeMux()
 	for _, rt := range table {
@@ -131,7 +130,7 @@ func (s *Server) mux(from origin, table []route) http.Handler {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if allowed := allowedMethods(mux, r); len(allowed) > 0 {
 			w.Header().Set("Allow", strings.Join(allowed, ", "))
-			s.refuse(from, w, r, problem(http.StatusMethodNotAllowed, api.CodeMethod, "this path takes "+strings.Join(allowed, ", "), ""))
+			s.refuse(from, w, r, problem(http.StatusMethodNotAllowed, api.CodeMethod, "this path allows only "+strings.Join(allowed, ", "), ""))
 			return
 		}
 		s.refuse(from, w, r, problem(http.StatusNotFound, api.CodeNotFound, "there is no resource at "+truncate(r.URL.Path, 128), "see /v1/openapi.json"))
@@ -139,7 +138,7 @@ func (s *Server) mux(from origin, table []route) http.Handler {
 	return mux
 }
 
-// serveConsole serves the console. It asks the same handlers as other callers over TCP.
+// serveConsole returns the console's handler. The console calls the same API handlers as any other TCP client.
 func (s *Server) serveConsole() http.HandlerFunc {
 	pages := s.cfg.Console(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.tcp.ServeHTTP(w, r) }))
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -150,7 +149,7 @@ func (s *Server) serveConsole() http.HandlerFunc {
 	}
 }
 
-// allowedMethods are the methods for which the path of r has a route.
+// allowedMethods returns the methods that have a route for the path of r.
 func allowedMethods(mux *http.ServeMux, r *http.Request) []string {
 	var out []string
 	for _, m := range []string{http.MethodDelete, http.MethodGet, http.MethodPatch, http.MethodPost, http.MethodPut} {
@@ -179,8 +178,7 @@ func (s *Server) run(from origin, rt *route, w http.ResponseWriter, r *http.Requ
 	rt.handle(c)
 }
 
-// recover logs a panic in a handler: net/http would log it where nobody looks. The connection is
-// closed.
+// recover logs a handler's panic as an error and closes the connection. net/http would log it only at debug level.
 func (c *call) recover() {
 	p := recover()
 	if p == nil {
@@ -193,7 +191,7 @@ func (c *call) recover() {
 	panic(http.ErrAbortHandler)
 }
 
-// refuse answers a request without a route.
+// refuse responds with a problem to a request that has not been matched to a route.
 func (s *Server) refuse(from origin, w http.ResponseWriter, r *http.Request, p *api.Problem) {
 	c := s.newCall(from, &route{pattern: "none"}, w, r)
 	defer c.finish()
@@ -241,11 +239,11 @@ func (c *call) stopping() <-chan struct{} {
 	return stop // nil blocks forever, which is right without a listener
 }
 
-// afterwardsKey is the context key of what afterwards calls.
+// afterwardsKey is the context key of the function that starts background work.
 type afterwardsKey struct{}
 
-// afterwards has work go on behind the answer, until the listener stops, which waits for it. It reports false where nobody
-// would wait.
+// afterwards runs work in a goroutine that may outlive the request. When the listener stops, it cancels the work and waits for it.
+// If no listener can take the work, it is not started and the result is false.
 func (c *call) afterwards(work func(context.Context)) bool {
 	begin, ok := c.r.Context().Value(afterwardsKey{}).(func(func(context.Context)) bool)
 	return ok && begin(work)

@@ -16,16 +16,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Each agent has the sessions of its own engines. The node that is asked requests the same
-// page from all of them and merges the answers by ID.
+// Each agent knows only the sessions on its own engines. The node that receives the request fetches the same page from all agents
+// and merges the results.
 
-// sessionQuery is the query sent to every node. A state is the name of a node.
+// sessionQuery is the query that is sent to every node. In lists of sessions, the state filter is a node name.
 type sessionQuery struct {
 	rpc.SessionFilter
 	findRequest
-	before string                 // the key from which on rows are only counted; "": none
-	only   string                 // the ID of the session that is looked for: whoever has it ends the search
-	soFar  *progress[api.Session] // gets what there is while others are asked; may be nil
+	before string                 // rows from this sort key on are counted but not returned; "" for no bound
+	only   string                 // if set, the search ends as soon as a node returns this session ID
+	soFar  *progress[api.Session] // receives the partial result; may be nil
 }
 
 func sessionFinder() finder[api.Session] {
@@ -34,7 +34,7 @@ func sessionFinder() finder[api.Session] {
 		text: func(s api.Session) string {
 			return strings.Join(append([]string{s.User, s.Client, s.ID, s.Engine.Name()}, s.Documents...), "\n")
 		},
-		states: func(api.Session, func(string)) {}, // whoever gathers them knows the nodes' names
+		states: func(api.Session, func(string)) {}, // The collecting node counts sessions by node name.
 		columns: map[string]func(api.Session) string{
 			"user":     func(s api.Session) string { return s.User },
 			"document": func(s api.Session) string { return strings.Join(s.Documents, " ") },
@@ -59,7 +59,7 @@ func listSessions(c *call) (api.List[api.Session], error) {
 	node := c.param("node")
 	if id := peer.EngineID(q.Engine); id.Valid() {
 		if node != "" && node != string(id.Node()) {
-			return api.List[api.Session]{}, invalidParameter("engine", q.Engine, "it is on another node than the parameter node says")
+			return api.List[api.Session]{}, invalidParameter("engine", q.Engine, "the engine is not on the node given in the parameter node")
 		}
 		node, q.Engine = string(id.Node()), id.Name()
 	}
@@ -82,8 +82,8 @@ func listSessions(c *call) (api.List[api.Session], error) {
 	return out, nil
 }
 
-// sessionNodes are the nodes that may have sessions. Those that gossip reports as failed have none,
-// unless this node is the one that is cut off.
+// sessionNodes returns the nodes that may have sessions. It omits nodes that have failed or left, except without a quorum, when
+// this node may be the one that is cut off.
 func (s clusterState) sessionNodes() []peer.ID {
 	var out []peer.ID
 	for _, n := range s.members() {
@@ -96,8 +96,8 @@ func (s clusterState) sessionNodes() []peer.ID {
 	return out
 }
 
-// gather returns a page of the sessions that the caller may see. For a limited token it reads as
-// many pages as necessary: a cursor must not name a session out of scope.
+// gather returns a page of the sessions that the caller may see. For a scoped token it reads as many pages as it takes to fill one,
+// because the cursor must not reveal a session outside the scope.
 func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {
 	if c.caller.scope == nil {
 		return c.gatherAll(v, nodes, q)
@@ -121,8 +121,9 @@ func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.
 	}
 }
 
-// gatherAll returns a page of the sessions of many nodes. Few of each can be on it, so each is asked for a few first, and
-// those whose few all are on it for more. Who is asked later leaves out what is far behind the rows that are there by then.
+// gatherAll returns one page of the sessions of many nodes. Each node usually contributes few rows, so the first round fetches only
+// a few from each. A second round fetches a full page from the nodes whose rows all made it onto the page. Within a round, later
+// queries carry a bound, so that nodes omit rows that sort far after those already received.
 func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {
 	few := q
 	few.limit = min(q.limit, 2+4*q.limit/max(1, len(nodes)))
@@ -140,10 +141,10 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 			again := newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last))), 2*q.limit+1)
 			c.ask(v, again, q)
 			whole := again.first(q.limit + 1)
-			for _, n := range whole.Missing { // what it has told is better than nothing
+			for _, n := range whole.Missing { // Keep the first-round rows of nodes that failed in the second.
 				delete(last, n.ID)
 			}
-			out = asked.firstBut(q.limit+1, last) // others move up, for those rows may be elsewhere by now
+			out = asked.firstBut(q.limit+1, last) // Drop the rows that were fetched again, because their order may have changed.
 			out.Items = append(out.Items, slices.DeleteFunc(whole.Items, func(s api.Session) bool { return last[s.Node.ID] == "" })...)
 			sortSessions(q.findRequest, out.Items)
 			if out.Next == "" {
@@ -154,7 +155,7 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 	return cutSessions(q, out)
 }
 
-// cutSessions makes a page of sorted rows.
+// cutSessions truncates sorted sessions to one page and sets the cursor.
 func cutSessions(q sessionQuery, out api.List[api.Session]) api.List[api.Session] {
 	if len(out.Items) > q.limit {
 		out.Items, out.Next = out.Items[:q.limit], "more"
@@ -165,10 +166,11 @@ func cutSessions(q sessionQuery, out api.List[api.Session]) api.List[api.Session
 	return out
 }
 
-// lastTenth is how long lists wait at least for the last tenth of the nodes, which gets as much time as the others took.
+// lastTenth is the minimum time to wait for the slowest tenth of the nodes. If the other nodes took longer than this, the slowest
+// get that much time again.
 const lastTenth = 500 * time.Millisecond
 
-// ask asks all nodes at the same time, and notes in a what they answer in time.
+// ask queries the nodes of a concurrently, and adds the responses that arrive in time to a.
 func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) {
 	enough, giveUp := context.WithCancel(c.boundedContext())
 	defer giveUp()
@@ -192,7 +194,7 @@ func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) {
 	})
 }
 
-// nameNodes completes a row of a node with what the state knows.
+// nameNodes adds node names and the application to a session. It hides nodes that are outside the caller's scope.
 func (c *call) nameNodes(v fsm.View, s *api.Session, node api.Ref, applications []*fsm.Application) {
 	s.Node, s.Application = node, applicationName(fsm.OwnerOf(applications, s.Engine.Name()))
 	if d := s.Door; d != nil {
@@ -213,7 +215,7 @@ func (c *call) nameNodes(v fsm.View, s *api.Session, node api.Ref, applications 
 
 func (c *call) sessionsOn(ctx context.Context, id peer.ID, q sessionQuery) (api.List[api.Session], error) {
 	if id == c.self() {
-		q.state = "" // gatherAll looks at it
+		q.state = "" // The collecting side applies this filter.
 		return c.s.localSessions(q), nil
 	}
 	if c.s.cfg.Peers == nil {
@@ -227,7 +229,7 @@ func (c *call) sessionsOn(ctx context.Context, id peer.ID, q sessionQuery) (api.
 	return c.s.cfg.Peers.Sessions(ctx, id, q.SessionFilter, q.limit, cursor)
 }
 
-// localSessions is this node's part of the answer.
+// localSessions returns this node's part of a list of sessions.
 func (s *Server) localSessions(q sessionQuery) api.List[api.Session] {
 	all := slices.DeleteFunc(slices.Clone(s.cfg.Backend.Sessions(q.SessionFilter)), func(s api.Session) bool {
 		return q.Engine != "" && s.Engine.Name() != q.Engine || q.Document != "" && !slices.Contains(s.Documents, q.Document) ||
@@ -250,8 +252,8 @@ func (s *Server) localSessions(q sessionQuery) api.List[api.Session] {
 	return out
 }
 
-// sessionKey distinguishes the rows of a session that has just moved and is still in the table of
-// its former engine.
+// sessionKey returns a unique key for a session. It includes the engine, because a session that has just moved may still be listed
+// on its old engine.
 func sessionKey(s api.Session) string { return s.ID + "\x00" + string(s.Engine) }
 
 func sortSessions(q findRequest, ss []api.Session) {
@@ -265,7 +267,7 @@ func sortSessions(q findRequest, ss []api.Session) {
 	}
 }
 
-// showSession asks every node for one session: a page of one row that starts just before it.
+// showSession finds a session by requesting from every node a one-row page that starts at its ID.
 func showSession(c *call) (api.Session, error) {
 	v, err := c.read()
 	if err != nil {
@@ -274,7 +276,7 @@ func showSession(c *call) (api.Session, error) {
 	return c.sessionIn(v, c.r.PathValue("id"))
 }
 
-// sessionIn asks the nodes of a view for one session.
+// sessionIn finds a session by querying the nodes in v.
 func (c *call) sessionIn(v fsm.View, id string) (api.Session, error) {
 	q := sessionQuery{only: id, findRequest: findRequest{pageRequest: pageRequest{limit: 1, after: id}}}
 	nodes := c.clusterState(v).sessionNodes()
@@ -290,7 +292,7 @@ func (c *call) sessionIn(v fsm.View, id string) (api.Session, error) {
 			case s.ID != id:
 			case c.caller.scope.includesSession(v, s):
 				return s, nil
-			default: // as if there were none: no other node was waited for
+			default: // Report it as nonexistent. The search ended early, so list no missing nodes.
 				return api.Session{}, noSession(id, nil)
 			}
 		}
@@ -308,7 +310,7 @@ func noSession(id string, missing []api.Ref) *api.Problem {
 		names = append(names, r.Name)
 	}
 	return problem(http.StatusBadGateway, api.CodeUnreachable,
-		"no node that answered has the session; there was no answer from "+strings.Join(names, ", "), "try again when they are back")
+		"the session was not found, but these nodes did not respond: "+strings.Join(names, ", "), "try again when they are back")
 }
 
 func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
@@ -339,7 +341,7 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 		return api.Nothing{}, noSession(id, missing)
 	}
 	c.s.sessions.forget(id)
-	// No command records this one, so the log does.
+	// Closing a session is not a Raft command and leaves no audit row, so log it.
 	c.s.log.Info().Str("actor", c.caller.actor("").String()).Str(logs.Session, truncate(id, 64)).Msg("session closed by request")
 	return api.Nothing{}, nil
 }

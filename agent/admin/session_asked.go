@@ -10,22 +10,22 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// askedNodes is what nodes have answered so far to a question for sessions. A page may look at it while a thousand answers
-// come in, so little is done under its lock.
+// askedNodes accumulates the nodes' responses to a session query. A console page may read it while a thousand responses arrive, so
+// little work is done under its lock.
 type askedNodes struct {
-	nodes []api.Ref // by name
+	nodes []api.Ref // sorted by name
 
 	mu        sync.Mutex
-	rows      []keyed[*api.Session] // are only appended
-	best      firstOf[string]       // keys
+	rows      []keyed[*api.Session] // append-only
+	best      firstOf[string]       // the lowest sort keys so far
 	totals    api.Totals
-	uncounted bool               // by one of them, so that the totals are too low
-	more      bool               // one of them has more rows
-	told      map[peer.ID]bool   // who has answered; false where that was of no use
-	last      map[peer.ID]string // the key of what each told last that has more
+	uncounted bool               // a node sent no totals, so the sums are too low
+	more      bool               // some node has more rows
+	told      map[peer.ID]bool   // nodes whose query has finished; false if the result was unusable
+	last      map[peer.ID]string // the last sort key from each node that has more rows
 }
 
-// newAskedNodes makes one for whoever needs so many rows at most.
+// newAskedNodes returns an accumulator for a caller that needs at most the given number of rows.
 func newAskedNodes(nodes []api.Ref, needed int) *askedNodes {
 	slices.SortFunc(nodes, byName)
 	n := len(nodes)
@@ -35,18 +35,19 @@ func newAskedNodes(nodes []api.Ref, needed int) *askedNodes {
 	}
 }
 
-// bound is a key from which on no more rows are needed; "" while there are too few.
+// bound returns the sort key from which on no more rows are needed, or "" while there are too few rows.
 func (a *askedNodes) bound() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	key, full := a.best.last()
-	a.more = a.more || full // who leaves rows out does not say so
+	a.more = a.more || full // A node that omits rows because of the bound does not report a next page.
 	return key
 }
 
-// add takes a node's answer, whose items are rows, or the error in its place. It returns how many are still to come.
+// add records a node's response or error. rows holds the items of part with their sort keys. It returns the number of nodes that
+// are still pending.
 func (a *askedNodes) add(q sessionQuery, node api.Ref, part api.List[api.Session], rows []keyed[*api.Session], err error) int {
-	older := part.Totals == nil // it neither searches nor sorts, nor counts
+	older := part.Totals == nil // Older releases do not search, sort or count.
 	usable := err == nil && (!older || len(q.words) == 0 && q.column == "")
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,10 +76,10 @@ func (a *askedNodes) add(q sessionQuery, node api.Ref, part api.List[api.Session
 	return left
 }
 
-// first are so many of the rows, sorted. Next is not "" if a node has more than it told.
+// first returns the first n rows in sort order. Next is not empty if some node has more rows than it sent.
 func (a *askedNodes) first(n int) api.List[api.Session] { return a.firstBut(n, nil) }
 
-// firstBut is first without the rows of the nodes in but.
+// firstBut is like first, but omits the rows of the given nodes.
 func (a *askedNodes) firstBut(n int, but map[peer.ID]string) api.List[api.Session] {
 	out := api.List[api.Session]{Items: []api.Session{}}
 	a.mu.Lock()
@@ -88,7 +89,7 @@ func (a *askedNodes) firstBut(n int, but map[peer.ID]string) api.List[api.Sessio
 			out.Missing = append(out.Missing, node)
 		}
 	}
-	if !a.uncounted { // better none than too few
+	if !a.uncounted { // Omit totals that would be too low.
 		out.Totals = &api.Totals{All: a.totals.All, Rows: a.totals.Rows, States: maps.Clone(a.totals.States)}
 	}
 	if a.more {

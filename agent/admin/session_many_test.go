@@ -25,8 +25,8 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// newManyNodes answers for a hundred nodes more. hangs says which of them never do. With ages, the sessions of the busiest are
-// the oldest of all from its second answer on.
+// newManyNodes simulates a hundred more nodes. hangs selects those that never respond. If ages is set, the busiest node's sessions
+// become the oldest of all after its first response.
 func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bool) (client *rpc.Client, newest []string) {
 	t.Helper()
 	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
@@ -37,14 +37,14 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 	tr.must(t, &fsm.CreateJoinToken{ID: join.ID(), Hash: hash[:], Uses: 100, Expires: fsm.StampOf(tr.Now().Add(time.Hour))})
 	servers := map[string]*Server{}
 	var all []api.Session
-	var firstAnswer sync.Map // by node: who gives it
+	var firstAnswer sync.Map // per node, the source of its first response
 	for i := range 100 {
 		id := peer.ID(fmt.Sprintf("bbbbbbbbbbbbbb%c%c", 'a'+i/20, 'a'+i%20))
 		tr.must(t, &fsm.AdmitNode{TokenID: join.ID(), Node: testNode(id, fmt.Sprintf("many-%02d", i), peer.ClassServer)})
 		b := &fakeBackend{sharedState: tr, self: id}
 		for n := range 60 {
 			seen := epoch().Add(-time.Duration(n*101+i) * time.Second)
-			if i == 7 { // most of the newest are there
+			if i == 7 { // This node has most of the newest sessions.
 				seen = epoch().Add(-time.Duration(n) * time.Second)
 			}
 			b.sessions = append(b.sessions, api.Session{ID: fmt.Sprintf("%02d-%02d", i, n), Engine: peer.MakeEngineID(id, "builtin"), LastSeen: seen})
@@ -95,7 +95,7 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 	return client, newest
 }
 
-// TestSessionsOfManyNodes: each node is asked for a few, and the pages are as exact as if it had been asked for all.
+// TestSessionsOfManyNodes checks that pages are exact even though only a few sessions are fetched from each node.
 func TestSessionsOfManyNodes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hanging int
@@ -127,7 +127,7 @@ func TestSessionsOfManyNodes(t *testing.T) {
 	}
 }
 
-// TestRowsBeforeABound: a node leaves out the others, and counts them all the same.
+// TestRowsBeforeABound checks that a node omits the rows beyond the bound, but still counts them.
 func TestRowsBeforeABound(t *testing.T) { synctest.Test(t, testRowsBeforeABound) }
 
 func testRowsBeforeABound(t *testing.T) {
@@ -139,7 +139,7 @@ func testRowsBeforeABound(t *testing.T) {
 	}
 }
 
-// TestBound: there is none until more rows have come than are needed, and then there is a next page whatever nodes say.
+// TestBound checks that a bound exists only after more rows than needed have arrived, and that it always implies a next page.
 func TestBound(t *testing.T) {
 	a := newAskedNodes(nil, 3)
 	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {

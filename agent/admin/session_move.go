@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// moveSession has the node that has the session choose an engine, then the audit say who moves whom, and then the session
-// moved: so no session moves of which the audit says nothing.
+// moveSession works in three steps: the session's node chooses an engine, the move is recorded in the audit log, and the session is
+// moved. This order ensures that every move is audited.
 func moveSession(c *call, in api.SessionMove) (api.MovedSession, error) {
 	v := c.s.cfg.Backend.View()
 	s, err := c.sessionIn(v, c.r.PathValue("id"))
@@ -23,7 +23,7 @@ func moveSession(c *call, in api.SessionMove) (api.MovedSession, error) {
 	}
 	out := api.MovedSession{ID: s.ID, From: s.Engine}
 	if in.From != "" && in.From != s.Engine {
-		return out, problem(http.StatusConflict, api.CodeConflict, "the session has moved meanwhile, to "+engineName(v, s.Engine), "look at it again")
+		return out, problem(http.StatusConflict, api.CodeConflict, "the session has already moved to "+engineName(v, s.Engine), "check the session before you move it again")
 	}
 	ask := rpc.SessionMove{Choose: true}
 	if in.To != "" {
@@ -64,7 +64,7 @@ func internalMoveSession(c *call, in rpc.SessionMove) (rpc.SessionMoved, error) 
 	return c.moveHere(c.r.PathValue("id"), in)
 }
 
-// SessionStaysError says in words why a session was not moved. Nothing of it was closed.
+// SessionStaysError explains why a session was not moved. None of its connections were closed.
 type SessionStaysError struct {
 	Text string
 	Gone bool // there is no such session
@@ -82,15 +82,15 @@ func (c *call) moveHere(id string, m rpc.SessionMove) (rpc.SessionMoved, error) 
 	case stays.Gone:
 		return out, notFound("%s", stays.Text)
 	}
-	return out, problem(http.StatusConflict, api.CodeConflict, stays.Text, "the session goes on where it is")
+	return out, problem(http.StatusConflict, api.CodeConflict, stays.Text, "the session continues on its current engine")
 }
 
-// engineName is NODE/ENGINE as people know it.
+// engineName formats an engine as NODE/ENGINE, with the node's name instead of its ID.
 func engineName(v fsm.View, id peer.EngineID) string {
 	return refOf(v, id.Node()).Name + "/" + id.Name()
 }
 
-// enginesNamed are the engines that NODE or NODE/ENGINE names.
+// enginesNamed returns the engines that NODE or NODE/ENGINE refers to.
 func enginesNamed(v fsm.View, name string) ([]peer.EngineID, error) {
 	node, engine, one := strings.Cut(name, "/")
 	n, err := findNode(v, node)
@@ -102,7 +102,7 @@ func enginesNamed(v fsm.View, name string) ([]peer.EngineID, error) {
 	case len(n.Engines) == 0:
 		return nil, invalid("node "+n.Name+" has no engine", "choose another node")
 	case one && !slices.Contains(n.Engines, engine):
-		return nil, invalid(fmt.Sprintf("node %s has no engine %q", n.Name, truncate(engine, 64)), "it has "+there)
+		return nil, invalid(fmt.Sprintf("node %s has no engine %q", n.Name, truncate(engine, 64)), "its engines are: "+there)
 	case one:
 		return []peer.EngineID{peer.MakeEngineID(n.ID, engine)}, nil
 	}

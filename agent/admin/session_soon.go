@@ -9,10 +9,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// sessionLists are those that were gathered for ?soon.
+// sessionLists caches the lists of sessions that were collected for ?soon.
 type sessionLists struct{ gatherings[api.Session] }
 
-// gatherOrSoon is gather, or with ?soon what is there after a moment.
+// gatherOrSoon collects a page of sessions. With ?soon, it returns whatever is available after a short wait.
 func (c *call) gatherOrSoon(v fsm.View, nodes []peer.ID, q sessionQuery) (api.List[api.Session], error) {
 	return c.s.sessions.answer(c, func(c *call, soFar *progress[api.Session]) api.List[api.Session] {
 		q.soFar = soFar
@@ -20,7 +20,7 @@ func (c *call) gatherOrSoon(v fsm.View, nodes []peer.ID, q sessionQuery) (api.Li
 	})
 }
 
-// forget takes out a session that has ended or moved, and has all lists gathered anew.
+// forget removes an ended or moved session from all cached lists, and marks them for refresh.
 func (a *sessionLists) forget(session string) {
 	now := time.Now()
 	a.mu.Lock()
@@ -39,7 +39,7 @@ func (a *sessionLists) forget(session string) {
 	}
 }
 
-// nodeOf is where a session was when a list was gathered; "" if none has it.
+// nodeOf returns a session's node according to the cached lists, or "" if none contains it.
 func (a *sessionLists) nodeOf(session string) peer.ID {
 	now := time.Now()
 	a.mu.Lock()

@@ -115,7 +115,7 @@ func TestSilentNodesAreNamed(t *testing.T) {
 	})
 }
 
-// TestFailedNodesAreNotAsked: but one that is cut off takes all others for failed, and asks them all the same.
+// TestFailedNodesAreNotAsked also checks the exception: a node that is cut off sees all others as failed, and queries them anyway.
 func TestFailedNodesAreNotAsked(t *testing.T) { synctest.Test(t, testFailedNodesAreNotAsked) }
 
 func testFailedNodesAreNotAsked(t *testing.T) {
@@ -128,7 +128,7 @@ func testFailedNodesAreNotAsked(t *testing.T) {
 	}
 }
 
-// TestMoveSession: whoever may end a session may move it, where it is; and the audit says who moved whom.
+// TestMoveSession checks that a caller who may end a session may also move it, on any node, and that the move is audited.
 func TestMoveSession(t *testing.T) { synctest.Test(t, testMoveSession) }
 
 func testMoveSession(t *testing.T) {

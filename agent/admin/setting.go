@@ -32,7 +32,7 @@ func settingFinder() finder[api.Setting] {
 	return finder[api.Setting]{
 		key: func(s api.Setting) string { return s.Key },
 		text: func(s api.Setting) string {
-			if s.Type == string(fsm.TypePicture) { // in its letters one finds anything
+			if s.Type == string(fsm.TypePicture) { // An encoded image would match almost any search.
 				return s.Key + "\n" + s.Help
 			}
 			return s.Key + "\n" + s.Value + "\n" + s.Help
@@ -52,7 +52,7 @@ func settingFinder() finder[api.Setting] {
 	}
 }
 
-// spec is the setting that the path names.
+// spec returns the schema of the setting in the request path.
 func (c *call) spec() (fsm.Spec, error) {
 	key := c.r.PathValue("key")
 	if s, ok := fsm.SchemaOf(key); ok {
@@ -74,7 +74,7 @@ func showSetting(c *call) (api.Setting, error) {
 	return settingOf(v, spec), nil
 }
 
-// checkSetting validates a value like the state does, and also what only the agent can check.
+// checkSetting runs the state machine's validation of a value, and then the checks that only the agent can make.
 func (c *call) checkSetting(key, value string) error {
 	canon, err := fsm.Canonical(key, value)
 	if err != nil {
@@ -89,7 +89,7 @@ func (c *call) checkSetting(key, value string) error {
 		}
 	}
 	if key == fsm.SettingClosed && strings.Trim(canon, "abcdefghijklmnopqrstuvwxyz0123456789-.*?,") != "" {
-		return invalid(fmt.Sprintf("setting %s: %.64q is not a list of patterns of engines' names", key, canon), "use a-z, 0-9, '-', '.', * and ?")
+		return invalid(fmt.Sprintf("setting %s: %.64q is not a list of engine name patterns", key, canon), "use a-z, 0-9, '-', '.', * and ?")
 	}
 	return c.checkNoLockout(key, canon)
 }
@@ -115,13 +115,13 @@ func setSetting(c *call, in api.SettingValue) (api.Setting, error) {
 	return out, nil
 }
 
-// sealSetting stores a secret. From then on only the servers can read it.
+// sealSetting encrypts and stores a secret setting. Afterward, only the agents can read it.
 func (c *call) sealSetting(spec fsm.Spec, value string) (api.Setting, error) {
 	if strings.TrimSpace(value) == fsm.SealedValue {
-		return api.Setting{}, invalid(fmt.Sprintf("setting %s: %s is what usher shows instead of a secret", spec.Key, fsm.SealedValue), "give the secret itself")
+		return api.Setting{}, invalid(fmt.Sprintf("setting %s: %s is only the placeholder that usher shows for a secret", spec.Key, fsm.SealedValue), "give the secret itself")
 	}
 	if len(value) == 0 || len(value) > fsm.MaxSecretBytes {
-		return api.Setting{}, invalid(fmt.Sprintf("setting %s: it is %s", spec.Key, spec.Range()), "")
+		return api.Setting{}, invalid(fmt.Sprintf("setting %s: the value must be %s", spec.Key, spec.Range()), "")
 	}
 	if err := c.s.cfg.ValidateSetting(spec.Key, value); err != nil {
 		return api.Setting{}, invalid(err.Error(), "")
@@ -174,12 +174,12 @@ func exported(v fsm.View, all bool) api.Settings {
 
 func importSettings(c *call, in api.Settings) (api.Settings, error) {
 	if len(in.Settings) == 0 && !in.Reset {
-		return api.Settings{}, invalid("no settings are named", `give them as {"settings": {"KEY": "VALUE"}}`)
+		return api.Settings{}, invalid("the request contains no settings", `give them as {"settings": {"KEY": "VALUE"}}`)
 	}
 	values, warnings := map[string]string{}, []string(nil)
 	for _, key := range slices.Sorted(maps.Keys(in.Settings)) {
-		if fsm.IsState(key) { // exports of older versions have it
-			warnings = append(warnings, key+" is not imported, because it is a state of the cluster: change it with usher setting set")
+		if fsm.IsState(key) { // Exports from older versions contain such keys.
+			warnings = append(warnings, key+" is not imported, because it is runtime state rather than configuration: change it with usher setting set")
 			continue
 		}
 		if err := c.checkSetting(key, in.Settings[key]); err != nil {
@@ -211,7 +211,7 @@ func importSettings(c *call, in api.Settings) (api.Settings, error) {
 // knows how to consent to a change that widens access.
 func survivesReset(row *fsm.Setting, canAsk bool) bool {
 	switch row.Key {
-	case settingAccess: // the first grant has set it, and grants are not part of an import
+	case settingAccess: // The first grant set this value, and an import does not include grants.
 		return row.Value == fsm.AccessGranted
 	case "door.identity_headers", "door.websocket_origins":
 		// usher init sets these more strictly than their defaults, so otherwise most resets by older clients would be refused.
@@ -220,7 +220,7 @@ func survivesReset(row *fsm.Setting, canAsk bool) bool {
 	return fsm.IsState(row.Key)
 }
 
-// settingHistory lists the audit's rows about one setting, or about all.
+// settingHistory lists the audit rows about one setting, or about all settings.
 func settingHistory(c *call) (api.List[api.Audit], error) {
 	key := ""
 	if c.r.PathValue("key") != "" {
@@ -233,8 +233,8 @@ func settingHistory(c *call) (api.List[api.Audit], error) {
 	return c.auditPage(func(fsm.View) auditMatcher { return func(a *fsm.Audit) bool { return touchesSetting(a, key) } })
 }
 
-// touchesSetting reports whether an audit row is about a setting; "" is any. An import with many
-// keys has a truncated list, which may contain it.
+// touchesSetting reports whether an audit row concerns a setting, or any setting if key is "". An import whose list of keys was
+// truncated always matches, because it may have included the key.
 func touchesSetting(a *fsm.Audit, key string) bool {
 	switch a.Action {
 	case fsm.KindSetSetting.String(), fsm.KindUnsetSetting.String(), fsm.KindSealSetting.String():

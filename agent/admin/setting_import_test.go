@@ -88,7 +88,7 @@ func TestGrantsThatNeverMatch(t *testing.T) {
 	})
 }
 
-// TestEnginesThatCannotBeClosed checks that the API asks if it cannot store the closed engines, as during an upgrade.
+// TestEnginesThatCannotBeClosed checks that the API requires consent if it cannot store the closed engines, as during an upgrade.
 func TestEnginesThatCannotBeClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -101,7 +101,8 @@ func TestEnginesThatCannotBeClosed(t *testing.T) {
 	})
 }
 
-// TestResetByAnOlderClient checks that it succeeds on a new cluster, and keeps the limits that usher init has set.
+// TestResetByAnOlderClient checks that an older client's import with Reset succeeds on a new cluster, and keeps the limits that
+// usher init has set.
 func TestResetByAnOlderClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)

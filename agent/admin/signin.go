@@ -15,7 +15,7 @@ import (
 
 func signIn(c *call, in api.SignIn) (api.Whoami, error) {
 	if c.from != originTCP || c.s.cfg.ConsoleSealer == nil {
-		return api.Whoami{}, invalid("only browsers sign in, over TCP", "ask without signing in")
+		return api.Whoami{}, invalid("signing in is only possible over TCP", "requests on the socket need no sign-in")
 	}
 	v, now := c.s.cfg.Backend.View(), c.now()
 	who, why := c.s.tokens.check(v, in.Token, now)
@@ -26,7 +26,7 @@ func signIn(c *call, in api.SignIn) (api.Whoami, error) {
 	p := &consolePass{passTimes: passTimes{now, now}, signedOut: row.SignedOut, tokenProof: tokenProof{who.id, [32]byte(row.Hash)}}
 	text, err := c.s.sealPass(p)
 	if err != nil {
-		return api.Whoami{}, withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has reached the others"))
+		return api.Whoami{}, withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
 	c.caller = who
 	out, err := whoami(c)
@@ -36,7 +36,8 @@ func signIn(c *call, in api.SignIn) (api.Whoami, error) {
 	return out, err
 }
 
-// signOut also ends copies of what a user holds who came with the company's account.
+// signOut clears the sign-in cookie. For a user of the identity provider, it also revokes the sign-in, so that copies of the cookie
+// or token stop working.
 func signOut(c *call, _ api.Nothing) (api.Nothing, error) {
 	if c.from != originTCP {
 		return api.Nothing{}, nil
@@ -46,13 +47,14 @@ func signOut(c *call, _ api.Nothing) (api.Nothing, error) {
 		text = c.passFromCookie()
 	}
 	c.setPassCookie("")
-	if who, _ := c.s.checkCredential(c.s.cfg.Backend.View(), text, c.now()); who.user != nil { // also one without a role, who may get it back
+	// This includes a user who has lost their role, because they may get it back.
+	if who, _ := c.s.checkCredential(c.s.cfg.Backend.View(), text, c.now()); who.user != nil {
 		return api.Nothing{}, c.s.endPass(c.boundedContext(), who.user)
 	}
 	return api.Nothing{}, nil
 }
 
-// endPass ends one sign-in of a user, which this node was told to.
+// endPass revokes one sign-in of a user. This node proposes the command in its own name.
 func (s *Server) endPass(ctx context.Context, p *userPass) error {
 	b := s.cfg.Backend
 	cmd := &fsm.EndPass{Node: b.ID(), User: p.Name, Pass: p.id}
@@ -60,48 +62,47 @@ func (s *Server) endPass(ctx context.Context, p *userPass) error {
 	return err
 }
 
-// Sealer encrypts passes, so that only the cluster's nodes can read or make them: every node opens
-// what another has sealed. It is safe for concurrent use.
+// Sealer encrypts sign-in cookies, so that only the cluster's nodes can read or create them. Any node can open what another has
+// sealed. It is safe for concurrent use.
 type Sealer interface {
 	Seal(plain []byte) ([]byte, error)
 	Open(sealed []byte) ([]byte, error)
 }
 
-// consolePass stands for the token that a browser signed in with. The browser keeps it in a cookie
-// that scripts cannot read. It does not contain the token's secret, only the hash that the state has
-// too. Every node can open it, so a follower forwards the pass instead of the token, and the leader
-// checks it again.
+// consolePass is the content of the sign-in cookie of a browser that signed in with a token. Scripts cannot read the cookie. It
+// contains the token's hash, as stored in the state, but not its secret. Every node can decrypt it, so a follower forwards the
+// cookie instead of the token, and the leader checks it again.
 //
 //	"ushp_" base64url(sealed: signedIn renewed signedOut hash token)
 type consolePass struct {
 	passTimes
-	// signedOut is the token's last sign-out before the browser signed in. A later one ends the
-	// pass, whatever the clocks say.
-	signedOut  fsm.Stamp
-	tokenProof // of the token
+	// signedOut is the token's last sign-out at the time the browser signed in. Any further sign-out invalidates the cookie,
+	// regardless of clock differences.
+	signedOut fsm.Stamp
+	tokenProof
 }
 
-// passTimes are when a browser signed in, and when its user last did something.
+// passTimes holds the time of a browser's sign-in and of its user's last activity.
 type passTimes struct{ signedIn, renewed time.Time }
 
 func (t passTimes) valid(now time.Time) bool {
 	return now.Before(t.signedIn.Add(passLifetime)) && now.Before(t.renewed.Add(passIdleTimeout)) && !now.Before(t.renewed.Add(-passClockSkew))
 }
 
-// Limits of a pass.
+// Time limits and the prefix of a sign-in cookie.
 const (
 	passLifetime    = 8 * time.Hour
-	passIdleTimeout = 30 * time.Minute // without a request by the user
-	passRenewAfter  = time.Minute      // a newer one is not renewed
-	passClockSkew   = time.Minute      // by which the issuing node's clock may be ahead
+	passIdleTimeout = 30 * time.Minute // maximum time without a request by the user
+	passRenewAfter  = time.Minute      // minimum age at which a cookie is renewed
+	passClockSkew   = time.Minute      // how far the issuing node's clock may be ahead
 
 	passPrefix = "ushp_"
 )
 
-// passCookieName is the name of the cookie that doors hide from their engines.
+// passCookieName is the name of the console's sign-in cookie. Doors hide it from their engines.
 const passCookieName = cookie.Console
 
-// appendTo encodes the pass.
+// appendTo appends the binary encoding of p to b.
 func (p *consolePass) appendTo(b []byte) []byte {
 	for _, n := range []int64{p.signedIn.UnixNano(), p.renewed.UnixNano(), int64(p.signedOut)} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
@@ -121,19 +122,19 @@ func parsePass(b []byte) *consolePass {
 	}
 }
 
-// valid reports whether the pass is still valid for its token. The token itself is checked
-// separately.
+// valid reports whether the cookie has neither expired nor been signed out. The token itself is checked separately.
 func (p *consolePass) valid(row *fsm.Token, now time.Time) bool {
 	return p.signedOut == row.SignedOut && p.passTimes.valid(now)
 }
 
-// sealPass encrypts a pass for a browser.
+// sealPass encrypts p and returns the cookie's value.
 func (s *Server) sealPass(p *consolePass) (string, error) {
 	sealed, err := s.cfg.ConsoleSealer.Seal(p.appendTo(nil))
 	return passPrefix + base64.RawURLEncoding.EncodeToString(sealed), err
 }
 
-// checkCredential checks what a follower forwards for its caller: the text of a token, or a pass.
+// checkCredential checks a token or the value of a sign-in cookie, such as one that a follower has forwarded. why is "" if it is
+// valid.
 func (s *Server) checkCredential(v fsm.View, text string, now time.Time) (who caller, why string) {
 	if strings.HasPrefix(text, userPassPrefix) {
 		return s.openUserPass(v, text, now)
@@ -162,8 +163,8 @@ func (s *Server) checkCredential(v fsm.View, text string, now time.Time) (who ca
 
 const notSignedIn = "the browser is no longer signed in"
 
-// passFromCookie returns the request's pass; "" if there is none or it must be ignored: with an
-// Authorization header, which programs send, or if another site's page sends the request.
+// passFromCookie returns the value of the request's sign-in cookie. It returns "" if there is none, or if a page of another site
+// sent the request. Callers use it only if there is no Authorization header.
 func (c *call) passFromCookie() string {
 	if c.from != originTCP || len(c.r.Header["Cookie"]) == 0 || c.s.cfg.ConsoleSealer == nil {
 		return ""
@@ -176,13 +177,13 @@ func (c *call) passFromCookie() string {
 		return ""
 	case 1:
 		return cookies[0].Value
-	default: // another one was set for a narrower path
+	default: // A second cookie was set for a narrower path. Return a value that fails validation.
 		return "two"
 	}
 }
 
-// authenticatePass identifies the user of a signed-in browser. A pass in use is renewed, but not by
-// requests that wait for changes, which pages send by themselves.
+// authenticatePass identifies the user of a signed-in browser and renews the cookie. Requests that wait for changes do not renew
+// it, because pages send them without user activity.
 func (c *call) authenticatePass(text string) (caller, error) {
 	v, now := c.s.cfg.Backend.View(), c.now()
 	if !strings.HasPrefix(text, passPrefix) && !strings.HasPrefix(text, userPassPrefix) {
@@ -199,7 +200,7 @@ func (c *call) authenticatePass(text string) (caller, error) {
 		c.authRevision = v.Revision()
 	}
 	if !c.route.streams && !c.query().Has("index") && now.Sub(who.passTimes().renewed) >= passRenewAfter {
-		if text, err := c.s.renewPass(who, now); err == nil { // else the browser keeps the old one
+		if text, err := c.s.renewPass(who, now); err == nil { // On an error, the browser keeps the old cookie.
 			c.setPassCookie(text)
 		}
 	}
@@ -217,9 +218,9 @@ func (s *Server) renewPass(who caller, now time.Time) (string, error) {
 	return s.sealPass(&fresh)
 }
 
-// newPassCookie is the cookie without a value. Over TLS no other host, and nobody on the network,
-// can set it (RFC 6265bis, 4.1.3.2). It ends with the browser. Lax, not Strict: links in alarms lead to the console's pages,
-// and requests of other sites' pages are refused in any case (passFromCookie, guardTCP).
+// newPassCookie returns the sign-in cookie without a value. It lasts until the browser closes. Over TLS it has the __Host- prefix,
+// so neither other hosts nor network attackers can set it (RFC 6265bis, 4.1.3.2). It is SameSite=Lax rather than Strict, because
+// alarms link to console pages. passFromCookie and guardTCP reject requests from other sites' pages anyway.
 func (c *call) newPassCookie() *http.Cookie {
 	k := &http.Cookie{Name: passCookieName, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: behindTLSProxy(c.r)}
 	if c.r.TLS != nil {

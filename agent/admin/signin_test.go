@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// testSealer does not encrypt, but recognises what it has sealed.
+// testSealer does not encrypt, but recognizes what it has sealed.
 type testSealer struct{}
 
 func (testSealer) Seal(plain []byte) ([]byte, error) { return append([]byte("sealed"), plain...), nil }
@@ -28,7 +28,7 @@ func (testSealer) Open(sealed []byte) ([]byte, error) {
 	return nil, errors.New("not sealed here")
 }
 
-// browser keeps a cookie and sends the headers of our own pages.
+// browser stores a cookie and sends the headers of a same-origin page.
 type browser struct {
 	r      *testCluster
 	cookie *http.Cookie
@@ -81,10 +81,10 @@ func testSignIn(t *testing.T) {
 		t.Errorf("cookie %+v", k)
 	}
 	b.want(200, n1, "GET", "/v1/whoami", "")
-	b.want(200, n2, "GET", "/v1/whoami", "") // which has not seen the sign-in
+	b.want(200, n2, "GET", "/v1/whoami", "") // The cookie works on a node that did not issue it.
 	const debug = `{"value": "debug"}`
 	b.want(200, n1, "PUT", "/v1/settings/log.level", debug)
-	b.want(200, n2, "DELETE", "/v1/settings/log.level", "") // the leader judges the pass again
+	b.want(200, n2, "DELETE", "/v1/settings/log.level", "") // The leader checks the cookie again.
 	b.want(200, n2, "POST", "/v1/central/move", `{"to": "beta"}`)
 	viewer := r.signIn(r.tok.viewer)
 	viewer.want(200, n1, "GET", "/v1/status", "")
@@ -95,7 +95,7 @@ func testSignIn(t *testing.T) {
 	b.want(415, n1, "PUT", "/v1/settings/log.level", debug, with("Content-Type", "text/plain"))
 	b.want(403, n1, "PUT", "/v1/settings/log.level", debug, with("Sec-Fetch-Site", "same-site"))
 	b.want(403, n1, "PUT", "/v1/settings/log.level", debug, without("Sec-Fetch-Site"), with("Origin", "http://localhost:8080"))
-	b.want(401, n1, "GET", "/v1/status", "", with("Sec-Fetch-Site", "same-site")) // a page of the door on this host
+	b.want(401, n1, "GET", "/v1/status", "", with("Sec-Fetch-Site", "same-site")) // a page served by the door on this host
 	b.want(401, n1, "GET", "/v1/status", "", with("Authorization", "Bearer "+r.tok.unknown))
 	b.want(401, n1, "GET", "/v1/status", "", without("Cookie"), with("Authorization", "Bearer "+b.cookie.Value))
 	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", passCookieName+"=a; "+passCookieName+"="+b.cookie.Value))
@@ -108,7 +108,7 @@ func testSignIn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", passCookieName+"="+other)) // of another secret
+	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", passCookieName+"="+other)) // a cookie for a different secret
 	b.want(200, n1, "DELETE", "/v1/sign-in", "")
 	b.want(401, n1, "GET", "/v1/status", "")
 }
@@ -156,8 +156,7 @@ func TestPassesExpire(t *testing.T) {
 	}
 }
 
-// TestPassesAreRenewed uses a browser for as long as possible, while one of its pages waits for
-// changes.
+// TestPassesAreRenewed keeps a browser active until its sign-in expires, while one of its pages waits for changes.
 func TestPassesAreRenewed(t *testing.T) { synctest.Test(t, testPassesAreRenewed) }
 
 func testPassesAreRenewed(t *testing.T) {

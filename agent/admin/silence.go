@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// seenHere are the codes of warnings that other nodes do not see. So the leader cannot tell when they are over.
+// seenHere lists the codes of warnings that only one node can see. The leader cannot tell when they are resolved.
 var seenHere = []string{api.WarnNotice, api.WarnStatesDiffer, api.WarnTokenEnds}
 
 func silenceWarning(c *call, in api.SilenceWarning) (api.Warning, error) {
@@ -21,15 +21,15 @@ func silenceWarning(c *call, in api.SilenceWarning) (api.Warning, error) {
 	}
 	w, ok := c.warningIn(v, in.ID)
 	switch {
-	case in.End && v.Silence(in.ID, fsm.StampOf(c.now())) != nil: // the warning itself may have gone
+	case in.End && v.Silence(in.ID, fsm.StampOf(c.now())) != nil: // A silence can be ended after its warning has disappeared.
 	case !ok:
 		return api.Warning{}, noWarning(in.ID)
 	case in.For < 0:
-		return api.Warning{}, invalid("a warning cannot be silent for less than no time", "")
+		return api.Warning{}, invalid("the duration of a silence must not be negative", "")
 	case in.For > 0:
 		cmd.Until = fsm.StampOf(c.now().Add(in.For.D()))
 	case !in.End && slices.Contains(seenHere, w.Code):
-		return api.Warning{}, invalid("only one node sees this warning, so nobody else can tell when it is over: "+w.Text, "say for how long it is to be silent, such as 24h")
+		return api.Warning{}, invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text, "specify how long to silence it, such as 24h")
 	}
 	if _, err := c.propose(cmd); err != nil {
 		return api.Warning{}, err
@@ -37,17 +37,18 @@ func silenceWarning(c *call, in api.SilenceWarning) (api.Warning, error) {
 	if after, ok := c.warningIn(c.view, in.ID); ok {
 		return after, nil
 	}
-	return api.Warning{ID: in.ID}, nil // it has gone meanwhile
+	return api.Warning{ID: in.ID}, nil // The warning has disappeared in the meantime.
 }
 
-// testFor is how long a test of alarms lasts: longer than it takes until Prometheus has looked and its alarm has gone round.
+// testFor is the default duration of a test alarm. It is long enough for Prometheus to scrape the node and for the alert to be
+// delivered.
 const testFor = 10 * time.Minute
 
 func testAlarm(c *call, in api.TestAlarm) (api.AlarmTest, error) {
 	cmd := &fsm.TestAlarm{}
 	if !in.End {
 		if in.For < 0 {
-			return api.AlarmTest{}, invalid("a test cannot last for less than no time", "")
+			return api.AlarmTest{}, invalid("the duration of a test must not be negative", "")
 		}
 		cmd.Until = fsm.StampOf(c.now().Add(cmp.Or(in.For.D(), testFor)))
 	}
@@ -60,13 +61,13 @@ func testAlarm(c *call, in api.TestAlarm) (api.AlarmTest, error) {
 // Timing of EndSilences.
 const (
 	silencesEvery = 10 * time.Second
-	silenceGrace  = time.Minute // some warnings come and go
+	silenceGrace  = time.Minute // allows for warnings that flap
 )
 
-// EndSilences shows warnings again that were to be silent until they are over, once they are. It is for the leader, and ends
-// with ctx. A warning that comes back within a minute was not over.
+// EndSilences removes open-ended silences once their warnings have been absent for a minute, so that the warnings are shown if they
+// recur. It runs on the leader until ctx ends.
 func (s *Server) EndSilences(ctx context.Context, propose func(context.Context, fsm.Command) (fsm.Result, error)) error {
-	gone := map[string]time.Time{} // since when a silent warning is not there
+	gone := map[string]time.Time{} // when each silenced warning disappeared
 	t := time.NewTicker(silencesEvery)
 	defer t.Stop()
 	for {
@@ -77,13 +78,13 @@ func (s *Server) EndSilences(ctx context.Context, propose func(context.Context, 
 		}
 		for _, cmd := range s.silencesOver(gone) {
 			if _, err := propose(ctx, cmd); err != nil && ctx.Err() == nil {
-				s.log.Warn().Err(err).Msg("a silent warning is over and is not shown again yet")
+				s.log.Warn().Err(err).Msg("cannot end the silence of a resolved warning; will retry")
 			}
 		}
 	}
 }
 
-// silencesOver are the commands that end them.
+// silencesOver updates gone and returns the commands that end the silences of resolved warnings.
 func (s *Server) silencesOver(gone map[string]time.Time) []fsm.Command {
 	v := s.cfg.Backend.View()
 	open := slices.DeleteFunc(v.Silences(), func(row *fsm.Silence) bool { return row.Until != 0 })

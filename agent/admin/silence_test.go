@@ -61,7 +61,7 @@ func testSilenceWarning(t *testing.T) {
 	}
 }
 
-// TestSilentUntilItIsOver: the leader shows a warning again a minute after its cause has ended, and not while it stands.
+// TestSilentUntilItIsOver checks that the leader ends a silence a minute after the warning is resolved, and not earlier.
 func TestSilentUntilItIsOver(t *testing.T) { synctest.Test(t, testSilentUntilItIsOver) }
 
 func testSilentUntilItIsOver(t *testing.T) {

@@ -16,13 +16,13 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// SystemUser asks the kernel for the user at the other end of a Unix socket (SO_PEERCRED and
-// SO_PEERGROUPS, unix(7)). Root and the agent's own user are administrators; members of the group
-// when they connected are operators; others are refused. NoGroup means that there is no such group.
+// SystemUser asks the kernel for the user at the other end of a Unix socket (SO_PEERCRED and SO_PEERGROUPS in unix(7)). Root and
+// the agent's own user are administrators. Users who were in the group when they connected are operators, and all others are
+// rejected. Pass NoGroup if there is no such group.
 func SystemUser(c net.Conn, group int) (name string, role fsm.Role, err error) {
 	uc, ok := c.(*net.UnixConn)
 	if !ok {
-		return "", "", errors.New("socket user: this is no unix socket")
+		return "", "", errors.New("socket user: not a Unix socket")
 	}
 	cred, groups, err := peerCredentials(uc)
 	if err != nil {
@@ -31,12 +31,12 @@ func SystemUser(c net.Conn, group int) (name string, role fsm.Role, err error) {
 	switch {
 	case cred.Uid == 0 || int64(cred.Uid) == int64(os.Geteuid()):
 		role = fsm.RoleAdmin
-	case group != NoGroup && slices.Contains(append(groups, cred.Gid), uint32(group)): //nolint:gosec // an ID of the system
+	case group != NoGroup && slices.Contains(append(groups, cred.Gid), uint32(group)): //nolint:gosec // group IDs fit in 32 bits
 		role = fsm.RoleOperator
 	case group != NoGroup:
-		return "", "", fmt.Errorf("socket user: uid %d is neither root nor the agent's own, nor in the group %d", cred.Uid, group)
+		return "", "", fmt.Errorf("socket user: uid %d is neither root nor the agent's user, nor in group %d", cred.Uid, group)
 	default:
-		return "", "", fmt.Errorf("socket user: uid %d is neither root nor the agent's own", cred.Uid)
+		return "", "", fmt.Errorf("socket user: uid %d is neither root nor the agent's user", cred.Uid)
 	}
 	if u, err := user.LookupId(strconv.FormatUint(uint64(cred.Uid), 10)); err == nil && u.Username != "" {
 		return u.Username, role, nil
@@ -60,8 +60,7 @@ func peerCredentials(c syscall.Conn) (cred *unix.Ucred, groups []uint32, err err
 	return cred, groups, failed
 }
 
-// peerGroups are the supplementary groups of the peer. If the buffer is too small, the kernel
-// returns the necessary size.
+// peerGroups returns the peer's supplementary groups. If the buffer is too small, the kernel reports the required size.
 func peerGroups(fd uintptr) ([]uint32, error) {
 	const one = unsafe.Sizeof(uint32(0))
 	for groups := make([]uint32, 64); ; {
@@ -73,7 +72,7 @@ func peerGroups(fd uintptr) ([]uint32, error) {
 		case e == 0:
 			return groups[:n], nil
 		case e != unix.ERANGE || n <= len(groups):
-			return nil, fmt.Errorf("ask for the groups: %w", e)
+			return nil, fmt.Errorf("get the peer's groups: %w", e)
 		}
 		groups = make([]uint32, n)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestRealSocket asks the kernel: this process is at both ends, so it is admitted.
+// TestRealSocket uses the kernel's peer credentials. This process is at both ends of the socket, so it is admitted.
 func TestRealSocket(t *testing.T) {
 	tr := newSharedState()
 	tr.seed(t)
@@ -45,14 +45,14 @@ func TestRealSocket(t *testing.T) {
 	}
 }
 
-// TestSocketUsers connects as other users, which only root can do: one thread takes
-// their IDs (setresuid(2) and its like are by thread) and is then thrown away.
+// TestSocketUsers connects as other users, which requires root. One thread assumes their IDs and is then discarded. This works
+// because setresuid(2) and related system calls affect only the calling thread.
 func TestSocketUsers(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can become another user")
 	}
 	const nobody, ops, many = 65534, 4711, 300
-	other := make([]uint32, many) // more than fit in the first try
+	other := make([]uint32, many) // more groups than fit in the initial buffer
 	for i := range other {
 		other[i] = uint32(10_000 + i)
 	}
@@ -104,7 +104,7 @@ func connectedAs(t *testing.T, uid, gid uint32, groups []uint32) net.Conn {
 	}
 	dialled := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // It stays locked, so the thread exits with the goroutine.
 		first := unsafe.Pointer(unsafe.SliceData(groups))
 		for _, call := range [][4]uintptr{
 			{unix.SYS_SETGROUPS, uintptr(len(groups)), uintptr(first)},

@@ -8,8 +8,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// SystemUser admits everybody who could open the socket: without a way to identify the user, the
-// file's permissions decide. There are no groups.
+// SystemUser treats every user who can open the socket as an administrator. Users cannot be identified on this platform, so the
+// file's permissions control access. The group is ignored.
 func SystemUser(net.Conn, int) (name string, role fsm.Role, err error) {
 	return "socket", fsm.RoleAdmin, nil
 }

@@ -27,7 +27,7 @@ func status(c *call) (api.Status, error) {
 	return out, nil
 }
 
-// clusterState is the data for status and node lists, read once.
+// clusterState is a snapshot of the replicated state, Raft and gossip, from which the status and the lists of nodes are built.
 type clusterState struct {
 	view  fsm.View
 	self  peer.ID
@@ -36,17 +36,17 @@ type clusterState struct {
 	local rpc.Local
 	now   fsm.Stamp
 
-	unreachable []peer.ID     // see peer.Unreachable
-	figures     *stats.Keeper // may be nil
+	unreachable []peer.ID // see peer.Unreachable
+	figures     *stats.Keeper
 
-	lists    *clusterLists // nil: they are made each time
-	taskRows *taskRows     // likewise
+	lists    *clusterLists
+	taskRows *taskRows
 }
 
-// peersByID are what gossip says. Nobody changes them.
+// peersByID holds the nodes that gossip knows. It must not be modified.
 type peersByID map[peer.ID]*peer.Peer
 
-// of is a zero Peer for a node that gossip does not know.
+// of returns a node's gossip entry, or a zero Peer if there is none.
 func (all peersByID) of(id peer.ID) *peer.Peer {
 	if p := all[id]; p != nil {
 		return p
@@ -95,7 +95,7 @@ func (s clusterState) starting() bool {
 	return !s.raft.Quorum && s.raft.LastContact < 0 && s.now.Time().Sub(s.local.Started) < startTime
 }
 
-// nodeStatus is gossip's status of a node, corrected for what gossip cannot know.
+// nodeStatus returns a node's gossip status, corrected with information that gossip lacks.
 func (s clusterState) nodeStatus(n *fsm.Node) peer.Status {
 	p, now := s.peers[n.ID], s.now.Time()
 	switch {
@@ -123,8 +123,8 @@ func (s clusterState) alive(id peer.ID) bool {
 	case id == s.self || status == peer.StatusAlive:
 		return true
 	default:
-		// A node that accepts no connections receives no answers, so it keeps suspecting the others. The central node
-		// knows better, because it reaches them.
+		// A node that accepts no connections receives no gossip responses, so it keeps suspecting the others. Trust the central
+		// node instead, which does reach them.
 		return status == peer.StatusSuspect && s.raft.Quorum && len(s.unreachable) > 0
 	}
 }
@@ -139,7 +139,7 @@ func (s clusterState) reachableVoters() int {
 	return n
 }
 
-// reachableNonvoter is a live server without a vote; "" if there is none.
+// reachableNonvoter returns a reachable non-voter, or "" if there is none.
 func (s clusterState) reachableNonvoter() peer.ID {
 	for _, id := range s.raft.Nonvoters {
 		if s.alive(id) {
@@ -149,7 +149,7 @@ func (s clusterState) reachableNonvoter() peer.ID {
 	return ""
 }
 
-// nodesByCPU is Status.NodesByCPU.
+// nodesByCPU computes the histogram api.Status.NodesByCPU.
 func nodesByCPU(nodes []api.Node) []int {
 	if len(nodes) < api.ManyNodes {
 		return nil
@@ -177,7 +177,7 @@ func countsOf(s clusterState) api.Counts {
 				n.EnginesHealthy++
 			}
 			if node.Status == peer.StatusAlive || node.Status == peer.StatusSuspect {
-				n.Sessions += e.Sessions // the sessions of a lost node have moved
+				n.Sessions += e.Sessions // Lost nodes are skipped, because their sessions have moved.
 			}
 		}
 	}
@@ -195,7 +195,7 @@ func countsOf(s clusterState) api.Counts {
 	return n
 }
 
-// health answers by what this node knows. Its HTTP status is about the control plane alone.
+// health responds from local knowledge. Its HTTP status reflects only the control plane.
 func health(c *call) (api.Health, error) {
 	b := c.s.cfg.Backend
 	s := c.clusterState(b.View())

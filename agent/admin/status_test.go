@@ -60,7 +60,7 @@ func testTasksUnknownWithoutState(t *testing.T) {
 	}
 }
 
-// With three nodes, there is no advice to add a third while it catches up.
+// While a third node is catching up, the warning about two voters does not advise adding another.
 func TestTwoVotersAndAThirdServer(t *testing.T) { synctest.Test(t, testTwoVotersAndAThirdServer) }
 
 func testTwoVotersAndAThirdServer(t *testing.T) {
@@ -76,7 +76,7 @@ func testTwoVotersAndAThirdServer(t *testing.T) {
 	}
 }
 
-// A central node that accepts no connections keeps sending heartbeats. Nobody should be told to remove it.
+// A central node that accepts no connections still sends heartbeats. The warning must not advise removing it.
 func TestCentralNodeThatDoesNotAnswer(t *testing.T) {
 	s := clusterState{raft: RaftStatus{Quorum: true}}
 	for status, code := range map[peer.Status]string{peer.StatusSuspect: api.WarnNodeSilent, peer.StatusFailed: api.WarnNodeFailed} {

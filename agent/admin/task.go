@@ -15,10 +15,10 @@ const (
 	nextInList = 1
 	nextInShow = 5
 	maxNext    = 100
-	runsInShow = 14 // past ones
+	runsInShow = 14 // number of past runs
 )
 
-// taskName is the task that the path names.
+// taskName returns the normalized task name in the request path.
 func (c *call) taskName() string { return taskspec.Name(c.r.PathValue("name")) }
 
 func listTasks(c *call) (api.List[api.Task], error) {
@@ -47,7 +47,7 @@ func listTasks(c *call) (api.List[api.Task], error) {
 	})
 }
 
-// nextTimes is how many due times of each task to show.
+// nextTimes parses ?next, the number of due times to show for each task.
 func (c *call) nextTimes(usual int) (int, error) {
 	text := c.param("next")
 	if text == "" {
@@ -68,7 +68,7 @@ func showTask(c *call) (api.Task, error) {
 	return c.taskIn(v)
 }
 
-// taskIn is the task that the path names.
+// taskIn returns the task in the request path, with all details.
 func (c *call) taskIn(v fsm.View) (api.Task, error) {
 	name := c.taskName()
 	row := v.Task(name)
@@ -119,7 +119,7 @@ func removeTask(c *call, _ api.Nothing) (api.Nothing, error) {
 
 func pauseTask(c *call, in api.Pause) (api.Task, error) {
 	if old := c.s.cfg.Backend.View().Task(c.taskName()); in.Reason == "" && old != nil && old.Reason != fsm.ReasonRestored {
-		in.Reason = old.Reason // of an earlier pause that is still in force
+		in.Reason = old.Reason // Keep the reason if the task is already paused.
 	}
 	return c.changeTask(&fsm.PauseTask{Name: c.taskName(), Paused: true, Reason: in.Reason, If: c.condition.match})
 }
@@ -137,7 +137,7 @@ func runTask(c *call, in api.Run) (api.Occurrence, error) {
 
 func triggerTask(c *call, in api.Run) (api.Occurrence, error) {
 	if in.Node != "" {
-		return api.Occurrence{}, invalid("a trigger does not choose the node", "leave it out")
+		return api.Occurrence{}, invalid("a trigger cannot specify a node", "leave it out")
 	}
 	return c.requestRun(&fsm.RequestRun{Task: c.taskName(), Values: fsm.PairsOf(in.Values), External: true})
 }
@@ -146,7 +146,7 @@ func (c *call) requestRun(cmd *fsm.RequestRun) (api.Occurrence, error) {
 	return c.requestedRun(cmd, cmd.Task)
 }
 
-// requestedRun finds the new occurrence by the command's revision.
+// requestedRun proposes a command that requests a run, and returns the new occurrence, which it finds by the command's revision.
 func (c *call) requestedRun(cmd fsm.Command, task string) (api.Occurrence, error) {
 	res, err := c.propose(cmd)
 	if err != nil {
@@ -160,7 +160,7 @@ func (c *call) requestedRun(cmd fsm.Command, task string) (api.Occurrence, error
 	return api.Occurrence{}, notFound("the run requested at revision %d is no longer in the history of task %s", res.Revision, truncate(task, 64))
 }
 
-// nextDue are the next n due times of a task; none while it is paused.
+// nextDue returns the next n due times of a task, or none while it is paused.
 func (c *call) nextDue(v fsm.View, t *fsm.Task, n int) []time.Time {
 	if t.Paused || v.Text("scheduler.pause") != "" {
 		return nil
@@ -168,7 +168,7 @@ func (c *call) nextDue(v fsm.View, t *fsm.Task, n int) []time.Time {
 	return c.dueTimes(t, c.now(), n)
 }
 
-// dueTimes are nextDue of a task that is not paused.
+// dueTimes returns a task's next n due times after the given time, ignoring pauses.
 func (c *call) dueTimes(t *fsm.Task, after time.Time, n int) []time.Time {
 	if cursor := t.Cursor.Time(); cursor.After(after) {
 		after = cursor
@@ -176,7 +176,7 @@ func (c *call) dueTimes(t *fsm.Task, after time.Time, n int) []time.Time {
 	return c.s.cfg.NextDue(*t, after, n)
 }
 
-// taskOf shows a task with its next n due times.
+// taskOf returns the API representation of a task, with its next n due times.
 func (c *call) taskOf(v fsm.View, t *fsm.Task, n int, setbacks setbacks) api.Task {
 	out := api.Task{
 		Row: rowOf(t.Meta), Name: t.Name,

@@ -9,10 +9,10 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// setbacks are the tasks whose last run failed, and what does not start for that reason.
+// setbacks records the tasks whose last run failed, and the tasks that these failures block.
 type setbacks struct {
 	failed map[string]bool
-	held   map[string][]string // the failed tasks for which a task waits, by its name
+	held   map[string][]string // maps a blocked task to the failed tasks that block it
 }
 
 func setbacksIn(v fsm.View) setbacks {
@@ -22,15 +22,15 @@ func setbacksIn(v fsm.View) setbacks {
 		out.failed[o.Task] = true
 	}
 	for _, o := range failures {
-		if len(v.OpenOf(o.Task)) == 0 { // else it is tried again
+		if len(v.OpenOf(o.Task)) == 0 { // A task with an open run is being retried and blocks nothing.
 			out.holdUp(v, o)
 		}
 	}
 	return out
 }
 
-// holdUp notes the tasks that a run would have started, directly or through others, had it succeeded. Those that have run
-// since, or have times of their own, do not wait for it.
+// holdUp records the tasks that a failed run would have started, directly or indirectly, if it had succeeded. Tasks that have run
+// since then, or that have their own schedule, are not blocked.
 func (s *setbacks) holdUp(v fsm.View, failed *fsm.Occurrence) {
 	seen := map[string]bool{failed.Task: true}
 	for todo := []string{failed.Task}; len(todo) > 0; todo = todo[1:] {
@@ -40,7 +40,7 @@ func (s *setbacks) holdUp(v fsm.View, failed *fsm.Occurrence) {
 			}
 			seen[t.Name] = true
 			s.held[t.Name] = append(s.held[t.Name], failed.Task)
-			if !s.failed[t.Name] { // else what comes behind it waits for that one
+			if !s.failed[t.Name] { // If this task failed too, its successors are blocked by it instead.
 				todo = append(todo, t.Name)
 			}
 		}
@@ -65,12 +65,12 @@ func needsSuccess(t *fsm.Task, other string) bool {
 	return needs
 }
 
-// heldBy are the failed tasks for which one waits, as far as the caller may know them.
+// heldBy returns the failed tasks that block t, omitting those outside the caller's scope.
 func (c *call) heldBy(v fsm.View, t *fsm.Task, s setbacks) []string {
 	return inScope(c.caller.scope, list(s.held[t.Name]), func(name string) bool { return c.caller.scope.includesTask(v, v.Task(name)) })
 }
 
-// addChain adds the tasks before and after one.
+// addChain adds the upstream and downstream tasks of t to out.
 func (c *call) addChain(v fsm.View, t *fsm.Task, out *api.Task, s setbacks) {
 	before := func(t *fsm.Task) (all []*fsm.Task) {
 		for _, name := range t.Upstream() {
@@ -85,7 +85,7 @@ func (c *call) addChain(v fsm.View, t *fsm.Task, out *api.Task, s setbacks) {
 	slices.SortStableFunc(out.Chain, func(a, b api.Link) int { return cmp.Compare(a.Step, b.Step) })
 }
 
-// links are the tasks on one side of another one, the nearest first.
+// links returns either the upstream or the downstream tasks of t, nearest first.
 func (c *call) links(v fsm.View, t *fsm.Task, step int, next func(*fsm.Task) []*fsm.Task, s setbacks) []api.Link {
 	var out []api.Link
 	seen := map[string]bool{t.Name: true}
@@ -118,8 +118,8 @@ func (c *call) linkOf(v fsm.View, t *fsm.Task, step int, s setbacks) api.Link {
 	return out
 }
 
-// addedUpstream returns the tasks that are named by those triggers of a task that its old version, which may be nil, did not
-// have. A limited token may keep a trigger that someone else has set, but not add or change one.
+// addedUpstream returns the tasks that the new or changed triggers of t refer to. old is the previous version of t, or nil. A
+// scoped token may keep an existing trigger on a task outside its scope, but may not add or change one.
 func addedUpstream(old, t *fsm.Task) []string {
 	var out []string
 	for _, g := range t.Triggers {

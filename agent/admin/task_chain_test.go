@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// chainOfTasks makes tasks of "NAME: TRIGGER; TRIGGER". One without triggers has times.
+// chainOfTasks creates tasks from definitions of the form "NAME: TRIGGER; TRIGGER". A task without triggers gets a schedule.
 func (s *sharedState) chainOfTasks(t *testing.T, all ...string) {
 	t.Helper()
 	for _, text := range all {
@@ -30,7 +30,7 @@ func (s *sharedState) chainOfTasks(t *testing.T, all ...string) {
 	}
 }
 
-// A task that failed holds up what only its success starts, until it is run again or that has run by itself.
+// A failed task blocks the tasks that depend on its success, until it is retried or they have run independently.
 func TestWhatFailuresHoldUp(t *testing.T) { synctest.Test(t, testWhatFailuresHoldUp) }
 
 func testWhatFailuresHoldUp(t *testing.T) {
@@ -65,7 +65,7 @@ func testWhatFailuresHoldUp(t *testing.T) {
 	expect("before anything has run", "")
 	r.tr.advance(time.Minute)
 	r.tr.run(t, "load", "disk full\nand more")
-	for _, o := range r.tr.fsm.View().OpenOccurrences() { // of tell and clean
+	for _, o := range r.tr.fsm.View().OpenOccurrences() { // the runs of the tasks "tell" and "clean"
 		r.tr.must(t, &fsm.CancelOccurrence{OccurrenceID: o.ID()})
 	}
 	expect("after the failure", "both by load, orders by load, report by load")
@@ -83,7 +83,7 @@ func testWhatFailuresHoldUp(t *testing.T) {
 	}
 
 	r.tr.advance(time.Minute)
-	r.tr.run(t, "orders", "no memory") // by hand
+	r.tr.run(t, "orders", "no memory") // a manual run
 	expect("after one behind it has failed, too", "both by load, report by orders")
 	r.tr.must(t, &fsm.RequestRun{Task: "load"})
 	expect("while it is tried again", "report by orders")
@@ -92,7 +92,7 @@ func testWhatFailuresHoldUp(t *testing.T) {
 	expect("after the last one has run by hand", "")
 }
 
-// Chains of any length are shown in part.
+// Long chains are truncated.
 func TestLongChain(t *testing.T) { synctest.Test(t, testLongChain) }
 
 func testLongChain(t *testing.T) {

@@ -8,15 +8,15 @@ import (
 
 // States of tasks in lists. A task may be in several, or in none.
 const (
-	taskFailed  = "failed"  // its last run did
-	taskRunning = "running" // a run has a node
-	taskWaiting = "waiting" // one is due, or requested, and has none; or what starts it has failed
+	taskFailed  = "failed"  // its last run failed
+	taskRunning = "running" // a run is assigned to a node
+	taskWaiting = "waiting" // a due or requested run has no node yet, or an upstream task has failed
 	taskPaused  = "paused"
 )
 
-// taskFinder finds tasks by what they do, and by what became of their runs.
+// taskFinder searches tasks by their definitions, and filters and sorts them by the results of their runs.
 func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
-	open := map[string]string{} // the state of those with open occurrences
+	open := map[string]string{} // list state of each task that has open occurrences
 	for _, o := range v.OpenOccurrences() {
 		if o.State != fsm.OccurrencePending {
 			open[o.Task] = taskRunning
@@ -57,7 +57,7 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 				case t.paused || allPaused:
 					return "5"
 				}
-				return "4" // nothing is wrong, and nothing happens
+				return "4" // idle and healthy
 			},
 			"last": func(t *taskRow) string {
 				if last := v.LastRun(t.Name); last != nil {
@@ -81,7 +81,7 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 	}
 }
 
-// beganAt is when an occurrence was first started; 0 if it never was.
+// beganAt returns when an occurrence's first attempt started, or 0 if none did.
 func beganAt(o *fsm.Occurrence) fsm.Stamp {
 	began := o.Started
 	for _, a := range o.History {

@@ -11,13 +11,13 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// taskRow is a task with what lists have worked out of it: to do that for ten thousand takes longer than a page may. It is safe
-// for concurrent use.
+// taskRow is a task with cached values for searching and sorting. Computing them for ten thousand tasks would be too slow for a
+// console page. It is safe for concurrent use.
 type taskRow struct {
 	*fsm.Task
-	paused   bool // as in the task: who goes through all rows need not fetch it from memory
-	held     bool // a restore has paused it
-	needs    bool // it is not paused, and not every node can run it
+	paused   bool // copy of Task.Paused, so that scans need not follow the pointer
+	held     bool // the task was paused by a restore
+	needs    bool // the task is not paused and requires a tag, a program or an engine
 	searched atomic.Pointer[string]
 	next     atomic.Pointer[nextDue]
 }
@@ -26,13 +26,13 @@ func newTaskRow(t *fsm.Task) *taskRow {
 	return &taskRow{Task: t, paused: t.Paused, held: t.Paused && t.Reason == fsm.ReasonRestored, needs: !t.Paused && (t.Tag != "" || t.Program != "" || t.Engine != "")}
 }
 
-// nextDue is the first due time after another one; zero if there is none.
+// nextDue caches a task's first due time after a given time. at is zero if there is none.
 type nextDue struct {
 	after, at time.Time
-	key       string // by which it is sorted
+	key       string // sort key of at
 }
 
-// text is what is searched.
+// text returns the task's searchable text, in lower case.
 func (r *taskRow) text() string {
 	if known := r.searched.Load(); known != nil {
 		return *known
@@ -46,7 +46,8 @@ func (r *taskRow) text() string {
 	return text
 }
 
-// nextKey sorts by the next due time, and those last that have none. dueTimes is asked once that time has come.
+// nextKey returns a key that sorts tasks by their next due time, with unscheduled tasks last. The key is cached, and dueTimes is
+// called again only when that time has passed.
 func (r *taskRow) nextKey(now time.Time, dueTimes func(*fsm.Task, time.Time, int) []time.Time) string {
 	if n := r.next.Load(); n != nil && !now.Before(n.after) && (n.at.IsZero() || now.Before(n.at)) {
 		return n.key
@@ -63,13 +64,13 @@ func (r *taskRow) nextKey(now time.Time, dueTimes func(*fsm.Task, time.Time, int
 type taskRows struct {
 	mu   sync.Mutex
 	rows []*taskRow
-	read uint64 // the last change of tasks by then
+	read uint64 // revision of the last change of tasks that rows includes
 
-	reloaded []*api.Document // by the rows; nil: to be found out
-	named    uint64          // the last change by then of what the keys of documents depend on
+	reloaded []*api.Document // documents that the tasks reload; nil if they must be recomputed
+	named    uint64          // revision of the applications and settings that reloaded is based on
 }
 
-// of are the rows of a view, in the order of the state. Nobody changes the slice.
+// of returns the rows for a view, in the state's order. The slice must not be modified.
 func (a *taskRows) of(v fsm.View) []*taskRow {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -77,7 +78,7 @@ func (a *taskRows) of(v fsm.View) []*taskRow {
 	return a.rows
 }
 
-// documents are those that tasks reload, sorted by key. Nobody changes them.
+// documents returns the documents that tasks reload, sorted by key. They must not be modified.
 func (a *taskRows) documents(v fsm.View) []*api.Document {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -94,7 +95,7 @@ func (a *taskRows) renew(v fsm.View) {
 		return
 	}
 	rows := renewRows(a.rows, v.Tasks())
-	if !slices.EqualFunc(a.rows, rows, reloadsTheSame) { // most changes are those of a run
+	if !slices.EqualFunc(a.rows, rows, reloadsTheSame) { // Most changes come from runs and do not affect the documents.
 		a.reloaded = nil
 	}
 	a.rows, a.read = rows, at
@@ -104,7 +105,8 @@ func reloadsTheSame(a, b *taskRow) bool {
 	return a == b || a.Name == b.Name && a.Action == b.Action && a.Engine == b.Engine && a.Document == b.Document
 }
 
-// renewRows gives each task the row that it has, or a new one. Both are sorted by name. The state replaces a task that changes.
+// renewRows returns a row for each task, reusing the old row if the task is unchanged. Both slices are sorted by name. Comparing
+// pointers is enough, because the state replaces a task when it changes.
 func renewRows(old []*taskRow, tasks []*fsm.Task) []*taskRow {
 	out := make([]*taskRow, len(tasks))
 	for i, t := range tasks {

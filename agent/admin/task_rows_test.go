@@ -85,7 +85,7 @@ func testDocumentsFollowTheirTasks(t *testing.T) {
 		for _, d := range rows.documents(r.tr.fsm.View()) {
 			got = append(got, fmt.Sprint(d.Key, d.Tasks))
 		}
-		if strings.Join(got, " ") != c.want+" sales[sales]" { // which the cluster had
+		if strings.Join(got, " ") != c.want+" sales[sales]" { // The task sales comes from the seed.
 			t.Errorf("%s: %v, want %s", c.name, got, c.want)
 		}
 	}

@@ -36,7 +36,7 @@ func addRuns(v fsm.View, t *api.Task, n int) {
 	}
 }
 
-// pastRuns is how many past runs of each task to show.
+// pastRuns parses ?runs, the number of past runs to show for each task.
 func (c *call) pastRuns(usual int) (int, error) {
 	if !c.query().Has("runs") {
 		return usual, nil
@@ -45,7 +45,7 @@ func (c *call) pastRuns(usual int) (int, error) {
 	return int(n), err
 }
 
-// previewTask says what a task would do, and saves nothing.
+// previewTask reports when and where a task would run, without saving it.
 func previewTask(c *call, in api.TaskSpec) (api.TaskPreview, error) {
 	next, err := c.nextTimes(nextInShow)
 	if err != nil {
@@ -60,7 +60,8 @@ func previewTask(c *call, in api.TaskSpec) (api.TaskPreview, error) {
 	}
 	v := c.s.cfg.Backend.View()
 	c.setView(v)
-	if s := c.caller.scope; s != nil && (row.Action != fsm.ActionReload || !s.includesTask(v, &row)) { // nor could it be created
+	// A scoped token may preview only tasks that it could create.
+	if s := c.caller.scope; s != nil && (row.Action != fsm.ActionReload || !s.includesTask(v, &row)) {
 		return api.TaskPreview{}, outOfScope(s, "the new task")
 	}
 	out := api.TaskPreview{Next: list(c.s.cfg.NextDue(row, c.now(), next)), Nodes: []api.Ref{}}
@@ -75,7 +76,7 @@ func previewTask(c *call, in api.TaskSpec) (api.TaskPreview, error) {
 	return out, nil
 }
 
-// runTaskOn asks for a run on one node. A reload needs an engine there: the least busy of those that may do it.
+// runTaskOn requests a run on a specific node. For a reload, it picks the least busy eligible engine on that node.
 func (c *call) runTaskOn(in api.Run) (api.Occurrence, error) {
 	v := c.s.cfg.Backend.View()
 	n, err := findNode(v, in.Node)
@@ -90,7 +91,7 @@ func (c *call) runTaskOn(in api.Run) (api.Occurrence, error) {
 	if places := c.s.cfg.TaskPlaces; places != nil {
 		here := slices.DeleteFunc(places(v, t), func(p fsm.Place) bool { return p.Node != n.ID })
 		if len(here) == 0 {
-			return api.Occurrence{}, problem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name), "usher task explain "+t.Name+" says what it needs")
+			return api.Occurrence{}, problem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name), "usher task explain "+t.Name+" shows what the task requires")
 		}
 		load := c.clusterState(v).peers.of(n.ID).Load
 		busy := func(p fsm.Place) int { e, _ := load.Engine(p.Engine); return e.InFlight }
@@ -99,7 +100,7 @@ func (c *call) runTaskOn(in api.Run) (api.Occurrence, error) {
 	return c.requestedRun(cmd, t.Name)
 }
 
-// heldTasksWarning says that a restore has paused tasks, for as long as one of them is not resumed.
+// heldTasksWarning returns a warning while any task that a restore has paused is still paused.
 func (s clusterState) heldTasksWarning() []api.Warning {
 	held := 0
 	for _, t := range s.tasks().of(s.view) {
@@ -111,10 +112,10 @@ func (s clusterState) heldTasksWarning() []api.Warning {
 		return nil
 	}
 	return clusterWarning(api.WarnTasksHeld, "usher task list --state paused shows them, and usher task resume --all resumes them",
-		"tasks that may have run after the restored snapshot was taken are paused: %d", held)
+		"some tasks (%d) are paused, because they may already have run after the restored snapshot was taken", held)
 }
 
-// failureCommand is the command that shows why a run has failed.
+// failureCommand returns the command line that shows why a run failed.
 func failureCommand(v fsm.View, o *fsm.Occurrence) string {
 	run := o.Task
 	if v.LastOccurrence(o.Task) != o { // the name alone means the latest run

@@ -34,7 +34,7 @@ func TestSecondDrainOrPauseKeepsTheReason(t *testing.T) {
 	})
 }
 
-// claimed requests a run of a new task, and gives it to n1.
+// claimed requests a run of a new task and assigns it to n1.
 func (s *sharedState) claimed(t *testing.T, task string) (fsm.OccurrenceID, uint64) {
 	t.Helper()
 	s.must(t, &fsm.PutTask{Task: fsm.Task{Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})

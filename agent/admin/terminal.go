@@ -17,29 +17,30 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// People at a terminal get their rights from a browser: usher login has them open the console with the hash of a secret. What the
-// console seals for them they paste into the terminal, which alone has the secret. Both together are a token:
+// A terminal gets its permissions from a browser. usher login generates a secret and has the user open the console with the
+// secret's hash. The console returns an encrypted text, which the user pastes into the terminal. That text and the secret, which
+// only the terminal knows, form a token:
 //
-//	"ushl_" sealed "." secret        sealed: SHA-256 of secret, userPass
+//	"ushl_" sealed "." secret       sealed: SHA-256 of secret, userPass
 //
-// No node remembers it. It is judged like the pass of a browser, but holds without use, and until its end whatever
-// sign_in.recheck says, because a terminal cannot pass by the provider. sign_in.life bounds it, too.
+// No node stores the token. It is checked like a browser's sign-in cookie, but has no idle timeout. It also ignores
+// sign_in.recheck, because a terminal cannot be redirected to the provider. sign_in.life still applies.
 
-const endedLogin = "this login has ended, or was ended"
+const endedLogin = "this login has expired or was revoked"
 
-// grantTerminal seals the caller's rights for the terminal that has a secret.
+// grantTerminal encrypts the caller's identity for the terminal that knows the secret behind in.Hash.
 func grantTerminal(c *call, in api.TerminalRequest) (api.TerminalGrant, error) {
 	user := c.caller.user
 	if user == nil || user.terminal {
-		return api.TerminalGrant{}, invalid("only a browser whose user has signed in with the company's account can do this", "sign out, and sign in with it")
+		return api.TerminalGrant{}, invalid("only a browser that is signed in with a company account can authorize a terminal", "sign out, then sign in with your company account")
 	}
 	hash, err := base64.RawURLEncoding.Strict().DecodeString(in.Hash)
 	if err != nil || len(hash) != sha256.Size {
-		return api.TerminalGrant{}, invalid("hash is no SHA-256 in base64url", "open the address that usher login prints")
+		return api.TerminalGrant{}, invalid("hash is not a SHA-256 hash in base64url", "open the address that usher login prints")
 	}
 	var id [8]byte
 	if _, err := io.ReadFull(c.s.cfg.Rand, id[:]); err != nil {
-		return api.TerminalGrant{}, fmt.Errorf("draw the number of a login: %w", err)
+		return api.TerminalGrant{}, fmt.Errorf("generate a login ID: %w", err)
 	}
 	v, now := c.s.cfg.Backend.View(), c.now()
 	p := &userPass{passTimes: passTimes{now, now}, id: binary.BigEndian.Uint64(id[:]), Pass: onlyNamedGroups(v, user.Pass), terminal: true}
@@ -51,11 +52,12 @@ func grantTerminal(c *call, in api.TerminalRequest) (api.TerminalGrant, error) {
 	if err != nil {
 		return api.TerminalGrant{}, err
 	}
-	c.s.log.Info().Str("user", p.Name).Msg("user has given their rights to a terminal")
+	c.s.log.Info().Str("user", p.Name).Msg("user authorized a terminal")
 	return api.TerminalGrant{Text: text, Expires: p.ends(v)}, nil
 }
 
-// onlyNamedGroups leaves out the groups that give no role: a terminal takes no line of more than 4,096 characters.
+// onlyNamedGroups returns a copy of p without the groups that give no role. The token must be short, because terminals limit a line
+// to 4,096 characters.
 func onlyNamedGroups(v fsm.View, p *pass.Pass) *pass.Pass {
 	short, named := *p, []string(nil)
 	all, _ := grant.Operators(v.Text(settingRoles))
@@ -91,7 +93,7 @@ func (s *Server) openTerminalToken(v fsm.View, text string, now time.Time) (who 
 	return who, why
 }
 
-// checkBearer looks up what a program sends: an API token, or that of a terminal.
+// checkBearer checks a bearer token, which is either an API token or a token from usher login.
 func (s *Server) checkBearer(v fsm.View, text string, now time.Time) (who caller, why string) {
 	if strings.HasPrefix(text, api.LoginPrefix) {
 		return s.openTerminalToken(v, text, now)
@@ -100,5 +102,5 @@ func (s *Server) checkBearer(v fsm.View, text string, now time.Time) (who caller
 }
 
 func terminalRoute() route {
-	return actionRoute(http.MethodPost, "/v1/sign-in/terminal", fsm.RoleViewer, "Give a terminal the rights of the browser's user for 8 hours: see usher login", grantTerminal)
+	return actionRoute(http.MethodPost, "/v1/sign-in/terminal", fsm.RoleViewer, "Give a terminal the permissions of the browser's user for 8 hours: see usher login", grantTerminal)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/charset"
 )
 
-// utf8Body is a body of JSON in UTF-8, as encoding/json needs it: what that cannot read, it stores as
-// U+FFFD without a word. A body may have a byte order mark or be UTF-16, as files from Windows are.
+// utf8Body converts a JSON body to UTF-8 and rejects invalid text, which encoding/json would silently replace with U+FFFD. The body
+// may have a byte order mark or be UTF-16, like many files from Windows.
 func utf8Body(b []byte) ([]byte, error) {
 	if !utf8.Valid(b) || b[0] == 0 || bytes.HasPrefix(b, []byte("\uFEFF")) || len(b) > 1 && b[1] == 0 {
 		text, err := charset.Decode(b)
@@ -25,12 +25,12 @@ func utf8Body(b []byte) ([]byte, error) {
 		b = []byte(text)
 	}
 	if half := halfCharacter(b); half != "" {
-		return nil, malformed("the body has "+half+", which is half of a character", "send both halves, or the character itself")
+		return nil, malformed("the body has "+half+", which is half of a surrogate pair", "send both halves, or the character itself")
 	}
 	return b, nil
 }
 
-// halfCharacter is the first escape in JSON that is a surrogate without its other half; "" if there is none.
+// halfCharacter returns the first \uXXXX escape in b that is an unpaired surrogate, or "" if there is none.
 func halfCharacter(b []byte) string {
 	for {
 		i := bytes.IndexByte(b, '\\')
@@ -54,7 +54,7 @@ func halfCharacter(b []byte) string {
 	}
 }
 
-// escaped is the character that b begins with, if it is written as \uXXXX.
+// escaped decodes the \uXXXX escape at the start of b, if there is one.
 func escaped(b []byte) (rune, bool) {
 	if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
 		return 0, false

@@ -50,7 +50,7 @@ func createJoinToken(c *call, in api.JoinTokenSpec) (api.NewJoinToken, error) {
 		in.TTL = api.Duration(defaultJoinTTL)
 	}
 	if in.TTL > api.Duration(maxJoinTTL) {
-		return api.NewJoinToken{}, invalid("ttl is longer than a year", "a join token admits machines: limit it to the hours that you need")
+		return api.NewJoinToken{}, invalid("ttl is longer than a year", "a join token lets machines join the cluster, so keep it valid only as long as you need it")
 	}
 	hash := tok.Hash()
 	res, err := c.propose(&fsm.CreateJoinToken{
@@ -66,7 +66,7 @@ func createJoinToken(c *call, in api.JoinTokenSpec) (api.NewJoinToken, error) {
 	return api.NewJoinToken{JoinToken: joinTokenOf(row, c.now()), Token: tok.Reveal(), Contacts: contactsOf(c.clusterState(c.view))}, nil
 }
 
-// contactsOf are the servers that a machine can join through, this one first.
+// contactsOf returns the addresses of nodes through which a machine can join, starting with this node.
 func contactsOf(s clusterState) []string {
 	out := []string{}
 	if n := s.view.Node(s.self); n != nil && n.Addr != "" {
@@ -152,8 +152,8 @@ func showToken(c *call) (api.Token, error) {
 	return c.tokenIn(v)
 }
 
-// tokenIn is the token that the path names. After a write it can only be missing if the
-// Idempotency-Key was used before, for another token.
+// tokenIn returns the token in the request path. After a write, it can be missing only if the Idempotency-Key was used earlier for
+// another token.
 func (c *call) tokenIn(v fsm.View) (api.Token, error) {
 	id := c.r.PathValue("id")
 	row := v.Token(id)
@@ -204,15 +204,15 @@ func (c *call) issueToken(cmd *fsm.IssueToken, ttl time.Duration) (api.NewToken,
 	return api.NewToken{Token: tokenOf(c.view, row, c.now()), Secret: tok.Reveal()}, nil
 }
 
-// tokenLifetime is how long a new token is valid; 0 is forever.
+// tokenLifetime returns how long a new token is valid. Zero means forever.
 func tokenLifetime(ttl api.Duration, never bool) (time.Duration, error) {
 	switch {
 	case never && ttl != 0:
-		return 0, invalid("a token that never expires has no ttl", "give one of the two")
+		return 0, invalid("ttl cannot be combined with never_expires", "give one of the two")
 	case never:
 		return 0, nil
 	case ttl < 0:
-		return 0, invalid("ttl lies in the past", "leave it out for 90 days")
+		return 0, invalid("ttl must not be negative", "leave it out to use the default of 90 days")
 	case ttl > api.Duration(maxTokenTTL):
 		return 0, invalid("ttl is longer than ten years", "use never_expires for a token that does not expire")
 	case ttl == 0:
@@ -221,8 +221,8 @@ func tokenLifetime(ttl api.Duration, never bool) (time.Duration, error) {
 	return ttl.D(), nil
 }
 
-// compatibleCommand returns the older form of the command if the cluster may have servers that do
-// not know the new one, and the token needs nothing newer.
+// compatibleCommand returns the older form of the command if some nodes may not know the new form and the token needs no newer
+// feature.
 func compatibleCommand(cluster *fsm.Cluster, c *fsm.IssueToken) fsm.Command {
 	if cluster == nil || cluster.FeatureLevel >= fsm.KindIssueToken.Level() || c.Replaces != "" || len(c.Documents)+len(c.Tags)+len(c.Tasks) > 0 {
 		return c
@@ -234,8 +234,8 @@ func compatibleCommand(cluster *fsm.Cluster, c *fsm.IssueToken) fsm.Command {
 	return &fsm.CreateToken{ID: c.ID, Name: c.Name, Hash: c.Hash, Role: c.Role, Expires: c.Expires}
 }
 
-// secretShownBefore answers a repeated request that created a token: the first token counts, and
-// its secret is not kept anywhere.
+// secretShownBefore returns the problem for a repeated request to create a token. The token from the first request remains valid,
+// but its secret is not stored and cannot be shown again.
 func secretShownBefore(r fsm.Result) *api.Problem {
 	return problem(http.StatusConflict, api.CodeConflict,
 		fmt.Sprintf("the same Idempotency-Key has already created a token at revision %d, and its secret was shown then", r.Revision),

@@ -75,7 +75,7 @@ func testSignOut(t *testing.T) {
 	}
 }
 
-// TestOlderClustersGetOlderCommands has a server that does not know the new ones.
+// TestOlderClustersGetOlderCommands checks which command creates a token while some node does not know IssueToken.
 func TestOlderClustersGetOlderCommands(t *testing.T) {
 	old := &fsm.Cluster{FeatureLevel: fsm.KindIssueToken.Level() - 1}
 	for _, c := range []struct {

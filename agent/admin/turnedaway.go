@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// listTurnedAway asks the doors of all nodes.
+// listTurnedAway collects from all doors the users who were denied a session.
 func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
 	most, err := c.limitOr(api.MaxPage)
 	if err != nil {

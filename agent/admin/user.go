@@ -8,16 +8,16 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// maxPassword is what the door's form takes.
+// maxPassword is the longest password, in bytes, that the door's sign-in form accepts.
 const maxPassword = 1024
 
 func userRoutes() []route {
 	const one = "/v1/users/{user}"
 	return []route{
-		readRoute("/v1/users", fsm.RoleViewer, "The cluster's own users", listUsers, withTables(fsm.InSignIns), withPages),
-		readRoute(one, fsm.RoleViewer, "One of the cluster's own users", showUser, withTables(fsm.InSignIns|fsm.InSettings)),
-		writeRoute(http.MethodPut, one, fsm.KindPutUser, "Create or change one of the cluster's own users; a new password signs the user out", putUser, withCondition),
-		writeRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove one of the cluster's own users, who is signed out", removeUser, withCondition),
+		readRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, withTables(fsm.InSignIns), withPages),
+		readRoute(one, fsm.RoleViewer, "Show a local user", showUser, withTables(fsm.InSignIns|fsm.InSettings)),
+		writeRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", putUser, withCondition),
+		writeRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove and sign out a local user", removeUser, withCondition),
 	}
 }
 
@@ -45,8 +45,8 @@ func userIn(v fsm.View, name string) (api.User, error) {
 	if row := v.User(name); row != nil {
 		return userOf(row), nil
 	}
-	p := notFound("there is no user %q among the cluster's own", truncate(name, 64))
-	p.Next = "usher user list shows the names"
+	p := notFound("there is no local user %q", truncate(name, 64))
+	p.Next = "run usher user list to see the names"
 	return api.User{}, p
 }
 
@@ -58,7 +58,7 @@ func putUser(c *call, in api.UserChange) (api.User, error) {
 	row := fsm.User{Name: canonicalUser(c.s.cfg.Backend.View(), c.r.PathValue("user")), Groups: in.Groups}
 	switch {
 	case len(in.Password) > maxPassword:
-		return api.User{}, invalid(fmt.Sprintf("a password has at most %d bytes", maxPassword), "")
+		return api.User{}, invalid(fmt.Sprintf("a password must be at most %d bytes long", maxPassword), "")
 	case in.Password != "" && c.s.cfg.HashPassword == nil:
 		return api.User{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot keep passwords", "")
 	case in.Password != "":

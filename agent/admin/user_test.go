@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestUsers: a password goes in and never comes out, neither does its hash, and it stays when the groups change. A new one signs the
-// user out.
+// TestUsers checks that neither a password nor its hash is ever returned, that changing the groups keeps the password, and that a
+// new password signs the user out.
 func TestUsers(t *testing.T) { synctest.Test(t, testUsers) }
 
 func testUsers(t *testing.T) {

@@ -10,14 +10,14 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// maxUserTokenTTL leaves the clocks of nodes a day to differ from what the state allows.
+// maxUserTokenTTL is a day less than the state machine's limit, to allow for clock differences between nodes.
 const maxUserTokenTTL = fsm.LongestUserToken - 24*time.Hour
 
 func userTokenRoutes() []route {
 	return []route{
-		readRoute("/v1/user-tokens", fsm.RoleAdmin, "The tokens by which programs come to the door in a user's name, without their secrets", listUserTokens, withTables(fsm.InSignIns), withPages),
+		readRoute("/v1/user-tokens", fsm.RoleAdmin, "List the tokens with which programs access the door as a user, without their secrets", listUserTokens, withTables(fsm.InSignIns), withPages),
 		writeRoute(http.MethodPost, "/v1/user-tokens", fsm.KindCreateUserToken, "Create a token for a user's program; its secret is shown once", createUserToken, withCreated),
-		writeRoute(http.MethodDelete, "/v1/user-tokens/{id}", fsm.KindRevokeUserToken, "Revoke a user's token; what it has opened ends", revokeUserToken),
+		writeRoute(http.MethodDelete, "/v1/user-tokens/{id}", fsm.KindRevokeUserToken, "Revoke a user token, and end the access that depends on it", revokeUserToken),
 	}
 }
 
@@ -50,7 +50,7 @@ func userTokenOf(k *fsm.UserToken, now time.Time) api.UserToken {
 func createUserToken(c *call, in api.UserTokenSpec) (api.NewUserToken, error) {
 	ttl := cmp.Or(in.TTL.D(), defaultTokenTTL)
 	if ttl < 0 || ttl > maxUserTokenTTL {
-		return api.NewUserToken{}, invalid("the token of a user ends within 365 days", "leave ttl out for 90 days")
+		return api.NewUserToken{}, invalid("a user token must expire within 365 days", "leave ttl out to use the default of 90 days")
 	}
 	secret, id, hash, err := pki.NewUserToken(c.s.cfg.Rand)
 	if err != nil {
@@ -77,7 +77,7 @@ func revokeUserToken(c *call, _ api.Nothing) (api.UserToken, error) {
 	}
 	row := c.view.UserToken(id)
 	if row == nil { // see tokenIn
-		return api.UserToken{}, notFound("no user has a token %s", truncate(id, 32))
+		return api.UserToken{}, notFound("there is no user token %s", truncate(id, 32))
 	}
 	return userTokenOf(row, c.now()), nil
 }

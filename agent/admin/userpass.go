@@ -9,24 +9,24 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// userPass is what a browser holds whose user has signed in with the company's account. It has no role: every node, and the
-// leader again, finds that out for each request, from the state as it is then. Its keys are those of the doors' passes, which
-// are replaced when a server is removed: nobody needs a token's secret to make one.
+// userPass is the content of the sign-in cookie of a user who signed in through the identity provider. It contains no role. Each
+// node, and then the leader, derives the role from the current state on every request. The keys alone are enough to forge such a
+// cookie, so it uses the keys of the doors' sign-in cookies, which are replaced when a node is removed.
 //
 //	"ushu_" sealed: signedIn renewed id pass
 type userPass struct {
 	passTimes
-	id uint64 // to end this browser's sign-in alone; pass.ID is that of its sign-in at the doors
+	id uint64 // identifies this console sign-in for revocation; Pass.ID identifies the sign-in at the doors
 	*pass.Pass
-	terminal bool // it came as a token: see terminal.go
+	terminal bool // it was sent as a token from usher login
 }
 
 const userPassPrefix = "ushu_"
 
 func (p *userPass) encode() ([]byte, error) {
 	var b []byte
-	for _, n := range []int64{p.signedIn.UnixNano(), p.renewed.UnixNano(), int64(p.id)} { //nolint:gosec // read back as it was
-		b = binary.BigEndian.AppendUint64(b, uint64(n)) //nolint:gosec // likewise
+	for _, n := range []int64{p.signedIn.UnixNano(), p.renewed.UnixNano(), int64(p.id)} { //nolint:gosec // decoding reverses the conversion
+		b = binary.BigEndian.AppendUint64(b, uint64(n)) //nolint:gosec // decoding reverses the conversion
 	}
 	of, err := p.Encode()
 	return append(b, of...), err
@@ -45,7 +45,7 @@ func parseUserPass(b []byte) *userPass {
 	return &userPass{passTimes: passTimes{at(0), at(1)}, id: binary.BigEndian.Uint64(b[16:]), Pass: of}
 }
 
-// sealUserPass encrypts a pass for a browser.
+// sealUserPass encrypts p and returns the cookie's value.
 func (s *Server) sealUserPass(p *userPass) (string, error) {
 	b, err := p.encode()
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *Server) sealUserPass(p *userPass) (string, error) {
 	return userPassPrefix + text, err
 }
 
-// openUserPass identifies the user of a sealed pass.
+// openUserPass decrypts and checks the value of a user's sign-in cookie.
 func (s *Server) openUserPass(v fsm.View, text string, now time.Time) (who caller, why string) {
 	if s.cfg.UserSealer == nil {
 		return caller{}, notSignedIn
@@ -71,9 +71,10 @@ func (s *Server) openUserPass(v fsm.View, text string, now time.Time) (who calle
 	return p.check(v, text, now)
 }
 
-// check judges the user by a state. why is "" if they may do something. Who is signed in but has no role is in who.user.
+// check validates the sign-in against a state and determines the user's role. why is "" on success. If the sign-in is valid but the
+// user has no role, both why and who.user are set.
 func (p *userPass) check(v fsm.View, text string, now time.Time) (who caller, why string) {
-	if name := canonicalUser(v, p.Name); name != p.Name { // user.ignore_case was set since: sign-outs have the new spelling
+	if name := canonicalUser(v, p.Name); name != p.Name { // user.ignore_case was set after the sign-in, and sign-outs use the new spelling.
 		of, again := *p.Pass, *p
 		of.Name, again.Pass = name, &of
 		p = &again
@@ -84,12 +85,12 @@ func (p *userPass) check(v fsm.View, text string, now time.Time) (who caller, wh
 	}
 	role, by := roleOf(v, p.Pass)
 	if role == "" {
-		return caller{user: p}, p.Name + " has no role here: no entry of " + settingRoles + " fits"
+		return caller{user: p}, p.Name + " has no role in this cluster: no entry of " + settingRoles + " matches"
 	}
 	return caller{kind: fsm.ActorUser, id: p.Provider + "/" + p.Name, name: p.Name, role: role, rule: by, expires: ends, secret: text, user: p}, ""
 }
 
-// ends is when the user has to sign in again, however busy they are: the provider has to say then in which groups they are.
+// ends returns when the user must sign in again regardless of activity, so that the provider confirms the user's groups.
 func (p *userPass) ends(v fsm.View) time.Time {
 	ends := p.signedIn.Add(passLifetime)
 	if life := p.End(v.Duration("sign_in.life")); life.Before(ends) {

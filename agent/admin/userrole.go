@@ -8,8 +8,8 @@ import (
 
 const settingRoles = grant.SettingRoles
 
-// roleOf is the role that settingRoles gives a user, and the entry by which it does: the one that may do most, and of those
-// that may do equally much the first. No role fits whom the setting does not name.
+// roleOf returns the user's role and the entry of settingRoles that grants it. The most powerful matching role wins, and the first
+// entry wins a tie. If no entry matches, the role is "".
 func roleOf(v fsm.View, p *pass.Pass) (role fsm.Role, by string) {
 	all, _ := grant.Operators(v.Text(settingRoles))
 	for _, o := range all {
@@ -21,7 +21,7 @@ func roleOf(v fsm.View, p *pass.Pass) (role fsm.Role, by string) {
 	return role, by
 }
 
-// reach counts the roles that one includes.
+// reach returns the number of roles that r includes.
 func reach(r fsm.Role) (n int) {
 	for _, other := range fsm.Roles() {
 		if r.Includes(other) {

@@ -13,7 +13,7 @@ func TestRoleOf(t *testing.T) {
 	tr := newSharedState()
 	tr.seed(t)
 	ada := &pass.Pass{ID: 7, Provider: "corp", Name: "ada@corp.example"}
-	ada.NameGroups([]string{grant.Group("Finance"), "bi-admins", grant.Group("/it/ops"), "a=b:c"}) // as doors do
+	ada.NameGroups([]string{grant.Group("Finance"), "bi-admins", grant.Group("/it/ops"), "a=b:c"}) // Normalize the groups like a door.
 	for _, c := range []struct {
 		name, setting string
 		role          fsm.Role

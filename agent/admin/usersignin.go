@@ -19,13 +19,13 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// A browser signs in with the company's account by way of the doors, where the provider sends users back to:
+// A browser signs in with a company account through the doors, because the provider redirects users back to a door:
 //
-//	GET /console/sign-in            a secret in a cookie; on to sign_in.url, with its hash
-//	GET /console/sign-in/finish     from there, with a sealed answer that counts with the secret alone
+//	GET /console/sign-in          stores a secret in a cookie, and redirects to sign_in.url with the secret's hash
+//	GET /console/sign-in/finish   receives the door's encrypted response, which is valid only with that secret
 //
-// So no other site can sign a browser in as somebody else. The secret's cookie is Lax, because browsers send no Strict one when
-// another site has led them here.
+// This prevents another site from signing the browser in as a different user. The secret's cookie is SameSite=Lax, because browsers
+// do not send Strict cookies after a redirect from another site.
 
 const (
 	consolePath = "/console/"
@@ -36,7 +36,7 @@ const (
 	maxSignInTries   = 3
 )
 
-// userSignInPages are for browsers that follow links, and no part of the API.
+// userSignInPages returns the two pages of this flow. They are not part of the API.
 func userSignInPages() []route {
 	finish, _, _ := strings.Cut(pass.ConsoleAnswerPath, "?")
 	page := func(pattern string, handle func(*call)) route {
@@ -45,7 +45,7 @@ func userSignInPages() []route {
 	return []route{page(signInPath, beginUserSignIn), page(finish, finishUserSignIn)}
 }
 
-// consoleAddress is the entry of sign_in.consoles for the host that a browser has asked; "" if users cannot sign in there.
+// consoleAddress returns the entry of sign_in.consoles that matches the request's host, or "" if users cannot sign in there.
 func (c *call) consoleAddress(v fsm.View) string {
 	if c.from != originTCP || c.s.cfg.UserSealer == nil || v.Text("sign_in.provider") == "" || v.Text("sign_in.url") == "" || v.Text(settingRoles) == "" {
 		return ""
@@ -59,7 +59,7 @@ func (c *call) consoleAddress(v fsm.View) string {
 	return ""
 }
 
-// signInOffer says how browsers can sign in here beside a token.
+// signInOffer reports which identity provider, if any, browsers can use at this address instead of a token.
 func signInOffer(c *call) (api.SignInOffer, error) {
 	v := c.s.cfg.Backend.View()
 	c.setView(v)
@@ -71,26 +71,26 @@ func signInOffer(c *call) (api.SignInOffer, error) {
 
 func beginUserSignIn(c *call) {
 	if site := c.r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
-		c.redirect(consolePath) // who comes by another site's link has not asked to sign in
+		c.redirect(consolePath) // A link from another site must not start a sign-in.
 		return
 	}
 	to := consolePath
-	if login := c.param("login"); login != "" { // of a terminal
+	if login := c.param("login"); login != "" { // The user came from usher login.
 		to += "?login=" + url.QueryEscape(login)
 	}
 	c.askDoor(to, 1)
 }
 
-// askDoor sends the browser to the host where users sign in, and then to a page of the console.
+// askDoor redirects the browser to the door's sign-in host. After signing in, the browser returns to the console path to.
 func (c *call) askDoor(to string, tries byte) {
 	v := c.s.cfg.Backend.View()
 	address := c.consoleAddress(v)
 	if address == "" {
-		c.signInPage(http.StatusNotFound, "Nobody can sign in with the company's account at this address. An administrator can add it to sign_in.consoles.")
+		c.signInPage(http.StatusNotFound, "Sign-in with a company account is not enabled at this address. An administrator can add the address to sign_in.consoles.")
 		return
 	}
 	secret := c.signInSecret()
-	if secret == nil { // else another tab has begun
+	if secret == nil { // Reuse the secret if another tab has already started a sign-in.
 		secret = make([]byte, 32)
 		if _, err := io.ReadFull(c.s.cfg.Rand, secret); err != nil {
 			c.fail(err)
@@ -99,7 +99,7 @@ func (c *call) askDoor(to string, tries byte) {
 	}
 	text, err := c.s.cfg.UserSealer.SealAsk(&pass.Ask{Secret: pass.HashSecret(secret), Address: address, Path: to, Tries: tries})
 	if err != nil {
-		c.s.log.Warn().Err(err).Msg("question for the door not sealed")
+		c.s.log.Warn().Err(err).Msg("cannot encrypt the sign-in request for the door")
 		c.signInPage(http.StatusServiceUnavailable, "This node has no key for sign-ins yet. Try again in a moment.")
 		return
 	}
@@ -110,7 +110,7 @@ func (c *call) askDoor(to string, tries byte) {
 	c.redirect(strings.TrimSuffix(v.Text("sign_in.url"), "/") + v.Text("door.own_path") + pass.AskPath + text)
 }
 
-// signInSecret is what this browser keeps of a sign-in that it has begun; nil for nothing.
+// signInSecret returns the secret of the browser's sign-in in progress, or nil if there is none.
 func (c *call) signInSecret() []byte {
 	name := strings.Replace(c.newPassCookie().Name, passCookieName, secretCookieName, 1)
 	if k := c.r.CookiesNamed(name); len(k) == 1 {
@@ -125,7 +125,7 @@ func finishUserSignIn(c *call) {
 	v, now, text := c.s.cfg.Backend.View(), c.now(), c.param("answer")
 	address := c.consoleAddress(v)
 	if address == "" {
-		c.askDoor(consolePath, 1) // says why not
+		c.askDoor(consolePath, 1) // This shows the page that explains why sign-in is unavailable.
 		return
 	}
 	a, err := c.s.cfg.UserSealer.OpenAnswer(text)
@@ -135,18 +135,18 @@ func finishUserSignIn(c *call) {
 		c.signInPage(http.StatusServiceUnavailable, "This node does not have the newest key for sign-ins yet. Reload this page in a moment.")
 		return
 	case err != nil:
-		c.signInPage(http.StatusBadRequest, "This is no answer to a sign-in.")
+		c.signInPage(http.StatusBadRequest, "The sign-in response is not valid.")
 		return
 	}
 	if secret := c.signInSecret(); secret == nil || !a.For(secret, address, now) {
 		if a.Ask.Tries >= maxSignInTries {
-			c.signInPage(http.StatusBadRequest, "Nobody was signed in, because the browser keeps no cookies, or the clocks of two nodes differ by more than a minute.")
+			c.signInPage(http.StatusBadRequest, "Sign-in failed, because the browser does not accept cookies or the clocks of two nodes differ by more than a minute.")
 			return
 		}
 		c.askDoor(a.Ask.Path, a.Ask.Tries+1)
 		return
 	}
-	sum := sha256.Sum256([]byte(text)) // who brings an answer again after signing out stays signed out
+	sum := sha256.Sum256([]byte(text)) // The ID derives from the response, so replaying it cannot undo a sign-out.
 	p := &userPass{passTimes: passTimes{now, now}, id: binary.BigEndian.Uint64(sum[:]), Pass: a.Pass}
 	who, why := p.check(c.newestView(), "", now)
 	if why != "" {
@@ -164,7 +164,8 @@ func finishUserSignIn(c *call) {
 	c.redirect(address + a.Ask.Path)
 }
 
-// newestView is the state as a majority has it, so that a role counts that was given a moment ago; without one, this node's own.
+// newestView returns the state as confirmed by a quorum, so that a role granted a moment ago applies. Without a quorum, it returns
+// the local state.
 func (c *call) newestView() fsm.View {
 	ctx, cancel := context.WithTimeout(c.ctx, fallbackAfter)
 	defer cancel()
@@ -179,7 +180,7 @@ func (c *call) redirect(to string) {
 	c.send(http.StatusSeeOther, "text/plain; charset=utf-8", nil)
 }
 
-// signInPage tells a person why they are not signed in.
+// signInPage responds with an HTML page that explains why the user is not signed in.
 func (c *call) signInPage(status int, text string) {
 	c.send(status, "text/html; charset=utf-8", []byte(`<!doctype html>
 <html lang="en">

@@ -21,13 +21,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// company is a test cluster whose administrators sign in with the company's account. Its test plays the door.
+// company is a test cluster whose administrators sign in through an identity provider. The test acts as the door.
 type company struct {
 	*testCluster
 	sealer *pass.Sealer
 	groups []string
-	user   string    // of the provider; "": ada@corp.example
-	at     time.Time // when the provider had its say; zero: just now
+	user   string    // the user that the provider signs in; ada@corp.example by default
+	at     time.Time // when the provider authenticated the user; now by default
 }
 
 func newCompany(t *testing.T) *company {
@@ -47,7 +47,7 @@ func newCompany(t *testing.T) *company {
 	return k
 }
 
-// answer is what the door sends back to a console's question.
+// answer returns the door's response to the console's sign-in request.
 func (k *company) answer(question string) string {
 	k.t.Helper()
 	text, ok := strings.CutPrefix(question, "https://bi.example/usher/"+pass.AskPath)
@@ -111,10 +111,10 @@ func (j *jar) want(status int, id peer.ID, method, path, body string) {
 	}
 }
 
-// fromElsewhere is how a browser comes that another site has led here: without Strict cookies.
+// fromElsewhere marks a request as a navigation from another site, which carries no Strict cookies.
 func fromElsewhere(h map[string]string) { h["Sec-Fetch-Site"] = "cross-site" }
 
-// signIn follows the links that lead in.
+// signIn follows the redirects of the sign-in flow.
 func (k *company) signIn(id peer.ID) *jar {
 	k.t.Helper()
 	j := &jar{k, map[string]string{}}
@@ -144,7 +144,7 @@ func testUserSignsIn(t *testing.T) {
 	if who.Kind != "user" || who.ID != "corp/ada@corp.example" || who.Name != "ada@corp.example" || who.Role != "admin" || who.Rule != "group:bi-admins=admin" {
 		t.Errorf("she is %+v", who)
 	}
-	ada.want(200, n2, "PUT", "/v1/settings/log.level", `{"value": "debug"}`) // the leader judges her again
+	ada.want(200, n2, "PUT", "/v1/settings/log.level", `{"value": "debug"}`) // The leader checks her role again.
 	ada.want(200, n2, "POST", "/v1/central/move", `{"to": "beta"}`)
 	ada.want(200, n1, "PUT", "/v1/settings/log.level", `{"value": "warn"}`)
 	var rows api.List[api.Audit]
@@ -158,7 +158,7 @@ func testUserSignsIn(t *testing.T) {
 	copied.want(401, n1, "GET", "/v1/status", "")
 }
 
-// TestAnswersOfOthers: a browser is signed in as who uses it, and nobody else.
+// TestAnswersOfOthers checks that a sign-in response meant for another browser cannot sign this one in.
 func TestAnswersOfOthers(t *testing.T) { synctest.Test(t, testAnswersOfOthers) }
 
 func testAnswersOfOthers(t *testing.T) {
@@ -197,7 +197,8 @@ func testAnswersOfOthers(t *testing.T) {
 	}
 }
 
-// TestUsersLoseTheirRights at the next request, at every node, and so do those of their requests that wait.
+// TestUsersLoseTheirRights checks that a loss of permissions applies to the next request on every node, and to requests that are
+// waiting.
 func TestUsersLoseTheirRights(t *testing.T) {
 	set := func(key, value string) func(*company) {
 		return func(k *company) { k.tr.must(k.t, &fsm.SetSetting{Key: key, Value: value}) }
@@ -250,7 +251,8 @@ func TestUsersLoseTheirRights(t *testing.T) {
 	}
 }
 
-// TestUserWaits: events and requests that wait end when their user is signed out, not when there is news.
+// TestUserWaits checks that event streams and blocking queries end as soon as their user is signed out, without waiting for a
+// change.
 func TestUserWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newCompany(t)
@@ -281,7 +283,7 @@ func TestUserWaits(t *testing.T) {
 	})
 }
 
-// TestWhoMaySignOutUsers: everybody themselves, and admins all.
+// TestWhoMaySignOutUsers checks that users may sign out only themselves, and admins anyone.
 func TestWhoMaySignOutUsers(t *testing.T) { synctest.Test(t, testWhoMaySignOutUsers) }
 
 func testWhoMaySignOutUsers(t *testing.T) {
@@ -327,7 +329,7 @@ func testTerminal(t *testing.T) {
 	if got := (&jar{k, map[string]string{passCookieName: token}}).get(n1, "/v1/whoami").status; got != 401 {
 		t.Errorf("as a cookie: %d", got)
 	}
-	k.tr.advance(7 * time.Hour) // without use, and long after sign_in.recheck
+	k.tr.advance(7 * time.Hour) // The token is idle until long after sign_in.recheck.
 	if got := ask(n2, token, "PUT", "/v1/settings/log.level", debug); got != 200 {
 		t.Errorf("a change through a follower: %d", got)
 	}
@@ -352,7 +354,7 @@ func testTerminal(t *testing.T) {
 	}
 }
 
-// TestSignOutWithoutRole: who signs out while they have no role is signed out all the same, and stays so when they have one again.
+// TestSignOutWithoutRole checks that a user without a role can sign out, and stays signed out after regaining the role.
 func TestSignOutWithoutRole(t *testing.T) { synctest.Test(t, testSignOutWithoutRole) }
 
 func testSignOutWithoutRole(t *testing.T) {
@@ -366,7 +368,7 @@ func testSignOutWithoutRole(t *testing.T) {
 	copied.want(401, n1, "GET", "/v1/status", "")
 }
 
-// TestTerminalEndsWithSignInLife: no sign-in outlives sign_in.life, also at a terminal.
+// TestTerminalEndsWithSignInLife checks that sign_in.life also limits a terminal's token.
 func TestTerminalEndsWithSignInLife(t *testing.T) { synctest.Test(t, testTerminalEndsWithSignInLife) }
 
 func testTerminalEndsWithSignInLife(t *testing.T) {
@@ -391,7 +393,7 @@ func testTerminalEndsWithSignInLife(t *testing.T) {
 	}
 }
 
-// TestSignOutAfterSpellingChanged: when the case of names no longer counts, a sign-out reaches those who came in before.
+// TestSignOutAfterSpellingChanged checks that a sign-out also ends sign-ins from before user names became case-insensitive.
 func TestSignOutAfterSpellingChanged(t *testing.T) { synctest.Test(t, testSignOutAfterSpellingChanged) }
 
 func testSignOutAfterSpellingChanged(t *testing.T) {

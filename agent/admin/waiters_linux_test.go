@@ -26,7 +26,7 @@ import (
 
 var manyWaiters = flag.Int("waiters", 2_000, "how many clients wait in BenchmarkGoalManyWaiters")
 
-// Limits for each waiting client, so that ten thousand stay below 400 MB, and for the writes that
+// Targets for the memory of each waiting client, so that ten thousand stay below 400 MB, and for the latency of the writes that
 // wake them.
 const (
 	waiterGoal = 40_000 // bytes
@@ -119,7 +119,7 @@ func (k *clientCrowd) read(fd int) string {
 	return ""
 }
 
-// parked waits until n requests wait.
+// parked blocks until n requests are waiting.
 func (k *clientCrowd) parked(n int) {
 	k.Helper()
 	for end := time.Now().Add(time.Minute); ; runtime.Gosched() {
@@ -133,7 +133,7 @@ func (k *clientCrowd) parked(n int) {
 	}
 }
 
-// memory is the size of heap and stacks, without garbage and free pages.
+// memory returns the size of the heap and the stacks, excluding garbage and free pages.
 func memory() int64 {
 	runtime.GC()
 	runtime.GC()
@@ -240,7 +240,7 @@ func (k *clientCrowd) park(n int, streams bool) (fds []int) {
 	fds = k.send(n, target)
 	if streams {
 		for _, fd := range fds {
-			k.read(fd) // the beginning
+			k.read(fd) // Skip the start of the stream.
 		}
 	}
 	k.parked(n)
@@ -284,7 +284,7 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, write
 			break
 		}
 		for streams && !strings.Contains(got, `"settings"`) && (strings.Contains(got, `"cluster"`) || strings.Contains(got, "still here")) {
-			got = k.read(fd) // a slow machine tells of something else first
+			got = k.read(fd) // On a slow machine, another event may come first.
 		}
 		if streams && !strings.Contains(got, `"settings"`) {
 			k.Errorf("stream %d: %s", i, got)
@@ -296,10 +296,10 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, write
 	return all, <-waits
 }
 
-// index is an answer's revision.
+// index returns the revision in a raw response.
 func index(answer string) uint64 {
 	_, rest, _ := strings.Cut(answer, api.HeaderIndex+": ")
 	text, _, _ := strings.Cut(rest, "\r\n")
-	n, _ := strconv.ParseUint(text, 10, 64) // 0: there is none
+	n, _ := strconv.ParseUint(text, 10, 64) // 0 if the header is absent
 	return n
 }

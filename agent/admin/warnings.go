@@ -25,9 +25,9 @@ func listWarnings(c *call) (api.List[api.Warning], error) {
 	return listOf(w, all, func(w api.Warning) string { return w.ID }, func(w api.Warning) api.Warning { return w }), nil
 }
 
-// warnings are those of the cluster and those about who asks, with what people have said of them.
+// warnings returns the warnings about the cluster and about the caller, and marks those that are silenced.
 func (c *call) warnings(s clusterState) []api.Warning {
-	all := slices.Concat(s.lists.warnings(), c.callerWarnings()) // a copy: others read these lists, too
+	all := slices.Concat(s.lists.warnings(), c.callerWarnings()) // Copy the list, which other requests share.
 	for i := range all {
 		if by := s.view.Silence(all[i].ID, s.now); by != nil {
 			all[i].Silenced = &api.Silence{By: by.By, At: by.At.Time(), Until: by.Until.Time(), Reason: by.Reason}
@@ -45,11 +45,10 @@ func (c *call) warningIn(v fsm.View, id string) (api.Warning, bool) {
 }
 
 func noWarning(id string) error {
-	return problem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", truncate(id, 128)), "usher warning list shows those that there are")
+	return problem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", truncate(id, 128)), "run usher warning list to see the current warnings")
 }
 
-// acknowledgeWarning is for warnings of events: the others end when their cause does, and until then everybody
-// should see them.
+// acknowledgeWarning accepts only warnings about past events. Other warnings should stay visible until their cause is fixed.
 func acknowledgeWarning(c *call, in api.AcknowledgeWarning) (api.Warning, error) {
 	v, err := c.read()
 	if err != nil {
@@ -60,10 +59,10 @@ func acknowledgeWarning(c *call, in api.AcknowledgeWarning) (api.Warning, error)
 	case !ok:
 		return api.Warning{}, noWarning(in.ID)
 	case !w.Event:
-		return api.Warning{}, problem(409, api.CodeConflict, fmt.Sprintf("the warning %s ends by itself when its cause does: %s", w.ID, w.Text), cmp.Or(w.Next, "usher warning silence keeps it from everybody until then"))
+		return api.Warning{}, problem(409, api.CodeConflict, fmt.Sprintf("the warning %s cannot be acknowledged, because it ends automatically when its cause is fixed: %s", w.ID, w.Text), cmp.Or(w.Next, "use usher warning silence to hide it until then"))
 	}
 	if in.Note == "" && w.Acknowledged != nil {
-		in.Note = w.Acknowledged.Note // who only says it again takes nothing back
+		in.Note = w.Acknowledged.Note // Acknowledging again without a note keeps the earlier note.
 	}
 	if _, err := c.propose(&fsm.Acknowledge{Warning: in.ID, Note: in.Note}); err != nil {
 		return api.Warning{}, err
@@ -72,19 +71,19 @@ func acknowledgeWarning(c *call, in api.AcknowledgeWarning) (api.Warning, error)
 	return w, nil
 }
 
-// callerWarnings are about who asks.
+// callerWarnings returns a warning if the caller's token expires soon.
 func (c *call) callerWarnings() []api.Warning {
 	if left := c.caller.expires.Sub(c.now()); c.caller.kind != fsm.ActorToken || c.caller.expires.IsZero() || left >= api.ExpirySoon {
 		return nil
 	}
-	text := fmt.Sprintf("the token %s that you use ends %s", c.caller.name, c.caller.expires.UTC().Format(minuteFormat))
+	text := fmt.Sprintf("your token %s expires %s", c.caller.name, c.caller.expires.UTC().Format(minuteFormat))
 	return []api.Warning{warning(api.WarnTokenEnds, api.WarningObject{Kind: "token", Name: c.caller.name}, text, "usher token rotate "+c.caller.id)}
 }
 
-// critical are the codes of what turns users away, keeps everybody from changing anything, or endangers data.
+// critical lists the codes of warnings about conditions that lock users out, prevent all changes, or endanger data.
 var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted, api.WarnNoEngine}
 
-// warning makes one of what there is to say. next may be empty.
+// warning builds a warning and derives its ID and severity. next is the advice, and may be empty.
 func warning(code string, about api.WarningObject, text, next string) api.Warning {
 	w := api.Warning{ID: code, Code: code, Severity: api.SeverityWarning, Object: about, Text: text, Next: next}
 	if about.Name != "" {
@@ -96,26 +95,26 @@ func warning(code string, about api.WarningObject, text, next string) api.Warnin
 	return w
 }
 
-// warnings are what needs attention, the most urgent first.
+// warnings returns the warnings about the cluster, most urgent first.
 func (s clusterState) warnings() []api.Warning {
 	nodes := s.nodes()
 	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes), s.taskWarnings(nodes), s.libraryWarnings(), s.grantWarnings(), versionWarnings(nodes))
 	for _, n := range s.view.CAWaits() {
 		if !s.alive(n.ID) {
-			out = append(out, warning(api.WarnCAWaits, nodeObject(n.Name), "the replacement of the certificate authority waits for node "+n.Name, "start it or remove it"))
+			out = append(out, warning(api.WarnCAWaits, nodeObject(n.Name), "the replacement of the certificate authority is waiting for node "+n.Name, "start it or remove it"))
 		}
 	}
 	for i, text := range LicenseWarnings(s.view, s.now.Time()) {
 		out = append(out, numbered(warning(api.WarnLicense, api.WarningObject{Kind: "license"}, text, ""), i))
 	}
 	if t := s.view.AlarmTest(s.now); t != nil {
-		out = append(out, clusterWarning(api.WarnTest, "", "this is a test of alarms until %s: whoever is told of alarms should hear of it", t.Until.Time().Format(minuteFormat))...)
+		out = append(out, clusterWarning(api.WarnTest, "", "this is a test alarm that lasts until %s: everyone who receives alarms should be notified", t.Until.Time().Format(minuteFormat))...)
 	}
 	self := nodeObject(refOf(s.view, s.self).Name)
 	for _, d := range s.local.Differing {
 		name := refOf(s.view, d).Name
 		out = append(out, warning(api.WarnStatesDiffer, api.WarningObject{Kind: "node", Name: self.Name + "/" + name},
-			fmt.Sprintf("the servers %s and %s have different states, which must never be", self.Name, name), "see \"Servers have different states\" in the runbook"))
+			fmt.Sprintf("the nodes %s and %s have different states, which should never happen", self.Name, name), "see \"Servers have different states\" in the runbook"))
 	}
 	for i, text := range s.local.Warnings {
 		out = append(out, numbered(warning(api.WarnNotice, self, text, ""), i))
@@ -123,7 +122,7 @@ func (s clusterState) warnings() []api.Warning {
 	return out
 }
 
-// numbered tells warnings apart that are about one thing.
+// numbered gives distinct IDs to warnings that have the same code and object.
 func numbered(w api.Warning, i int) api.Warning {
 	if i > 0 {
 		w.ID = fmt.Sprintf("%s/%d", w.ID, i+1)
@@ -137,7 +136,7 @@ func clusterWarning(code, next, format string, args ...any) []api.Warning {
 	return []api.Warning{warning(code, api.WarningObject{Kind: "cluster"}, fmt.Sprintf(format, args...), next)}
 }
 
-// newUsersOf says at which doors a user without a session would get none now.
+// newUsersOf reports which doors would currently refuse to open a new session.
 func newUsersOf(s clusterState) api.NewUsers {
 	out := api.NewUsers{Refused: []api.Refusal{}}
 	doors := 0
@@ -160,7 +159,8 @@ func newUsersOf(s clusterState) api.NewUsers {
 
 const nextNewUsers = `see "No new user gets in" in the runbook`
 
-// newUserWarnings has one warning when all doors refuse for the same reason, else one for each door.
+// newUserWarnings returns one warning if all doors refuse new sessions for the same reason, and otherwise one for each refusing
+// door.
 func (s clusterState) newUserWarnings() []api.Warning {
 	all := s.newUsers()
 	if len(all.Refused) == 0 {
@@ -168,11 +168,11 @@ func (s clusterState) newUserWarnings() []api.Warning {
 	}
 	first := all.Refused[0].Reason
 	if !all.Admitted && !slices.ContainsFunc(all.Refused, func(r api.Refusal) bool { return r.Reason != first }) {
-		return clusterWarning(api.WarnNewUsersRefused, nextNewUsers, "no new user gets in: %s", first)
+		return clusterWarning(api.WarnNewUsersRefused, nextNewUsers, "new sessions are refused: %s", first)
 	}
 	var out []api.Warning
 	for _, r := range all.Refused {
-		out = append(out, warning(api.WarnNewUsersRefused, nodeObject(r.Node.Name), fmt.Sprintf("no new user gets in at the door of %s: %s", r.Node.Name, r.Reason), nextNewUsers))
+		out = append(out, warning(api.WarnNewUsersRefused, nodeObject(r.Node.Name), fmt.Sprintf("new sessions are refused at the door of %s: %s", r.Node.Name, r.Reason), nextNewUsers))
 	}
 	return out
 }
@@ -186,13 +186,13 @@ func (s clusterState) quorumWarnings() []api.Warning {
 	case s.starting():
 		return append(out, clusterWarning(api.WarnNoQuorum, "", "this node is starting and has no contact with a central node yet")...)
 	case !s.raft.Quorum:
-		return append(out, clusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters), "no quorum: %d of %d servers reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
+		return append(out, clusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters), "no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
 	case voters > 1 && reachable <= voters/2+1 && reachable < voters:
-		return append(out, clusterWarning(api.WarnQuorumAtRisk, "", "%d of %d servers reachable: with one more away there is no quorum", reachable, voters)...)
+		return append(out, clusterWarning(api.WarnQuorumAtRisk, "", "%d of %d voters reachable: if one more fails, the cluster loses its quorum", reachable, voters)...)
 	case voters == 2 && s.reachableNonvoter() != "":
-		return append(out, clusterWarning(api.WarnQuorumAtRisk, "", "only two servers vote, which cannot survive a failure, until %s has caught up", refOf(s.view, s.reachableNonvoter()).Name)...)
+		return append(out, clusterWarning(api.WarnQuorumAtRisk, "", "the cluster has only two voters, so it cannot survive a failure until %s has caught up", refOf(s.view, s.reachableNonvoter()).Name)...)
 	case voters == 2:
-		return append(out, clusterWarning(api.WarnQuorumAtRisk, "add a third, at least with --engine none", "two servers cannot survive a failure")...)
+		return append(out, clusterWarning(api.WarnQuorumAtRisk, "add a third node, if necessary with --engine none", "a cluster with two voters cannot survive a failure")...)
 	}
 	return out
 }
@@ -200,9 +200,10 @@ func (s clusterState) quorumWarnings() []api.Warning {
 func noQuorumAdvice(reachable, voters int) string {
 	switch {
 	case reachable > voters/2:
-		return "this node has no contact with a central node: if that lasts, check with usher doctor on another node that it reaches this one"
+		return "this node has no contact with a central node: if this persists, run usher doctor on another node to check that it " +
+			"can reach this one"
 	case reachable <= 1:
-		return "start the other servers; if their addresses have changed, restart this agent with --join and one of the new addresses"
+		return "start the other voters; if their addresses have changed, restart this agent with --join and one of the new addresses"
 	}
 	return ""
 }
@@ -216,19 +217,19 @@ func (s clusterState) nodeWarnings(nodes []api.Node) []api.Warning {
 			if unreachable || n.Status == peer.StatusFailed {
 				code = api.WarnNodeFailed
 			}
-			out = append(out, warning(code, nodeObject(n.Name), "the central node "+n.Name+" is running, but does not answer at "+n.ClusterAddr,
+			out = append(out, warning(code, nodeObject(n.Name), "the central node "+n.Name+" is running, but does not respond at "+n.ClusterAddr,
 				"check its firewall and its address, or run usher central move on "+n.Name))
 		case n.Status == peer.StatusFailed:
-			out = append(out, warning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes), "start it; if it is lost for good: usher node remove "+n.Name))
+			out = append(out, warning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes), "start it; if it is permanently lost: usher node remove "+n.Name))
 		case n.Status != peer.StatusLeft && unreachable:
-			// It has the code of a failed node, so that the warning stays the same while gossip changes its mind.
+			// Use the code for a failed node, so that the warning's ID stays the same while the gossip status flaps.
 			out = append(out, warning(api.WarnNodeFailed, nodeObject(n.Name), "the central node cannot reach node "+n.Name+" at "+n.ClusterAddr,
 				"check its agent and its firewall; if its address has changed, restart its agent"))
 		case n.Status == peer.StatusSuspect:
-			out = append(out, warning(api.WarnNodeSilent, nodeObject(n.Name), "node "+n.Name+" has not answered recently", ""))
+			out = append(out, warning(api.WarnNodeSilent, nodeObject(n.Name), "node "+n.Name+" has not responded recently", ""))
 		}
 		if ends := s.peers.of(n.ID).Load.CertificateEnds; !ends.IsZero() && n.Status == peer.StatusAlive {
-			out = append(out, warning(api.WarnCertificateEnds, nodeObject(n.Name), "a certificate of the door of "+n.Name+" is valid only until "+ends.UTC().Format(minuteFormat),
+			out = append(out, warning(api.WarnCertificateEnds, nodeObject(n.Name), "a door certificate on node "+n.Name+" is valid only until "+ends.UTC().Format(minuteFormat),
 				"replace its files, which the agent then reads without a restart"))
 		}
 		if n.Status == peer.StatusAlive {
@@ -245,7 +246,7 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 		switch reported, _ := load.Engine(e.Name); {
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
 			out = append(out, warning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
-				"usher node show "+n.Name+" says what the last probe met"))
+				"usher node show "+n.Name+" shows the result of the last health probe"))
 		case reported.Usage.Lasting:
 			cause, next := saturationText(reported.Usage.Signal)
 			out = append(out, warning(api.WarnEngineSaturated, object, fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))
@@ -262,7 +263,7 @@ func saturationText(signal peer.Signal) (cause, next string) {
 	case peer.SignalProbe:
 		return "it does not respond to health probes in time", next
 	case peer.SignalProcess:
-		return "its process uses all the CPU time that it can", next
+		return "its process uses all the CPU time available to it", next
 	}
 	return "it reports full load", next
 }
@@ -284,7 +285,7 @@ func versionWarnings(nodes []api.Node) []api.Warning {
 func (s clusterState) taskWarnings(nodes []api.Node) []api.Warning {
 	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "task", Name: name} }
 	var out []api.Warning
-	lacks := map[[3]string]string{} // thousands of tasks need the same
+	lacks := map[[3]string]string{} // Cache the results, because thousands of tasks have the same requirements.
 	for _, t := range s.tasks().of(s.view) {
 		if !t.needs {
 			continue
@@ -311,12 +312,12 @@ func (s clusterState) taskWarnings(nodes []api.Node) []api.Warning {
 		out = append(out, w)
 	}
 	if why := s.view.Text("scheduler.pause"); why != "" {
-		out = append(out, clusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them", "no task runs by its schedule: %s", why)...)
+		out = append(out, clusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them", "all scheduled runs are paused: %s", why)...)
 	}
 	return append(out, s.heldTasksWarning()...)
 }
 
-// shellWord is a name as a command line takes it.
+// shellWord quotes a name for a shell command line if necessary.
 func shellWord(name string) string {
 	if peer.ValidName(name) {
 		return name
@@ -334,7 +335,7 @@ func failedText(s fsm.OccurrenceState) string {
 	return "failed"
 }
 
-// reasonText is the first line of an error, in brackets.
+// reasonText returns the first line of an error in parentheses, or "" if the error is empty.
 func reasonText(why string) string {
 	if why = firstLine(why); why == "" {
 		return ""
@@ -342,7 +343,7 @@ func reasonText(why string) string {
 	return " (" + why + ")"
 }
 
-// firstLine is as much of an error as a warning has room for.
+// firstLine returns the first line of an error, truncated to fit in a warning.
 func firstLine(why string) string {
 	why, _, _ = strings.Cut(strings.TrimSpace(why), "\n")
 	if len(why) > 160 {
@@ -351,8 +352,8 @@ func firstLine(why string) string {
 	return why
 }
 
-// unmetRequirement says what a task needs and no node has; "" if a node has it, even one that is
-// down.
+// unmetRequirement describes a requirement of the task that no node meets. It returns "" if some node meets all of them, even if
+// that node is down.
 func unmetRequirement(t *fsm.Task, nodes []api.Node) string {
 	for _, n := range nodes {
 		if t.Tag != "" && !slices.Contains(n.Tags, t.Tag) || t.Program != "" && !slices.Contains(n.Programs, t.Program) {
@@ -380,8 +381,8 @@ func unmetRequirement(t *fsm.Task, nodes []api.Node) string {
 	return "no node with the tag " + t.Tag + has
 }
 
-// noStandbyText says that no node on standby can replace a failed node, if there should be one;
-// else "".
+// noStandbyText returns a remark for the warning about a failed active node if there are standby nodes but none of them is alive.
+// Otherwise it returns "".
 func noStandbyText(n api.Node, nodes []api.Node) string {
 	spares := 0
 	for _, other := range nodes {
@@ -395,5 +396,5 @@ func noStandbyText(n api.Node, nodes []api.Node) string {
 	if spares == 0 || n.State != peer.StateActive || len(n.Engines) == 0 {
 		return ""
 	}
-	return ", and no node on standby is there to take its place"
+	return ", and no standby node is available to replace it"
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// run has a task run once on n1, with this error.
+// run simulates one run of a task on n1, which ends with the given error.
 func (s *sharedState) run(t *testing.T, task, err string) {
 	t.Helper()
 	s.must(t, &fsm.RequestRun{Task: task})
@@ -29,7 +29,7 @@ func (s *sharedState) failedRun(t *testing.T, task string) {
 	s.run(t, task, "disk full\nand more")
 }
 
-// A failed run is a warning until the next one succeeds, or somebody has seen it; and again when the next one fails.
+// A failed run causes a warning until the next run succeeds or the warning is acknowledged. Another failure brings it back.
 func TestFailedRunsAreWarnings(t *testing.T) { synctest.Test(t, testFailedRunsAreWarnings) }
 
 func testFailedRunsAreWarnings(t *testing.T) {
@@ -85,7 +85,7 @@ func testFailedRunsAreWarnings(t *testing.T) {
 	}
 }
 
-// A document is as fresh as its last reload that succeeded.
+// A document's reload time is that of its last successful reload.
 func TestDocumentIsReloaded(t *testing.T) { synctest.Test(t, testDocumentIsReloaded) }
 
 func testDocumentIsReloaded(t *testing.T) {
@@ -119,7 +119,7 @@ func TestNodesByCPU(t *testing.T) {
 	}
 }
 
-// TestNewUsersRefused: one warning when nobody gets in anywhere, else one for each door.
+// TestNewUsersRefused expects one warning if all doors refuse new sessions, and otherwise one for each refusing door.
 func TestNewUsersRefused(t *testing.T) { synctest.Test(t, testNewUsersRefused) }
 
 func testNewUsersRefused(t *testing.T) {
@@ -130,7 +130,7 @@ func testNewUsersRefused(t *testing.T) {
 		refuses  map[peer.ID]string
 		away     peer.ID
 		admitted bool
-		want     []string // IDs
+		want     []string // IDs of the warnings
 	}{
 		{"all let them in", nil, "", true, nil},
 		{"one does not", map[peer.ID]string{n2: "the door's certificate ended"}, "", true, []string{"new_users_refused/beta"}},

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// accessKinds are the commands that guardAccess checks, for the description of the API.
+// accessKinds lists the commands that guardAccess checks. The OpenAPI document uses it.
 var accessKinds = []fsm.Kind{
 	fsm.KindSetSetting, fsm.KindUnsetSetting, fsm.KindImportSettings, fsm.KindPutApplication, fsm.KindRemoveApplication,
 	fsm.KindPutGrant, fsm.KindRemoveGrant, fsm.KindPutRule, fsm.KindRemoveRule, fsm.KindRemoveUser,
@@ -55,7 +55,7 @@ func (c *call) guardAccess(cmd fsm.Command) error {
 	}
 	after, rejection := before.Preview(cmd)
 	if rejection != nil {
-		return nil //nolint:nilerr // the state rejects it too and records that, or recalls the result of a repeated request
+		return nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
 	}
 	if put, ok := cmd.(*fsm.PutApplication); ok && put.If != 0 && put.If != fsm.Absent {
 		// The caller has read this version of the application, so it omits settings on purpose.
@@ -69,7 +69,7 @@ func (c *call) guardAccess(cmd fsm.Command) error {
 		if row := before.SettingRow(fsm.SettingClosed); row != nil {
 			set.If = fsm.Match(row.Modified)
 		}
-		// During an upgrade the cluster may not know the setting yet. Then the caller is asked instead.
+		// During an upgrade the cluster may not know the setting yet. The caller must then consent to the wider access instead.
 		if closed, err := before.Preview(set, cmd); err == nil {
 			after, closing = closed, set
 		}
@@ -77,7 +77,8 @@ func (c *call) guardAccess(cmd fsm.Command) error {
 	if err := refuseWidening(grant.Widened(before, after), named, consent); err != nil || closing == nil {
 		return err
 	}
-	// This comes first, so the engines are never open. It has no effect while the application still has the same patterns.
+	// Close the engines first, so that they are never exposed. This has no effect while the application still has the same
+	// patterns.
 	_, err = c.awaitApplied(c.s.cfg.Backend.Apply(c.contextWithCredential(), fsm.Proposal{Known: before.Revision(), Actor: c.caller.actor(c.self()), Command: closing}))
 	return err
 }

@@ -38,7 +38,7 @@ func (c *call) checkCondition() error {
 		c.condition = precondition{true, fsm.Absent}
 		return nil
 	case len(none) == 1:
-		return malformed("If-None-Match takes only * here", "")
+		return malformed("If-None-Match accepts only * for this request", "")
 	case match[0] == "*":
 		return c.requireRow()
 	}
@@ -46,14 +46,14 @@ func (c *call) checkCondition() error {
 	text, closed := strings.CutSuffix(text, `"`)
 	rev, err := strconv.ParseUint(text, 10, 64)
 	if !ok || !closed || err != nil || rev == 0 || fsm.Match(rev) == fsm.Absent {
-		return malformed(fmt.Sprintf("If-Match: %s is no etag of a row", truncate(match[0], 64)), `use the row's etag in quotes, as in If-Match: "812"`)
+		return malformed(fmt.Sprintf("If-Match: %s is not a valid etag", truncate(match[0], 64)), `use the resource's etag in quotes, as in If-Match: "812"`)
 	}
 	c.condition = precondition{true, fsm.Match(rev)}
 	return nil
 }
 
-// requireRow is If-Match: *. A PUT, which creates what there is not, must find a row, and changes no later one;
-// everything else needs a row in any case.
+// requireRow implements If-Match: *. For a PUT, which would otherwise create the row, it requires an existing row and pins its
+// current revision. All other methods need an existing row anyway.
 func (c *call) requireRow() error {
 	if c.r.Method != http.MethodPut {
 		return nil
@@ -80,14 +80,14 @@ func (c *call) requireRow() error {
 		_, found = lastLicenseChange(v)
 	}
 	if found.Modified == 0 {
-		return problem(http.StatusPreconditionFailed, api.CodePrecondition, "there is nothing here that could be changed", "leave If-Match out to create it")
+		return problem(http.StatusPreconditionFailed, api.CodePrecondition, "the resource does not exist", "leave If-Match out to create it")
 	}
 	c.condition = precondition{true, fsm.Match(found.Modified)}
 	return nil
 }
 
-// unchanged reports whether the caller of a GET has the document already, by If-None-Match (RFC 9110 13.1.2). An
-// etag is that of a row, so this holds only for documents that tell nothing else.
+// unchanged reports whether a GET's If-None-Match header matches the etag (RFC 9110, 13.1.2). An etag covers only the stored row,
+// so the result is false for responses that include other data.
 func (c *call) unchanged(out api.Answer, etag string) bool {
 	_, whole := out.(interface{ OnlyRow() })
 	if !whole || c.r.Method != http.MethodGet && c.r.Method != http.MethodHead {
@@ -103,7 +103,7 @@ func (c *call) unchanged(out api.Answer, etag string) bool {
 	return false
 }
 
-// proposal prepares a command of the caller.
+// proposal checks the caller's permission and wraps a command in a proposal. An Idempotency-Key determines the proposal's ID.
 func (c *call) proposal(cmd fsm.Command) (fsm.Proposal, error) {
 	v := c.s.cfg.Backend.View()
 	p := fsm.Proposal{Known: v.Revision(), Actor: c.caller.actor(c.self()), Command: cmd}
@@ -147,7 +147,7 @@ func (c *call) propose(cmd fsm.Command) (fsm.Result, error) {
 	return c.awaitApplied(r, err)
 }
 
-// contextWithCredential carries the caller's token to the leader.
+// contextWithCredential returns a context that carries the caller's token or sign-in cookie to the leader.
 func (c *call) contextWithCredential() context.Context {
 	return rpc.WithCredential(c.boundedContext(), c.caller.secret)
 }
@@ -167,7 +167,7 @@ func (c *call) awaitApplied(r fsm.Result, err error) (fsm.Result, error) {
 	}
 	if err != nil {
 		p := problem(http.StatusServiceUnavailable, api.CodeBehind,
-			fmt.Sprintf("it was applied at revision %d, which this node has not reached yet", r.Revision), "read it again later; do not repeat it")
+			fmt.Sprintf("the change was applied at revision %d, which this node has not reached yet", r.Revision), "read the result later; do not repeat the change")
 		p.RetryAfter, p.MaybeDone = 1, true
 		return r, p
 	}
@@ -175,14 +175,14 @@ func (c *call) awaitApplied(r fsm.Result, err error) (fsm.Result, error) {
 	return r, nil
 }
 
-// Bounds of waiting for other nodes.
+// The timeout and polling interval of awaitOthers.
 const (
 	othersWait  = 2 * time.Second
 	othersPause = 5 * time.Millisecond
 )
 
-// awaitOthers waits, for a moment at most, until every living node shows what this one does: their doors open sessions
-// by what they know.
+// awaitOthers waits briefly until every live node has reached a revision, because each door opens sessions based on its local
+// state.
 func (c *call) awaitOthers(revision uint64) {
 	if c.s.cfg.Peers == nil {
 		return

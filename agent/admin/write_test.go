@@ -77,7 +77,7 @@ func testCompareAndSet(t *testing.T) {
 	}
 }
 
-// Who has a document is not sent it again. One that tells more than its row may have changed all the same.
+// A GET with a matching etag returns 304, except for responses that include more than the stored row and so may have changed.
 func TestNotModified(t *testing.T) { synctest.Test(t, testNotModified) }
 
 func testNotModified(t *testing.T) {
@@ -149,7 +149,7 @@ func testIdempotencyKey(t *testing.T) {
 	}
 }
 
-// fillMemory applies so many commands that the state has forgotten those before.
+// fillMemory applies enough commands to evict the earlier ones from the state's table of remembered results.
 func (tr *sharedState) fillMemory(t *testing.T) {
 	t.Helper()
 	cmd, err := fsm.Encode(&fsm.RemoveTask{Name: "none"})
@@ -304,8 +304,7 @@ func testActors(t *testing.T) {
 	}
 }
 
-// TestWriteWaitsForItsNode writes through a node whose state lags behind: after the answer, that
-// node has the write.
+// TestWriteWaitsForItsNode writes through a node whose state lags behind. When the response arrives, that node must have the write.
 func TestWriteWaitsForItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -366,7 +365,7 @@ func testBusyIsReported(t *testing.T) {
 	}
 }
 
-// TestMaybeDone checks that an answer says whether the write may have been applied.
+// TestMaybeDone checks that an error says whether the write may have been applied.
 func TestMaybeDone(t *testing.T) { synctest.Test(t, testMaybeDone) }
 
 func testMaybeDone(t *testing.T) {

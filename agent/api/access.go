@@ -5,47 +5,48 @@ import (
 	"time"
 )
 
-// Access is something that a user did at a door, or could not do.
+// Access is a record in the access log: something that a user did, or was denied, at a door.
 type Access struct {
 	At          time.Time `json:"at"`
-	Kind        string    `json:"kind"`              // see AccessKinds
-	User        string    `json:"user"`              // "": nobody is known
-	Document    string    `json:"document"`          // "": none was named
-	Application string    `json:"application"`       // "": default
+	Kind        string    `json:"kind"`              // AccessOpened, AccessSignedIn, AccessRefused or AccessLost
+	User        string    `json:"user"`              // "" for an anonymous user
+	Document    string    `json:"document"`          // "" if the request named no document
+	Application string    `json:"application"`       // "" means the default application
 	Client      string    `json:"client"`            // the user's address
-	Session     string    `json:"session,omitempty"` // the beginning of its ID, of what was opened
-	Reason      string    `json:"reason,omitempty"`  // why it was refused, what let the user sign in, or how many records are lost
+	Session     string    `json:"session,omitempty"` // prefix of the ID of the session that opened the document
+	Reason      string    `json:"reason,omitempty"`  // why access was denied, what allowed the sign-in, or how many records were lost
 	Node        Ref       `json:"node"`              // where it happened
 }
 
 // Kinds of Access.
 const (
-	AccessOpened   = "opened"    // a document, for the first time in a session
-	AccessSignedIn = "signed-in" // with the company's account
-	AccessRefused  = "refused"   // a document, an application or a sign-in; somebody who goes on trying is recorded once a minute
-	AccessLost     = "lost"      // records that a node could not keep
+	AccessOpened   = "opened"    // a session opened a document for the first time
+	AccessSignedIn = "signed-in" // a user signed in through the identity provider
+	AccessRefused  = "refused"   // a document, application or sign-in was denied; repeats are recorded once a minute
+	AccessLost     = "lost"      // a node could not store some records
 )
 
 // AccessFilter narrows a list of accesses; empty fields match all.
 type AccessFilter struct {
 	Since    string // see ParseSince
-	Until    string // likewise
+	Until    string // see ParseSince
 	Kind     string
 	User     string
-	Document string // with a * at its end, all whose names begin so
+	Document string // a trailing * matches a prefix
 }
 
-// Accesses lists who signed in, opened documents or was refused at any door, the latest first. List.Missing names nodes that
-// did not answer. A page may be empty and have a next one.
+// Accesses lists sign-ins, opened documents and denied requests at all doors, newest first. List.Missing names the nodes that did
+// not respond. A page may be empty even though another page follows.
 func (c *Client) Accesses(ctx context.Context, f AccessFilter, opts ...Option) (List[Access], error) {
 	return get[List[Access]](ctx, c, "/v1/audit/access", append(opts[:len(opts):len(opts)],
 		param("since", f.Since), param("until", f.Until), param("kind", f.Kind), param("user", f.User), param("document", f.Document)))
 }
 
-// FoundAccesses is what one node has found, for another one.
+// FoundAccesses is the result of searching one node's access log. Only agents exchange it.
 type FoundAccesses struct {
 	Meta
 	Items []Access `json:"items"`
-	// Reached says how far it came: all that is wanted from then on is here. The zero time: all is.
+	// Reached is how far back the search went. Items has all matching records from that time on. It is zero if the search was
+	// complete.
 	Reached time.Time `json:"reached"`
 }

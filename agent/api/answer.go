@@ -2,19 +2,18 @@ package api
 
 import "github.com/ushercluster/usher/fsm/peer"
 
-// Meta says how fresh an answer is. It is part of every answer's top level and
-// empty inside lists.
+// Meta describes how current a response is. It is set at the top level of every response, and is empty in the items of a list.
 type Meta struct {
-	// Revision is the state's revision that the answer shows: the header
-	// X-Usher-Index. A client hands it back with WaitIndex.
+	// Revision is the revision of the state that the response is based on, from the header X-Usher-Index. Pass it to WaitIndex to
+	// wait for changes.
 	Revision uint64 `json:"-"`
-	// Stale means that no majority confirmed the answer: it is what the node knew.
+	// Stale means that the response comes from the node's local state and no quorum has confirmed it.
 	Stale bool `json:"stale,omitempty"`
-	// Age is how old a stale answer may be.
+	// Age is the maximum age of a stale response.
 	Age Duration `json:"age,omitzero"`
 }
 
-// AtRevision is Revision, for Watch.
+// AtRevision returns Revision. Watch uses it.
 func (m Meta) AtRevision() uint64 { return m.Revision }
 
 // Metadata implements Answer.
@@ -28,27 +27,26 @@ type List[T any] struct {
 	Meta
 	Items []T    `json:"items"`
 	Next  string `json:"next,omitempty"` // cursor of the next page; "" on the last one
-	// Missing names nodes that were asked and did not answer in time: their
-	// part is not in the list.
+	// Missing names the nodes that did not respond in time. Their items are not in the list.
 	Missing []Ref `json:"missing,omitempty"`
-	// Failures say why, for those of the missing nodes that answered with an error. Only the list of snapshots has them.
+	// Failures holds the errors that some of the missing nodes returned. Only the list of snapshots sets it.
 	Failures []string `json:"failures,omitempty"`
-	// Gathering and Renewing are there with Soon alone, while nodes are being asked. With the first the list has what they have
-	// answered so far, with the second what they answered the last time.
+	// Gathering and Renewing are set only with the option Soon, while nodes are still being queried. Gathering means that the list
+	// is partial. Renewing means that it is the previous result.
 	Gathering bool `json:"gathering,omitempty"`
 	Renewing  bool `json:"renewing,omitempty"`
-	// Totals is there where the list can be searched, unless a node of an older version does not count its part.
+	// Totals is set for searchable lists, unless a node runs an older version that does not count its items.
 	Totals *Totals `json:"totals,omitempty"`
 }
 
-// Row is what every stored thing carries.
+// Row holds the version information of a stored object.
 type Row struct {
-	Etag     string `json:"etag,omitempty"`     // for If-Match; "" for what is not stored
-	Created  uint64 `json:"created,omitempty"`  // revision
-	Modified uint64 `json:"modified,omitempty"` // revision
+	Etag     string `json:"etag,omitempty"`     // for If-Match; "" if the object is not stored
+	Created  uint64 `json:"created,omitempty"`  // revision that created it
+	Modified uint64 `json:"modified,omitempty"` // revision of its last change
 }
 
-// RowEtag is Etag, for whoever does not know which document embeds the row.
+// RowEtag returns Etag, for code that does not know the type that embeds the Row.
 func (r Row) RowEtag() string { return r.Etag }
 
 // Ref names a node. Name is "" when the node is unknown (removed long ago).
@@ -57,7 +55,7 @@ type Ref struct {
 	Name string  `json:"name"`
 }
 
-// Nothing is the answer of a request that leaves nothing to show: an empty object.
+// Nothing is an empty JSON object, for requests that have no result.
 type Nothing struct {
 	Meta
 }

@@ -8,15 +8,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ApplicationSpec is what an operator says of an application: the body of PUT /v1/applications/{name}.
+// ApplicationSpec is the definition of an application, and the body of PUT /v1/applications/{name}.
 type ApplicationSpec struct {
-	Hosts          []string          `json:"hosts"`                     // names without ports; *.example.com is every name below that one; bi.example.com/wiki/ is only that path
-	Engines        []string          `json:"engines"`                   // patterns of engines' names, with * and ?
-	Maintenance    string            `json:"maintenance,omitempty"`     // what users read in place of the application; the first line is the heading; "": it is open
-	Seats          bool              `json:"seats,omitempty"`           // its sessions take seats of the license
-	RequestHeaders map[string]string `json:"request_headers,omitempty"` // what engines get in place of the user's; an empty value removes a header
-	AnswerHeaders  map[string]string `json:"answer_headers,omitempty"`  // what users get in place of the engine's; likewise
-	Settings       map[string]string `json:"settings,omitempty"`        // in place of the cluster's
+	// Hosts are host names without ports. *.example.com matches all subdomains, and bi.example.com/wiki/ matches only that path.
+	Hosts   []string `json:"hosts"`
+	Engines []string `json:"engines"` // patterns of engine names, with * and ?
+	// Maintenance, if not empty, is shown to users instead of the application. Its first line is the heading.
+	Maintenance string `json:"maintenance,omitempty"`
+	Seats       bool   `json:"seats,omitempty"` // its sessions use license seats
+	// RequestHeaders replace headers in requests to engines. An empty value removes the header.
+	RequestHeaders map[string]string `json:"request_headers,omitempty"`
+	// AnswerHeaders replace headers in responses to users. An empty value removes the header.
+	AnswerHeaders map[string]string `json:"answer_headers,omitempty"`
+	Settings      map[string]string `json:"settings,omitempty"` // overrides of cluster settings
 }
 
 // Application is a web application with hosts, engines and settings of its own.
@@ -25,45 +29,45 @@ type Application struct {
 	Row
 	Name string `json:"name"`
 	ApplicationSpec
-	EngineIDs []peer.EngineID `json:"engine_ids"` // that belong to it now
+	EngineIDs []peer.EngineID `json:"engine_ids"` // the engines that currently belong to it
 	By        string          `json:"by"`
 	At        time.Time       `json:"at,omitzero"`
-	// HostProblems say what keeps users from it, as the node that was asked sees it; not in lists.
+	// HostProblems describes what prevents users from reaching the application, as seen by the responding node. Lists omit it.
 	HostProblems []string `json:"host_problems,omitempty"`
 }
 
-// AssertedUser is what the engines of an application are told of a user.
+// AssertedUser describes how a user is identified to the engines of an application.
 type AssertedUser struct {
 	Meta
 	Application string   `json:"application"`
-	User        string   `json:"user"`              // as doors know the name
-	Name        string   `json:"name,omitempty"`    // as engines do; "": they are not told of this user
-	Headers     []string `json:"headers,omitempty"` // that tell it
-	Problem     string   `json:"problem,omitempty"` // why they are not told
+	User        string   `json:"user"`              // the name that doors use
+	Name        string   `json:"name,omitempty"`    // the name that engines receive; "" if they receive none
+	Headers     []string `json:"headers,omitempty"` // the headers that carry the name
+	Problem     string   `json:"problem,omitempty"` // why engines receive no name
 }
 
-// Applications lists the applications beside the default one, by name.
+// Applications lists all applications except the default one, sorted by name.
 func (c *Client) Applications(ctx context.Context, opts ...Option) (List[Application], error) {
 	return get[List[Application]](ctx, c, "/v1/applications", opts)
 }
 
-// Application is one application.
+// Application returns one application.
 func (c *Client) Application(ctx context.Context, name string, opts ...Option) (Application, error) {
 	return get[Application](ctx, c, "/v1/applications/"+segment(name), opts)
 }
 
-// AssertedUser says what the engines of an application would call a user; the default application has an answer, too.
+// AssertedUser returns the name that an application's engines would receive for a user. It also works for the default application.
 func (c *Client) AssertedUser(ctx context.Context, application, user string, opts ...Option) (AssertedUser, error) {
 	return get[AssertedUser](ctx, c, "/v1/applications/"+segment(application)+"/user", append(opts, param("name", user)))
 }
 
-// PutApplication makes or changes an application; see IfAbsent and IfMatch.
+// PutApplication creates or updates an application. See IfAbsent and IfMatch.
 func (c *Client) PutApplication(ctx context.Context, name string, s ApplicationSpec, opts ...Option) (Application, error) {
 	return exchange[Application](ctx, c, http.MethodPut, "/v1/applications/"+segment(name), s, opts)
 }
 
-// RemoveApplication ends an application. Its hosts and engines are the default application's then, but
-// engines that would be open to more users there are closed: see the setting engine.closed.
+// RemoveApplication removes an application. Its hosts and engines move to the default application, but engines that would become
+// accessible to more users are closed: see the setting engine.closed.
 func (c *Client) RemoveApplication(ctx context.Context, name string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/applications/"+segment(name), nil, opts)
 	return err

@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// Audit is one thing that a person or a program asked for.
+// Audit is a row of the audit log: one action that a user or program requested.
 type Audit struct {
 	Revision uint64        `json:"revision"`
 	At       time.Time     `json:"at"`
 	Actor    string        `json:"actor"`          // token:ID, user:PROVIDER/NAME or local:USER
 	From     string        `json:"from,omitempty"` // the caller's address; absent on the socket
-	Via      Ref           `json:"via"`            // the node it was asked of
+	Via      Ref           `json:"via"`            // the node that received the request
 	Action   string        `json:"action"`         // such as setting.set
-	Target   string        `json:"target"`         // key, name or ID of what it was done to
+	Target   string        `json:"target"`         // key, name or ID of the affected object
 	Name     string        `json:"target_name,omitempty"`
 	Detail   string        `json:"detail"`
 	Changes  []AuditChange `json:"changes,omitempty"`
@@ -26,52 +26,52 @@ type Audit struct {
 	Code     string        `json:"code,omitempty"` // why it was refused
 }
 
-// Results in the audit.
+// Values of Audit.Result.
 const (
 	AuditDone    = "done"
 	AuditRefused = "refused"
 )
 
-// AuditChange is one field that was changed, in the form in which people read it.
+// AuditChange is one changed field, formatted for display.
 type AuditChange struct {
-	Field  string `json:"field,omitempty"` // absent for the one value of a setting
-	Before string `json:"before"`          // "" when there was none
+	Field  string `json:"field,omitempty"` // absent for a setting, which has only one value
+	Before string `json:"before"`          // "" if the field had no value
 	After  string `json:"after"`
 }
 
-// AuditCheck is a comparison of the servers' copies of the audit.
+// AuditCheck is the result of comparing the nodes' copies of the audit log.
 type AuditCheck struct {
 	Meta
 	Result string `json:"result"` // same, different or incomplete
-	From   uint64 `json:"from"`   // the revisions between which rows were compared
+	From   uint64 `json:"from"`   // From and To are the range of revisions that was compared
 	To     uint64 `json:"to"`
 	// Differ is the revision of the first row in which copies differ; 0 when none do.
 	Differ uint64      `json:"differ,omitempty"`
-	Copies []AuditCopy `json:"copies"` // by the servers' names
+	Copies []AuditCopy `json:"copies"` // sorted by node name
 }
 
-// AuditCopy is what one server has.
+// AuditCopy describes one node's copy of the audit log.
 type AuditCopy struct {
 	Node   Ref    `json:"node"`
 	Result string `json:"result"` // same, different or missing
 	Rows   int    `json:"rows"`
 	First  uint64 `json:"first"` // revisions of the first and the last row that were compared
 	Last   uint64 `json:"last"`
-	SHA256 string `json:"sha256,omitempty"` // of the rows, hex
+	SHA256 string `json:"sha256,omitempty"` // hash of the rows, in hexadecimal
 	Error  string `json:"error,omitempty"`  // why it is missing
 }
 
-// Results of comparing copies of the audit.
+// Results of comparing copies of the audit log.
 const (
 	AuditSame       = "same"
 	AuditDifferent  = "different"
-	AuditIncomplete = "incomplete" // those that answered are the same, but not all answered
+	AuditIncomplete = "incomplete" // the copies received are equal, but some nodes did not respond
 	AuditMissing    = "missing"
 )
 
 // AuditEnd is the last line of an export: without it, rows may be missing.
 type AuditEnd struct {
-	End uint64 `json:"end"` // the revision up to which rows were looked for
+	End uint64 `json:"end"` // the last revision that the export covers
 }
 
 // AuditFilter narrows an audit list; empty fields match all.
@@ -86,15 +86,14 @@ func (f AuditFilter) options() []Option {
 	return []Option{param("action", f.Action), param("actor", f.Actor), param("target", f.Target), param("since", f.Since)}
 }
 
-// Audit lists what people and programs asked for, newest first.
+// Audit lists the audit log, newest first.
 func (c *Client) Audit(ctx context.Context, f AuditFilter, opts ...Option) (List[Audit], error) {
 	return get[List[Audit]](ctx, c, "/v1/audit", append(opts[:len(opts):len(opts)], f.options()...))
 }
 
-// ExportAudit gives the audit's rows behind a revision to each, the oldest first, also those
-// that only files of the asked node hold. It returns the revision up to which there are no
-// others: that, or the revision of the last row that each got, is what to go on behind. ctx
-// alone bounds it, and SnapshotIdle.
+// ExportAudit calls each for every audit row after the given revision, oldest first, including rows in the responding node's
+// archive. It returns the revision up to which the export is complete. To resume, pass that revision or that of the last row
+// received. The only time limits are ctx and SnapshotIdle.
 func (c *Client) ExportAudit(ctx context.Context, f AuditFilter, after uint64, each func(Audit) error, opts ...Option) (uint64, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -132,13 +131,12 @@ func (c *Client) ExportAudit(ctx context.Context, f AuditFilter, after uint64, e
 	}
 }
 
-// VerifyAudit compares the copies of the audit that the servers have.
+// VerifyAudit compares the nodes' copies of the audit log.
 func (c *Client) VerifyAudit(ctx context.Context, opts ...Option) (AuditCheck, error) {
 	return exchange[AuditCheck](ctx, c, http.MethodPost, "/v1/audit/verify", nil, opts)
 }
 
-// ParseSince reads a point in time: in RFC 3339, or as a duration before now, also in days as 30d. "" is the
-// zero time.
+// ParseSince parses a time in RFC 3339 format, or a duration before now such as 2h or 30d. It returns the zero time for "".
 func ParseSince(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil

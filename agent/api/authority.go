@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// Authority is the cluster's CA, and how far its replacement is.
+// Authority describes the cluster's CA and the progress of its replacement.
 type Authority struct {
 	Meta
 	Row
 	Phase   string        `json:"phase"`            // done, asked, trust, issue or retire
-	Since   time.Time     `json:"since,omitzero"`   // of the phase
+	Since   time.Time     `json:"since,omitzero"`   // when the phase began
 	Waits   []Ref         `json:"waits"`            // nodes that are not ready for the next phase
-	Roots   []Root        `json:"roots"`            // that are trusted; the first signs
-	Members []Certificate `json:"members"`          // what the nodes present
-	Unknown []Ref         `json:"unknown,omitzero"` // nodes that have not said yet what they present
+	Roots   []Root        `json:"roots"`            // the trusted CAs; the first one signs
+	Members []Certificate `json:"members"`          // the certificates that the nodes use
+	Unknown []Ref         `json:"unknown,omitzero"` // nodes that have not reported their certificates yet
 }
 
 // Root is a CA's certificate.
@@ -26,20 +26,20 @@ type Root struct {
 	Until       time.Time `json:"until,omitzero"`
 }
 
-// Certificate is what a node presents to others.
+// Certificate describes the certificate that a node presents to other nodes.
 type Certificate struct {
 	Node   Ref       `json:"node"`
 	Issuer string    `json:"issuer"` // fingerprint of the CA that signed it
 	From   time.Time `json:"from"`
-	Until  time.Time `json:"until"` // it is renewed by itself long before
+	Until  time.Time `json:"until"` // expiry; the node renews it automatically long before
 }
 
-// Authority is the cluster's CA with the nodes' certificates.
+// Authority returns the cluster's CA and the nodes' certificates.
 func (c *Client) Authority(ctx context.Context, opts ...Option) (Authority, error) {
 	return get[Authority](ctx, c, "/v1/ca", opts)
 }
 
-// RotateCA asks for a new CA. The central node replaces it in phases; Authority shows them.
+// RotateCA starts replacing the CA. The central node does that in phases, which Authority reports.
 func (c *Client) RotateCA(ctx context.Context, opts ...Option) (Authority, error) {
 	return exchange[Authority](ctx, c, http.MethodPost, "/v1/ca/rotate", nil, opts)
 }

@@ -8,33 +8,33 @@ import (
 	"time"
 )
 
-// CatalogueSpec is what an operator says of a document in the portal.
+// CatalogueSpec defines how the portal shows a document.
 type CatalogueSpec struct {
-	Title    string `json:"title,omitempty"` // omitted: the document's name
+	Title    string `json:"title,omitempty"` // defaults to the document's name
 	Text     string `json:"text,omitempty"`
 	Category string `json:"category,omitempty"`
-	Hidden   bool   `json:"hidden,omitempty"` // it is not in the portal, and opens all the same
+	Hidden   bool   `json:"hidden,omitempty"` // the portal does not list it, but it can still be opened
 }
 
 // CatalogueChange is the body of PUT /v1/catalogue/{document}.
 type CatalogueChange struct {
 	CatalogueSpec
-	Picture *Picture `json:"picture,omitempty"` // omitted: the former one stays; empty: there is none
+	Picture *Picture `json:"picture,omitempty"` // if omitted, the image is kept; if empty, it is removed
 }
 
 // CatalogueEntry is how the portal shows a document.
 type CatalogueEntry struct {
 	Meta
 	Row
-	Document string `json:"document"` // its key
+	Document string `json:"document"` // the document's key
 	CatalogueSpec
-	PictureType  string    `json:"picture_type,omitempty"` // such as image/png; omitted: it has none
+	PictureType  string    `json:"picture_type,omitempty"` // such as image/png; absent if there is no image
 	PictureBytes int       `json:"picture_bytes,omitempty"`
 	By           string    `json:"by"`
 	At           time.Time `json:"at,omitzero"`
 }
 
-// Picture is a PNG, JPEG, GIF or WebP, in Base64.
+// Picture is a PNG, JPEG, GIF or WebP image. In JSON it is encoded as Base64.
 type Picture []byte
 
 // MarshalText implements encoding.TextMarshaler.
@@ -46,18 +46,18 @@ func (p Picture) MarshalText() ([]byte, error) {
 func (p *Picture) UnmarshalText(text []byte) error {
 	b, err := base64.StdEncoding.AppendDecode(Picture{}, text)
 	if err != nil {
-		return fmt.Errorf("a picture is written in Base64: %w", err)
+		return fmt.Errorf("an image must be encoded as Base64: %w", err)
 	}
 	*p = b
 	return nil
 }
 
-// Catalogue lists how the portal shows documents, by their keys.
+// Catalogue lists the portal's catalogue entries, sorted by document key.
 func (c *Client) Catalogue(ctx context.Context, opts ...Option) (List[CatalogueEntry], error) {
 	return get[List[CatalogueEntry]](ctx, c, "/v1/catalogue", opts)
 }
 
-// CatalogueEntry is how the portal shows one document.
+// CatalogueEntry returns the catalogue entry of one document.
 func (c *Client) CatalogueEntry(ctx context.Context, document string, opts ...Option) (CatalogueEntry, error) {
 	return get[CatalogueEntry](ctx, c, "/v1/catalogue/"+segment(document), opts)
 }
@@ -67,7 +67,7 @@ func (c *Client) PutCatalogueEntry(ctx context.Context, document string, e Catal
 	return exchange[CatalogueEntry](ctx, c, http.MethodPut, "/v1/catalogue/"+segment(document), e, opts)
 }
 
-// RemoveCatalogueEntry has the portal show a document by its name alone.
+// RemoveCatalogueEntry removes a document's entry. The portal then shows only the document's name.
 func (c *Client) RemoveCatalogueEntry(ctx context.Context, document string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/catalogue/"+segment(document), nil, opts)
 	return err

@@ -19,34 +19,32 @@ import (
 
 // Limits of a client.
 const (
-	// CallTimeout bounds a call whose context has no deadline, beside what it was
-	// asked to wait.
+	// CallTimeout limits a call whose context has no deadline. The wait time of WaitIndex is added to it.
 	CallTimeout = 30 * time.Second
 
-	// MaxAnswer is how much of an answer is read.
+	// MaxAnswer is the maximum number of bytes that are read from a response.
 	MaxAnswer = 64 << 20
 
 	maxError = 64 << 10
 )
 
-// ErrUnreachable means that no admin API answered at the address: nothing was
-// asked, or it is not known whether it was heard. The error around it says what
-// was tried.
-var ErrUnreachable = errors.New("no admin api answered")
+// ErrUnreachable means that no admin API responded at the address. The request may or may not have arrived. The wrapping error has
+// the details.
+var ErrUnreachable = errors.New("no response from the admin API")
 
-// ClientConfig is where a Client talks to, and as whom.
+// ClientConfig holds the address and the credentials of a Client.
 type ClientConfig struct {
 	// Address is "unix:/path/to/socket" or "http(s)://host:port".
 	Address string
 	// Token is an API token; on a socket it may be empty.
 	Token string
-	// TLS is used for https; nil is the system's trust.
+	// TLS configures HTTPS connections. If it is nil, the system's root certificates are trusted.
 	TLS *tls.Config
-	// Dial makes the connections; nil is net.Dialer's. network is unix or tcp.
+	// Dial opens connections, with the network "unix" or "tcp". The default is a net.Dialer.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Transport carries the requests in place of connections by Dial, for callers in the server's own process.
+	// Transport, if set, is used instead of Dial. It is meant for callers inside the agent's own process.
 	Transport http.RoundTripper
-	// UserAgent names the program; "" is "usher".
+	// UserAgent identifies the program. The default is "usher".
 	UserAgent string
 }
 
@@ -54,13 +52,13 @@ type ClientConfig struct {
 // *Problem when the API refused, or wrap ErrUnreachable.
 type Client struct {
 	base  string // scheme://host
-	where string // the address as it was given, for people
+	where string // the configured address, for error messages
 	token string
 	agent string
 	http  *http.Client
 }
 
-// NewClient checks the address; it connects with the first call.
+// NewClient validates the address and returns a client. It does not connect until the first call.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	base, network, addr, err := parseAddress(cfg.Address)
 	if err != nil {
@@ -68,7 +66,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	}
 	c := &Client{base: base, where: cfg.Address, token: cfg.Token, agent: cfg.UserAgent, http: &http.Client{
 		Transport: cfg.Transport,
-		// A token must not travel to wherever an answer points.
+		// Do not follow redirects, which could send the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if c.agent == "" {
@@ -89,24 +87,24 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		TLSHandshakeTimeout:    10 * time.Second,
 		MaxResponseHeaderBytes: 64 << 10,
 		IdleConnTimeout:        30 * time.Second,
-		MaxIdleConnsPerHost:    MaxTransfers, // the only host: files are sent several at a time
+		MaxIdleConnsPerHost:    MaxTransfers, // Several files are transferred concurrently.
 		ExpectContinueTimeout:  time.Second,
 		DisableCompression:     true,
 	}
 	return c, nil
 }
 
-// Close lets idle connections go. Calls under way are not touched.
+// Close closes idle connections. It does not interrupt calls in progress.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Address is where the client talks to, as it was configured.
+// Address returns the configured address of the API.
 func (c *Client) Address() string { return c.where }
 
 func parseAddress(s string) (base, network, addr string, err error) {
 	if path, ok := strings.CutPrefix(s, "unix:"); ok {
 		path = strings.TrimPrefix(path, "//")
 		if path == "" {
-			return "", "", "", fmt.Errorf("admin address %q: name the socket, as in unix:/run/usher/usher.sock", s)
+			return "", "", "", fmt.Errorf("admin address %q: specify the socket's path, as in unix:/run/usher/usher.sock", s)
 		}
 		return "http://localhost", "unix", path, nil
 	}
@@ -122,7 +120,7 @@ func parseAddress(s string) (base, network, addr string, err error) {
 	return u.Scheme + "://" + u.Host, "tcp", net.JoinHostPort(u.Hostname(), port), nil
 }
 
-// Answer is a document that the API answers with: a pointer to a type that embeds Meta.
+// Answer is the body of an API response: a pointer to a type that embeds Meta.
 type Answer interface{ Metadata() *Meta }
 
 // call makes one request. in and out may be nil.
@@ -181,10 +179,10 @@ func (c *Client) send(ctx context.Context, method, path string, in any, q query)
 }
 
 // ErrNotUTF8 means that a text in a request is not UTF-8, so it was not sent.
-var ErrNotUTF8 = errors.New("a text is not UTF-8: correct it, or set the terminal to UTF-8")
+var ErrNotUTF8 = errors.New("the input is not valid UTF-8: correct it, or set the terminal to UTF-8")
 
-// replacedText reports whether json.Marshal met bytes that are not UTF-8. It writes \ufffd for them, and
-// the character U+FFFD as it is.
+// replacedText reports whether json.Marshal replaced invalid UTF-8 in its output b. Marshal writes the escape \ufffd for invalid
+// bytes, but leaves a real U+FFFD unescaped.
 func replacedText(b []byte) bool {
 	for {
 		i := bytes.IndexByte(b, '\\')
@@ -194,18 +192,18 @@ func replacedText(b []byte) bool {
 		case bytes.HasPrefix(b[i:], []byte(`\ufffd`)):
 			return true
 		}
-		b = b[i+2:] // a whole escape, or its beginning
+		b = b[i+2:] // Skip the backslash and the character after it.
 	}
 }
 
-// unreachable tells the caller's own end of patience from the API's silence.
+// unreachable wraps a transport error in ErrUnreachable, unless the caller canceled ctx.
 func (c *Client) unreachable(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
 	var ue *url.Error
 	if errors.As(err, &ue) {
-		err = ue.Err // the URL of a socket means nothing to people
+		err = ue.Err // Omit the URL, which is meaningless for a socket.
 	}
 	return fmt.Errorf("%w at %s: %w", ErrUnreachable, c.where, err)
 }
@@ -215,7 +213,7 @@ func (c *Client) decode(resp *http.Response, out Answer) error {
 		return nil
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, MaxAnswer)).Decode(out); err != nil {
-		return fmt.Errorf("%w at %s: the answer is not usher's: %w", ErrUnreachable, c.where, err)
+		return fmt.Errorf("%w at %s: cannot decode what was received: %w", ErrUnreachable, c.where, err)
 	}
 	m := out.Metadata()
 	m.Revision = headerNumber(resp.Header, HeaderIndex)
@@ -226,14 +224,14 @@ func (c *Client) decode(resp *http.Response, out Answer) error {
 	return nil
 }
 
-// refusal reads the problem document of an answer.
+// refusal returns the problem document in an error response.
 func (c *Client) refusal(resp *http.Response) error {
 	p := new(Problem)
 	mt, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	err := json.NewDecoder(io.LimitReader(resp.Body, maxError)).Decode(p)
-	// A health check that fails is an answer as well, and no problem document.
+	// Not every error response is a problem document. A failed health check, for example, is not.
 	if mt != ProblemType || err != nil || p.Code == "" {
-		return fmt.Errorf("%w at %s: something else is there: it answered %s", ErrUnreachable, c.where, resp.Status)
+		return fmt.Errorf("%w at %s: a different service responded with %s", ErrUnreachable, c.where, resp.Status)
 	}
 	p.Revision = headerNumber(resp.Header, HeaderIndex)
 	p.RetryAfter = int(headerNumber(resp.Header, "Retry-After"))
@@ -243,12 +241,12 @@ func (c *Client) refusal(resp *http.Response) error {
 func headerNumber(h http.Header, key string) uint64 {
 	n, err := strconv.ParseUint(h.Get(key), 10, 63)
 	if err != nil {
-		return 0 // absent, or not ours
+		return 0 // The header is absent or malformed.
 	}
 	return n
 }
 
-// segment escapes one path segment. Dots alone would be taken for a relative path.
+// segment escapes one path segment. It also escapes "." and "..", which would be treated as relative paths.
 func segment(s string) string {
 	if s == "." || s == ".." {
 		return strings.ReplaceAll(s, ".", "%2E")

@@ -30,7 +30,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestTextIsSentAsItIs checks that what is not UTF-8 is refused, and not sent as other characters.
+// TestTextIsSentAsItIs checks that invalid UTF-8 is rejected instead of being replaced with other characters.
 func TestTextIsSentAsItIs(t *testing.T) {
 	for text, want := range map[string]bool{
 		"Jörg": false, "J\xf6rg": true, "\uFFFD": false, `\ufffd`: false, `\`: false, "\"\n\xff": true, `\\` + "\xff": true,

@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// Status asks how the cluster is. Without a quorum the answer is stale, and says so.
+// Status returns the status of the cluster. Without a quorum, the response is marked as stale.
 func (c *Client) Status(ctx context.Context, opts ...Option) (Status, error) {
 	return get[Status](ctx, c, "/v1/status", opts)
 }
 
-// Cluster is the cluster's own row.
+// Cluster returns the cluster's ID, name and CA certificates.
 func (c *Client) Cluster(ctx context.Context, opts ...Option) (Cluster, error) {
 	return get[Cluster](ctx, c, "/v1/cluster", opts)
 }
@@ -25,23 +25,23 @@ func (c *Client) RenameCluster(ctx context.Context, name string, opts ...Option)
 	return exchange[Cluster](ctx, c, http.MethodPost, "/v1/cluster/rename", Rename{Name: name}, opts)
 }
 
-// Central says which node schedules.
+// Central returns the central node.
 func (c *Client) Central(ctx context.Context, opts ...Option) (Central, error) {
 	return get[Central](ctx, c, "/v1/central", opts)
 }
 
-// MoveCentral hands the role to another server, by name or ID; "" lets the cluster
-// choose. It returns when the role has moved.
+// MoveCentral makes another voter, given by name or ID, the central node. If to is "", the cluster chooses one. It returns when the
+// move is complete.
 func (c *Client) MoveCentral(ctx context.Context, to string, opts ...Option) (Central, error) {
 	return exchange[Central](ctx, c, http.MethodPost, "/v1/central/move", CentralMove{To: to}, opts)
 }
 
-// Whoami says how the API knows the caller.
+// Whoami returns the caller's identity and permissions.
 func (c *Client) Whoami(ctx context.Context, opts ...Option) (Whoami, error) {
 	return get[Whoami](ctx, c, "/v1/whoami", opts)
 }
 
-// Health needs no token. A node that is not healthy is no error: its Status says so.
+// Health checks the node's health, and needs no token. An unhealthy node is reported in Health.Status, not as an error.
 func (c *Client) Health(ctx context.Context) (Health, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
@@ -58,12 +58,12 @@ func (c *Client) Health(ctx context.Context) (Health, error) {
 		return Health{}, err
 	}
 	if h.Status == "" {
-		return Health{}, fmt.Errorf("%w at %s: something else is there", ErrUnreachable, c.where)
+		return Health{}, fmt.Errorf("%w at %s: a different service responded", ErrUnreachable, c.where)
 	}
 	return h, nil
 }
 
-// OpenAPI is the API's description, as JSON.
+// OpenAPI returns the API's OpenAPI document, as JSON.
 func (c *Client) OpenAPI(ctx context.Context) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
@@ -82,8 +82,7 @@ func (c *Client) OpenAPI(ctx context.Context) ([]byte, error) {
 	return b, nil
 }
 
-// All follows the cursors of a list from its first page to its last. The answer's
-// Meta is the first page's.
+// All fetches all pages of a list and concatenates them. The result has the Meta of the first page.
 func All[T any](ctx context.Context, list func(context.Context, ...Option) (List[T], error), opts ...Option) (List[T], error) {
 	var out List[T]
 	cursor := ""
@@ -106,41 +105,41 @@ func All[T any](ctx context.Context, list func(context.Context, ...Option) (List
 	}
 }
 
-// Status is the answer to "how is the cluster?".
+// Status summarizes the state of the cluster.
 type Status struct {
 	Meta
 	Cluster  ClusterRef `json:"cluster"`
-	Node     Ref        `json:"node"`    // who answers
-	Version  string     `json:"version"` // of the usher that answers
+	Node     Ref        `json:"node"`    // the responding node
+	Version  string     `json:"version"` // usher version of the responding node
 	Started  time.Time  `json:"started"`
 	Quorum   bool       `json:"quorum"`
 	Starting bool       `json:"starting,omitempty"` // the node has just started and has no quorum yet
-	Central  *Ref       `json:"central"`            // null: none is known
+	Central  *Ref       `json:"central"`            // null if no central node is known
 	Index    uint64     `json:"index"`              // the state's revision
 	Servers  Servers    `json:"servers"`
 	Counts   Counts     `json:"counts"`
 	Raft     Raft       `json:"raft"`
-	Door     string     `json:"door"`                // the answering node's front door, host:port
-	API      string     `json:"api"`                 // its admin API on TCP; "" is off
-	NewUsers *NewUsers  `json:"new_users,omitempty"` // null: an older usher answers
-	Warnings []string   `json:"warnings"`            // those that nobody has acknowledged, each in a sentence
-	Alarms   []Warning  `json:"alarms,omitempty"`    // all warnings in full, also those that somebody has acknowledged
+	Door     string     `json:"door"`                // host:port of the responding node's door
+	API      string     `json:"api"`                 // TCP address of its admin API; "" if disabled
+	NewUsers *NewUsers  `json:"new_users,omitempty"` // absent in responses from older versions
+	Warnings []string   `json:"warnings"`            // the warnings that are neither acknowledged nor silenced, as text
+	Alarms   []Warning  `json:"alarms,omitempty"`    // all warnings with details, including acknowledged ones
 
-	// NodesByCPU is there from ManyNodes on: how many of those that are alive use less than 10 % of their processors, less
-	// than 20 %, and so on.
+	// NodesByCPU is a histogram of the live nodes' CPU usage, in ten buckets of 10% each. It is set only if the cluster has at
+	// least ManyNodes nodes.
 	NodesByCPU []int `json:"nodes_by_cpu,omitempty"`
 }
 
-// ManyNodes are more than somebody looks at one by one.
+// ManyNodes is the cluster size from which nodes are summarized, because there are too many to inspect individually.
 const ManyNodes = 50
 
-// NewUsers says whether somebody who has no session would get one now.
+// NewUsers says whether a user could open a new session now.
 type NewUsers struct {
-	Admitted bool      `json:"admitted"` // at one door at least
+	Admitted bool      `json:"admitted"` // at least one door would accept it
 	Refused  []Refusal `json:"refused"`  // the doors that would refuse
 }
 
-// Refusal is why the door of a node lets nobody in who has no session.
+// Refusal gives the reason why a node's door refuses new sessions.
 type Refusal struct {
 	Node   Ref    `json:"node"`
 	Reason string `json:"reason"`
@@ -152,7 +151,7 @@ type ClusterRef struct {
 	Name string `json:"name"`
 }
 
-// Servers counts the voters, and those of them that the answering node sees alive.
+// Servers counts the voters, and how many of them the responding node considers reachable.
 type Servers struct {
 	Voters    int `json:"voters"`
 	Reachable int `json:"reachable"`
@@ -169,12 +168,12 @@ type Counts struct {
 	TasksPaused    int `json:"tasks_paused"`
 	Running        int `json:"running"` // occurrences claimed or started
 
-	// The three numbers of tasks are 0 because this node does not know them: it was
-	// started without a quorum, and what it remembers has no tasks.
+	// TasksUnknown means that Tasks, TasksPaused and Running are 0 only because this node does not know them. It started without a
+	// quorum, and its cached state does not include tasks.
 	TasksUnknown bool `json:"tasks_unknown,omitempty"`
 }
 
-// Raft is the answering node's view of consensus.
+// Raft is the responding node's Raft status.
 type Raft struct {
 	State       string   `json:"state"` // leader, follower, candidate, ...
 	Term        uint64   `json:"term"`
@@ -186,7 +185,7 @@ type Raft struct {
 	Nonvoters   []Ref    `json:"nonvoters"`
 }
 
-// Cluster is the cluster's own row.
+// Cluster describes the cluster's ID, name and CA certificates.
 type Cluster struct {
 	Meta
 	Row
@@ -203,10 +202,10 @@ type Rename struct {
 	Name string `json:"name"`
 }
 
-// Central is the node that schedules now.
+// Central identifies the central node, which is the elected leader and schedules tasks.
 type Central struct {
 	Meta
-	Node   *Ref   `json:"node"` // null: none is known
+	Node   *Ref   `json:"node"` // null if no central node is known
 	Term   uint64 `json:"term"`
 	Quorum bool   `json:"quorum"`
 }
@@ -217,16 +216,16 @@ type CentralMove struct {
 	To string `json:"to,omitempty"`
 }
 
-// Whoami says how the caller is known.
+// Whoami describes the caller's identity and permissions.
 type Whoami struct {
 	Meta
 	Kind    string    `json:"kind"`           // token, user or local
 	ID      string    `json:"id"`             // token ID, PROVIDER/NAME of a user, or user name on the socket
-	Name    string    `json:"name"`           // of the token, or the user
+	Name    string    `json:"name"`           // name of the token or the user
 	Role    string    `json:"role"`           // as in Token
 	Rule    string    `json:"rule,omitempty"` // the entry of sign_in.roles that gives a user the role
 	Expires time.Time `json:"expires,omitzero"`
-	Node    Ref       `json:"node"` // who answers
+	Node    Ref       `json:"node"` // the responding node
 
 	// Documents, Tags and Tasks are what the token is limited to, as in Token.
 	Documents []string `json:"documents,omitempty"`
@@ -234,17 +233,17 @@ type Whoami struct {
 	Tags      []string `json:"tags,omitempty"`
 }
 
-// Health is for load balancers and monitors: 200 with "ok", else 503.
+// Health is the response for load balancers and monitors. Its HTTP status is 200 if Status is "ok", and 503 otherwise.
 type Health struct {
 	Meta
 	Status string `json:"status"` // ok, no_quorum or no_state
 
-	// Whether somebody who has no session would get one at this node's door now: admitted or refused, and why. It
-	// does not change the status.
+	// NewUsers says whether this node's door would open a new session now: admitted or refused. Reason explains a refusal. Neither
+	// affects Status.
 	NewUsers string `json:"new_users,omitempty"`
 	Reason   string `json:"reason,omitempty"`
 
-	// UnreachableVoters counts the voters that are down or cut off. It does not change the status either.
+	// UnreachableVoters counts the voters that are down or cut off. It does not affect Status.
 	UnreachableVoters int `json:"unreachable_voters,omitempty"`
 
 	// UnpublishedFolders counts the library folders, on all nodes, whose saved files do not reach the other nodes.
@@ -257,14 +256,14 @@ const (
 	NewUsersRefused  = "refused"
 )
 
-// States of Health.
+// Values of Health.Status.
 const (
 	HealthOK       = "ok"
 	HealthNoQuorum = "no_quorum"
 	HealthNoState  = "no_state"
 )
 
-// HTTPStatus is the status that the answer comes with.
+// HTTPStatus returns the status code of the response.
 func (h Health) HTTPStatus() int {
 	if h.Status == HealthOK {
 		return http.StatusOK

@@ -19,25 +19,25 @@ const (
 	DebugHeap       = "heap"
 )
 
-// maxDebug bounds a page of Debug: two thousand lines of log take up to 8 MiB.
+// maxDebug limits the size of a debug page. Two thousand log lines can take up to 8 MiB.
 const maxDebug = 64 << 20
 
-// Debug is one of the agent's pages about itself, for an administrator on the agent's
-// own machine. Secrets are taken out.
+// Debug returns one of the agent's diagnostic pages, with secrets removed. Only an administrator on the agent's own machine may
+// call it.
 func (c *Client) Debug(ctx context.Context, page string) ([]byte, error) {
 	return c.raw(ctx, "/v1/debug/"+segment(page), nil)
 }
 
-// CPUProfile measures the agent for so long, rounded to seconds (1 to 60), and returns
-// the profile in pprof's format. Give ctx a few seconds more.
+// CPUProfile profiles the agent for the given duration, rounded to 1 to 60 seconds, and returns the profile in pprof format. The
+// deadline of ctx should be a few seconds longer.
 func (c *Client) CPUProfile(ctx context.Context, length time.Duration) ([]byte, error) {
 	return c.raw(ctx, "/v1/debug/cpu", url.Values{"seconds": {strconv.Itoa(int(length.Round(time.Second) / time.Second))}})
 }
 
-// Metrics are the agent's own in Prometheus' text format.
+// Metrics returns the agent's metrics in the Prometheus text format.
 func (c *Client) Metrics(ctx context.Context) ([]byte, error) { return c.raw(ctx, "/metrics", nil) }
 
-// raw reads an answer that is not JSON.
+// raw returns the body of a GET response without decoding it.
 func (c *Client) raw(ctx context.Context, path string, values url.Values) ([]byte, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -59,7 +59,7 @@ func (c *Client) raw(ctx context.Context, path string, values url.Values) ([]byt
 		return nil, c.unreachable(ctx, err)
 	}
 	if len(b) > maxDebug {
-		return nil, fmt.Errorf("%s: the answer is over %d bytes", path, maxDebug)
+		return nil, fmt.Errorf("%s: the response is larger than %d bytes", path, maxDebug)
 	}
 	return b, nil
 }

@@ -1,9 +1,7 @@
-// Package api is the admin API as its callers see it: the documents that it takes and answers
-// with, the codes of its problems, and a typed Client.
+// Package api is the client side of the admin API. It defines the request and response types, the error codes, and a typed Client.
 //
 //	command line, console, scripts, your programs --> Client --HTTP--> agent/admin
 //
-// It knows neither the server nor the replicated state, only the vocabulary of fsm/peer, so that
-// a program which uses it links nothing else of usher. The documents only grow: a field that was
-// released keeps its name and its meaning.
+// The only usher package that it imports is fsm/peer, so programs that use it do not link the server or the state machine. The
+// types stay backward compatible: fields may be added, but a released field keeps its name and meaning.
 package api

@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// Doctor is what a node finds of itself, and of the way to the others and back.
+// Doctor holds the results of a node's checks of itself and of its connections to and from other nodes.
 type Doctor struct {
 	Meta
-	Node   Ref       `json:"node"` // who answers
+	Node   Ref       `json:"node"` // the responding node
 	At     time.Time `json:"at"`
 	Checks []Line    `json:"checks"`
 }
 
-// Verdict says how something is.
+// Verdict is the result of a check.
 type Verdict string
 
-// Verdicts. Failed is what keeps the node or its users from working, now or at the next
-// start; a warning is what should not stay as it is.
+// Verdicts. VerdictFailed means that the node or its users cannot work, now or after the next restart. VerdictWarning means that
+// something should be fixed.
 const (
 	VerdictOK      Verdict = "ok"
 	VerdictWarning Verdict = "warning"
@@ -28,13 +28,13 @@ const (
 
 // Line is the outcome of one check.
 type Line struct {
-	Check   string  `json:"check"` // what was looked at; unique among the lines of a node
+	Check   string  `json:"check"` // name of the check; unique within a node's results
 	Verdict Verdict `json:"verdict"`
 	Seen    string  `json:"seen"`           // what was found
-	Next    string  `json:"next,omitempty"` // what to do; "" for what is well
+	Next    string  `json:"next,omitempty"` // what to do; "" if nothing is wrong
 }
 
-// As is the line with another verdict, and what to do about it.
+// As returns a copy of the line with the given verdict and advice.
 func (l Line) As(v Verdict, next string) Line {
 	l.Verdict, l.Next = v, next
 	return l
@@ -49,12 +49,12 @@ func Tally(lines []Line) map[Verdict]int {
 	return out
 }
 
-// DoctorOf has the node that is asked pass the question on to another one, by name or ID.
+// DoctorOf is like Doctor, but has the request forwarded to another node, given by name or ID.
 func (c *Client) DoctorOf(ctx context.Context, node string, opts ...Option) (Doctor, error) {
 	return exchange[Doctor](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/doctor", nil, opts)
 }
 
-// Doctor asks a node to examine itself. Give ctx ten seconds and a little more.
+// Doctor runs the checks on the responding node. The deadline of ctx should allow a little more than ten seconds.
 func (c *Client) Doctor(ctx context.Context, opts ...Option) (Doctor, error) {
 	return exchange[Doctor](ctx, c, http.MethodPost, "/v1/doctor", nil, opts)
 }

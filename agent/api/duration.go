@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Duration is a time.Duration that is text in JSON: "1h30m".
+// Duration is a time.Duration that is encoded in JSON as a string, such as "1h30m".
 type Duration time.Duration
 
-// D converts back.
+// D returns d as a time.Duration.
 func (d Duration) D() time.Duration { return time.Duration(d) }
 
-// String is Go's form without zero parts at the end: 30m, not 30m0s.
+// String is like time.Duration.String, but omits trailing zero units: 30m instead of 30m0s.
 func (d Duration) String() string {
 	s := time.Duration(d).String()
 	if strings.HasSuffix(s, "m0s") {

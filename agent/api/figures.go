@@ -7,75 +7,78 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Figures are values over time, of the cluster or of one node: each series has one value for each step, the oldest
-// first, and Unknown where nobody was there to count. Minutes that are not over are left out.
+// Figures holds time series of statistics for the cluster or one node. Each series has one value per step, oldest first, and
+// Unknown where no data was recorded. The current, incomplete minute is omitted.
 type Figures struct {
 	Meta
-	Node *Ref      `json:"node,omitempty"` // whose they are; absent: the cluster's
+	Node *Ref      `json:"node,omitempty"` // absent for statistics of the whole cluster
 	From time.Time `json:"from"`           // when the first step began
-	Step Duration  `json:"step"`           // 1m, or what was asked for
+	Step Duration  `json:"step"`           // the requested step; 1m by default
 
 	Sessions  []int `json:"sessions"`
-	Users     []int `json:"users"` // different ones; who has sessions on several nodes counts on each
+	Users     []int `json:"users"` // distinct users; a user with sessions on several nodes counts once per node
 	Requests  []int `json:"requests"`
-	Failures  []int `json:"failures"`   // requests that were answered with a status of 500 or more, or not at all
-	AnswerP50 []int `json:"answer_p50"` // milliseconds in which half of the requests were answered
-	AnswerP95 []int `json:"answer_p95"` // the same for 95 %
+	Failures  []int `json:"failures"`   // requests that got a 5xx status or no response
+	AnswerP50 []int `json:"answer_p50"` // median response time in milliseconds
+	AnswerP95 []int `json:"answer_p95"` // 95th percentile of the response time in milliseconds
 	CPU       []int `json:"cpu_permille"`
-	Memory    []int `json:"memory_permille"` // in use
-	Running   []int `json:"running"`         // runs of tasks
-	Failed    []int `json:"failed"`          // runs of tasks that failed, or were lost
-	Nodes     []int `json:"nodes"`           // alive
+	Memory    []int `json:"memory_permille"` // memory in use
+	Running   []int `json:"running"`         // task runs in progress
+	Failed    []int `json:"failed"`          // task runs that failed or were lost
+	Nodes     []int `json:"nodes"`           // live nodes
 
-	Absences []Absence `json:"absences,omitempty"` // as the node that answers saw them, by when they began
+	Absences []Absence `json:"absences,omitempty"` // outages that the responding node observed, by start time
 
-	// OfNodes is for agents that have just started: the sessions of each node, the most of every ten minutes up to now.
+	// OfNodes holds each node's peak number of sessions for every ten minutes up to now. It is sent only to agents that have just
+	// started.
 	OfNodes map[peer.ID][]int `json:"of_nodes,omitempty"`
 }
 
-// Absence is a time in which a node counted as failed, or had left.
+// Absence is a period during which a node had failed or left.
 type Absence struct {
 	Node    Ref       `json:"node"`
 	From    time.Time `json:"from"`
-	Until   time.Time `json:"until,omitzero"`    // absent: it is still away
-	Stopped bool      `json:"stopped,omitempty"` // its agent said that it would go
-	Removed bool      `json:"removed,omitempty"` // the node is no member any more; an absence ends with that
+	Until   time.Time `json:"until,omitzero"`    // absent if the node is still down
+	Stopped bool      `json:"stopped,omitempty"` // the agent announced its shutdown
+	Removed bool      `json:"removed,omitempty"` // the node was removed from the cluster, which ends an absence
 }
 
-// Unknown is a value of Figures for a time of which nothing is known.
+// Unknown marks a step in Figures for which there is no data.
 const Unknown = -1
 
-// DayRuns are the runs of tasks of the last 24 hours, as many as a chart has room for: first those that failed, then the longest.
+// DayRuns holds the task runs of the last 24 hours for a chart. If there are too many, it keeps the failed ones first, and then the
+// longest.
 type DayRuns struct {
 	Meta
 	From   time.Time `json:"from"`
-	Ended  int       `json:"ended"`  // all that ended since then
-	Failed int       `json:"failed"` // those of them that failed, were lost or were missed
-	Runs   []DayRun  `json:"runs"`   // by when they began; also those that go on
+	Ended  int       `json:"ended"`  // number of runs that ended since From
+	Failed int       `json:"failed"` // how many of those failed, were lost or were missed
+	Runs   []DayRun  `json:"runs"`   // sorted by start time; includes runs in progress
 }
 
-// DayRun is an occurrence in a chart of the day.
+// DayRun is one run in DayRuns.
 type DayRun struct {
 	ID    string    `json:"id"`
 	Task  string    `json:"task"`
 	State string    `json:"state"`
-	Began time.Time `json:"began"`          // the first attempt; when it ended, if there was none
-	Ended time.Time `json:"ended,omitzero"` // absent: it goes on
+	Began time.Time `json:"began"`          // start of the first attempt, or the end time if there was no attempt
+	Ended time.Time `json:"ended,omitzero"` // absent while the run is in progress
 }
 
-// DayRuns are those of all nodes, or of one by name or ID.
+// DayRuns returns the runs of the last 24 hours on one node, given by name or ID, or on all nodes if node is "".
 func (c *Client) DayRuns(ctx context.Context, node string, opts ...Option) (DayRuns, error) {
 	return get[DayRuns](ctx, c, "/v1/figures/runs", append(opts[:len(opts):len(opts)], param("node", node)))
 }
 
-// FiguresFilter says which figures; empty fields are the cluster's whole day in minutes.
+// FiguresFilter selects statistics. The zero value selects the whole cluster's last 24 hours, with one value per minute.
 type FiguresFilter struct {
 	Node  string   // name or ID
-	Since string   // from then on: a time (RFC 3339), or how long ago
-	Step  Duration // whole minutes up to 1h: sums of what is counted, the highest of all else
+	Since string   // start time: see ParseSince
+	Step  Duration // whole minutes up to 1h; counters are summed over a step, and other series give their maximum
 }
 
-// Figures are the last day's values, a value a minute. Any node answers for the cluster; a node's own are asked of it.
+// Figures returns the statistics of the last 24 hours. Every node has those of the cluster. A request for one node's statistics is
+// forwarded to that node.
 func (c *Client) Figures(ctx context.Context, f FiguresFilter, opts ...Option) (Figures, error) {
 	opts = append(opts[:len(opts):len(opts)], param("node", f.Node), param("since", f.Since))
 	if f.Step > 0 {

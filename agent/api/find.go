@@ -1,24 +1,24 @@
 package api
 
-// Totals counts the rows of a list that can be searched, on all its pages.
+// Totals counts the rows of a searchable list, across all pages.
 type Totals struct {
-	Rows int `json:"rows"` // that match everything that was asked
-	All  int `json:"all"`  // that match everything but the state
-	// States counts those of All by state: what InState takes. Rows may be in several, or in none.
+	Rows int `json:"rows"` // rows that match all filters
+	All  int `json:"all"`  // rows that match if the state filter is ignored
+	// States breaks All down by state. Its keys are the values that InState accepts. A row may be in several states, or in none.
 	//
-	//	nodes      active, draining, standby; away: does not answer
+	//	nodes      active, draining, standby, away (unreachable)
 	//	engines    healthy, unhealthy, dead, unknown
-	//	sessions   the names of their nodes
-	//	documents  loaded: an engine holds it; idle: only tasks know it
-	//	tasks      failed: its last run did; running, waiting, paused
-	//	settings   changed; and what stands before the first dot of the keys
+	//	sessions   the name of the session's node
+	//	documents  loaded (in an engine), idle (only tasks refer to it)
+	//	tasks      failed (in its last run), running, waiting, paused
+	//	settings   changed, and the part of the key before the first dot
 	States map[string]int `json:"states"`
 }
 
-// Search asks for the rows of a list in which every word of text stands somewhere, in any case.
+// Search selects the rows of a list that contain every word of text, ignoring case.
 func Search(text string) Option { return param("search", text) }
 
-// Sort asks for a list in another order: the name of a column, with - before it for the highest first.
+// Sort sorts a list by a column. A leading - gives descending order. The columns are:
 //
 //	nodes      name, state, sessions, cpu, memory
 //	engines    name, node, health, sessions
@@ -28,5 +28,5 @@ func Search(text string) Option { return param("search", text) }
 //	settings   key, changed
 func Sort(column string) Option { return param("sort", column) }
 
-// InState asks for the rows in one of the states that Totals counts.
+// InState selects the rows in one of the states listed in Totals.States.
 func InState(state string) Option { return param("state", state) }

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// GrantSpec is what an operator says of a grant: the body of PUT /v1/grants/{name}.
+// GrantSpec is the definition of a grant, and the body of PUT /v1/grants/{name}.
 type GrantSpec struct {
-	Application string   `json:"application,omitempty"` // default by default
-	Document    string   `json:"document,omitempty"`    // pattern of documents' names, with * and ?
-	Path        string   `json:"path,omitempty"`        // or of paths
+	Application string   `json:"application,omitempty"` // "" means the default application
+	Document    string   `json:"document,omitempty"`    // pattern of document names, with * and ?
+	Path        string   `json:"path,omitempty"`        // pattern of paths, as an alternative to Document
 	To          []string `json:"to"`                    // user:NAME, group:NAME, signed-in or anyone
 }
 
@@ -22,7 +22,7 @@ type Grant struct {
 	GrantSpec
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
-	Warnings []string  `json:"warnings,omitempty"` // what an operator may expect of it, and is not so; not in lists
+	Warnings []string  `json:"warnings,omitempty"` // ways in which the grant has less effect than expected; omitted in lists
 }
 
 // Grants lists the grants, by name.
@@ -30,18 +30,18 @@ func (c *Client) Grants(ctx context.Context, opts ...Option) (List[Grant], error
 	return get[List[Grant]](ctx, c, "/v1/grants", opts)
 }
 
-// Grant is one grant.
+// Grant returns one grant.
 func (c *Client) Grant(ctx context.Context, name string, opts ...Option) (Grant, error) {
 	return get[Grant](ctx, c, "/v1/grants/"+segment(name), opts)
 }
 
-// PutGrant makes or changes a grant; see IfAbsent and IfMatch. The first one of an application closes it to whomever no grant
-// names.
+// PutGrant creates or updates a grant. See IfAbsent and IfMatch. After an application's first grant, only users with a grant can
+// access it.
 func (c *Client) PutGrant(ctx context.Context, name string, g GrantSpec, opts ...Option) (Grant, error) {
 	return exchange[Grant](ctx, c, http.MethodPut, "/v1/grants/"+segment(name), g, opts)
 }
 
-// RemoveGrant takes a grant back. What is open because of it ends.
+// RemoveGrant removes a grant, and ends any current access that depends on it.
 func (c *Client) RemoveGrant(ctx context.Context, name string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/grants/"+segment(name), nil, opts)
 	return err

@@ -13,48 +13,53 @@ import (
 	"time"
 )
 
-// LibrarySpec is what an operator says of a library: the body of PUT /v1/libraries/{name}.
+// LibrarySpec is the definition of a library, and the body of PUT /v1/libraries/{name}.
 type LibrarySpec struct {
-	Mode   string   `json:"mode,omitempty"`   // "publish" (default): files change by usher alone; "folder": also by whoever writes to a folder of it
-	Copies *int     `json:"copies,omitempty"` // disks that a change waits for; default 2
-	Least  *int     `json:"least,omitempty"`  // disks without which there is no change; default 1
-	Quota  int64    `json:"quota,omitempty"`  // bytes of the present files; 0: no limit
-	Tags   []string `json:"tags,omitempty"`   // of the nodes that carry it; none: all nodes with an engine
-	Ignore []string `json:"ignore,omitempty"` // patterns of paths that it never takes
+	// Mode is "publish" (the default) if files change only through usher, or "folder" if writes to a replica's folder also change
+	// them.
+	Mode   string   `json:"mode,omitempty"`
+	Copies *int     `json:"copies,omitempty"` // number of replicas that a change waits for; default 2
+	Least  *int     `json:"least,omitempty"`  // a change fails with fewer replicas than this; default 1
+	Quota  int64    `json:"quota,omitempty"`  // limit on the total bytes of the current files; 0 for none
+	Tags   []string `json:"tags,omitempty"`   // tags of the nodes that get a replica; by default, all nodes with an engine
+	Ignore []string `json:"ignore,omitempty"` // patterns of paths that are never added to the library
 }
 
-// Library is a folder of files that nodes keep equal.
+// Library is a folder that is replicated across nodes.
 type Library struct {
 	Meta
 	Row
-	Name     string    `json:"name"`
-	Mode     string    `json:"mode"` // "publish" or "folder"
-	Copies   int       `json:"copies"`
-	Least    int       `json:"least"`
-	Quota    int64     `json:"quota,omitempty"`
-	Tags     []string  `json:"tags"`
-	Ignore   []string  `json:"ignore"`
-	Files    int       `json:"files"` // present ones
-	Bytes    int64     `json:"bytes"`
-	Latest   uint64    `json:"latest,omitempty"`   // revision of the latest change of a file
-	Restored uint64    `json:"restored,omitempty"` // revision at which the state was restored from a snapshot, or recovered: it may lack files from before
+	Name   string   `json:"name"`
+	Mode   string   `json:"mode"` // "publish" or "folder"
+	Copies int      `json:"copies"`
+	Least  int      `json:"least"`
+	Quota  int64    `json:"quota,omitempty"`
+	Tags   []string `json:"tags"`
+	Ignore []string `json:"ignore"`
+	Files  int      `json:"files"` // number of current files
+	Bytes  int64    `json:"bytes"`
+	Latest uint64   `json:"latest,omitempty"` // revision of the latest change of a file
+	// Restored is the revision at which the state was restored from a snapshot or recovered. Files published before then may be
+	// missing.
+	Restored uint64    `json:"restored,omitempty"`
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
 	Carriers []Carrier `json:"carriers"`
-	Whole    int       `json:"whole,omitempty"` // carriers that have all files; this and Behind count those, too, that FewCarriers leaves out
-	Behind   int       `json:"behind,omitempty"`
+	// Whole counts the replicas that have all files, and Behind counts the others. Both include replicas that FewCarriers omits.
+	Whole  int `json:"whole,omitempty"`
+	Behind int `json:"behind,omitempty"`
 }
 
-// FewCarriers has a library name so many at most: the node that answers, then those that are behind.
+// FewCarriers limits how many replicas are listed per library. It prefers the responding node, and then replicas that are behind.
 func FewCarriers(most int) Option { return param("carriers", strconv.Itoa(most)) }
 
-// From these shares of a quota on there are warnings, in percent.
+// Percentages of a library's quota at which a warning appears and at which it becomes critical.
 const (
 	QuotaWarning = 80
 	QuotaUrgent  = 95
 )
 
-// QuotaUsed is how much of a quota is in use, in percent; 0 without a quota.
+// QuotaUsed returns the percentage of a quota that is in use, or 0 if there is no quota.
 func QuotaUsed(bytes, quota int64) int {
 	if quota <= 0 {
 		return 0
@@ -62,22 +67,22 @@ func QuotaUsed(bytes, quota int64) int {
 	return int(float64(bytes) / float64(quota) * 100)
 }
 
-// Codes of warnings about one node's copy of a library.
+// Codes of warnings about one replica of a library.
 const (
 	WarnLibraryUnpublished = "library_unpublished" // its folder has changes that other nodes do not get
 	WarnLibraryBehind      = "library_behind"      // it does not get the changes of other nodes
-	WarnLibrarySetAside    = "library_set_aside"   // saved files have lost a conflict
+	WarnLibrarySetAside    = "library_set_aside"   // saved files were set aside after a conflict
 )
 
-// Carrier is a node with a copy of a library.
+// Carrier describes one node's replica of a library.
 type Carrier struct {
 	Node     Ref       `json:"node"`
-	Folder   string    `json:"folder"`   // "": the node has none yet, or leaves it alone
-	Complete bool      `json:"complete"` // every file is in place, as far as the node said
-	Missing  int       `json:"missing"`  // files that were not
+	Folder   string    `json:"folder"`   // "" if the node has no folder yet, or has not taken it over
+	Complete bool      `json:"complete"` // the node's last report said that it has all files
+	Missing  int       `json:"missing"`  // number of files missing in that report
 	Problem  string    `json:"problem,omitempty"`
 	Warning  string    `json:"warning,omitempty"` // files that are not published, out of date or set aside
-	At       time.Time `json:"at,omitzero"`       // when it said so
+	At       time.Time `json:"at,omitzero"`       // time of the node's last report
 }
 
 // File is a version of a file in a library.
@@ -86,65 +91,65 @@ type File struct {
 	Row
 	Library    string    `json:"library"`
 	Path       string    `json:"path"`
-	Revision   uint64    `json:"revision"` // names the version
+	Revision   uint64    `json:"revision"` // identifies the version
 	Deleted    bool      `json:"deleted,omitempty"`
 	Executable bool      `json:"executable,omitempty"`
-	Content    string    `json:"content,omitempty"` // names the bytes
+	Content    string    `json:"content,omitempty"` // ID of the content
 	Size       int64     `json:"size"`
-	Changed    time.Time `json:"changed,omitzero"` // the file's own time
+	Changed    time.Time `json:"changed,omitzero"` // the file's modification time
 	At         time.Time `json:"at"`               // when it was published
 	By         string    `json:"by"`
 	Run        uint64    `json:"run,omitempty"` // fence of the run that wrote it: see Occurrence.Fence
-	Nodes      []Ref     `json:"nodes"`         // that had it then
+	Nodes      []Ref     `json:"nodes"`         // the nodes that had it when it was published
 }
 
-// Entry is a file in a folder of a library, or a folder in it with all that is below.
+// Entry is a file or a subfolder in a library folder. A subfolder's entry summarizes all files below it.
 type Entry struct {
-	Path     string    `json:"path"` // of a folder with a slash at the end
+	Path     string    `json:"path"` // ends with a slash for a folder
 	Folder   bool      `json:"folder,omitempty"`
-	Files    int       `json:"files"` // 1, or how many are in the folder
-	Size     int64     `json:"size"`  // of all of them
-	At       time.Time `json:"at"`    // when it was published, or the last of them
+	Files    int       `json:"files"` // 1 for a file, or the number of files below a folder
+	Size     int64     `json:"size"`  // total size in bytes
+	At       time.Time `json:"at"`    // when the file, or a folder's newest file, was published
 	By       string    `json:"by"`
 	Revision uint64    `json:"revision"`
 	Deleted  bool      `json:"deleted,omitempty"`
 }
 
-// FileVersions is the answer of GET /v1/libraries/{name}/files/{path}: the newest version first.
+// FileVersions is the response to GET /v1/libraries/{name}/files/{path}. It lists the newest version first.
 type FileVersions struct {
 	Meta
 	Items []File         `json:"items"`
-	Aside []ConflictFile `json:"aside,omitempty"` // saved versions that lost a conflict, on the nodes that answer
+	Aside []ConflictFile `json:"aside,omitempty"` // versions that reachable nodes have set aside after a conflict
 }
 
-// FileChange is one change of a library. One of Content, From and Delete says what becomes of the path.
+// FileChange is a change to one path in a library. Exactly one of Content, From and Delete must be set.
 type FileChange struct {
 	Path       string     `json:"path"`
-	Content    string     `json:"content,omitempty"` // of an upload, or of any version in the library
-	Size       int64      `json:"size,omitempty"`    // of the upload
-	From       string     `json:"from,omitempty"`    // another path, or PATH@REVISION, whose bytes and time it gets
+	Content    string     `json:"content,omitempty"` // content ID of an upload, or of any version in the library
+	Size       int64      `json:"size,omitempty"`    // size of the upload
+	From       string     `json:"from,omitempty"`    // PATH or PATH@REVISION whose content and modification time are copied
 	Delete     bool       `json:"delete,omitempty"`
 	Executable bool       `json:"executable,omitempty"`
-	Changed    *time.Time `json:"changed,omitempty"` // the file's own time; by default now
-	Etag       string     `json:"etag,omitempty"`    // only if the file has it; "*": only if there is none
+	Changed    *time.Time `json:"changed,omitempty"` // modification time; defaults to now
+	Etag       string     `json:"etag,omitempty"`    // the etag that the file must have; "*" if it must not exist
 }
 
-// FileChanges is the body of POST /v1/libraries/{name}/changes: they take effect together or not at all.
+// FileChanges is the body of POST /v1/libraries/{name}/changes. The changes are applied atomically.
 type FileChanges struct {
 	Changes []FileChange `json:"changes"`
 }
 
-// Published says what became of changes.
+// Published is the result of a successful change to a library.
 type Published struct {
 	Meta
 	Files  int    `json:"files"`
 	Bytes  int64  `json:"bytes"`
-	Nodes  []Ref  `json:"nodes"`  // whose disks have the files
-	Copies int    `json:"copies"` // that the library wants; with fewer nodes the others are still behind
+	Nodes  []Ref  `json:"nodes"`  // the nodes that have stored the files
+	Copies int    `json:"copies"` // the desired number of replicas; if Nodes has fewer, the rest are still behind
 	At     uint64 `json:"revision"`
 }
 
-// FileProgress tells how far the copies are that a change waits for.
+// FileProgress is the progress of the replication that a change is waiting for.
 type FileProgress struct {
 	Files    int   `json:"files"`
 	AllFiles int   `json:"all_files"`
@@ -152,14 +157,14 @@ type FileProgress struct {
 	AllBytes int64 `json:"all_bytes"`
 }
 
-// PublishLine is a line of the answer of POST /v1/libraries/{name}/changes?progress.
+// PublishLine is one line of the response to POST /v1/libraries/{name}/changes?progress.
 type PublishLine struct {
 	Progress  *FileProgress `json:"progress,omitempty"`
-	Published *Published    `json:"published,omitempty"` // the last line, if it succeeded
-	Problem   *Problem      `json:"problem,omitempty"`   // the last line, if not
+	Published *Published    `json:"published,omitempty"` // the last line, on success
+	Problem   *Problem      `json:"problem,omitempty"`   // the last line, on failure
 }
 
-// Upload names bytes that a change can use within a day, at the node that took them.
+// Upload identifies uploaded content. A change can refer to it for one day, on the node that received the upload.
 type Upload struct {
 	Meta
 	Content string `json:"content"`
@@ -168,43 +173,43 @@ type Upload struct {
 
 // CleanSpec is the body of POST /v1/libraries/{name}/clean.
 type CleanSpec struct {
-	Older Duration `json:"older"` // forget versions that were replaced longer ago
+	Older Duration `json:"older"` // delete versions that were replaced longer ago than this
 	Dry   bool     `json:"dry_run,omitempty"`
 }
 
-// Cleaned says what was forgotten, or would be.
+// Cleaned counts the old versions that were deleted, or that a dry run would delete.
 type Cleaned struct {
 	Meta
 	Versions int   `json:"versions"`
-	Bytes    int64 `json:"bytes"` // that each copy has more room, at most
+	Bytes    int64 `json:"bytes"` // upper bound on the space freed in each replica
 }
 
-// LibraryFolder is what only the node that is asked knows of its copy.
+// LibraryFolder holds details of the responding node's replica that other nodes do not know.
 type LibraryFolder struct {
 	Meta
 	Folder  string      `json:"folder"`
-	Missing []string    `json:"missing"` // paths whose bytes are on their way, the first 1,000
-	Aside   []AsideFile `json:"aside"`   // what others had put where a version belonged, the latest first
+	Missing []string    `json:"missing"` // the first 1,000 paths whose content has not arrived yet
+	Aside   []AsideFile `json:"aside"`   // files that were moved out of the way of library files, newest first
 	Problem string      `json:"problem,omitempty"`
-	Free    int64       `json:"free"` // bytes that the disk has room for
+	Free    int64       `json:"free"` // free disk space in bytes
 
-	// Of a library of mode folder.
-	Refused []RefusedFile `json:"refused"`        // files in the folder that the library does not take
-	Gone    int           `json:"gone,omitempty"` // files that are gone from the folder, so many that somebody has to confirm it
+	// The remaining fields apply only to libraries in folder mode.
+	Refused []RefusedFile `json:"refused"`        // files in the folder that cannot be added to the library
+	Gone    int           `json:"gone,omitempty"` // number of deleted files, if there are so many that they need confirmation
 }
 
-// RefusedFile is a file in the folder of a library that cannot be in the library.
+// RefusedFile is a file in a replica's folder that cannot be added to the library.
 type RefusedFile struct {
 	Path string `json:"path"`
 	Why  string `json:"why"`
 }
 
-// ConfirmSpec says what becomes of a folder that a node left alone, or of files that are gone from one.
+// ConfirmSpec is the body of POST /v1/libraries/{name}/confirm. See Client.ConfirmFolder.
 type ConfirmSpec struct {
-	PutBack bool `json:"put_back,omitempty"` // they come back; else they are deleted in the library, too
+	PutBack bool `json:"put_back,omitempty"` // restore the missing files, instead of deleting them from the library
 }
 
-// AsideFile is a file that somebody else had put into a library's folder.
+// AsideFile is a file that another program wrote to a replica's folder, and that usher has moved out of the way.
 type AsideFile struct {
 	Path string    `json:"path"`
 	Kept string    `json:"kept"` // where it is now
@@ -220,7 +225,7 @@ type ConflictFile struct {
 	Size int64     `json:"size"`
 }
 
-// filePath escapes a path, whose slashes stay.
+// filePath escapes a path for use in a URL, but keeps its slashes.
 func filePath(path string) string {
 	parts := strings.Split(path, "/")
 	for i, p := range parts {
@@ -234,23 +239,23 @@ func (c *Client) Libraries(ctx context.Context, opts ...Option) (List[Library], 
 	return get[List[Library]](ctx, c, "/v1/libraries", opts)
 }
 
-// Library is one library.
+// Library returns one library.
 func (c *Client) Library(ctx context.Context, name string, opts ...Option) (Library, error) {
 	return get[Library](ctx, c, "/v1/libraries/"+segment(name), opts)
 }
 
-// PutLibrary makes or changes a library; see IfAbsent and IfMatch.
+// PutLibrary creates or updates a library. See IfAbsent and IfMatch.
 func (c *Client) PutLibrary(ctx context.Context, name string, s LibrarySpec, opts ...Option) (Library, error) {
 	return exchange[Library](ctx, c, http.MethodPut, "/v1/libraries/"+segment(name), s, opts)
 }
 
-// RemoveLibrary ends a library. The files stay in the folders of its nodes.
+// RemoveLibrary removes a library. Its files stay in the folders on the nodes.
 func (c *Client) RemoveLibrary(ctx context.Context, name string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/libraries/"+segment(name), nil, opts)
 	return err
 }
 
-// Below names the beginning of paths.
+// Below selects the files whose paths have a prefix.
 func Below(prefix string) Option { return param("prefix", prefix) }
 
 // WithDeleted lists deleted files, too.
@@ -261,7 +266,7 @@ func (c *Client) Files(ctx context.Context, library string, opts ...Option) (Lis
 	return get[List[File]](ctx, c, "/v1/libraries/"+segment(library)+"/files", opts)
 }
 
-// Browse lists a folder of a library, "" for its top. A search finds the files of all folders below it.
+// Browse lists a folder of a library, or its root if folder is "". With Search, it lists the matching files at any depth.
 func (c *Client) Browse(ctx context.Context, library, folder string, opts ...Option) (List[Entry], error) {
 	if folder != "" {
 		opts = append(opts[:len(opts):len(opts)], param("folder", folder))
@@ -269,36 +274,38 @@ func (c *Client) Browse(ctx context.Context, library, folder string, opts ...Opt
 	return get[List[Entry]](ctx, c, "/v1/libraries/"+segment(library)+"/browse", opts)
 }
 
-// WithPast lists past versions, too. Those have no etag.
+// WithPast includes old versions of files, which have no etag.
 func WithPast() Option { return param("past", "true") }
 
-// MissingFiles lists versions whose bytes no node has that answers. List.Missing names the nodes with a copy that did not.
+// MissingFiles lists the file versions whose content is on no reachable node. List.Missing names the replicas that did not respond.
 func (c *Client) MissingFiles(ctx context.Context, library string, opts ...Option) (List[File], error) {
 	return get[List[File]](ctx, c, "/v1/libraries/"+segment(library)+"/missing", opts)
 }
 
-// FileVersions are a file's versions, the newest first.
+// FileVersions returns a file's versions, newest first.
 func (c *Client) FileVersions(ctx context.Context, library, path string, opts ...Option) (FileVersions, error) {
 	return get[FileVersions](ctx, c, "/v1/libraries/"+segment(library)+"/files/"+filePath(path), opts)
 }
 
-// FileFolder is what the node that is asked knows of its copy of a library.
+// FileFolder returns details of the responding node's replica of a library.
 func (c *Client) FileFolder(ctx context.Context, library string, opts ...Option) (LibraryFolder, error) {
 	return get[LibraryFolder](ctx, c, "/v1/libraries/"+segment(library)+"/folder", opts)
 }
 
-// ConfirmFolder has the node that is asked take over a folder that it left alone, or delete what is gone from one.
+// ConfirmFolder allows the responding node to take over a folder that it has declined to use, or to delete from the library the
+// files that have disappeared from its folder.
 func (c *Client) ConfirmFolder(ctx context.Context, library string, s ConfirmSpec) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodPost, "/v1/libraries/"+segment(library)+"/confirm", s, nil)
 	return err
 }
 
-// CleanLibrary forgets past versions.
+// CleanLibrary deletes old versions of files.
 func (c *Client) CleanLibrary(ctx context.Context, library string, s CleanSpec) (Cleaned, error) {
 	return exchange[Cleaned](ctx, c, http.MethodPost, "/v1/libraries/"+segment(library)+"/clean", s, nil)
 }
 
-// OpenFile reads a file; revision 0 is the present version. The caller closes it.
+// OpenFile downloads a file and returns its content and size. Revision 0 means the current version. The caller must close the
+// reader.
 func (c *Client) OpenFile(ctx context.Context, library, path string, revision uint64) (io.ReadCloser, int64, error) {
 	target := "/v1/libraries/" + segment(library) + "/content/" + filePath(path)
 	if revision != 0 {
@@ -311,10 +318,10 @@ func (c *Client) OpenFile(ctx context.Context, library, path string, revision ui
 	return resp.Body, resp.ContentLength, nil
 }
 
-// MaxTransfers is how many files a client sends or gets at a time over connections that it keeps.
+// MaxTransfers is how many files a client can transfer concurrently while still reusing its connections.
 const MaxTransfers = 4
 
-// Upload sends bytes to the node that is asked. size -1 is not known. The caller closes body.
+// Upload sends content to the responding node for a later change. size is -1 if it is unknown. Upload does not close body.
 func (c *Client) Upload(ctx context.Context, library string, body io.Reader, size int64) (Upload, error) {
 	var out Upload
 	resp, err := c.stream(ctx, http.MethodPost, "/v1/libraries/"+segment(library)+"/uploads", "application/octet-stream", body, size)
@@ -325,7 +332,7 @@ func (c *Client) Upload(ctx context.Context, library string, body io.Reader, siz
 	return out, c.decode(resp, &out)
 }
 
-// ChangeFiles carries changes out together, and tells how far they are.
+// ChangeFiles applies changes atomically. It reports progress to the callback, which may be nil.
 func (c *Client) ChangeFiles(ctx context.Context, library string, changes []FileChange, tell func(FileProgress)) (Published, error) {
 	b, err := json.Marshal(FileChanges{changes})
 	if err != nil {
@@ -342,7 +349,7 @@ func (c *Client) ChangeFiles(ctx context.Context, library string, changes []File
 	for lines := json.NewDecoder(resp.Body); ; {
 		var line PublishLine
 		if err := lines.Decode(&line); err != nil {
-			return Published{}, fmt.Errorf("%w at %s: the answer ended early, and the changes may have taken effect: %w", ErrUnreachable, c.where, err)
+			return Published{}, fmt.Errorf("%w at %s: the response ended early, and the changes may have taken effect: %w", ErrUnreachable, c.where, err)
 		}
 		switch {
 		case line.Problem != nil:
@@ -355,7 +362,7 @@ func (c *Client) ChangeFiles(ctx context.Context, library string, changes []File
 	}
 }
 
-// askFirst is from which size on a node is asked whether it takes a body before that is sent: it may have no room.
+// askFirst is the body size from which the client sends Expect: 100-continue, because the node may lack the disk space.
 const askFirst = 1 << 20
 
 func setBody(req *http.Request, body io.Reader, size int64) {
@@ -367,7 +374,7 @@ func setBody(req *http.Request, body io.Reader, size int64) {
 		req.Header.Set("Expect", "100-continue")
 	}
 	req.Body, req.ContentLength = io.NopCloser(body), size
-	if s, ok := body.(io.Seeker); ok { // a kept connection may have been closed: then it is sent again over another
+	if s, ok := body.(io.Seeker); ok { // This lets net/http resend the body if a reused connection was closed.
 		req.GetBody = func() (io.ReadCloser, error) {
 			_, err := s.Seek(0, io.SeekStart)
 			return io.NopCloser(body), err
@@ -375,7 +382,7 @@ func setBody(req *http.Request, body io.Reader, size int64) {
 	}
 }
 
-// stream sends a body of any length, without a limit of time but that of ctx.
+// stream sends a request with a body of any size. Only ctx limits its duration.
 func (c *Client) stream(ctx context.Context, method, path, contentType string, body io.Reader, size int64) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
 	if err != nil {

@@ -9,47 +9,47 @@ import (
 // LicenseSpec is the body of PUT /v1/license and POST /v1/license/check.
 type LicenseSpec struct {
 	Text    string `json:"text"`              // the license file
-	Serial  string `json:"serial,omitempty"`  // as it came with the file; kept, not checked
-	Control string `json:"control,omitempty"` // the same; nobody sees it without the role license
+	Serial  string `json:"serial,omitempty"`  // the serial number supplied with the file; stored but not checked
+	Control string `json:"control,omitempty"` // the control number; stored but not checked, and shown only to the license role
 }
 
-// License is what the cluster may have, and what of it is taken.
+// License describes what the cluster's license allows, and how much of that is in use.
 type License struct {
 	Meta
-	Row                // of the last license that was applied or removed
+	Row                // identifies the last time a license was applied or removed
 	Standing string    `json:"standing"` // none, valid, ending, expired or not_yet_valid
 	Begins   time.Time `json:"begins,omitzero"`
-	Ends     time.Time `json:"ends,omitzero"`  // something that it grants now, next
-	Until    time.Time `json:"until,omitzero"` // all of it
+	Ends     time.Time `json:"ends,omitzero"`  // when the next of the currently valid terms expires
+	Until    time.Time `json:"until,omitzero"` // when the whole license expires
 	Serial   string    `json:"serial,omitempty"`
-	Signer   string    `json:"signer,omitempty"` // public key; absent: the file is not signed
+	Signer   string    `json:"signer,omitempty"` // public key; absent if the file is not signed
 	By       string    `json:"by,omitempty"`
 	At       time.Time `json:"at,omitzero"`
 
 	Terms   []LicenseTerm `json:"terms"`
-	Unknown []string      `json:"unknown"` // lines of the file that count nothing
+	Unknown []string      `json:"unknown"` // lines of the file that usher does not recognize
 	Nodes   LicenseNodes  `json:"nodes"`
 	Limited bool          `json:"limited"` // sessions need seats
 	Seats   []SeatUse     `json:"seats"`
 	Twins   []LicenseTwin `json:"twins"`
-	Notes   []string      `json:"notes"` // sentences for an operator
+	Notes   []string      `json:"notes"` // warnings and hints for the operator
 }
 
-// LicenseTerm is a number that a license grants.
+// LicenseTerm is a number of nodes, seats or tokens that a license grants for a period.
 type LicenseTerm struct {
 	Kind  string    `json:"kind"` // nodes, named, document, session, usage or token
 	Count int       `json:"count"`
 	From  time.Time `json:"from,omitzero"`
-	Until time.Time `json:"until,omitzero"` // exclusive; absent: for ever
-	Valid bool      `json:"valid"`          // now
+	Until time.Time `json:"until,omitzero"` // exclusive; absent if the term does not expire
+	Valid bool      `json:"valid"`          // the term is currently valid
 
-	Attribute string `json:"attribute,omitempty"` // the file's name for it
+	Attribute string `json:"attribute,omitempty"` // the term's name in the license file
 }
 
-// LicenseNodes are the nodes with engines.
+// LicenseNodes describes the nodes that count toward the license, which are those with engines.
 type LicenseNodes struct {
 	Active  int           `json:"active"`
-	Limit   int           `json:"limit,omitempty"` // absent: as many as there are
+	Limit   int           `json:"limit,omitempty"` // absent if there is no limit
 	Standby []StandbyNode `json:"standby"`
 }
 
@@ -59,14 +59,14 @@ type StandbyNode struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// SeatUse is what a license has of one kind, and how much of it is taken.
+// SeatUse gives the licensed number and the usage of one kind of seat.
 type SeatUse struct {
 	Kind      string `json:"kind"`
 	Owned     int    `json:"owned"`
-	Taken     int    `json:"taken"`     // with those that return
-	Returning int    `json:"returning"` // nobody uses them, and nobody else may have them yet
-	Leased    int    `json:"leased"`    // kept by nodes for when they reach no majority
-	Free      int    `json:"free"`      // with those that tokens buy; negative: more are taken than there are
+	Taken     int    `json:"taken"`     // includes the returning seats
+	Returning int    `json:"returning"` // no longer in use, but not yet available to other users
+	Leased    int    `json:"leased"`    // reserved by nodes for use without a quorum
+	Free      int    `json:"free"`      // includes seats that license tokens can buy; negative if too many are taken
 }
 
 // LicenseTwin is another cluster that has proved that it has the same license.
@@ -74,18 +74,18 @@ type LicenseTwin struct {
 	Cluster string    `json:"cluster"` // UUID
 	Name    string    `json:"name"`
 	Born    time.Time `json:"born"`
-	First   time.Time `json:"first"` // when that was known first
+	First   time.Time `json:"first"` // when the duplicate was first detected
 	Last    time.Time `json:"last"`
 }
 
-// LicenseChange is what another license changes, or has changed.
+// LicenseChange describes the effects of applying a license.
 type LicenseChange struct {
 	Meta
-	Row                   // of the license in force: before a check, after an application
-	Same    bool          `json:"same"`    // it is in force already
-	Changes []AuditChange `json:"changes"` // of the terms, and of what else counts
-	Losses  []string      `json:"losses"`  // sentences: what does not work any more afterwards
-	License License       `json:"license"` // as it would be, or is
+	Row                   // identifies the license that is current when the request ends
+	Same    bool          `json:"same"`    // this license is already the current one
+	Changes []AuditChange `json:"changes"` // changes to the terms and other properties
+	Losses  []string      `json:"losses"`  // descriptions of what stops working
+	License License       `json:"license"` // the resulting license
 }
 
 // LicenseEntry is a license that was applied, or the removal of one.
@@ -106,36 +106,36 @@ type LicenseFile struct {
 	Meta
 	Row
 	LicenseSpec
-	// Withheld says that Control is not shown: it is for the role license, and servers alone can open it.
+	// Withheld means that Control is omitted, because the caller lacks the license role or the node cannot decrypt it.
 	Withheld bool `json:"control_withheld,omitempty"`
 }
 
 // States of seats.
 const (
-	SeatAssigned  = "assigned"  // it belongs to a user, who has no session
-	SeatInUse     = "in_use"    // sessions are on it
-	SeatReleased  = "released"  // taken from its user, whose sessions go on
-	SeatReturning = "returning" // nobody uses it, and at Free somebody else may have it
+	SeatAssigned  = "assigned"  // assigned to a user who has no session
+	SeatInUse     = "in_use"    // used by at least one session
+	SeatReleased  = "released"  // withdrawn from its user, whose sessions continue
+	SeatReturning = "returning" // unused, and available to other users from Seat.Free on
 )
 
-// Seat is one that is taken.
+// Seat is a license seat that is not free.
 type Seat struct {
 	Meta
 	Row
 	Kind     string    `json:"kind"` // named, document, session or usage
 	State    string    `json:"state"`
-	User     string    `json:"user,omitempty"` // absent: nobody is known
+	User     string    `json:"user,omitempty"` // absent for an anonymous user
 	Document string    `json:"document,omitempty"`
-	Machine  string    `json:"machine,omitempty"` // address from where it was used last
+	Machine  string    `json:"machine,omitempty"` // the client address that last used it
 	Sessions int       `json:"sessions"`
-	Nodes    []Ref     `json:"nodes"`         // where those are
-	By       string    `json:"by,omitempty"`  // who gave it, such as group:finance; absent: the user came and took it
-	Since    time.Time `json:"since"`         // taken
-	Used     time.Time `json:"used,omitzero"` // when the last session on a named or document seat ended; absent: none has
-	Free     time.Time `json:"free,omitzero"` // when somebody else may have it; of passes also while they are in use
+	Nodes    []Ref     `json:"nodes"`         // the nodes of those sessions
+	By       string    `json:"by,omitempty"`  // who assigned it, such as group:finance; absent if it was taken on first use
+	Since    time.Time `json:"since"`         // when it was taken
+	Used     time.Time `json:"used,omitzero"` // when the last session on a named or document seat ended, if any has
+	Free     time.Time `json:"free,omitzero"` // when it becomes available again; usage seats have this even while in use
 }
 
-// SeatSpec is the body of POST /v1/seats: a named seat or, with a document, one for that.
+// SeatSpec is the body of POST /v1/seats. It requests a document seat if Document is set, and otherwise a named seat.
 type SeatSpec struct {
 	User     string `json:"user"`
 	Document string `json:"document,omitempty"`
@@ -146,11 +146,11 @@ type SeatGroup struct {
 	Meta
 	Row
 	Group    string    `json:"group"`
-	Users    int       `json:"users"`  // who have a seat by it; after its removal: who had
-	InUse    int       `json:"in_use"` // of these, those who have a session
+	Users    int       `json:"users"`  // users who have a seat through the group, or had one before its removal
+	InUse    int       `json:"in_use"` // how many of those users have a session
 	By       string    `json:"by,omitempty"`
 	At       time.Time `json:"at,omitzero"`
-	Warnings []string  `json:"warnings,omitempty"` // sentences, when it was just put
+	Warnings []string  `json:"warnings,omitempty"` // set only in the response to PutSeatGroup
 }
 
 // SeatFilter narrows a list of seats; empty fields match all.
@@ -159,10 +159,10 @@ type SeatFilter struct {
 	Kind      string
 	Node      string // with sessions on this node; name or ID
 	Document  string
-	Returning bool // released, or without their session
+	Returning bool // only seats that were released or whose session has ended
 }
 
-// License is the license in force, with what is taken of it.
+// License returns the current license and its usage.
 func (c *Client) License(ctx context.Context, opts ...Option) (License, error) {
 	return get[License](ctx, c, "/v1/license", opts)
 }
@@ -172,12 +172,12 @@ func (c *Client) CheckLicense(ctx context.Context, s LicenseSpec, opts ...Option
 	return exchange[LicenseChange](ctx, c, http.MethodPost, "/v1/license/check", s, opts)
 }
 
-// ApplyLicense replaces the license; see IfMatch, with the etag of a check, and IfAbsent.
+// ApplyLicense replaces the license. To detect concurrent changes, pass IfMatch with the etag from CheckLicense, or IfAbsent.
 func (c *Client) ApplyLicense(ctx context.Context, s LicenseSpec, opts ...Option) (LicenseChange, error) {
 	return exchange[LicenseChange](ctx, c, http.MethodPut, "/v1/license", s, opts)
 }
 
-// RemoveLicense goes back to no license.
+// RemoveLicense removes the current license.
 func (c *Client) RemoveLicense(ctx context.Context, opts ...Option) (License, error) {
 	return exchange[License](ctx, c, http.MethodDelete, "/v1/license", nil, opts)
 }
@@ -187,7 +187,7 @@ func (c *Client) LicenseHistory(ctx context.Context, opts ...Option) (List[Licen
 	return get[List[LicenseEntry]](ctx, c, "/v1/license/history", opts)
 }
 
-// LicenseFile is the license as it was applied.
+// LicenseFile returns the current license file as it was applied.
 func (c *Client) LicenseFile(ctx context.Context, opts ...Option) (LicenseFile, error) {
 	return get[LicenseFile](ctx, c, "/v1/license/file", opts)
 }
@@ -206,8 +206,8 @@ func (c *Client) AssignSeat(ctx context.Context, s SeatSpec, opts ...Option) (Se
 	return exchange[Seat](ctx, c, http.MethodPost, "/v1/seats", s, opts)
 }
 
-// ReleaseSeat takes a seat from its user; document "" is the named one. The answer says when somebody
-// else may have it.
+// ReleaseSeat withdraws a user's seat for a document, or the user's named seat if document is "". The result says when the seat
+// becomes available to others.
 func (c *Client) ReleaseSeat(ctx context.Context, user, document string, opts ...Option) (Seat, error) {
 	return exchange[Seat](ctx, c, http.MethodDelete, "/v1/seats/users/"+segment(user), nil, append(opts[:len(opts):len(opts)], param("document", document)))
 }
@@ -217,17 +217,17 @@ func (c *Client) SeatGroups(ctx context.Context, opts ...Option) (List[SeatGroup
 	return get[List[SeatGroup]](ctx, c, "/v1/seats/groups", opts)
 }
 
-// PutSeatGroup has members of a group get named seats as they sign in.
+// PutSeatGroup gives the members of a group named seats when they sign in.
 func (c *Client) PutSeatGroup(ctx context.Context, group string, opts ...Option) (SeatGroup, error) {
 	return exchange[SeatGroup](ctx, c, http.MethodPut, "/v1/seats/groups/"+segment(group), nil, opts)
 }
 
-// RemoveSeatGroup ends that, and releases the seats that the group has brought.
+// RemoveSeatGroup stops giving seats to a group's members, and releases the seats that they got through the group.
 func (c *Client) RemoveSeatGroup(ctx context.Context, group string, opts ...Option) (SeatGroup, error) {
 	return exchange[SeatGroup](ctx, c, http.MethodDelete, "/v1/seats/groups/"+segment(group), nil, opts)
 }
 
-// FreeDocument gives back all seats for a document that was deleted, at once.
+// FreeDocument immediately frees all seats for a document that was deleted.
 func (c *Client) FreeDocument(ctx context.Context, document string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/seats/documents/"+segment(document), nil, opts)
 	return err

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// NodeLog is the end of what a node logged, the oldest line first. Secrets are taken out.
+// NodeLog holds the last lines of a node's log, oldest first, with secrets removed.
 type NodeLog struct {
 	Meta
 	Node  Ref       `json:"node"`
@@ -20,18 +20,18 @@ type LogLine struct {
 	At      time.Time         `json:"at,omitzero"`
 	Level   string            `json:"level"` // debug, info, warn or error
 	Message string            `json:"message"`
-	Fields  map[string]string `json:"fields,omitempty"` // facts, by name
+	Fields  map[string]string `json:"fields,omitempty"` // the line's structured fields
 }
 
 // LogFilter narrows a log; empty fields match all.
 type LogFilter struct {
-	Level  string // this one and worse
-	Search string // every word of it stands somewhere in the line
-	Since  string // a time (RFC 3339), or how long ago
-	Lines  int    // at most, 1 to 2000; 0 is 200
+	Level  string // minimum level
+	Search string // words that a line must all contain
+	Since  string // see ParseSince
+	Lines  int    // maximum number of lines, 1 to 2000; 0 means 200
 }
 
-// NodeLog reads the log of a node, by name or ID, whichever is asked. The audit says who did.
+// NodeLog reads the log of any node, given by name or ID. The audit log records the access.
 func (c *Client) NodeLog(ctx context.Context, node string, f LogFilter, opts ...Option) (NodeLog, error) {
 	opts = append(opts[:len(opts):len(opts)], param("level", f.Level), param("search", f.Search), param("since", f.Since))
 	if f.Lines != 0 {

@@ -8,8 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Node is a member of the cluster: its row, what gossip says of it, and the last
-// load report.
+// Node describes a member of the cluster. It combines the stored data, the gossip status and the last load report.
 type Node struct {
 	Meta
 	Row
@@ -20,30 +19,30 @@ type Node struct {
 	Door        string     `json:"door"`
 	PublicName  string     `json:"public_name"`
 	Version     string     `json:"version"`
-	Boot        uint64     `json:"boot"` // counts its starts
+	Boot        uint64     `json:"boot"` // how many times the node has started
 	Joined      time.Time  `json:"joined,omitzero"`
 
-	State       peer.State `json:"state"` // what the operator wants
+	State       peer.State `json:"state"` // the state that an operator has set
 	StateUntil  time.Time  `json:"state_until,omitzero"`
 	StateReason string     `json:"state_reason,omitempty"`
-	StateThen   peer.State `json:"state_then,omitempty"` // of a drain: what follows it
+	StateThen   peer.State `json:"state_then,omitempty"` // the state that follows a drain
 	Weight      int        `json:"weight"`
 	Priority    int        `json:"priority"`
 	Tags        []string   `json:"tags"`
-	Programs    []string   `json:"programs,omitempty"` // that it runs for tasks
+	Programs    []string   `json:"programs,omitempty"` // the programs that it offers to tasks
 
-	Status  peer.Status `json:"status"` // what gossip says; a hint
+	Status  peer.Status `json:"status"` // the gossip status, which may be inaccurate
 	Since   time.Time   `json:"since,omitzero"`
 	Central bool        `json:"central"`
 	Voter   bool        `json:"voter"`
-	Self    bool        `json:"self"` // it is the node that answers
+	Self    bool        `json:"self"` // this is the responding node
 
 	Load    NodeLoad `json:"load"`
 	Engines []Engine `json:"engines"`
-	// DaySessions is there with WithDay alone: the most sessions of every ten minutes of the last 24 hours, and Unknown where
-	// nothing is known.
+	// DaySessions is the peak number of sessions for every ten minutes of the last 24 hours, with Unknown for gaps. It is set only
+	// with the option WithDay.
 	DaySessions []int `json:"day_sessions,omitempty"`
-	// Count is there with ?count alone, and when the node itself has answered.
+	// Count is set only with the option Counted, and only if the node responded.
 	Count *Count `json:"count,omitempty"`
 	// Runs are the IDs of the runs of tasks that are in progress on the node. Lists of nodes omit them. A run that the
 	// caller's token may not see is HiddenRun.
@@ -53,17 +52,17 @@ type Node struct {
 // HiddenRun replaces the ID of a run that is outside the caller's scope.
 const HiddenRun = "(hidden)"
 
-// Count is what a node itself says of its sessions at this moment.
+// Count is the current number of sessions, obtained directly from a node.
 type Count struct {
 	Sessions int `json:"sessions"`
-	// Revision is the state's by which its door opens sessions or refuses them: one
-	// that was drained at this revision or before it has no new ones.
+	// Revision is the revision of the state that the node's door is using. If the node was drained at or before this revision, it
+	// opens no more sessions.
 	Revision uint64 `json:"revision"`
 }
 
-// NodeLoad is a node's last report about itself; by gossip, so a second or more old.
+// NodeLoad is a node's last load report. It travels by gossip, so it is at least a second old.
 type NodeLoad struct {
-	ReportAge     Duration `json:"report_age,omitzero"` // absent when there has been none
+	ReportAge     Duration `json:"report_age,omitzero"` // absent if there is no report
 	CPUPermille   int      `json:"cpu_permille"`
 	MemFreeBytes  uint64   `json:"mem_free_bytes"`
 	MemTotalBytes uint64   `json:"mem_total_bytes"`
@@ -71,7 +70,7 @@ type NodeLoad struct {
 	InFlight      int      `json:"in_flight"`
 }
 
-// NodeUpdate is the body of PATCH /v1/nodes/{id}; what is absent stays.
+// NodeUpdate is the body of PATCH /v1/nodes/{id}. Absent fields are left unchanged.
 type NodeUpdate struct {
 	Weight     *int      `json:"weight,omitempty"`   // 1 to 1000, 100 is normal
 	Priority   *int      `json:"priority,omitempty"` // 0 to 1000, lower is promoted first
@@ -81,20 +80,18 @@ type NodeUpdate struct {
 
 // StateChange is the body of POST /v1/nodes/{id}/drain, activate and standby.
 type StateChange struct {
-	// Deadline is how long from now sessions may take to end; drain only, zero for
-	// no end.
+	// Deadline is how long a drain waits for sessions to end. Zero means no limit. It applies only to a drain.
 	Deadline Duration `json:"deadline,omitzero"`
 	Reason   string   `json:"reason,omitempty"`
-	// Then is what the node becomes when its last session has gone; drain only, and standby
-	// only.
+	// Then is the state that a draining node enters when its last session has ended. The only allowed value is standby.
 	Then peer.State `json:"then,omitempty"`
 }
 
-// Engine is an application server behind an agent. The fields from URL on are
-// known to its own agent only: GET /v1/engines/{node}/{name} asks there.
+// Engine is an application server behind an agent. Only that agent knows URL, Since and Error, so GET /v1/engines/{node}/{engine}
+// queries it.
 type Engine struct {
 	Meta
-	Row                        // of what operators want of it; empty while that is the usual
+	Row                        // version of the engine's state and weight; empty while they have their defaults
 	ID           peer.EngineID `json:"id"` // NODE-ID/NAME
 	Name         string        `json:"name"`
 	Node         Ref           `json:"node"`
@@ -102,14 +99,14 @@ type Engine struct {
 	Health       peer.Health   `json:"health"` // "" when nothing was reported
 	Sessions     int           `json:"sessions"`
 	InFlight     int           `json:"in_flight"`
-	LoadPermille *int          `json:"load_permille"` // the engine's own opinion; null: it has none
+	LoadPermille *int          `json:"load_permille"` // the load that the engine reports; null if it reports none
 	Documents    []string      `json:"documents"`     // held in memory
 	ReportAge    Duration      `json:"report_age,omitzero"`
 
-	// What an operator wants of this engine alone; where the node is not active, that counts first.
-	State       peer.State `json:"state,omitempty"` // active or draining; "": an older usher answers
+	// The following fields are set by an operator for this engine. If the node is not active, its state takes precedence.
+	State       peer.State `json:"state,omitempty"` // active or draining; "" in responses from older versions
 	StateReason string     `json:"state_reason,omitempty"`
-	Weight      int        `json:"weight,omitempty"` // its share beside the others of the node, 1 to 1000; 100 is normal
+	Weight      int        `json:"weight,omitempty"` // relative to the node's other engines: 1 to 1000, default 100
 
 	URL   string    `json:"url,omitempty"`
 	Since time.Time `json:"since,omitzero"` // when Health last changed
@@ -135,83 +132,83 @@ func UsageOf(u peer.Usage) Usage {
 	return Usage{Permille: u.Permille(), Signal: u.Signal, Saturated: u.Saturated}
 }
 
-// Session is one browser's stay on one engine, as the engine's agent counts it.
+// Session binds one browser to one engine. The engine's agent tracks it.
 type Session struct {
 	Meta
 	ID         string        `json:"id"`
 	Engine     peer.EngineID `json:"engine"`
 	Node       Ref           `json:"node"`
 	User       string        `json:"user"`
-	Client     string        `json:"client"` // address
+	Client     string        `json:"client"` // the client's address
 	Documents  []string      `json:"documents"`
 	Created    time.Time     `json:"created"`
 	LastSeen   time.Time     `json:"last_seen"`
-	Requests   uint64        `json:"requests"` // answered
+	Requests   uint64        `json:"requests"` // number of completed requests
 	InFlight   int           `json:"in_flight"`
 	WebSockets int           `json:"websockets"`
-	// Moved is the last move of the session; nil when there was none since its agent started.
+	// Moved describes the session's last move. It is nil if the session has not moved since its agent started.
 	Moved *Move `json:"moved,omitempty"`
 
-	Application string `json:"application"` // that its engine belongs to
+	Application string `json:"application"` // the application of its engine
 
-	Seat   *SessionSeat `json:"seat,omitempty"`   // of the license; nil: it needs none
-	Door   *Ref         `json:"door,omitempty"`   // the node whose door it came in at; nil: not known
-	Placed *Placed      `json:"placed,omitempty"` // nil: not known, as after a restart of the agent
+	Seat   *SessionSeat `json:"seat,omitempty"`   // its license seat; nil if it needs none
+	Door   *Ref         `json:"door,omitempty"`   // the node whose door received it; nil if unknown
+	Placed *Placed      `json:"placed,omitempty"` // nil if unknown, for example after the agent has restarted
 }
 
 // SessionSeat is the seat that a session has.
 type SessionSeat struct {
 	Kind  string    `json:"kind"`           // as in SeatUse
-	Since time.Time `json:"since,omitzero"` // of a seat that belongs to the user: since when
+	Since time.Time `json:"since,omitzero"` // when the seat was assigned, if it belongs to the user
 }
 
-// Placed is why a session came to its engine when it began, or when it last moved.
+// Placed explains why a session's engine was chosen, at its start or its last move.
 type Placed struct {
 	Code    string `json:"code"`    // one of the codes below
-	Reason  string `json:"reason"`  // in a sentence
-	Engines int    `json:"engines"` // that could have taken it
+	Reason  string `json:"reason"`  // the explanation as a sentence
+	Engines int    `json:"engines"` // number of eligible engines
 }
 
 // Codes of Placed.
 const (
 	PlacedOnly     = "only"     // no other engine could take it
-	PlacedDocument = "document" // the best of those that held the document
-	PlacedBest     = "best"     // the best of all that could take it
-	PlacedKey      = "key"      // the key that its client sends leads there
-	PlacedReturned = "returned" // it was there before, and its cookie said so
-	PlacedMoved    = "moved"    // its engine before was gone
+	PlacedDocument = "document" // it was the best of the engines that had the document loaded
+	PlacedBest     = "best"     // it was the best of all eligible engines
+	PlacedKey      = "key"      // the key that the client sent maps to this engine
+	PlacedReturned = "returned" // the cookie named this engine from an earlier visit
+	PlacedMoved    = "moved"    // the previous engine was lost
 
 	PlacedRequested = "requested" // an operator moved it
 )
 
-// EngineUpdate is the body of PATCH /v1/engines/{node}/{engine}; what is absent stays.
+// EngineUpdate is the body of PATCH /v1/engines/{node}/{engine}. Absent fields are left unchanged.
 type EngineUpdate struct {
 	Weight *int `json:"weight,omitempty"` // 1 to 1000, 100 is normal
 }
 
-// Move is how a session came to its engine from another one.
+// Move describes a session's move from another engine.
 type Move struct {
 	From   peer.EngineID `json:"from"`
-	Node   Ref           `json:"node"`   // of that engine
-	Reason string        `json:"reason"` // what was wrong there, such as node-lost or engine-dead; on-request when an operator moved it
+	Node   Ref           `json:"node"`   // the node of that engine
+	Reason string        `json:"reason"` // such as node-lost or engine-dead; on-request if an operator moved it
 	At     time.Time     `json:"at"`
 }
 
-// Document is what users open, as far as the cluster knows of it: engines that
-// hold it, tasks that reload it, and, when one document is asked for, its sessions.
+// Document is something that users open in an engine. It lists the engines that have it loaded and the tasks that reload it. The
+// response for a single document also lists its sessions.
 type Document struct {
 	Meta
 	Key      string          `json:"key"`
 	Engines  []peer.EngineID `json:"engines"`
-	Nodes    []Ref           `json:"nodes,omitempty"` // of the engines; absent for a limited token
+	Nodes    []Ref           `json:"nodes,omitempty"` // the nodes of the engines; absent for a scoped token
 	Tasks    []string        `json:"tasks"`
-	Reloaded time.Time       `json:"reloaded,omitzero"`  // when one of those last succeeded; absent: none did in its last 100 runs
+	Reloaded time.Time       `json:"reloaded,omitzero"`  // the last successful reload within each task's last 100 runs, if any
 	Sessions []Session       `json:"sessions,omitempty"` // at most 1000
-	Open     int             `json:"open,omitempty"`     // how many there are in all, where that is known
-	Missing  []Ref           `json:"missing,omitempty"`  // nodes that did not answer
+	Open     int             `json:"open,omitempty"`     // total number of sessions, if known
+	Missing  []Ref           `json:"missing,omitempty"`  // nodes that did not respond
 }
 
-// WithDay asks for the sessions of the last day of each node in a list.
+// WithDay adds Node.DaySessions to a list of nodes.
 func WithDay() Option { return param("day", "true") }
 
 // Nodes lists the members, by name.
@@ -219,18 +216,18 @@ func (c *Client) Nodes(ctx context.Context, opts ...Option) (List[Node], error) 
 	return get[List[Node]](ctx, c, "/v1/nodes", opts)
 }
 
-// Node is one member, by name, ID or an unambiguous beginning of an ID.
+// Node returns one node, by name, ID or unambiguous ID prefix.
 func (c *Client) Node(ctx context.Context, node string, opts ...Option) (Node, error) {
 	return get[Node](ctx, c, "/v1/nodes/"+segment(node), opts)
 }
 
-// UpdateNode changes what operators may set of a node.
+// UpdateNode changes a node's weight, priority, tags or public name.
 func (c *Client) UpdateNode(ctx context.Context, node string, u NodeUpdate, opts ...Option) (Node, error) {
 	return exchange[Node](ctx, c, http.MethodPatch, "/v1/nodes/"+segment(node), u, opts)
 }
 
-// Drain lets a node keep its sessions and take no new ones. It returns when that
-// is agreed, not when the sessions have ended.
+// Drain stops new sessions on a node, but lets existing ones continue. It returns when the change is committed, without waiting for
+// the sessions to end.
 func (c *Client) Drain(ctx context.Context, node string, s StateChange, opts ...Option) (Node, error) {
 	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/drain", s, opts)
 }
@@ -240,13 +237,13 @@ func (c *Client) Activate(ctx context.Context, node string, s StateChange, opts 
 	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/activate", s, opts)
 }
 
-// Standby lets a node take no sessions until it is promoted.
+// Standby puts a node on standby, where it gets no sessions until it is promoted.
 func (c *Client) Standby(ctx context.Context, node string, s StateChange, opts ...Option) (Node, error) {
 	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/standby", s, opts)
 }
 
-// RemoveNode takes a node out of the cluster for good. It is refused when the
-// voters that remain would be no majority, unless force.
+// RemoveNode permanently removes a node from the cluster. Unless force is set, it fails if the remaining voters would have no
+// quorum.
 func (c *Client) RemoveNode(ctx context.Context, node string, force bool, opts ...Option) error {
 	if force {
 		opts = append(opts, func(q *query) { q.values.Set("force", "") })
@@ -260,12 +257,12 @@ func (c *Client) Engines(ctx context.Context, opts ...Option) (List[Engine], err
 	return get[List[Engine]](ctx, c, "/v1/engines", opts)
 }
 
-// Engine is one engine with what its own agent knows of it.
+// Engine returns one engine, with details from its own agent.
 func (c *Client) Engine(ctx context.Context, id peer.EngineID, opts ...Option) (Engine, error) {
 	return get[Engine](ctx, c, enginePath(id), opts)
 }
 
-// DrainEngine lets one engine of a node keep its sessions and take no new ones. Of s only the reason counts.
+// DrainEngine stops new sessions on one engine, but lets existing ones continue. Only s.Reason may be set.
 func (c *Client) DrainEngine(ctx context.Context, id peer.EngineID, s StateChange, opts ...Option) (Engine, error) {
 	return exchange[Engine](ctx, c, http.MethodPost, enginePath(id)+"/drain", s, opts)
 }
@@ -275,7 +272,7 @@ func (c *Client) ActivateEngine(ctx context.Context, id peer.EngineID, s StateCh
 	return exchange[Engine](ctx, c, http.MethodPost, enginePath(id)+"/activate", s, opts)
 }
 
-// UpdateEngine changes what operators may set of an engine.
+// UpdateEngine changes an engine's weight.
 func (c *Client) UpdateEngine(ctx context.Context, id peer.EngineID, u EngineUpdate, opts ...Option) (Engine, error) {
 	return exchange[Engine](ctx, c, http.MethodPatch, enginePath(id), u, opts)
 }
@@ -292,17 +289,18 @@ type SessionFilter struct {
 	User     string
 }
 
-// Soon has a list of which each node has a part, or a document, answer after a moment with what is known by then, however many nodes
-// there are: List.Gathering and List.Renewing say that nodes are still being asked, and Meta.Age how old the list is.
+// Soon makes a request that collects data from all nodes return quickly with what is known so far, regardless of the cluster's
+// size. It applies to such lists and to Document. List.Gathering and List.Renewing show that nodes are still being queried, and
+// Meta.Age is the age of the list.
 func Soon() Option { return param("soon", "true") }
 
-// Sessions lists sessions, by ID. List.Missing names nodes that did not answer.
+// Sessions lists sessions, sorted by ID. List.Missing names the nodes that did not respond.
 func (c *Client) Sessions(ctx context.Context, f SessionFilter, opts ...Option) (List[Session], error) {
 	opts = append(opts, param("node", f.Node), param("engine", f.Engine), param("document", f.Document), param("user", f.User))
 	return get[List[Session]](ctx, c, "/v1/sessions", opts)
 }
 
-// Session is one session.
+// Session returns one session.
 func (c *Client) Session(ctx context.Context, id string, opts ...Option) (Session, error) {
 	return get[Session](ctx, c, "/v1/sessions/"+segment(id), opts)
 }
@@ -318,7 +316,7 @@ func (c *Client) Documents(ctx context.Context, opts ...Option) (List[Document],
 	return get[List[Document]](ctx, c, "/v1/documents", opts)
 }
 
-// Document is one document with its sessions.
+// Document returns one document with its sessions.
 func (c *Client) Document(ctx context.Context, key string, opts ...Option) (Document, error) {
 	return get[Document](ctx, c, "/v1/documents/"+segment(key), opts)
 }

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Headers of the API beside those of HTTP.
+// HTTP headers that are specific to this API.
 const (
 	HeaderIndex       = "X-Usher-Index"
 	HeaderStale       = "X-Usher-Stale"
 	HeaderAge         = "X-Usher-Age"  // whole seconds
-	HeaderKept        = "X-Usher-Kept" // with Soon: for how much longer the same list is the answer, as in 9.4s
+	HeaderKept        = "X-Usher-Kept" // with Soon: how much longer the list is cached, such as 9.4s
 	HeaderIdempotency = "Idempotency-Key"
 )
 
@@ -33,14 +33,14 @@ func newQuery(opts []Option) query {
 	return q
 }
 
-// Stale reads what the node knows, without asking a majority.
+// Stale reads the responding node's local state, without consulting a quorum.
 func Stale() Option { return func(q *query) { q.values.Set("stale", "") } }
 
-// Counted has a node asked how many sessions it has: see Node.Count.
+// Counted queries a node directly for its number of sessions: see Node.Count.
 func Counted() Option { return func(q *query) { q.values.Set("count", "") } }
 
-// WaitIndex makes a read wait until the state is newer than the revision, for at
-// most wait (60 s); it answers then in any case.
+// WaitIndex makes a read block until the state is newer than the revision. After wait, which is capped at 60 seconds, the read
+// returns the current state anyway.
 func WaitIndex(revision uint64, wait time.Duration) Option {
 	return func(q *query) {
 		q.values.Set("index", strconv.FormatUint(revision, 10))
@@ -49,7 +49,7 @@ func WaitIndex(revision uint64, wait time.Duration) Option {
 	}
 }
 
-// Page asks for at most limit items (0: 100) behind the cursor ("": the first).
+// Page requests at most limit items after the cursor. A limit of 0 means 100, and an empty cursor means the first page.
 func Page(limit int, cursor string) Option {
 	return func(q *query) {
 		if limit > 0 {
@@ -61,16 +61,16 @@ func Page(limit int, cursor string) Option {
 	}
 }
 
-// IfMatch makes a write hold only while the row has the etag.
+// IfMatch makes a write succeed only if the object still has the given etag.
 func IfMatch(etag string) Option {
 	return func(q *query) { q.header.Set("If-Match", `"`+etag+`"`) }
 }
 
-// IfAbsent makes a write hold only while there is no row.
+// IfAbsent makes a write succeed only if the object does not exist.
 func IfAbsent() Option { return func(q *query) { q.header.Set("If-None-Match", "*") } }
 
-// Idempotent names the write, 1 to 128 printable characters: whoever repeats it
-// under the same key gets the first outcome, and nothing is done twice.
+// Idempotent gives a write a key of 1 to 128 printable characters. Repeating the write with the same key returns the first result
+// and has no further effect.
 func Idempotent(key string) Option {
 	return func(q *query) { q.header.Set(HeaderIdempotency, key) }
 }

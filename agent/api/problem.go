@@ -1,7 +1,6 @@
 package api
 
-// Problem is an error of the API: a problem document (RFC 9457) with a stable code
-// and the step to take.
+// Problem is an API error: a problem document (RFC 9457) with a stable code and advice on what to do.
 type Problem struct {
 	Type   string `json:"type"` // urn:usher:problem:CODE
 	Title  string `json:"title"`
@@ -10,18 +9,18 @@ type Problem struct {
 	Code   Code   `json:"code"`
 	Next   string `json:"next,omitempty"` // what to do about it
 
-	// MaybeDone says that the request was carried out, or may have been or may still be. Without
-	// it no_quorum, busy and all with a status below 500 say that nothing was done.
+	// MaybeDone means that the request has taken effect, may have, or still may. If it is false, the codes no_quorum and busy, and
+	// every status below 500, guarantee that nothing was changed.
 	MaybeDone bool `json:"maybe_done,omitempty"`
 
 	// Widens is set with CodeWidensAccess. It is a pointer so that problems can be compared with ==.
 	Widens *[]Widening `json:"widens,omitempty"`
 
 	Revision   uint64 `json:"-"` // X-Usher-Index
-	RetryAfter int    `json:"-"` // seconds; 0: not said
+	RetryAfter int    `json:"-"` // in seconds; 0 if the response has no Retry-After header
 }
 
-// Error is the detail alone; Next is for whoever shows it.
+// Error returns the detail, or the title if there is none. Callers that show the error to a user should also show Next.
 func (p *Problem) Error() string {
 	if p.Detail != "" {
 		return p.Detail
@@ -29,16 +28,15 @@ func (p *Problem) Error() string {
 	return p.Title
 }
 
-// Code is the stable name of a problem. The refusals of package fsm appear under
-// their own names: see fsm.Code.
+// Code is the stable name of a problem. Commands that the state machine rejects keep its codes: see fsm.Code.
 type Code string
 
-// Codes beside those of package fsm.
+// Codes in addition to those of package fsm, with their HTTP statuses.
 const (
-	CodeInvalid         Code = "invalid"         // 400 malformed, 422 refused by the state
+	CodeInvalid         Code = "invalid"         // 400 if the request is malformed, 422 if a value is rejected
 	CodeUnauthenticated Code = "unauthenticated" // 401
 	CodeDenied          Code = "denied"          // 403
-	CodeCrossOrigin     Code = "cross_origin"    // 403, a browser on another site
+	CodeCrossOrigin     Code = "cross_origin"    // 403, a page of another site sent the request
 	CodeNotFound        Code = "not_found"       // 404
 	CodeMethod          Code = "method_not_allowed"
 	CodeConflict        Code = "conflict"     // 409
@@ -49,13 +47,13 @@ const (
 	CodeWrongHost       Code = "wrong_host"      // 421
 	CodeTooMany         Code = "rate_limited"    // 429
 	CodeInternal        Code = "internal"        // 500
-	CodeUnreachable     Code = "unreachable"     // 502, another node did not answer
+	CodeUnreachable     Code = "unreachable"     // 502, another node did not respond
 	CodeNoQuorum        Code = "no_quorum"       // 503
-	CodeBusy            Code = "busy"            // 503, too many commands wait; nothing was done
+	CodeBusy            Code = "busy"            // 503, too many commands are queued; nothing was changed
 	CodeNotLeader       Code = "not_leader"      // 503, between agents only
-	CodeBehind          Code = "behind"          // 503, done, but this node has not seen it yet
-	CodeClosing         Code = "closing"         // 503, the agent stops
-	CodeNotCarrier      Code = "not_carrier"     // 421, the node has no copy of the library
+	CodeBehind          Code = "behind"          // 503, the change was applied, but has not reached this node yet
+	CodeClosing         Code = "closing"         // 503, the agent is stopping
+	CodeNotCarrier      Code = "not_carrier"     // 421, the node has no replica of the library
 	CodeNoSpace         Code = "no_space"        // 507, the disk is full
 	CodeUnknownOutcome  Code = "unknown_outcome" // 504
 	CodeTimeout         Code = "timeout"         // 504

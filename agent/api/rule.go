@@ -9,18 +9,18 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// What a rule is about.
+// Actions of a rule, which determine what it controls.
 const (
 	RuleOpens = "open" // which engines may take the new sessions of some documents
 	RuleRuns  = "run"  // which nodes may run some tasks
 )
 
-// RuleSpec is what an operator says of a rule: the body of PUT /v1/rules/{name}.
+// RuleSpec is the definition of a rule, and the body of PUT /v1/rules/{name}.
 type RuleSpec struct {
 	Action    string `json:"action,omitempty"`   // open (default): which engines take new sessions; run: which nodes run tasks
-	Resource  string `json:"resource"`           // pattern of documents' keys, or of tasks' names, with * and ?
-	Condition string `json:"condition"`          // on an engine or a node, in the language of expr-lang/expr
-	Priority  *int   `json:"priority,omitempty"` // the lowest number that fits decides; default 100
+	Resource  string `json:"resource"`           // pattern of document keys or task names, with * and ?
+	Condition string `json:"condition"`          // an expr-lang/expr expression about an engine or a node
+	Priority  *int   `json:"priority,omitempty"` // among matching rules, the lowest number wins; default 100
 	Comment   string `json:"comment,omitempty"`
 }
 
@@ -38,103 +38,101 @@ type Rule struct {
 	At        time.Time `json:"at,omitzero"`
 }
 
-// OnlyRow says that the document changes with its etag alone.
+// OnlyRow marks a response that changes only when its etag does, so that If-None-Match can be used.
 func (Rule) OnlyRow() {}
 
-// RuleTest is the body of POST /v1/rules/test: a rule, stored or not, and a request. With
-// Name the action, the resource and the condition are those of the stored rule. A rule with the
-// action run is asked about a task, and the document is what that reloads; with neither Name nor
-// Condition all those in force are.
+// RuleTest is the body of POST /v1/rules/test. It holds a rule and a request to test it with. If Name is set, the action, resource
+// and condition come from that stored rule. A rule with the action run is tested with Task, and Document is the document that the
+// task reloads. If such a test has neither Name nor Condition, it uses all stored rules.
 type RuleTest struct {
 	Name      string `json:"name,omitempty"`
 	Action    string `json:"action,omitempty"`   // open (default) or run
-	Task      string `json:"task,omitempty"`     // name, with action run
+	Task      string `json:"task,omitempty"`     // the task's name, for the action run
 	Resource  string `json:"resource,omitempty"` // default *
 	Condition string `json:"condition,omitempty"`
 	RouteQuery
 }
 
-// InForce reports whether the rules in force are asked, not one.
+// InForce reports whether the test covers all stored rules instead of one rule.
 func (t RuleTest) InForce() bool { return t.Name == "" && t.Condition == "" }
 
-// RuleTested is the answer: whether the rule is for that document or task, and on which engines
-// its condition holds.
+// RuleTested is the result of a RuleTest: whether the rule applies to the document or task, and for which engines its condition
+// holds.
 type RuleTested struct {
 	Meta
-	Action  string           `json:"action"` // of the rule: open or run
-	Fits    bool             `json:"fits"`   // the resource fits the document or the task
+	Action  string           `json:"action"` // the rule's action: open or run
+	Fits    bool             `json:"fits"`   // the rule's resource pattern matches the document or task
 	Engines []RuleTestEngine `json:"engines"`
 }
 
-// RuleTestEngine is what a condition says of one engine, or of a node for a task that needs none.
+// RuleTestEngine is the result of a condition for one engine, or for one node if the task needs no engine.
 type RuleTestEngine struct {
 	Engine  peer.EngineID `json:"engine,omitempty"`
 	Node    Ref           `json:"node"`
 	Allowed bool          `json:"allowed"`
-	Rule    string        `json:"rule,omitempty"`  // that does not allow it, when those in force are asked
+	Rule    string        `json:"rule,omitempty"`  // the rule that excludes it, if all stored rules were tested
 	Error   string        `json:"error,omitempty"` // why it could not be evaluated
 }
 
-// RouteQuery is a request for which a way is looked for; empty fields are nobody and
-// nothing.
+// RouteQuery describes a request whose placement is to be explained. Empty fields mean an anonymous user, no document, and so on.
 type RouteQuery struct {
 	Document string `json:"document,omitempty"`
 	User     string `json:"user,omitempty"`
-	Client   string `json:"client,omitempty"` // address
+	Client   string `json:"client,omitempty"` // the client's address
 	Path     string `json:"path,omitempty"`
 }
 
-// What becomes of an engine when a way is explained.
+// Values of RouteEngine.Verdict.
 const (
-	RouteChosen = "chosen" // the session is there, or it is the best of those that may take it
-	RouteIn     = "in"     // it may take the session
-	RouteOut    = "out"    // it may not, for Reason
+	RouteChosen = "chosen" // the engine has the session, or is the best eligible one
+	RouteIn     = "in"     // the engine is eligible
+	RouteOut    = "out"    // the engine is not eligible: see RouteEngine.Reason
 )
 
 // Route says where a door would send a session, and why.
 type Route struct {
 	Meta
-	Door    Ref    `json:"door"` // the node whose door was asked; another may know newer loads
+	Door    Ref    `json:"door"` // the responding node; other doors may have newer load reports
 	Session string `json:"session,omitempty"`
-	Moved   *Move  `json:"moved,omitempty"` // of that session
+	Moved   *Move  `json:"moved,omitempty"` // that session's last move
 
 	Application string `json:"application"`
 
 	Strategy string `json:"strategy"`
 	RouteQuery
-	Networks []string      `json:"networks,omitempty"` // from which users may come; none: from all
-	Grant    string        `json:"grant,omitempty"`    // that lets the user in, where the application has grants
-	Refused  string        `json:"refused,omitempty"`  // why no grant does, and which one would
-	Rules    []string      `json:"rules"`              // that decide on the document; none: every engine is allowed
+	Networks []string      `json:"networks,omitempty"` // the allowed client networks; empty allows all
+	Grant    string        `json:"grant,omitempty"`    // the grant that gives the user access, if the application uses grants
+	Refused  string        `json:"refused,omitempty"`  // if no grant gives access, describes the one that is needed
+	Rules    []string      `json:"rules"`              // the rules that apply to the document; without any, all engines are allowed
 	Verdict  string        `json:"verdict"`
 	Engines  []RouteEngine `json:"engines"`
 
-	MoreEngines int `json:"more_engines,omitempty"` // that Page has left out
+	MoreEngines int `json:"more_engines,omitempty"` // number of engines omitted because of the option Page
 }
 
-// RouteEngine is one engine on the way, or a node without one.
+// RouteEngine describes one candidate engine in a Route, or a node that has no engine.
 type RouteEngine struct {
 	Engine   peer.EngineID `json:"engine,omitempty"`
 	Node     Ref           `json:"node"`
 	Verdict  string        `json:"verdict"` // chosen, in or out
 	Eligible bool          `json:"-"`
-	Reason   string        `json:"reason,omitempty"` // why it is out, such as engine-full, or rule
-	Rule     string        `json:"rule,omitempty"`   // with reason rule
+	Reason   string        `json:"reason,omitempty"` // why it is not eligible, such as engine-full or rule
+	Rule     string        `json:"rule,omitempty"`   // the rule's name, if Reason is "rule"
 	Sessions int           `json:"sessions"`         // as this door counts them
 	Weight   int           `json:"weight"`
 	Spare    int           `json:"spare_permille"` // 1000 minus the load
-	Score    int64         `json:"score"`          // by the strategy; less is better
+	Score    int64         `json:"score"`          // computed by the strategy; lower is better
 	Loaded   bool          `json:"loaded"`         // it holds the document, and its machine has memory to spare
 	Usage    Usage         `json:"usage,omitzero"`
 }
 
-// RouteView is what a door knows of a way.
+// RouteView is a door's raw placement data, from which the API builds a Route.
 type RouteView struct {
 	Application string // "" is the default one
 	Strategy    string
 	Rules       []string
-	Engines     []RouteEngine // those that may take the session first, the best at the top
-	Documents   []string      // that the path names, as grants have them
+	Engines     []RouteEngine // eligible engines come first, starting with the best
+	Documents   []string      // the documents in the request path, normalized for matching grants
 }
 
 // Rules lists the rules, by name.
@@ -142,12 +140,12 @@ func (c *Client) Rules(ctx context.Context, opts ...Option) (List[Rule], error) 
 	return get[List[Rule]](ctx, c, "/v1/rules", opts)
 }
 
-// Rule is one rule.
+// Rule returns one rule.
 func (c *Client) Rule(ctx context.Context, name string, opts ...Option) (Rule, error) {
 	return get[Rule](ctx, c, "/v1/rules/"+segment(name), opts)
 }
 
-// PutRule makes or changes a rule; see IfAbsent and IfMatch.
+// PutRule creates or updates a rule. See IfAbsent and IfMatch.
 func (c *Client) PutRule(ctx context.Context, name string, s RuleSpec, opts ...Option) (Rule, error) {
 	return exchange[Rule](ctx, c, http.MethodPut, "/v1/rules/"+segment(name), s, opts)
 }
@@ -163,14 +161,14 @@ func (c *Client) TestRule(ctx context.Context, t RuleTest, opts ...Option) (Rule
 	return exchange[RuleTested](ctx, c, http.MethodPost, "/v1/rules/test", t, opts)
 }
 
-// AtHost names the host that a request for a way is for, and with it the application.
+// AtHost sets the host, and thus the application, for ExplainRoute.
 func AtHost(host string) Option { return param("host", host) }
 
-// InGroups names the groups of the user whom a request for a way is for.
+// InGroups sets the user's groups for ExplainRoute.
 func InGroups(groups ...string) Option { return param("groups", strings.Join(groups, "\n")) }
 
-// ExplainRoute says where the door of the node that is asked would send a session; with
-// an ID, where that session is and stays.
+// ExplainRoute reports where the responding node's door would place a new session. Given a session ID, it reports where that
+// session is and whether it stays there.
 func (c *Client) ExplainRoute(ctx context.Context, q RouteQuery, session string, opts ...Option) (Route, error) {
 	opts = append(opts, func(r *query) {
 		for name, value := range map[string]string{"document": q.Document, "user": q.User, "client": q.Client, "path": q.Path, "session": session} {

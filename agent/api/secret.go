@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Secret is a value that calls of tasks may send; nobody is shown it.
+// Secret describes a value that tasks can send in HTTP requests. The API never returns the value.
 type Secret struct {
 	Meta
 	Row
 	Name  string    `json:"name"`
-	At    time.Time `json:"at"`    // when it got its value
-	Tasks []string  `json:"tasks"` // that send it
+	At    time.Time `json:"at"`    // when the value was set
+	Tasks []string  `json:"tasks"` // the tasks that use it
 }
 
 // SecretValue is the body of PUT /v1/secrets/{name}.

@@ -9,22 +9,22 @@ import (
 
 // SessionMove is the body of POST /v1/sessions/{id}/move.
 type SessionMove struct {
-	To   string        `json:"to,omitempty"`   // NODE or NODE/ENGINE; "": placement chooses, and never the engine that has the session
-	From peer.EngineID `json:"from,omitempty"` // on which the session has to be; "": on any
+	To   string        `json:"to,omitempty"`   // NODE or NODE/ENGINE; if empty, placement chooses another engine
+	From peer.EngineID `json:"from,omitempty"` // if set, the move fails unless the session is on this engine
 }
 
-// MovedSession is a session that an operator has moved. Its user comes to the new engine with the next request.
+// MovedSession is the result of moving a session. The user's next request goes to the new engine.
 type MovedSession struct {
 	Meta
 	ID         string        `json:"id"`
 	From       peer.EngineID `json:"from"`
 	To         peer.EngineID `json:"to"`
-	Node       Ref           `json:"node"`       // of that engine
-	WebSockets int           `json:"websockets"` // that were open, and have been closed
-	Requests   int           `json:"requests"`   // that were under way, and have ten seconds to finish
+	Node       Ref           `json:"node"`       // the node of that engine
+	WebSockets int           `json:"websockets"` // number of WebSockets that were closed
+	Requests   int           `json:"requests"`   // number of requests in progress, which get ten seconds to finish
 }
 
-// MoveSession moves a session to another engine. What its engine holds for the user in memory is lost.
+// MoveSession moves a session to another engine. The user's in-memory state in the old engine is lost.
 func (c *Client) MoveSession(ctx context.Context, id string, m SessionMove, opts ...Option) (MovedSession, error) {
 	return exchange[MovedSession](ctx, c, http.MethodPost, "/v1/sessions/"+segment(id)+"/move", m, opts)
 }

@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// Setting is a setting with its value in force and what it accepts.
+// Setting describes a setting, its current value and the values that it accepts.
 type Setting struct {
 	Meta
 	Row
 	Key     string    `json:"key"`
-	Value   string    `json:"value"`  // in force, canonical
+	Value   string    `json:"value"`  // the current value, in canonical form
 	Source  string    `json:"source"` // default or cluster
 	Default string    `json:"default"`
 	Type    string    `json:"type"`
-	Accepts string    `json:"accepts"`          // in words
-	Values  []string  `json:"values,omitempty"` // of an enum
+	Accepts string    `json:"accepts"`          // a description of the valid values
+	Values  []string  `json:"values,omitempty"` // the choices, if the type is an enum
 	Help    string    `json:"help"`
 	By      string    `json:"by,omitempty"` // who set it
 	At      time.Time `json:"at,omitzero"`
-	// Warnings say what a change does that its author may not want; in the answer to it alone.
+	// Warnings describes possibly unintended effects of a change. It is set only in the response to that change.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// OnlyRow says that the document changes with its etag alone.
+// OnlyRow marks a response that changes only when its etag does, so that If-None-Match can be used.
 func (Setting) OnlyRow() {}
 
 // Sources of a setting's value.
@@ -38,8 +38,8 @@ type SettingValue struct {
 	Value string `json:"value"`
 }
 
-// Settings is what export answers and import takes: values by key. With Reset,
-// settings that are not named get their defaults back. All are set or none.
+// Settings is the format of exports and imports, and maps keys to values. With Reset, an import restores the defaults of the
+// settings that it does not list. An import is atomic.
 type Settings struct {
 	Meta
 	Settings map[string]string `json:"settings"`
@@ -48,22 +48,21 @@ type Settings struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Event is one change of the state: these tables are not what they were at an
-// earlier revision. Several changes may be told as one.
+// Event reports which tables of the state have changed since an earlier revision. One event may cover several changes.
 type Event struct {
 	Revision uint64   `json:"revision"`
-	Tables   []string `json:"tables"` // see EventTables
-	// Since is the revision before; zero when it is not known, and then Tables
-	// names every table: look at everything again.
+	Tables   []string `json:"tables"` // such as settings, nodes or tasks
+	// Since is the earlier revision. It is zero if that is unknown. Tables then lists every table, and the client should reload
+	// everything.
 	Since uint64 `json:"since,omitempty"`
 }
 
-// Settings lists every setting with its value in force, by key.
+// Settings lists all settings with their current values, sorted by key.
 func (c *Client) Settings(ctx context.Context, opts ...Option) (List[Setting], error) {
 	return get[List[Setting]](ctx, c, "/v1/settings", opts)
 }
 
-// Setting is one setting.
+// Setting returns one setting.
 func (c *Client) Setting(ctx context.Context, key string, opts ...Option) (Setting, error) {
 	return get[Setting](ctx, c, "/v1/settings/"+segment(key), opts)
 }
@@ -73,13 +72,13 @@ func (c *Client) SetSetting(ctx context.Context, key, value string, opts ...Opti
 	return exchange[Setting](ctx, c, http.MethodPut, "/v1/settings/"+segment(key), SettingValue{Value: value}, opts)
 }
 
-// UnsetSetting brings the default back.
+// UnsetSetting restores a setting's default.
 func (c *Client) UnsetSetting(ctx context.Context, key string, opts ...Option) (Setting, error) {
 	return exchange[Setting](ctx, c, http.MethodDelete, "/v1/settings/"+segment(key), nil, opts)
 }
 
-// ExportSettings is what ImportSettings takes: the settings that are set, or with
-// all every setting with its value in force.
+// ExportSettings returns the settings that have been set, in the format of ImportSettings. With all, it includes those that have
+// their defaults.
 func (c *Client) ExportSettings(ctx context.Context, all bool, opts ...Option) (Settings, error) {
 	if all {
 		opts = append(opts, func(q *query) { q.values.Set("all", "") })
@@ -87,12 +86,12 @@ func (c *Client) ExportSettings(ctx context.Context, all bool, opts ...Option) (
 	return get[Settings](ctx, c, "/v1/settings/export", opts)
 }
 
-// ImportSettings sets several settings, all or none.
+// ImportSettings changes several settings atomically.
 func (c *Client) ImportSettings(ctx context.Context, s Settings, opts ...Option) (Settings, error) {
 	return exchange[Settings](ctx, c, http.MethodPost, "/v1/settings/import", s, opts)
 }
 
-// SettingHistory lists who changed settings, newest first; key "" is all of them.
+// SettingHistory lists the changes to a setting, newest first. If key is "", it covers all settings.
 func (c *Client) SettingHistory(ctx context.Context, key string, opts ...Option) (List[Audit], error) {
 	if key == "" {
 		return get[List[Audit]](ctx, c, "/v1/settings-history", opts)

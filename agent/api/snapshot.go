@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// SnapshotIdle bounds the time in which nothing of a snapshot arrives.
+// SnapshotIdle is how long a download of a snapshot may receive no data before it fails.
 const SnapshotIdle = 30 * time.Second
 
-// SavedSnapshot is a snapshot of the state that a server has saved by itself.
+// SavedSnapshot describes a snapshot of the state that a node has saved automatically.
 type SavedSnapshot struct {
 	Node Ref       `json:"node"`
-	Name string    `json:"name"` // of the file
+	Name string    `json:"name"` // the file name
 	At   time.Time `json:"at"`
 	Size int64     `json:"size"`
 }
 
-// SavedSnapshots lists the snapshots that servers hold, the latest first. List.Missing names servers that did not answer.
+// SavedSnapshots lists the snapshots that nodes have saved, newest first. List.Missing names the nodes that did not respond.
 func (c *Client) SavedSnapshots(ctx context.Context, opts ...Option) (List[SavedSnapshot], error) {
 	return get[List[SavedSnapshot]](ctx, c, "/v1/snapshots", opts)
 }
 
-// Snapshot copies the whole state, sealed to the recovery key, to w. It is not known to be
-// whole before its check sum has been verified. ctx alone bounds it, and SnapshotIdle.
+// Snapshot writes the whole state, encrypted to the recovery key, to w. Verify the snapshot's checksum to be sure that it is
+// complete. The only time limits are ctx and SnapshotIdle.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer, opts ...Option) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -45,7 +45,7 @@ func (c *Client) Snapshot(ctx context.Context, w io.Writer, opts ...Option) erro
 	return err
 }
 
-// watched puts the end of patience off with all that arrives.
+// watched is a reader that resets an idle timer whenever data arrives.
 type watched struct {
 	io.Reader
 	idle *time.Timer

@@ -9,30 +9,30 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TaskSpec is what an operator says of a task: the body of PUT /v1/tasks/{name}.
-// It does one thing: it reloads Document, sends HTTP, or runs Program. It runs by Cron or Every, by Triggers, or
-// by both. What is absent gets its default.
+// TaskSpec is the definition of a task, and the body of PUT /v1/tasks/{name}. A task either reloads Document, sends the request
+// HTTP, or runs Program. It is started by a schedule (Cron or Every), by Triggers, or by both. Absent fields get their defaults.
 type TaskSpec struct {
 	Document string    `json:"document,omitempty"`
 	Engine   string    `json:"engine,omitempty"`  // name; "" for any
-	HTTP     *HTTPCall `json:"http,omitempty"`    // in place of Document
-	Program  string    `json:"program,omitempty"` // in place of Document: a name from the configuration of nodes
-	Tag      string    `json:"tag,omitempty"`     // nodes that may run it; "" for any
+	HTTP     *HTTPCall `json:"http,omitempty"`    // an alternative to Document
+	Program  string    `json:"program,omitempty"` // an alternative to Document: a program in the nodes' configuration
+	Tag      string    `json:"tag,omitempty"`     // only nodes with this tag may run it; "" for any
 	Cron     string    `json:"cron,omitempty"`
 	Every    Duration  `json:"every,omitzero"`
 	Triggers []string  `json:"triggers,omitempty"`  // such as "after load failed": see fsm.ParseTrigger
 	Zone     string    `json:"zone,omitempty"`      // IANA time zone of cron expressions; "" is UTC
-	Start    time.Time `json:"start,omitzero"`      // no occurrence before; the origin of Every
+	Start    time.Time `json:"start,omitzero"`      // the earliest due time, from which Every counts
 	NotWhile []string  `json:"not_while,omitempty"` // when it must not run, such as "0 22 * * sat for 6h"
 	Attempts int       `json:"attempts,omitempty"`  // default 3
-	Timeout  Duration  `json:"timeout,omitzero"`    // of one attempt, default 1h
-	CatchUp  Duration  `json:"catch_up,omitzero"`   // later than this is missed, default 1h
-	Overlap  string    `json:"overlap,omitempty"`   // while an earlier one runs: skip (default), queue-one, allow or cancel-previous
-	Missed   string    `json:"missed,omitempty"`    // due times that nobody could run: run-latest (default), run-all or skip
-	Spread   string    `json:"spread,omitempty"`    // run on one place (default), or on every one: in-turn or at-once
+	Timeout  Duration  `json:"timeout,omitzero"`    // limit for each attempt; default 1h
+	CatchUp  Duration  `json:"catch_up,omitzero"`   // a run that is later than this counts as missed; default 1h
+	Overlap  string    `json:"overlap,omitempty"`   // if a run is still active: skip (default), queue-one, allow or cancel-previous
+	Missed   string    `json:"missed,omitempty"`    // what to do about missed runs: run-latest (default), run-all or skip
+	Spread   string    `json:"spread,omitempty"`    // in-turn or at-once to run in every eligible place; by default, in one
 	Priority int       `json:"priority,omitempty"`  // 1 to 1000, the lowest goes first; default 100
 	Labels   []string  `json:"labels,omitempty"`
-	Writes   []string  `json:"writes,omitempty"` // files of libraries, as LIBRARY/PATTERN; default: the document, if a library has it
+	// Writes lists the library files that the task writes, as LIBRARY/PATTERN. The default is the document, if it is in a library.
+	Writes []string `json:"writes,omitempty"`
 }
 
 // HTTPCall is the request of a task.
@@ -41,7 +41,7 @@ type HTTPCall struct {
 	URL    string            `json:"url"`
 	Header map[string]string `json:"header,omitempty"` // values may hold ${secret:NAME}
 	Body   string            `json:"body,omitempty"`
-	Status []int             `json:"status,omitempty"` // that mean success; default 200 to 299
+	Status []int             `json:"status,omitempty"` // status codes that mean success; default 200 to 299
 }
 
 // Task is a scheduled job.
@@ -51,60 +51,60 @@ type Task struct {
 	Name string `json:"name"`
 	TaskSpec
 	Paused bool        `json:"paused"`
-	Reason string      `json:"reason,omitempty"` // why it is paused, by itself or with all
+	Reason string      `json:"reason,omitempty"` // why this task, or the whole scheduler, is paused
 	By     string      `json:"by"`
 	Error  string      `json:"error,omitempty"` // why it cannot be scheduled
-	After  []string    `json:"after"`           // tasks whose ends start it
-	Starts []string    `json:"starts"`          // tasks that its end starts
-	HeldBy []string    `json:"held_by"`         // tasks that would have started it, directly or through others, had they not failed
+	After  []string    `json:"after"`           // upstream tasks, which trigger it when they end
+	Starts []string    `json:"starts"`          // downstream tasks, which it triggers when it ends
+	HeldBy []string    `json:"held_by"`         // failed tasks that would otherwise have triggered it, directly or indirectly
 	Next   []time.Time `json:"next"`            // next due times; empty when paused
-	Last   *Occurrence `json:"last"`            // the latest occurrence; null: none yet
-	Open   int         `json:"open"`            // occurrences pending, claimed or started
-	Waits  string      `json:"waits,omitempty"` // why what is due is not run; only where one task is asked for
+	Last   *Occurrence `json:"last"`            // the latest occurrence; null if there is none
+	Open   int         `json:"open"`            // number of pending, claimed or started occurrences
+	Waits  string      `json:"waits,omitempty"` // why a due run has not started; omitted in lists
 
-	// What follows is there where one task is asked for, and in lists with LastRuns.
-	Runs  []PastRun `json:"runs,omitempty"` // the latest that have ended, the latest last
-	Usual Duration  `json:"usual,omitzero"` // how long half of those took that succeeded
+	// Lists include the following fields only with the option LastRuns.
+	Runs  []PastRun `json:"runs,omitempty"` // the most recent finished runs, oldest first
+	Usual Duration  `json:"usual,omitzero"` // median duration of the successful runs in Runs
 
-	Chain []Link `json:"chain,omitempty"` // tasks before and after it, by Step; only where one task is asked for
+	Chain []Link `json:"chain,omitempty"` // upstream and downstream tasks, sorted by Step; omitted in lists
 }
 
-// Link is a task of another one's chain, in short.
+// Link summarizes an upstream or downstream task in Task.Chain.
 type Link struct {
 	Task   string    `json:"task"`
-	Step   int       `json:"step"` // -1: its end starts the other one; 1: the other one's end starts it; -2, 2 and so on: through others
+	Step   int       `json:"step"` // distance in the chain: -1 is directly upstream, 1 directly downstream, and so on
 	Paused bool      `json:"paused,omitempty"`
-	State  string    `json:"state,omitempty"` // of its latest occurrence; absent: it has none
-	At     time.Time `json:"at,omitzero"`     // when that ended, or was due
-	Error  string    `json:"error,omitempty"` // the first line
-	HeldBy []string  `json:"held_by"`         // as of a task
+	State  string    `json:"state,omitempty"` // state of its latest occurrence, if any
+	At     time.Time `json:"at,omitzero"`     // when that occurrence ended, or was due
+	Error  string    `json:"error,omitempty"` // first line of that occurrence's error
+	HeldBy []string  `json:"held_by"`         // see Task.HeldBy
 }
 
-// MaxLinks is how many tasks before another one, and how many after it, belong to its chain as it is shown.
+// MaxLinks limits the number of tasks that Task.Chain lists in each direction.
 const MaxLinks = 25
 
-// PastRun is an occurrence that has ended, in short.
+// PastRun summarizes an occurrence that has ended.
 type PastRun struct {
 	ID    string    `json:"id"`
 	State string    `json:"state"`
 	Ended time.Time `json:"ended"`
-	Took  Duration  `json:"took,omitzero"` // from its first start; zero: it was never started
+	Took  Duration  `json:"took,omitzero"` // measured from the first attempt's start; zero if it never started
 }
 
 // MaxRuns is how many past runs LastRuns may ask for.
 const MaxRuns = 30
 
-// TaskPreview is what a task would do that is not saved: the answer of POST /v1/tasks/preview.
+// TaskPreview says when and where an unsaved task would run. It is the response to POST /v1/tasks/preview.
 type TaskPreview struct {
 	Meta
 	Next  []time.Time `json:"next"`  // due times
-	Nodes []Ref       `json:"nodes"` // that could run it now
+	Nodes []Ref       `json:"nodes"` // the nodes that could run it now
 }
 
 // Run is the body of POST /v1/tasks/{name}/run and /trigger.
 type Run struct {
-	Values map[string]string `json:"values,omitempty"` // for the work
-	Node   string            `json:"node,omitempty"`   // name or ID of the only one that may do it; not for /trigger
+	Values map[string]string `json:"values,omitempty"` // parameters for the run
+	Node   string            `json:"node,omitempty"`   // name or ID of the node that must run it; not allowed for /trigger
 }
 
 // Pause is the body of POST /v1/tasks/{name}/pause.
@@ -112,41 +112,41 @@ type Pause struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Occurrence is one due time of a task.
+// Occurrence is the run of a task for one due time, including all its attempts.
 type Occurrence struct {
 	Meta
 	Row
 	ID      string    `json:"id"` // TASK@DUE
 	Task    string    `json:"task"`
 	Due     time.Time `json:"due"`
-	Manual  bool      `json:"manual"` // made by something else than the task's times
+	Manual  bool      `json:"manual"` // it was not created by the task's schedule
 	State   string    `json:"state"`  // pending, claimed, started, succeeded, failed, cancelled, lost, missed, skipped
 	Attempt int       `json:"attempt"`
 	Fence   uint64    `json:"fence"`
-	Node    *Ref      `json:"node"` // null: none yet
+	Node    *Ref      `json:"node"` // null until a node is assigned
 	Engine  string    `json:"engine"`
-	Asked   time.Time `json:"asked,omitzero"` // when the row was made
+	Asked   time.Time `json:"asked,omitzero"` // when the occurrence was created
 	Claimed time.Time `json:"claimed,omitzero"`
 	Started time.Time `json:"started,omitzero"`
 	Renewed time.Time `json:"renewed,omitzero"`
 	Ended   time.Time `json:"ended,omitzero"`
-	Retry   time.Time `json:"retry,omitzero"` // a pending one is not tried before
+	Retry   time.Time `json:"retry,omitzero"` // earliest time of the next attempt, if it is pending
 	Rows    int64     `json:"rows"`
 	Took    Duration  `json:"took,omitzero"`
 	Error   string    `json:"error,omitempty"`
 	Output  string    `json:"output,omitempty"`
 	History []Attempt `json:"history,omitempty"` // earlier attempts
-	Cancel  string    `json:"cancel,omitempty"`  // why it was, or is to be, cancelled
-	Waits   string    `json:"waits,omitempty"`   // why a pending one is not run; only where one occurrence is asked for
+	Cancel  string    `json:"cancel,omitempty"`  // the reason for a requested or completed cancellation
+	Waits   string    `json:"waits,omitempty"`   // why a pending occurrence has not started; omitted in lists
 
-	Cause  string            `json:"cause,omitempty"`  // continuous, after, all-of or external; absent: its time, or somebody by hand
-	By     string            `json:"by,omitempty"`     // which run started it, or who
-	Values map[string]string `json:"values,omitempty"` // given by who asked for it
-	Of     string            `json:"of,omitempty"`     // ID of the first one, where a task runs on every place
+	Cause  string            `json:"cause,omitempty"`  // continuous, after, all-of or external; absent if scheduled or run manually
+	By     string            `json:"by,omitempty"`     // the run or the caller that started it
+	Values map[string]string `json:"values,omitempty"` // the parameters that the caller passed
+	Of     string            `json:"of,omitempty"`     // ID of the first occurrence, if the task runs in every place
 	Only   *Place            `json:"only,omitempty"`   // where it must run
 }
 
-// Place is an engine of a node, or the node itself.
+// Place is where a task runs: an engine, or just a node.
 type Place struct {
 	Node   Ref    `json:"node"`
 	Engine string `json:"engine,omitempty"`
@@ -158,8 +158,8 @@ type Output struct {
 	Attempt int    `json:"attempt"`
 	Node    Ref    `json:"node"`
 	Text    string `json:"text"`
-	From    int64  `json:"from"` // bytes that came before it; what is more than 64 KiB ago may be gone
-	Next    int64  `json:"next"` // ask for more from here
+	From    int64  `json:"from"` // byte offset of Text; output before the last 64 KiB may have been dropped
+	Next    int64  `json:"next"` // offset for the next request
 	Done    bool   `json:"done"` // nothing more will come
 }
 
@@ -168,11 +168,11 @@ type Cancel struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Attempt is one ended try of an occurrence.
+// Attempt is one finished attempt to run an occurrence.
 type Attempt struct {
 	Number  int       `json:"number"`
 	Node    peer.ID   `json:"node"`
-	Name    string    `json:"name,omitempty"` // of the node
+	Name    string    `json:"name,omitempty"` // the node's name
 	Fence   uint64    `json:"fence"`
 	Started time.Time `json:"started,omitzero"`
 	Ended   time.Time `json:"ended,omitzero"`
@@ -180,8 +180,8 @@ type Attempt struct {
 	Error   string    `json:"error,omitempty"`
 }
 
-// OutputPage is a part of what an attempt printed, as the node has it that ran it. Offsets count all bytes that
-// were ever printed.
+// OutputPage is part of an attempt's output, as stored on the node that ran it. Offsets count from the start of the output,
+// including bytes that have been dropped.
 type OutputPage struct {
 	Meta
 	Text []byte `json:"text"`
@@ -195,23 +195,23 @@ func (c *Client) Tasks(ctx context.Context, opts ...Option) (List[Task], error) 
 	return get[List[Task]](ctx, c, "/v1/tasks", opts)
 }
 
-// Task is one task.
+// Task returns one task.
 func (c *Client) Task(ctx context.Context, name string, opts ...Option) (Task, error) {
 	return get[Task](ctx, c, "/v1/tasks/"+segment(name), opts)
 }
 
-// NextTimes asks for so many due times of each task, 1 to 100.
+// NextTimes requests the next n due times of each task. n must be from 1 to 100.
 func NextTimes(n int) Option { return param("next", strconv.Itoa(n)) }
 
-// LastRuns asks for so many past runs of each task, 1 to MaxRuns, and for how long it usually takes.
+// LastRuns requests the last n runs of each task, and its typical duration. n must be from 1 to MaxRuns.
 func LastRuns(n int) Option { return param("runs", strconv.Itoa(n)) }
 
-// PreviewTask says when a task would be due and where it could run, and saves nothing. It refuses what PutTask would.
+// PreviewTask reports when a task would be due and where it could run, without saving it. It validates the task like PutTask.
 func (c *Client) PreviewTask(ctx context.Context, t TaskSpec, opts ...Option) (TaskPreview, error) {
 	return exchange[TaskPreview](ctx, c, http.MethodPost, "/v1/tasks/preview", t, opts)
 }
 
-// PutTask makes or changes a task.
+// PutTask creates or updates a task.
 func (c *Client) PutTask(ctx context.Context, name string, t TaskSpec, opts ...Option) (Task, error) {
 	return exchange[Task](ctx, c, http.MethodPut, "/v1/tasks/"+segment(name), t, opts)
 }
@@ -222,12 +222,12 @@ func (c *Client) RemoveTask(ctx context.Context, name string, opts ...Option) er
 	return err
 }
 
-// RunTask asks for a run now and returns the occurrence that was made for it.
+// RunTask requests an immediate run and returns the new occurrence.
 func (c *Client) RunTask(ctx context.Context, name string, opts ...Option) (Occurrence, error) {
 	return c.RunTaskWith(ctx, name, nil, opts...)
 }
 
-// RunTaskWith is RunTask with values for the work.
+// RunTaskWith is like RunTask, but passes parameters to the run.
 func (c *Client) RunTaskWith(ctx context.Context, name string, values map[string]string, opts ...Option) (Occurrence, error) {
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", runOf(values), opts)
 }
@@ -237,7 +237,7 @@ func (c *Client) RunTaskOn(ctx context.Context, name, node string, values map[st
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values, Node: node}, opts)
 }
 
-// runOf is no body without values: older agents take none.
+// runOf returns the request body for a run. It returns nil if there are no values, because older agents accept no body.
 func runOf(values map[string]string) any {
 	if len(values) == 0 {
 		return nil
@@ -245,13 +245,12 @@ func runOf(values map[string]string) any {
 	return Run{Values: values}
 }
 
-// TriggerTask starts a task by its external trigger, which must be in force, and returns the occurrence that was
-// made for it.
+// TriggerTask starts a task by its external trigger, which must be enabled, and returns the new occurrence.
 func (c *Client) TriggerTask(ctx context.Context, name string, values map[string]string, opts ...Option) (Occurrence, error) {
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/trigger", Run{Values: values}, opts)
 }
 
-// Output reads what an occurrence's attempt printed, from so many bytes on; attempt 0 is the last one.
+// Output reads the output of an attempt, starting at a byte offset. Attempt 0 means the last one.
 func (c *Client) Output(ctx context.Context, id string, attempt int, from int64, opts ...Option) (Output, error) {
 	if attempt > 0 {
 		opts = append(opts, param("attempt", strconv.Itoa(attempt)))
@@ -259,7 +258,7 @@ func (c *Client) Output(ctx context.Context, id string, attempt int, from int64,
 	return get[Output](ctx, c, "/v1/occurrences/"+segment(id)+"/output", append(opts, param("from", strconv.FormatInt(from, 10))))
 }
 
-// PauseTask stops a task; times that pass meanwhile are not made up for.
+// PauseTask pauses a task. Runs that would be due during the pause are not made up later.
 func (c *Client) PauseTask(ctx context.Context, name, reason string, opts ...Option) (Task, error) {
 	return exchange[Task](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/pause", Pause{Reason: reason}, opts)
 }
@@ -269,8 +268,7 @@ func (c *Client) ResumeTask(ctx context.Context, name string, opts ...Option) (T
 	return exchange[Task](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/resume", nil, opts)
 }
 
-// TaskOccurrences lists a task's occurrences, latest due first; also of a task
-// that was removed.
+// TaskOccurrences lists a task's occurrences, latest due time first. It also works for a task that was removed.
 func (c *Client) TaskOccurrences(ctx context.Context, name string, opts ...Option) (List[Occurrence], error) {
 	return get[List[Occurrence]](ctx, c, "/v1/tasks/"+segment(name)+"/occurrences", opts)
 }
@@ -279,7 +277,7 @@ func (c *Client) TaskOccurrences(ctx context.Context, name string, opts ...Optio
 type OccurrenceFilter struct {
 	Task  string
 	State string // states, separated by commas; "open" stands for all that are not terminal
-	Since string // due then or later: a time (RFC 3339), or how long ago
+	Since string // earliest due time: see ParseSince
 }
 
 // Occurrences lists occurrences of all tasks, latest due first.
@@ -288,13 +286,13 @@ func (c *Client) Occurrences(ctx context.Context, f OccurrenceFilter, opts ...Op
 	return get[List[Occurrence]](ctx, c, "/v1/occurrences", opts)
 }
 
-// Occurrence is one occurrence, by its ID.
+// Occurrence returns the occurrence with the given ID.
 func (c *Client) Occurrence(ctx context.Context, id string, opts ...Option) (Occurrence, error) {
 	return get[Occurrence](ctx, c, "/v1/occurrences/"+segment(id), opts)
 }
 
-// CancelOccurrence ends an occurrence that is not over. One whose work has started is over a moment later,
-// when its node has stopped it.
+// CancelOccurrence cancels an occurrence that has not ended. If it is running, it ends a moment later, when its node has stopped
+// it.
 func (c *Client) CancelOccurrence(ctx context.Context, id, reason string, opts ...Option) (Occurrence, error) {
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/occurrences/"+segment(id)+"/cancel", Cancel{Reason: reason}, opts)
 }

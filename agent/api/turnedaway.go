@@ -5,26 +5,26 @@ import (
 	"time"
 )
 
-// TurnedAway is a user who asked for a document and did not get in, in the last day.
+// TurnedAway records that a user was denied a session for a document in the last 24 hours.
 type TurnedAway struct {
-	User     string    `json:"user"`     // "": not known
-	Document string    `json:"document"` // "": none was named
-	Reason   string    `json:"reason"`   // in words
-	Count    int       `json:"count"`    // requests
+	User     string    `json:"user"`     // "" for an anonymous user
+	Document string    `json:"document"` // "" if the request named no document
+	Reason   string    `json:"reason"`   // an explanation for the operator
+	Count    int       `json:"count"`    // number of denied requests
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
-	Node     Ref       `json:"node"` // whose door it was
+	Node     Ref       `json:"node"` // the node whose door denied them
 }
 
-// TurnedAway lists who was turned away at any door in the last day, the latest first. List.Missing names nodes that did
-// not answer. A door remembers the latest thousand.
+// TurnedAway lists the users who were denied a session at any door in the last 24 hours, latest first. List.Missing names the nodes
+// that did not respond. Each door keeps the latest thousand entries.
 func (c *Client) TurnedAway(ctx context.Context, opts ...Option) (List[TurnedAway], error) {
 	return get[List[TurnedAway]](ctx, c, "/v1/turned-away", opts)
 }
 
-// SeatDay says how many seats of a kind that belong to users were taken on a day (UTC), and are still theirs.
+// SeatDay counts the seats of one kind that were assigned to users on a day (UTC) and are still assigned.
 type SeatDay struct {
-	Day   string `json:"day"`  // as 2027-03-16
+	Day   string `json:"day"`  // such as 2027-03-16
 	Kind  string `json:"kind"` // named or document
 	Taken int    `json:"taken"`
 }

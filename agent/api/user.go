@@ -9,10 +9,10 @@ import (
 // UserChange is the body of PUT /v1/users/{user}.
 type UserChange struct {
 	Groups   []string `json:"groups,omitempty"`
-	Password string   `json:"password,omitempty"` // "" leaves the one that there is
+	Password string   `json:"password,omitempty"` // "" keeps the current password
 }
 
-// User is one of the cluster's own users. Nobody is told the password.
+// User is a local user, whose account the cluster stores. The API never returns the password.
 type User struct {
 	Meta
 	Row
@@ -22,22 +22,22 @@ type User struct {
 	At     time.Time `json:"at,omitzero"`
 }
 
-// Users lists the cluster's own users, by name.
+// Users lists the local users, sorted by name.
 func (c *Client) Users(ctx context.Context, opts ...Option) (List[User], error) {
 	return get[List[User]](ctx, c, "/v1/users", opts)
 }
 
-// User is one of the cluster's own users.
+// User returns one local user.
 func (c *Client) User(ctx context.Context, name string, opts ...Option) (User, error) {
 	return get[User](ctx, c, "/v1/users/"+segment(name), opts)
 }
 
-// PutUser makes or changes a user; see IfAbsent and IfMatch. A new password signs the user out.
+// PutUser creates or updates a local user. See IfAbsent and IfMatch. A new password signs the user out.
 func (c *Client) PutUser(ctx context.Context, name string, u UserChange, opts ...Option) (User, error) {
 	return exchange[User](ctx, c, http.MethodPut, "/v1/users/"+segment(name), u, opts)
 }
 
-// RemoveUser forgets a user, who is signed out.
+// RemoveUser removes a local user and signs the user out.
 func (c *Client) RemoveUser(ctx context.Context, name string, opts ...Option) error {
 	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
 	return err

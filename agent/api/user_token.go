@@ -9,13 +9,13 @@ import (
 // UserTokenSpec is the body of POST /v1/user-tokens.
 type UserTokenSpec struct {
 	User        string   `json:"user"`
-	Groups      []string `json:"groups,omitempty"`      // for grants; the provider is not asked
-	Application string   `json:"application,omitempty"` // "" is default
+	Groups      []string `json:"groups,omitempty"`      // used to match grants; the identity provider is not queried
+	Application string   `json:"application,omitempty"` // "" means the default application
 	Note        string   `json:"note,omitempty"`
-	TTL         Duration `json:"ttl,omitempty"` // 0 is 90 days; at most a year
+	TTL         Duration `json:"ttl,omitempty"` // default 90 days; at most a year
 }
 
-// UserToken lets a program come to one application in a user's name, where users sign in.
+// UserToken lets a program act as a user in one application that requires sign-in.
 type UserToken struct {
 	Meta
 	Row
@@ -31,7 +31,7 @@ type UserToken struct {
 	Born        time.Time `json:"born"`
 }
 
-// NewUserToken has the secret, which is shown this once.
+// NewUserToken is the response to POST /v1/user-tokens. The secret is never shown again.
 type NewUserToken struct {
 	UserToken
 	Secret string `json:"secret"`
@@ -42,12 +42,12 @@ func (c *Client) UserTokens(ctx context.Context, opts ...Option) (List[UserToken
 	return get[List[UserToken]](ctx, c, "/v1/user-tokens", opts)
 }
 
-// CreateUserToken makes a token for a user's program.
+// CreateUserToken creates a token with which a program can act as a user.
 func (c *Client) CreateUserToken(ctx context.Context, spec UserTokenSpec, opts ...Option) (NewUserToken, error) {
 	return exchange[NewUserToken](ctx, c, http.MethodPost, "/v1/user-tokens", spec, opts)
 }
 
-// RevokeUserToken ends a user's token, and what was opened with it.
+// RevokeUserToken revokes a user token, and ends any current access that depends on it.
 func (c *Client) RevokeUserToken(ctx context.Context, id string, opts ...Option) (UserToken, error) {
 	return exchange[UserToken](ctx, c, http.MethodDelete, "/v1/user-tokens/"+segment(id), nil, opts)
 }

@@ -6,21 +6,22 @@ import (
 	"time"
 )
 
-// Warning is something that needs somebody's attention.
+// Warning is a problem that needs an operator's attention.
 type Warning struct {
 	Meta
-	ID       string        `json:"id"`       // code and object, as task_failed/load: the same for as long as it stands
-	Code     string        `json:"code"`     // what kind of thing
+	ID       string        `json:"id"`       // code and object, such as task_failed/load; stable while the warning lasts
+	Code     string        `json:"code"`     // one of the Warn constants
 	Severity string        `json:"severity"` // critical or warning
 	Object   WarningObject `json:"object"`
 	Text     string        `json:"text"`
-	Reason   string        `json:"reason,omitempty"` // of task_failed: why, without the task's name and time that Text has
+	Reason   string        `json:"reason,omitempty"` // for task_failed: the cause alone, without the task's name and time
 	Next     string        `json:"next,omitempty"`   // what to do
-	Since    time.Time     `json:"since,omitzero"`   // where that is known
-	Event    bool          `json:"event,omitempty"`  // it tells of something that is over, and stands until somebody acknowledges it or it goes well again
-	// Acknowledged is there once somebody has; it happened before that.
+	Since    time.Time     `json:"since,omitzero"`   // when it began, if known
+	// Event means that the warning reports a past event. It stays until it is acknowledged or a later attempt succeeds.
+	Event bool `json:"event,omitempty"`
+	// Acknowledged is set if an operator has acknowledged the warning since the event happened.
 	Acknowledged *Acknowledgement `json:"acknowledged,omitempty"`
-	Silenced     *Silence         `json:"silenced,omitempty"` // nobody wants to hear of it for now
+	Silenced     *Silence         `json:"silenced,omitempty"` // set while the warning is silenced
 }
 
 // WarningObject is what a warning is about.
@@ -42,20 +43,20 @@ type AcknowledgeWarning struct {
 	Note string `json:"note,omitempty"`
 }
 
-// Silence says for how long nobody wants to hear of a warning, and why.
+// Silence says who has silenced a warning, for how long, and why.
 type Silence struct {
 	By     string    `json:"by"`
 	At     time.Time `json:"at"`
-	Until  time.Time `json:"until,omitzero"` // absent: until it is over
+	Until  time.Time `json:"until,omitzero"` // if absent, the silence lasts until the warning is resolved
 	Reason string    `json:"reason,omitempty"`
 }
 
 // SilenceWarning is the body of POST /v1/warnings/silence.
 type SilenceWarning struct {
 	ID     string   `json:"id"`
-	For    Duration `json:"for,omitempty"` // absent: until it is over
+	For    Duration `json:"for,omitempty"` // if absent, the silence lasts until the warning is resolved
 	Reason string   `json:"reason,omitempty"`
-	End    bool     `json:"end,omitempty"` // show it again
+	End    bool     `json:"end,omitempty"` // end the silence
 }
 
 // TestAlarm is the body of POST /v1/warnings/test.
@@ -64,47 +65,47 @@ type TestAlarm struct {
 	End bool     `json:"end,omitempty"`
 }
 
-// AlarmTest is a test of the way on which alarms reach people.
+// AlarmTest describes a test alarm, which checks that alarms reach their recipients.
 type AlarmTest struct {
 	Meta
-	Node  Ref       `json:"node"`           // who answers
-	Until time.Time `json:"until,omitzero"` // absent: it has ended
-	// MetricsRead says who read the metrics of that node last; absent: nobody has since it was started, so no alarm can
-	// begin there.
+	Node  Ref       `json:"node"`           // the responding node
+	Until time.Time `json:"until,omitzero"` // absent if the test has ended
+	// MetricsRead is the last scrape of that node's metrics. If it is absent, the node has not been scraped since it started, so it
+	// cannot trigger any alarm.
 	MetricsRead *TokenUse `json:"metrics_read,omitempty"`
 }
 
 // Severities.
 const (
-	SeverityCritical = "critical" // users are turned away, or nothing can be changed, or data is at risk
+	SeverityCritical = "critical" // users are locked out, no changes are possible, or data is at risk
 	SeverityWarning  = "warning"
 )
 
 // Codes of warnings.
 const (
-	WarnNewUsersRefused = "new_users_refused" // a user without a session would not get one now, at some door or all
+	WarnNewUsersRefused = "new_users_refused" // at least one door refuses new sessions
 	WarnNoState         = "no_state"          // this node has no state yet
 	WarnNoQuorum        = "no_quorum"
-	WarnQuorumAtRisk    = "quorum_at_risk" // the loss of one more server ends it
-	WarnStatesDiffer    = "states_differ"  // servers that should have the same state do not
+	WarnQuorumAtRisk    = "quorum_at_risk" // losing one more voter would lose the quorum
+	WarnStatesDiffer    = "states_differ"  // the replicated state differs between nodes
 	WarnNodeFailed      = "node_failed"
-	WarnNodeSilent      = "node_silent" // it has not answered recently
+	WarnNodeSilent      = "node_silent" // a node has not responded recently
 	WarnEngineUnhealthy = "engine_unhealthy"
-	WarnEngineSaturated = "engine_saturated" // for half a minute or longer
+	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
-	WarnTaskFailed      = "task_failed" // its last run did
+	WarnTaskFailed      = "task_failed" // a task's last run failed
 	WarnSchedulePaused  = "schedule_paused"
 	WarnTasksHeld       = "tasks_held"
 	WarnVersionsDiffer  = "versions_differ"
-	WarnLibraryQuota    = "library_quota"    // most of it is in use
-	WarnLibraryMissing  = "library_missing"  // no copy has all files
-	WarnLicense         = "license"          // it ends, has ended, or has too little
-	WarnCertificateEnds = "certificate_ends" // a certificate of a door ends soon, or has ended
+	WarnLibraryQuota    = "library_quota"    // a library has used most of its quota
+	WarnLibraryMissing  = "library_missing"  // no reachable replica has all files
+	WarnLicense         = "license"          // the license expires soon, has expired, or is too small
+	WarnCertificateEnds = "certificate_ends" // a door's certificate expires soon or has expired
 	WarnTokenEnds       = "token_ends"
-	WarnTest            = "test"           // nothing is wrong: somebody tests who is told of alarms
-	WarnNobodyGranted   = "nobody_granted" // an application is open only to those whom grants name, and has none
-	WarnNotice          = "notice"         // something that only the answering node can see
+	WarnTest            = "test"           // a test alarm; nothing is wrong
+	WarnNobodyGranted   = "nobody_granted" // an application requires grants, but none gives any user access
+	WarnNotice          = "notice"         // a problem that only the responding node can see
 )
 
 // Codes of warnings about applications.
@@ -114,7 +115,7 @@ const (
 	WarnGrantsNoEffect = "grants_no_effect" // the grants of an application are ignored, or one can never match
 )
 
-// String is the warning in one sentence.
+// String returns the warning's text, followed by its advice.
 func (w Warning) String() string {
 	if w.Next == "" {
 		return w.Text
@@ -122,22 +123,22 @@ func (w Warning) String() string {
 	return w.Text + "; " + w.Next
 }
 
-// Warnings are what needs attention, also what has been acknowledged.
+// Warnings lists all warnings, including acknowledged ones.
 func (c *Client) Warnings(ctx context.Context, opts ...Option) (List[Warning], error) {
 	return get[List[Warning]](ctx, c, "/v1/warnings", opts)
 }
 
-// AcknowledgeWarning says that the warning has been seen. It fails for one that ends by itself.
+// AcknowledgeWarning marks a warning about a past event as seen. It fails for other warnings, which end when their cause is fixed.
 func (c *Client) AcknowledgeWarning(ctx context.Context, in AcknowledgeWarning, opts ...Option) (Warning, error) {
 	return exchange[Warning](ctx, c, http.MethodPost, "/v1/warnings/acknowledge", in, opts)
 }
 
-// SilenceWarning keeps a warning from everybody for a time, or until it is over, or shows it again.
+// SilenceWarning hides a warning from all users for a period or until it is resolved. With End, it shows the warning again.
 func (c *Client) SilenceWarning(ctx context.Context, in SilenceWarning, opts ...Option) (Warning, error) {
 	return exchange[Warning](ctx, c, http.MethodPost, "/v1/warnings/silence", in, opts)
 }
 
-// TestAlarm has an alarm without a cause for a while, by which people see whether they are told.
+// TestAlarm raises a temporary test alarm, so that operators can check that they are notified.
 func (c *Client) TestAlarm(ctx context.Context, in TestAlarm, opts ...Option) (AlarmTest, error) {
 	return exchange[AlarmTest](ctx, c, http.MethodPost, "/v1/warnings/test", in, opts)
 }

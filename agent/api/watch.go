@@ -12,10 +12,8 @@ import (
 	"time"
 )
 
-// Watch calls list again and again, each time as soon as the state is newer than
-// the answer before, and hands the answers to each; the first one at once. It
-// returns the first error of either, or ctx's. A newer state need not mean a
-// different answer.
+// Watch calls list and passes the result to each, once immediately and then whenever the state has changed. It returns the first
+// error from list, each or ctx. Consecutive results may be equal, because not every change affects them.
 func Watch[T interface{ AtRevision() uint64 }](
 	ctx context.Context, list func(context.Context, ...Option) (T, error), each func(T) error, opts ...Option,
 ) error {
@@ -39,9 +37,9 @@ const (
 	maxEvent  = 64 << 10
 )
 
-// Events streams the state's changes to each until ctx ends, an error of each, or
-// the stream breaks; the error says which. after is the revision of the last event
-// seen, zero for "from now on": whoever calls again with it misses nothing.
+// Events calls each for every change event until ctx ends, each returns an error, or the stream breaks, and returns the
+// corresponding error. To resume without missing changes, set after to the revision of the last event received. Zero starts at the
+// current revision.
 func (c *Client) Events(ctx context.Context, after uint64, each func(Event) error) error {
 	q := newQuery(nil)
 	if after > 0 {
@@ -83,5 +81,5 @@ func readEvents(r io.Reader, each func(Event) error) error {
 	if err := sc.Err(); err != nil {
 		return fmt.Errorf("read events: %w", err)
 	}
-	return fmt.Errorf("%w: the stream of events ended", ErrUnreachable)
+	return fmt.Errorf("%w: the event stream ended", ErrUnreachable)
 }

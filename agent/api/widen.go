@@ -10,14 +10,14 @@ const (
 	WidenNever = "never" // refuse it, even if the request names what it opens
 )
 
-// CodeWidensAccess is the code of the problem with which such a change is refused (409). Nothing was changed.
+// CodeWidensAccess (409) means that a change was refused because it would widen access. Nothing was changed.
 const CodeWidensAccess Code = "widens_access"
 
 // Widening is one way in which a change would admit requests that are refused now.
 type Widening struct {
 	Text    string `json:"text"`
 	Setting string `json:"setting,omitempty"` // the key of the setting that causes it, if one does
-	Named   bool   `json:"named,omitempty"`   // the request names the cause, so this is its purpose and no side effect
+	Named   bool   `json:"named,omitempty"`   // the request names the cause, so the widening is intended and not a side effect
 }
 
 // Widen sets HeaderWiden to WidenAllow or WidenNever.

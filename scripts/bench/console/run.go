@@ -24,6 +24,8 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin"
 	"github.com/ushercluster/usher/agent/admin/console"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/scrub"
 	"github.com/ushercluster/usher/agent/node/stats"
@@ -82,6 +84,15 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		Backend: c, Peers: peers, Log: zerolog.Nop(), ValidateTask: func(fsm.Task) error { return nil }, Figures: day, ConsoleSealer: open{},
 		NextDue: scheduler.NewCalendar().Next, Debug: admin.Debug{Logs: fullLog(), Scrub: scrub.New().Bytes},
 		Console: func(api http.Handler) http.Handler { return console.New(console.Config{API: api}) },
+
+		WaitReason:      func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
+		TaskPlaces:      func(fsm.View, *fsm.Task) []fsm.Place { return nil },
+		HostProblems:    func(fsm.View, *fsm.Application) []string { return nil },
+		Output:          func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, os.ErrNotExist },
+		Accesses:        func(audit.Query) (audit.Found, error) { return audit.Found{}, nil },
+		SavedSnapshots:  func() ([]api.SavedSnapshot, error) { return nil, nil },
+		TurnedAway:      func() []api.TurnedAway { return nil },
+		DescribeSession: func(*api.Session) {},
 	})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

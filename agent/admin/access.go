@@ -169,11 +169,8 @@ func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, nex
 }
 
 func (c *call) accessesOn(ctx context.Context, id peer.ID, q record.Query) (api.FoundAccesses, error) {
-	switch {
-	case id == c.self():
+	if id == c.self() {
 		return c.ownAccesses(q)
-	case c.s.cfg.Peers == nil:
-		return api.FoundAccesses{}, errNoPeers
 	}
 	return c.s.cfg.Peers.Accesses(ctx, id, q)
 }
@@ -208,9 +205,6 @@ func (c *call) accessQuery() (q record.Query, err error) {
 
 // ownAccesses searches the local access log.
 func (c *call) ownAccesses(q record.Query) (api.FoundAccesses, error) {
-	if c.s.cfg.Accesses == nil {
-		return api.FoundAccesses{}, notFound("this agent does not keep who opened what")
-	}
 	found, err := c.s.cfg.Accesses(q)
 	if err != nil {
 		return api.FoundAccesses{}, problem(http.StatusInternalServerError, api.CodeInternal, "cannot read the access log: "+err.Error(), "")

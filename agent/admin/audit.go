@@ -176,8 +176,8 @@ func (c *call) forEachAudit(v fsm.View, from uint64, each func(*fsm.Audit) error
 		held = a.Revision
 		break
 	}
-	if archived := c.s.cfg.ArchivedAudit; archived != nil && from < held {
-		if err := archived(from, held, each); err != nil {
+	if from < held {
+		if err := c.s.cfg.ArchivedAudit(from, held, each); err != nil {
 			return err
 		}
 	}

@@ -128,13 +128,10 @@ func (c *call) auditCopies(servers []peer.ID, from, to uint64) []auditCopy {
 	askEach(c.boundedContext(), refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
 		id, s := n.ID, &out[slices.Index(servers, n.ID)]
 		s.node = id
-		switch f := c.s.cfg.Peers; {
-		case id == c.self():
+		if id == c.self() {
 			s.AuditSum, s.err = c.sumAudit(from, to)
-		case f == nil:
-			s.err = errNoPeers
-		default:
-			s.AuditSum, s.err = f.SumAudit(ctx, id, from, to)
+		} else {
+			s.AuditSum, s.err = c.s.cfg.Peers.SumAudit(ctx, id, from, to)
 		}
 		if s.err == nil && s.Level != fsm.AuditLevel {
 			s.err = errors.New("the node runs another version of usher, so its rows cannot be compared")

@@ -163,22 +163,15 @@ func testRevokedWhileWaiting(t *testing.T) {
 func TestMetricsAccess(t *testing.T) { synctest.Test(t, testMetricsAccess) }
 
 func testMetricsAccess(t *testing.T) {
-	for _, open := range []bool{false, true} {
-		r := newTestCluster(t, func(_ peer.ID, c *Config) { c.OpenMetrics = open })
-		get := func(from origin, q request) int {
-			q.method, q.path = "GET", "/metrics"
-			return r.do(context.Background(), n1, from, q).status
+	r := newTestCluster(t)
+	for token, want := range map[string]int{"": 401, r.tok.viewer: 200} {
+		q := request{method: "GET", path: "/metrics", token: token}
+		if got := r.do(t.Context(), n1, originTCP, q); got.status != want {
+			t.Errorf("from another host: %d, want %d", got.status, want)
 		}
-		if got := get(originTCP, request{}); got != 401 {
-			t.Errorf("open %v: without a token from afar: %d", open, got)
-		}
-		if got := get(originTCP, request{token: r.tok.viewer}); got != 200 {
-			t.Errorf("open %v: viewer: %d", open, got)
-		}
-		want := map[bool]int{false: 401, true: 200}[open]
-		c := request{method: "GET", path: "/metrics", host: "127.0.0.1"}
-		if got := r.loopback(n1, c); got.status != want {
-			t.Errorf("open %v: from loopback: %d, want %d", open, got.status, want)
+		q.host = "127.0.0.1"
+		if got := r.loopback(n1, q); got.status != want {
+			t.Errorf("from loopback: %d, want %d", got.status, want)
 		}
 	}
 }

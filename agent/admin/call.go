@@ -179,7 +179,8 @@ func (c *call) revision() uint64 {
 // setView records that the response is based on the state v.
 func (c *call) setView(v fsm.View) { c.view, c.viewSet = v, true }
 
-func (c *call) self() peer.ID  { return c.s.cfg.Backend.ID() }
+func (c *call) self() peer.ID { return c.s.cfg.Backend.ID() }
+
 func (c *call) now() time.Time { return c.s.cfg.Now() }
 
 func rowOf(m fsm.Meta) api.Row {

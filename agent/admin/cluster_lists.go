@@ -22,11 +22,11 @@ type clusterLists struct {
 
 func newClusterLists(s clusterState) *clusterLists {
 	l := new(clusterLists)
-	s.lists = l
+	s.clusterLists = l
 	l.members = sync.OnceValue(s.view.Nodes)
 	l.nodes = sync.OnceValue(func() []api.Node { return nodesOf(s) })
 	l.counts = sync.OnceValue(func() api.Counts { return countsOf(s) })
-	l.warnings = sync.OnceValue(s.warnings)
+	l.warnings = sync.OnceValue(s.collectWarnings)
 	l.newUsers = sync.OnceValue(func() api.NewUsers { return newUsersOf(s) })
 	l.documents = sync.OnceValue(func() []*api.Document { return documentsOf(s) })
 	return l
@@ -62,47 +62,4 @@ func (a *sharedLists) of(s clusterState, peers func() []peer.Peer) (peersByID, *
 		a.last, a.peers, a.revision, a.made = l, s.peers, s.view.Revision(), time.Now()
 	}
 	return s.peers, l
-}
-
-// members and the others are those of the lists; a state without any makes them each time.
-func (s clusterState) members() []*fsm.Node {
-	if s.lists == nil {
-		return s.view.Nodes()
-	}
-	return s.lists.members()
-}
-
-func (s clusterState) nodes() []api.Node {
-	if s.lists == nil {
-		return nodesOf(s)
-	}
-	return s.lists.nodes()
-}
-
-func (s clusterState) tasks() *taskRows {
-	if s.taskRows == nil {
-		return new(taskRows)
-	}
-	return s.taskRows
-}
-
-func (s clusterState) counts() api.Counts {
-	if s.lists == nil {
-		return countsOf(s)
-	}
-	return s.lists.counts()
-}
-
-func (s clusterState) newUsers() api.NewUsers {
-	if s.lists == nil {
-		return newUsersOf(s)
-	}
-	return s.lists.newUsers()
-}
-
-func (s clusterState) documents() []*api.Document {
-	if s.lists == nil {
-		return documentsOf(s)
-	}
-	return s.lists.documents()
 }

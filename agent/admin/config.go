@@ -167,11 +167,11 @@ type Config struct {
 	ArchivedAudit func(from, below uint64, each func(*fsm.Audit) error) error
 
 	// Metrics serves GET /metrics.
-	Metrics     http.Handler
-	OpenMetrics bool
+	Metrics http.Handler
 
 	// Console builds the handler for /console/ on the TCP listener; / redirects there. It receives the API's handler, which it
 	// calls on behalf of the browser's user.
+	// By default, there is no console.
 	Console func(api http.Handler) http.Handler
 	// ConsoleURL is the console's address for browsers on this machine, such as http://127.0.0.1:14748. Sign-in links use it. It is
 	// "" if the API listens only on the socket.
@@ -203,6 +203,7 @@ type Debug struct {
 	// Machine describes the process and its machine as JSON.
 	Machine func(ctx context.Context) ([]byte, error)
 	// Logs returns the last lines of the log, oldest first, and how many came before them.
+	// It is nil if the agent keeps no log in memory.
 	Logs func() (lines [][]byte, before uint64)
 	// Scrub removes secrets from a text.
 	Scrub func(text []byte) []byte

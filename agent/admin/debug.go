@@ -18,22 +18,14 @@ const (
 
 // text removes secrets from body and sends it as the response.
 func (c *call) text(contentType string, body []byte) {
-	if clean := c.s.cfg.Debug.Scrub; clean != nil {
-		body = clean(body)
-	}
-	c.send(http.StatusOK, contentType, body)
+	c.send(http.StatusOK, contentType, c.s.cfg.Debug.Scrub(body))
 }
 
 const plainText = "text/plain; charset=utf-8"
 
 func debugConfig(c *call) {
-	show := c.s.cfg.Debug.Config
-	if show == nil {
-		c.fail(notFound("this agent does not show its configuration"))
-		return
-	}
 	var b bytes.Buffer
-	if err := show(&b); err != nil {
+	if err := c.s.cfg.Debug.Config(&b); err != nil {
 		c.fail(err)
 		return
 	}
@@ -41,12 +33,7 @@ func debugConfig(c *call) {
 }
 
 func debugMachine(c *call) {
-	show := c.s.cfg.Debug.Machine
-	if show == nil {
-		c.fail(notFound("this agent does not describe its machine"))
-		return
-	}
-	b, err := show(c.boundedContext())
+	b, err := c.s.cfg.Debug.Machine(c.boundedContext())
 	if err != nil {
 		c.fail(err)
 		return
@@ -73,7 +60,8 @@ func debugLogs(c *call) {
 }
 
 func debugGoroutines(c *call) { c.profile("goroutine", 2) }
-func debugHeap(c *call)       { c.profile("heap", 1) }
+
+func debugHeap(c *call) { c.profile("heap", 1) }
 
 // profile responds with a runtime profile in text format.
 func (c *call) profile(name string, level int) {
@@ -118,13 +106,9 @@ func debugCPU(c *call) {
 // runDoctor runs all diagnostic checks. It does not change the state, but it writes a few blocks to disk and makes the other nodes
 // connect to this one. It takes several seconds if they do not respond.
 func runDoctor(c *call, _ api.Nothing) (api.Doctor, error) {
-	diagnose := c.s.cfg.Debug.Diagnose
-	if diagnose == nil {
-		return api.Doctor{}, notFound("this agent cannot run the checks")
-	}
 	v := c.s.cfg.Backend.View()
 	c.setView(v)
-	lines, err := diagnose(c.boundedContext())
+	lines, err := c.s.cfg.Debug.Diagnose(c.boundedContext())
 	if err != nil {
 		return api.Doctor{}, err
 	}

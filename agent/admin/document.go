@@ -121,7 +121,7 @@ func documentsOf(s clusterState) []*api.Document {
 			}
 		}
 	}
-	out := slices.Clone(s.tasks().documents(s.view))
+	out := slices.Clone(s.taskRows.documents(s.view))
 	for i, d := range out {
 		if engines := loaded[d.Key]; engines != nil {
 			out[i] = &api.Document{Key: d.Key, Engines: engines, Tasks: d.Tasks}

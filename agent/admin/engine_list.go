@@ -68,10 +68,10 @@ func showEngine(c *call) (api.Engine, error) {
 		return api.Engine{}, err
 	}
 	s := c.clusterState(v)
-	if f := c.s.cfg.Peers; n.ID != s.self && f != nil && s.alive(n.ID) {
+	if n.ID != s.self && s.alive(n.ID) {
 		ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
 		defer cancel()
-		if local, err := f.Local(ctx, n.ID); err == nil {
+		if local, err := c.s.cfg.Peers.Local(ctx, n.ID); err == nil {
 			s.self, s.local = n.ID, local
 		}
 	}

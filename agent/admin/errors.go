@@ -131,6 +131,3 @@ func truncate(s string, n int) string {
 	}
 	return strings.ToValidUTF8(s[:n], "") + "…"
 }
-
-// errNoPeers means that this agent was built without a client for other nodes.
-var errNoPeers = errors.New("this agent cannot call other nodes")

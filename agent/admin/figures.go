@@ -39,9 +39,9 @@ func showFigures(c *call) (api.Figures, error) {
 		return api.Figures{}, err
 	}
 	if c.param("node") == "" {
-		out, err := c.figures(q)
+		out := c.figures(q)
 		out.Absences = c.absences(v, q.Since, "")
-		return out, err
+		return out, nil
 	}
 	n, err := findNode(v, c.param("node"))
 	if err != nil {
@@ -50,7 +50,7 @@ func showFigures(c *call) (api.Figures, error) {
 	q.Own = true
 	var out api.Figures
 	if n.ID == c.self() {
-		out, err = c.figures(q)
+		out = c.figures(q)
 	} else {
 		err = c.askNode(n.Name, askTimeout, func(ctx context.Context, f *rpc.Client) (err error) {
 			out, err = f.Figures(ctx, n.ID, q)
@@ -64,9 +64,6 @@ func showFigures(c *call) (api.Figures, error) {
 // absences returns the outages of one node, or of all nodes if of is "". They are those that this node observed, because a node
 // that is cut off does not observe its own outage.
 func (c *call) absences(v fsm.View, since time.Time, of peer.ID) []api.Absence {
-	if c.s.cfg.Figures == nil {
-		return nil
-	}
 	out := slices.DeleteFunc(c.s.cfg.Figures.Absences.Since(since), func(a api.Absence) bool { return of != "" && a.Node.ID != of })
 	for i := range out {
 		out[i].Removed = v.Node(out[i].Node.ID) == nil
@@ -85,11 +82,11 @@ func internalFigures(c *call, _ api.Nothing) (api.Figures, error) {
 	if q.Nodes, err = c.boolParam("nodes"); err != nil {
 		return api.Figures{}, err
 	}
-	out, err := c.figures(q)
-	if err == nil && q.Nodes {
+	out := c.figures(q)
+	if q.Nodes {
 		out.OfNodes, out.Absences = c.s.cfg.Figures.Nodes.All(c.now()), c.s.cfg.Figures.Absences.Since(q.Since)
 	}
-	return out, err
+	return out, nil
 }
 
 func (c *call) figuresQuery() (rpc.FiguresQuery, error) {
@@ -108,23 +105,17 @@ func (c *call) figuresQuery() (rpc.FiguresQuery, error) {
 }
 
 // figures returns the statistics that this node has in memory.
-func (c *call) figures(q rpc.FiguresQuery) (api.Figures, error) {
+func (c *call) figures(q rpc.FiguresQuery) api.Figures {
 	keeper := c.s.cfg.Figures
-	if keeper == nil {
-		return api.Figures{}, notFound("this agent keeps no figures")
-	}
 	day := keeper.Cluster
 	if q.Own {
 		day = keeper.Own
 	}
-	return day.Figures(q.Since, c.now(), q.Step), nil
+	return day.Figures(q.Since, c.now(), q.Step)
 }
 
 // askNode calls another node that the client has named, and converts a failure to a problem that names the node.
 func (c *call) askNode(name string, patience time.Duration, ask func(context.Context, *rpc.Client) error) error {
-	if c.s.cfg.Peers == nil {
-		return errNoPeers
-	}
 	ctx, cancel := context.WithTimeout(c.boundedContext(), patience)
 	defer cancel()
 	err := ask(ctx, c.s.cfg.Peers)

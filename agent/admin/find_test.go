@@ -197,9 +197,6 @@ func TestFiguresAnswer(t *testing.T) { synctest.Test(t, testFiguresAnswer) }
 
 func testFiguresAnswer(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
-		if c.Figures == nil {
-			return
-		}
 		for _, d := range []*stats.Day{c.Figures.Cluster, c.Figures.Own} {
 			d.Put(c.Now().Add(-time.Minute), stats.Values{int32(len(d.Figures(time.Time{}, c.Now(), 0).Nodes))})
 		}
@@ -216,6 +213,7 @@ func testFiguresAnswer(t *testing.T) {
 			t.Errorf("%+v: %+v, %v", f, got, err)
 		}
 	}
+	r.stop(n3)
 	for _, f := range []api.FiguresFilter{{Step: api.Duration(90 * time.Second)}, {Step: api.Duration(2 * time.Hour)}, {Since: "soon"}, {Node: "none"}, {Node: "gamma"}} {
 		if _, err := c.Figures(t.Context(), f); err == nil {
 			t.Errorf("%+v is answered", f)
@@ -343,10 +341,9 @@ func TestSeatDaysAndWhoWasTurnedAway(t *testing.T) { synctest.Test(t, testSeatDa
 
 func testSeatDaysAndWhoWasTurnedAway(t *testing.T) {
 	r := newTestCluster(t, func(id peer.ID, c *Config) {
-		if id != n3 {
-			c.TurnedAway = func() []api.TurnedAway { return []api.TurnedAway{{User: string(id), Last: epoch(), Count: 2}} }
-		}
+		c.TurnedAway = func() []api.TurnedAway { return []api.TurnedAway{{User: string(id), Last: epoch(), Count: 2}} }
 	})
+	r.stop(n3)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nDOCUMENT_CALS;3")
 	c := r.client(n1, r.token(fsm.RoleLicense, nil, nil))
 	for i, s := range []api.SeatSpec{{User: "ada"}, {User: "bob"}, {User: "cy", Document: "sales"}, {User: "dee"}} {

@@ -1,6 +1,8 @@
 package admin
 
-import "slices"
+import (
+	"slices"
+)
 
 // firstOf keeps the first N of many rows in sort order. Most rows are discarded after one comparison, which is cheaper than sorting
 // them all.

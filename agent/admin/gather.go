@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -26,23 +25,16 @@ func askEach(ctx context.Context, nodes []api.Ref, ask func(context.Context, api
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	var asked atomic.Int64
-	var work func() // one after the other: a goroutine for each node would spend a tenth of the time on growing its stack
-	work = func() {
-		for i := asked.Add(1); i <= int64(len(nodes)); i = asked.Add(1) {
-			wg.Add(1)
-			relief := time.AfterFunc(soonAnswered, func() {
-				defer wg.Done()
-				work()
-			})
-			if ask(ctx, nodes[i-1]); !relief.Stop() {
-				return
+	slots := make(chan struct{}, maxAsked)
+	for _, n := range nodes {
+		slots <- struct{}{}
+		wg.Go(func() {
+			slow := time.AfterFunc(soonAnswered, func() { <-slots })
+			ask(ctx, n)
+			if slow.Stop() {
+				<-slots
 			}
-			wg.Done()
-		}
-	}
-	for range min(maxAsked, len(nodes)) {
-		wg.Go(work)
+		})
 	}
 	wg.Wait()
 }

@@ -10,6 +10,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -27,6 +28,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -76,8 +78,69 @@ func runStep(t *testing.T, name string, f func(*testing.T)) {
 	f(t)
 }
 
+// testConfig returns a configuration with fakes for everything but the calls to other nodes.
+func testConfig(t testing.TB, b *fakeBackend) Config {
+	return Config{
+		Backend: b, Files: newFakeFiles(t, b), Figures: stats.NewKeeper(stats.Config{Self: b.self}), Now: b.Now, Log: zerolog.Nop(),
+		SocketUser: func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
+		ValidateTask: func(k fsm.Task) error {
+			if k.Cron == "bad" {
+				return errors.New("cron \"bad\": 1 field, 5 are needed")
+			}
+			return nil
+		},
+		NextDue: func(_ fsm.Task, after time.Time, n int) []time.Time {
+			out := []time.Time{}
+			for i := range n {
+				out = append(out, after.Truncate(time.Hour).Add(time.Duration(i+1)*time.Hour))
+			}
+			return out
+		},
+		TryProvider: func(context.Context, string) (string, error) {
+			return "https://bi.example/usher/sign-in/callback", nil
+		},
+		ProviderMetadata: func(context.Context, string) (api.ProviderMetadata, error) {
+			return api.ProviderMetadata{XML: "<EntityDescriptor/>", EntityID: "https://bi.example/usher/sign-in/metadata", Callback: "https://bi.example/usher/sign-in/callback"}, nil
+		},
+		HashPassword: func(_ context.Context, password string) (string, error) {
+			return fmt.Sprintf("$argon2id$%x", sha256.Sum256([]byte(password))), nil
+		},
+		ValidateSetting: func(key, value string) error {
+			if key == "door.document_patterns" && !strings.Contains(value, "{document}") {
+				return errors.New("setting door.document_patterns: a pattern needs {document}")
+			}
+			return nil
+		},
+		ValidateRule: func(resource, condition string) error {
+			if strings.Contains(condition, "moon") {
+				return markedError{}
+			}
+			return nil
+		},
+		Seal: func(name string, plain []byte) (uint64, []byte, error) {
+			return 0, append([]byte(name+":"), plain...), nil
+		},
+		Open:          b.open,
+		Debug:         fakeDebug(),
+		ConsoleSealer: testSealer{},
+		Metrics:       http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "usher_up 1\n") }),
+
+		ValidateApplication: func(*fsm.Application) error { return nil },
+		ValidateProvider:    func(*fsm.Provider) error { return nil },
+		HostProblems:        func(fsm.View, *fsm.Application) []string { return nil },
+		WaitReason:          func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
+		TaskPlaces:          func(fsm.View, *fsm.Task) []fsm.Place { return nil },
+		Output:              func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, fs.ErrNotExist },
+		DescribeSession:     func(*api.Session) {},
+		TurnedAway:          func() []api.TurnedAway { return nil },
+		Accesses:            func(record.Query) (record.Found, error) { return record.Found{}, nil },
+		SavedSnapshots:      func() ([]api.SavedSnapshot, error) { return nil, nil },
+		ArchivedAudit:       func(_, _ uint64, _ func(*fsm.Audit) error) error { return nil },
+	}
+}
+
 // fakeDebug provides fixed diagnostic data.
-func fakeDebug(n *clusterNode) Debug {
+func fakeDebug() Debug {
 	return Debug{
 		Diagnose: func(context.Context) ([]api.Line, error) {
 			return []api.Line{{Check: "clock", Verdict: api.VerdictFailed, Seen: "an hour off", Next: "set it"}}, nil
@@ -147,56 +210,8 @@ func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster
 		}, n.b.View)
 		n.b.forward = n.f
 		r.registry[id] = prometheus.NewRegistry()
-		cfg := Config{
-			Registerer: r.registry[id],
-			Files:      newFakeFiles(t, n.b),
-			Backend:    n.b, Peers: n.f, Hosts: []string{host.IP(), "alpha.example"}, Now: r.tr.Now, Log: zerolog.Nop(),
-			SocketUser: func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
-			ValidateTask: func(k fsm.Task) error {
-				if k.Cron == "bad" {
-					return errors.New("cron \"bad\": 1 field, 5 are needed")
-				}
-				return nil
-			},
-			NextDue: func(_ fsm.Task, after time.Time, n int) []time.Time {
-				out := []time.Time{}
-				for i := range n {
-					out = append(out, after.Truncate(time.Hour).Add(time.Duration(i+1)*time.Hour))
-				}
-				return out
-			},
-			TryProvider: func(context.Context, string) (string, error) {
-				return "https://bi.example/usher/sign-in/callback", nil
-			},
-			ProviderMetadata: func(context.Context, string) (api.ProviderMetadata, error) {
-				return api.ProviderMetadata{XML: "<EntityDescriptor/>", EntityID: "https://bi.example/usher/sign-in/metadata", Callback: "https://bi.example/usher/sign-in/callback"}, nil
-			},
-			HashPassword: func(_ context.Context, password string) (string, error) {
-				return fmt.Sprintf("$argon2id$%x", sha256.Sum256([]byte(password))), nil
-			},
-			ValidateSetting: func(key, value string) error {
-				if key == "door.document_patterns" && !strings.Contains(value, "{document}") {
-					return errors.New("setting door.document_patterns: a pattern needs {document}")
-				}
-				return nil
-			},
-			ValidateRule: func(resource, condition string) error {
-				if strings.Contains(condition, "moon") {
-					return markedError{}
-				}
-				return nil
-			},
-			Seal: func(name string, plain []byte) (uint64, []byte, error) {
-				return 0, append([]byte(name+":"), plain...), nil
-			},
-			Open:          n.b.open,
-			Debug:         fakeDebug(n),
-			ConsoleSealer: testSealer{},
-			Metrics:       http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "usher_up 1\n") }),
-		}
-		if id != n3 {
-			cfg.Figures = stats.NewKeeper(stats.Config{Self: id})
-		}
+		cfg := testConfig(t, n.b)
+		cfg.Registerer, cfg.Peers, cfg.Hosts = r.registry[id], n.f, []string{host.IP(), "alpha.example"}
 		for _, c := range change {
 			c(id, &cfg)
 		}
@@ -226,6 +241,12 @@ func (r *testCluster) start(n *clusterNode) {
 	serve("tcp", ":14748", n.s.ServeTCP)
 	serve("unix", "/sock", n.s.ServeLocal)
 	serve("tcp", ":14747", func(ctx context.Context, ln net.Listener) error { return n.s.ServePeers(ctx, ln, r.peerOf) })
+}
+
+// stop closes the listeners of a node.
+func (r *testCluster) stop(id peer.ID) {
+	r.node[id].stop()
+	r.node[id].served.Wait()
 }
 
 func (r *testCluster) close() {

@@ -145,11 +145,7 @@ func internalClock(c *call, _ api.Nothing) (rpc.ClockAnswer, error) {
 }
 
 func internalReach(c *call, _ api.Nothing) (rpc.ReachAnswer, error) {
-	reach := c.s.cfg.Debug.Reach
-	if reach == nil {
-		return rpc.ReachAnswer{}, notFound("this agent cannot test connections")
-	}
-	if err := reach(c.boundedContext(), c.caller.peer); err != nil {
+	if err := c.s.cfg.Debug.Reach(c.boundedContext(), c.caller.peer); err != nil {
 		return rpc.ReachAnswer{Error: err.Error()}, nil
 	}
 	return rpc.ReachAnswer{}, nil

@@ -197,6 +197,7 @@ type laggingBackend struct {
 }
 
 func (l *laggingBackend) View() fsm.View { return l.old }
+
 func (l *laggingBackend) ReadHere(ctx context.Context) (fsm.View, error) {
 	l.reads++
 	return l.fakeBackend.ReadHere(ctx)

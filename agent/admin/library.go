@@ -765,28 +765,3 @@ func (c *call) sourceOf(v fsm.View, row *fsm.Library, from string) (fsm.Version,
 	}
 	return versionOf(f, revision)
 }
-
-// noFiles is for an agent without libraries.
-type noFiles struct{}
-
-func (noFiles) Upload(uint64, io.Reader, int64) (fsm.Content, int64, error) {
-	return fsm.Content{}, 0, library.ErrNotHere
-}
-
-func (noFiles) Open(context.Context, uint64, fsm.Content, int64) (*os.File, error) {
-	return nil, library.ErrNotHere
-}
-
-func (noFiles) Publish(context.Context, uint64, []fsm.FileChange, library.Commit, func(library.Progress)) (library.Published, error) {
-	return library.Published{}, library.ErrNotHere
-}
-
-func (noFiles) Confirm(string, bool) error { return library.ErrNotHere }
-
-func (noFiles) Status(uint64) (library.Status, error) { return library.Status{}, library.ErrNotHere }
-
-func (noFiles) Missing(context.Context, uint64, []fsm.Content) (map[fsm.Content]bool, []peer.ID, error) {
-	return nil, nil, library.ErrNotHere
-}
-
-func (noFiles) SetAside(context.Context, uint64, string) map[peer.ID][]folder.Aside { return nil }

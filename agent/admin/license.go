@@ -132,9 +132,6 @@ func (c *call) isCurrentLicense(v fsm.View, o parsedLicense) bool {
 
 // controlNumber decrypts the control number of the current license.
 func (c *call) controlNumber() (string, error) {
-	if c.s.cfg.Open == nil {
-		return "", problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot open secrets", "")
-	}
 	plain, err := c.s.cfg.Open(fsm.LicenseSecret)
 	if err != nil {
 		return "", err
@@ -179,7 +176,7 @@ func applyLicense(c *call, in api.LicenseSpec) (api.LicenseChange, error) {
 
 // sealLicense encrypts the confidential part of a license.
 func (c *call) sealLicense(v fsm.View, o parsedLicense) (keyID uint64, sealed []byte, err error) {
-	if n := v.Node(c.self()); c.s.cfg.Seal == nil || n != nil && n.Class == peer.ClassEdge {
+	if n := v.Node(c.self()); n != nil && n.Class == peer.ClassEdge {
 		return 0, nil, problem(http.StatusServiceUnavailable, api.CodeInternal, "this node has no keys to encrypt the license", "use --address to apply it on a node that is not an edge node")
 	}
 	key, err := license.ProofKey(o.row.Serial, o.control, o.lines)

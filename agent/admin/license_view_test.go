@@ -134,10 +134,10 @@ func TestLostNodesGoOnStandbyFirst(t *testing.T) { synctest.Test(t, testLostNode
 func testLostNodesGoOnStandbyFirst(t *testing.T) {
 	r := newTestCluster(t)
 	s := clusterState{view: r.tr.fsm.View(), peers: peersByID{n1: {Status: peer.StatusFailed}, n3: {Status: peer.StatusSuspect}}}
-	if got, want := s.nodesOverLimitText(1), "the license allows 1 active node, and there are 3: alpha, then gamma go on standby"; got != want {
+	if got, want := withLists(s).nodesOverLimitText(1), "the license allows 1 active node, and there are 3: alpha, then gamma go on standby"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if got := s.nodesOverLimitText(3); got != "" {
+	if got := withLists(s).nodesOverLimitText(3); got != "" {
 		t.Error(got)
 	}
 }

@@ -79,7 +79,7 @@ func (l *signInLinks) find(code string, now time.Time, use bool) (who caller, ok
 }
 
 func makeSignInLink(c *call, _ api.Nothing) (api.SignInLink, error) {
-	if c.s.cfg.ConsoleURL == "" || c.s.cfg.ConsoleSealer == nil {
+	if c.s.cfg.ConsoleURL == "" {
 		return api.SignInLink{}, problem(http.StatusConflict, api.CodeConflict, "this node has no console, because its admin API listens only on the socket", "give it an address with --api, or use another node")
 	}
 	if _, byBrowser := bearer(c.r.Header); c.from == originTCP && !byBrowser {

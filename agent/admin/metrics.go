@@ -80,10 +80,6 @@ func (s *requestStats) observe(c *call, took time.Duration) {
 }
 
 func serveMetrics(c *call) {
-	if c.s.cfg.Metrics == nil {
-		c.fail(notFound("this agent has no metrics"))
-		return
-	}
 	from, _, _ := net.SplitHostPort(c.r.RemoteAddr) // "" on the socket
 	c.s.metricsRead.Store(&api.TokenUse{At: c.now(), From: from, Node: refOf(c.s.cfg.Backend.View(), c.self())})
 	c.s.cfg.Metrics.ServeHTTP(c.w, c.r)

@@ -1,6 +1,8 @@
 package admin
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestClientsBehindNAT64CountApart(t *testing.T) {
 	if limitedAddress("[64:ff9b::192.0.2.1]:1") == limitedAddress("[64:ff9b::192.0.2.2]:1") {

@@ -32,8 +32,8 @@ func listNodes(c *call) (api.List[api.Node], error) {
 	}
 	inside := inScope(c.caller.scope, all, func(n api.Node) bool { return c.caller.scope.includesNode(n.Tags) })
 	return find(q, inside, nodeFinder(), func(n api.Node) api.Node {
-		if keeper := c.s.cfg.Figures; day && keeper != nil {
-			n.DaySessions = keeper.Nodes.Of(n.ID, c.now())
+		if day {
+			n.DaySessions = c.s.cfg.Figures.Nodes.Of(n.ID, c.now())
 		}
 		return c.caller.scope.filterNode(v, n)
 	})
@@ -107,9 +107,6 @@ func (c *call) sessionCount(id peer.ID) *api.Count {
 	if id == c.self() {
 		own := c.s.cfg.Backend.Count()
 		return &own
-	}
-	if c.s.cfg.Peers == nil {
-		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
 	defer cancel()
@@ -216,9 +213,11 @@ const maxDrain = 30 * 24 * time.Hour
 func drainNode(c *call, in api.StateChange) (api.Node, error) {
 	return c.setNodeState(peer.StateDraining, in)
 }
+
 func activateNode(c *call, in api.StateChange) (api.Node, error) {
 	return c.setNodeState(peer.StateActive, in)
 }
+
 func standbyNode(c *call, in api.StateChange) (api.Node, error) {
 	return c.setNodeState(peer.StateStandby, in)
 }

@@ -137,9 +137,7 @@ func (c *call) ownLog() (api.NodeLog, error) {
 			break
 		}
 		text := bytes.Join(part, []byte("\n"))
-		if clean := c.s.cfg.Debug.Scrub; clean != nil {
-			text = clean(text)
-		}
+		text = c.s.cfg.Debug.Scrub(text)
 		out.Lines = f.appendBackward(out.Lines, text)
 	}
 	slices.Reverse(out.Lines)

@@ -155,17 +155,9 @@ func (c *call) occurrenceIn(v fsm.View, id fsm.OccurrenceID) (api.Occurrence, er
 	}
 	out := occurrenceOf(v, row)
 	if t := v.Task(id.Task); t != nil && row.State == fsm.OccurrencePending {
-		out.Waits = c.waitReason(v, t, row)
+		out.Waits = c.s.cfg.WaitReason(v, t, row)
 	}
 	return out, nil
-}
-
-// waitReason says why an occurrence, or for nil one that is due, is not running.
-func (c *call) waitReason(v fsm.View, t *fsm.Task, o *fsm.Occurrence) string {
-	if c.s.cfg.WaitReason == nil {
-		return ""
-	}
-	return c.s.cfg.WaitReason(v, t, o)
 }
 
 func unknownOccurrence(task string) *api.Problem {
@@ -263,8 +255,6 @@ func (c *call) outputOn(v fsm.View, node peer.ID, fence uint64, from int64) (api
 	switch {
 	case node == c.self():
 		return c.s.output(fence, from)
-	case c.s.cfg.Peers == nil:
-		return api.OutputPage{}, errNoPeers
 	case v.Node(node) == nil:
 		return api.OutputPage{}, problem(http.StatusGone, api.CodeRemoved, "the output was on node "+name+", which was removed from the cluster", next)
 	}
@@ -279,9 +269,6 @@ func (c *call) outputOn(v fsm.View, node peer.ID, fence uint64, from int64) (api
 }
 
 func (s *Server) output(fence uint64, from int64) (api.OutputPage, error) {
-	if s.cfg.Output == nil {
-		return api.OutputPage{From: from, Next: from, Done: true}, nil
-	}
 	page, err := s.cfg.Output(fence, from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return api.OutputPage{From: from, Next: from, Done: true}, nil

@@ -110,9 +110,6 @@ func putProvider(c *call, in api.ProviderChange) (api.Provider, error) {
 		return api.Provider{}, invalid("a SAML provider takes no secret, because the cluster generates a key for it", "")
 	}
 	if row.Kind == fsm.ProviderSAML && !c.hasKeyFor(name) {
-		if c.s.cfg.NewProviderKey == nil || c.s.cfg.Seal == nil {
-			return api.Provider{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot make keys", "")
-		}
 		key, err := c.s.cfg.NewProviderKey()
 		if err != nil {
 			return api.Provider{}, err
@@ -124,9 +121,6 @@ func putProvider(c *call, in api.ProviderChange) (api.Provider, error) {
 	if in.Secret != "" {
 		if len(in.Secret) > fsm.MaxSecretBytes || strings.ContainsAny(in.Secret, "\r\n\x00") {
 			return api.Provider{}, invalid(fmt.Sprintf("a provider's secret must be one line of at most %d bytes", fsm.MaxSecretBytes), "")
-		}
-		if c.s.cfg.Seal == nil {
-			return api.Provider{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot seal secrets", "")
 		}
 		var err error
 		if cmd.KeyID, cmd.Sealed, err = c.s.cfg.Seal(fsm.ProviderSecret(name), []byte(in.Secret)); err != nil {
@@ -158,8 +152,6 @@ func showProviderMetadata(c *call) (api.ProviderMetadata, error) {
 		return api.ProviderMetadata{}, err
 	case p.Kind != fsm.ProviderSAML:
 		return api.ProviderMetadata{}, invalid(fmt.Sprintf("provider %s does not use SAML, so it needs no metadata", p.Name), "")
-	case c.s.cfg.ProviderMetadata == nil:
-		return api.ProviderMetadata{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot tell", "")
 	}
 	out, err := c.s.cfg.ProviderMetadata(c.ctx, p.Name)
 	if err != nil {
@@ -173,9 +165,6 @@ func (c *call) sealKeytab(cmd *fsm.PutProvider, in api.ProviderChange) error {
 	keys, err := kerberos.ReadKeytab(in.Keytab, in.KeytabRC4)
 	if err != nil {
 		return invalid(err.Error(), "")
-	}
-	if c.s.cfg.Seal == nil || c.s.cfg.Open == nil {
-		return problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot seal secrets", "")
 	}
 	name := fsm.ProviderKeytab(cmd.Provider.Name)
 	if c.s.cfg.Backend.View().Secret(name) != nil && !in.NoKeytab {
@@ -223,13 +212,10 @@ func testProvider(c *call, in api.ProviderTestUser) (api.ProviderTest, error) {
 func (c *call) tryProvider(p api.Provider, in api.ProviderTestUser) (api.ProviderTest, error) {
 	name := p.Name
 	if p.Kind != fsm.ProviderOIDC {
-		return c.testDirectory(name, p.Callback, in)
+		return c.testDirectory(name, p.Callback, in), nil
 	}
 	if in.User != "" {
 		return api.ProviderTest{}, invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be tested with a user name", name), "")
-	}
-	if c.s.cfg.TryProvider == nil {
-		return api.ProviderTest{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot ask providers", "")
 	}
 	callback, err := c.s.cfg.TryProvider(c.ctx, name)
 	out := api.ProviderTest{Callback: callback, HostProblems: c.s.cfg.HostProblems(c.s.cfg.Backend.View(), nil)}
@@ -240,16 +226,13 @@ func (c *call) tryProvider(p api.Provider, in api.ProviderTestUser) (api.Provide
 }
 
 // testDirectory tests a directory or a SAML provider and reports each step.
-func (c *call) testDirectory(name, callback string, in api.ProviderTestUser) (api.ProviderTest, error) {
-	if c.s.cfg.TryDirectory == nil {
-		return api.ProviderTest{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot ask providers", "")
-	}
+func (c *call) testDirectory(name, callback string, in api.ProviderTestUser) api.ProviderTest {
 	out := api.ProviderTest{Callback: callback, HostProblems: c.s.cfg.HostProblems(c.s.cfg.Backend.View(), nil)}
 	err := c.s.cfg.TryDirectory(c.ctx, name, in.User, in.Password, func(format string, args ...any) { out.Steps = append(out.Steps, fmt.Sprintf(format, args...)) })
 	if out.OK = err == nil; !out.OK {
 		out.Problem = err.Error()
 	}
-	return out, nil
+	return out
 }
 
 func signOutUser(c *call, _ api.Nothing) (api.Nothing, error) {

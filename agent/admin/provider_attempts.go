@@ -37,7 +37,7 @@ func (c *call) lastSignIns(p api.Provider) (attempts []nodeAttempt, silent []str
 		var err error
 		if n.ID == c.self() {
 			local = c.s.cfg.Backend.Local()
-		} else if c.s.cfg.Peers != nil {
+		} else {
 			local, err = c.s.cfg.Peers.Local(ctx, n.ID)
 		}
 		mu.Lock()

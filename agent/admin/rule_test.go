@@ -14,7 +14,8 @@ import (
 // markedError is a validation error that marks a position in a condition.
 type markedError struct{}
 
-func (markedError) Error() string  { return "condition: line 1, column 6: unknown name" }
+func (markedError) Error() string { return "condition: line 1, column 6: unknown name" }
+
 func (markedError) Marked() string { return "node.moon\n     ^" }
 
 func TestRules(t *testing.T) { synctest.Test(t, testRules) }

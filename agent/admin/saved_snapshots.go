@@ -55,21 +55,14 @@ func listSnapshots(c *call) (api.List[api.SavedSnapshot], error) {
 }
 
 func (c *call) snapshotsOn(ctx context.Context, id peer.ID) (api.List[api.SavedSnapshot], error) {
-	switch {
-	case id == c.self():
+	if id == c.self() {
 		return internalSnapshots(c, api.Nothing{})
-	case c.s.cfg.Peers == nil:
-		return api.List[api.SavedSnapshot]{}, errNoPeers
 	}
 	return c.s.cfg.Peers.SavedSnapshots(ctx, id)
 }
 
 func internalSnapshots(c *call, _ api.Nothing) (api.List[api.SavedSnapshot], error) {
-	saved := c.s.cfg.SavedSnapshots
-	if saved == nil {
-		return api.List[api.SavedSnapshot]{}, notFound("this agent saves no snapshots")
-	}
-	all, err := saved()
+	all, err := c.s.cfg.SavedSnapshots()
 	if err != nil {
 		return api.List[api.SavedSnapshot]{}, problem(http.StatusInternalServerError, api.CodeInternal, "cannot read the snapshot directory: "+err.Error(), "")
 	}

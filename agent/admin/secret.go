@@ -2,7 +2,6 @@ package admin
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -39,9 +38,6 @@ func putSecret(c *call, in api.SecretValue) (api.Secret, error) {
 	name := c.r.PathValue("name")
 	if len(in.Value) == 0 || len(in.Value) > fsm.MaxSecretBytes || strings.ContainsAny(in.Value, "\r\n\x00") {
 		return api.Secret{}, invalid(fmt.Sprintf("a secret must be one line of 1 to %d bytes", fsm.MaxSecretBytes), "")
-	}
-	if c.s.cfg.Seal == nil {
-		return api.Secret{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot seal secrets", "")
 	}
 	keyID, sealed, err := c.s.cfg.Seal(fsm.TaskSecret(name), []byte(in.Value))
 	if err != nil {

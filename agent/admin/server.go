@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"crypto/rand"
-	"net"
 	"net/http"
 	"runtime/debug"
 	"strings"
@@ -66,27 +65,6 @@ func New(cfg Config) *Server {
 	}
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Reader
-	}
-	if cfg.SocketUser == nil {
-		cfg.SocketUser = func(c net.Conn) (string, fsm.Role, error) { return SystemUser(c, NoGroup) }
-	}
-	if cfg.Files == nil {
-		cfg.Files = noFiles{}
-	}
-	if cfg.ValidateSetting == nil {
-		cfg.ValidateSetting = func(string, string) error { return nil }
-	}
-	if cfg.HostProblems == nil {
-		cfg.HostProblems = func(fsm.View, *fsm.Application) []string { return nil }
-	}
-	if cfg.ValidateApplication == nil {
-		cfg.ValidateApplication = func(*fsm.Application) error { return nil }
-	}
-	if cfg.ValidateProvider == nil {
-		cfg.ValidateProvider = func(*fsm.Provider) error { return nil }
-	}
-	if cfg.ValidateRule == nil {
-		cfg.ValidateRule = func(string, string) error { return nil }
 	}
 	s := &Server{
 		cfg: cfg, log: cfg.Log, stats: newStats(cfg.Registerer), hosts: hostSet(cfg.Hosts),
@@ -203,7 +181,7 @@ func (c *call) admit() error {
 	switch {
 	case c.from == originPeer:
 		return c.admitPeer()
-	case c.route.open || c.openMetrics():
+	case c.route.open:
 		return c.checkQuery()
 	}
 	who, err := c.authenticate()
@@ -224,11 +202,6 @@ func (c *call) admit() error {
 		return err
 	}
 	return c.checkCondition()
-}
-
-// openMetrics reports whether metrics need no token.
-func (c *call) openMetrics() bool {
-	return c.route.pattern == "/metrics" && c.s.cfg.OpenMetrics && c.from == originTCP && isLoopback(c.r.RemoteAddr)
 }
 
 // stopKey is the context key of the channel that is closed when the listener begins to stop.

@@ -218,9 +218,6 @@ func (c *call) sessionsOn(ctx context.Context, id peer.ID, q sessionQuery) (api.
 		q.state = "" // The collecting side applies this filter.
 		return c.s.localSessions(q), nil
 	}
-	if c.s.cfg.Peers == nil {
-		return api.List[api.Session]{}, errNoPeers
-	}
 	cursor := ""
 	if q.hasCursor() {
 		cursor = cursorOf(q.after)
@@ -243,9 +240,7 @@ func (s *Server) localSessions(q sessionQuery) api.List[api.Session] {
 		found = slices.DeleteFunc(found, func(r keyed[api.Session]) bool { return r.key >= q.before })
 	}
 	out := listOf(q.pageRequest, found, func(r keyed[api.Session]) string { return r.key }, func(r keyed[api.Session]) api.Session {
-		if describe := s.cfg.DescribeSession; describe != nil {
-			describe(&r.row)
-		}
+		s.cfg.DescribeSession(&r.row)
 		return r.row
 	})
 	out.Totals = &totals
@@ -328,7 +323,7 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	if !closed {
 		others := slices.DeleteFunc(c.clusterState(v).sessionNodes(), func(n peer.ID) bool { return n == c.self() })
 		askEach(c.boundedContext(), refsOf(v, others), func(ctx context.Context, n api.Ref) {
-			ok, err := c.closeOn(ctx, n.ID, id)
+			ok, err := c.s.cfg.Peers.CloseSession(ctx, n.ID, id)
 			mu.Lock()
 			defer mu.Unlock()
 			closed = closed || ok
@@ -344,11 +339,4 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	// Closing a session is not a Raft command and leaves no audit row, so log it.
 	c.s.log.Info().Str("actor", c.caller.actor("").String()).Str(logs.Session, truncate(id, 64)).Msg("session closed by request")
 	return api.Nothing{}, nil
-}
-
-func (c *call) closeOn(ctx context.Context, node peer.ID, id string) (bool, error) {
-	if c.s.cfg.Peers == nil {
-		return false, errNoPeers
-	}
-	return c.s.cfg.Peers.CloseSession(ctx, node, id)
 }

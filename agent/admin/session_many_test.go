@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -50,12 +49,12 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 			b.sessions = append(b.sessions, api.Session{ID: fmt.Sprintf("%02d-%02d", i, n), Engine: peer.MakeEngineID(id, "builtin"), LastSeen: seen})
 		}
 		if i == 7 && ages {
-			firstAnswer.Store(string(id), New(Config{Backend: &fakeBackend{sharedState: tr, self: id, sessions: slices.Clone(b.sessions)}, Log: zerolog.Nop()}))
+			firstAnswer.Store(string(id), New(testConfig(t, &fakeBackend{sharedState: tr, self: id, sessions: slices.Clone(b.sessions)})))
 			for n := range b.sessions {
 				b.sessions[n].LastSeen = b.sessions[n].LastSeen.Add(-24 * time.Hour)
 			}
 		}
-		if servers[string(id)] = New(Config{Backend: b, Log: zerolog.Nop()}); hangs(i) {
+		if servers[string(id)] = New(testConfig(t, b)); hangs(i) {
 			servers[string(id)] = nil
 			continue
 		}

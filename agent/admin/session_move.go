@@ -51,11 +51,8 @@ func moveSession(c *call, in api.SessionMove) (api.MovedSession, error) {
 
 func (c *call) moveOn(s api.Session, m rpc.SessionMove) (rpc.SessionMoved, error) {
 	node := s.Engine.Node()
-	switch {
-	case node == c.self():
+	if node == c.self() {
 		return c.moveHere(s.ID, m)
-	case c.s.cfg.Peers == nil:
-		return rpc.SessionMoved{}, errNoPeers
 	}
 	return c.s.cfg.Peers.MoveSession(c.boundedContext(), node, s.ID, m)
 }

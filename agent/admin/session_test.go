@@ -122,7 +122,7 @@ func testFailedNodesAreNotAsked(t *testing.T) {
 	r := newTestCluster(t)
 	for _, quorum := range []bool{true, false} {
 		s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: quorum}, peers: peersByID{n2: {Status: peer.StatusFailed}}}
-		if got := s.sessionNodes(); slices.Contains(got, n2) == quorum || !slices.Contains(got, n1) || !slices.Contains(got, n3) {
+		if got := withLists(s).sessionNodes(); slices.Contains(got, n2) == quorum || !slices.Contains(got, n1) || !slices.Contains(got, n3) {
 			t.Errorf("with a majority: %v; asked are %v", quorum, got)
 		}
 	}

@@ -3,7 +3,6 @@ package admin
 import (
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -125,9 +124,6 @@ func (c *call) sealSetting(spec fsm.Spec, value string) (api.Setting, error) {
 	}
 	if err := c.s.cfg.ValidateSetting(spec.Key, value); err != nil {
 		return api.Setting{}, invalid(err.Error(), "")
-	}
-	if c.s.cfg.Seal == nil {
-		return api.Setting{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot seal secrets", "")
 	}
 	keyID, sealed, err := c.s.cfg.Seal(fsm.SettingSecret(spec.Key), []byte(value))
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 func signIn(c *call, in api.SignIn) (api.Whoami, error) {
-	if c.from != originTCP || c.s.cfg.ConsoleSealer == nil {
+	if c.from != originTCP {
 		return api.Whoami{}, invalid("signing in is only possible over TCP", "requests on the socket need no sign-in")
 	}
 	v, now := c.s.cfg.Backend.View(), c.now()
@@ -144,7 +144,7 @@ func (s *Server) checkCredential(v fsm.View, text string, now time.Time) (who ca
 		return s.checkBearer(v, text, now)
 	}
 	b, err := base64.RawURLEncoding.DecodeString(sealed)
-	if err != nil || s.cfg.ConsoleSealer == nil {
+	if err != nil {
 		return caller{}, notSignedIn
 	}
 	if b, err = s.cfg.ConsoleSealer.Open(b); err != nil {
@@ -166,7 +166,7 @@ const notSignedIn = "the browser is no longer signed in"
 // passFromCookie returns the value of the request's sign-in cookie. It returns "" if there is none, or if a page of another site
 // sent the request. Callers use it only if there is no Authorization header.
 func (c *call) passFromCookie() string {
-	if c.from != originTCP || len(c.r.Header["Cookie"]) == 0 || c.s.cfg.ConsoleSealer == nil {
+	if c.from != originTCP || len(c.r.Header["Cookie"]) == 0 {
 		return ""
 	}
 	if site := c.r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {

@@ -93,7 +93,7 @@ func (s *Server) silencesOver(gone map[string]time.Time) []fsm.Command {
 		return nil
 	}
 	stands := map[string]bool{}
-	for _, w := range s.clusterState(v).lists.warnings() {
+	for _, w := range s.clusterState(v).warnings() {
 		stands[w.ID] = true
 	}
 	var out []fsm.Command

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -21,7 +20,9 @@ import (
 func TestRealSocket(t *testing.T) {
 	tr := newSharedState()
 	tr.seed(t)
-	s := New(Config{Backend: &fakeBackend{sharedState: tr, self: n1}, Now: tr.Now, Log: zerolog.Nop()})
+	cfg := testConfig(t, &fakeBackend{sharedState: tr, self: n1})
+	cfg.SocketUser = func(c net.Conn) (string, fsm.Role, error) { return SystemUser(c, NoGroup) }
+	s := New(cfg)
 	path := filepath.Join(t.TempDir(), "usher.sock")
 	ctx, cancel := context.WithCancel(context.Background())
 	ln, err := new(net.ListenConfig).Listen(ctx, "unix", path)

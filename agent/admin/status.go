@@ -39,7 +39,7 @@ type clusterState struct {
 	unreachable []peer.ID // see peer.Unreachable
 	figures     *stats.Keeper
 
-	lists    *clusterLists
+	*clusterLists
 	taskRows *taskRows
 }
 
@@ -60,7 +60,7 @@ func (s *Server) clusterState(v fsm.View) clusterState {
 	b := s.cfg.Backend
 	out := clusterState{view: v, self: b.ID(), raft: b.Raft(), local: b.Local(), now: fsm.StampOf(s.cfg.Now()), taskRows: &s.tasks}
 	out.unreachable, out.figures = peer.Unreachable(b.Peers()), s.cfg.Figures
-	out.peers, out.lists = s.lists.of(out, b.Peers)
+	out.peers, out.clusterLists = s.lists.of(out, b.Peers)
 	return out
 }
 
@@ -101,7 +101,7 @@ func (s clusterState) nodeStatus(n *fsm.Node) peer.Status {
 	switch {
 	case n.ID == s.self:
 		return peer.StatusAlive
-	case p == nil && s.figures != nil && s.figures.Absences.Stopped(n.ID): // the other nodes saw it stop
+	case p == nil && s.figures.Absences.Stopped(n.ID): // the other nodes saw it stop
 		return peer.StatusLeft
 	case p == nil && (now.Sub(s.local.Started) < startTime || now.Sub(n.Joined.Time()) < startTime):
 		return peer.StatusUnknown
@@ -181,7 +181,7 @@ func countsOf(s clusterState) api.Counts {
 			}
 		}
 	}
-	for _, t := range s.tasks().of(s.view) {
+	for _, t := range s.taskRows.of(s.view) {
 		n.Tasks++
 		if t.paused {
 			n.TasksPaused++

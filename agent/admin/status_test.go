@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -52,10 +53,10 @@ func testTasksUnknownWithoutState(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := statusOf(clusterState{view: live}).Counts; n.TasksUnknown || n.Tasks == 0 {
+	if n := statusOf(withLists(clusterState{view: live})).Counts; n.TasksUnknown || n.Tasks == 0 {
 		t.Errorf("live: %+v", n)
 	}
-	if n := statusOf(clusterState{view: remembered}).Counts; !n.TasksUnknown {
+	if n := statusOf(withLists(clusterState{view: remembered})).Counts; !n.TasksUnknown {
 		t.Errorf("remembered: %+v", n)
 	}
 }
@@ -67,11 +68,11 @@ func testTwoVotersAndAThirdServer(t *testing.T) {
 	r := newTestCluster(t)
 	s := clusterState{view: r.tr.fsm.View(), self: n1, peers: peersByID{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusAlive}}}
 	s.raft = RaftStatus{Quorum: true, Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{n3}}
-	if w := s.warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "until gamma has caught up") {
+	if w := withLists(s).warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "until gamma has caught up") {
 		t.Errorf("%q", w)
 	}
 	s.peers[n3] = &peer.Peer{ID: n3, Status: peer.StatusFailed}
-	if w := s.warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "add a third") {
+	if w := withLists(s).warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "add a third") {
 		t.Errorf("%q", w)
 	}
 }
@@ -94,7 +95,7 @@ func testStatusNamesWhoHoldsUpTheCA(t *testing.T) {
 	r.tr.must(t, &fsm.ReplaceCA{})
 	r.tr.must(t, &fsm.PutAuthority{Phase: fsm.CATrust, Roots: [][]byte{[]byte("old"), []byte("new")}})
 	s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: true}, peers: peersByID{n2: {ID: n2, Status: peer.StatusAlive}, n3: {ID: n3, Status: peer.StatusFailed}}}
-	if w := fmt.Sprint(s.warnings()); strings.Count(w, "certificate authority") != 1 || !strings.Contains(w, "waits for node gamma") {
+	if w := fmt.Sprint(withLists(s).warnings()); strings.Count(w, "certificate authority") != 1 || !strings.Contains(w, "waits for node gamma") {
 		t.Errorf("%s", w)
 	}
 }
@@ -129,4 +130,11 @@ func testTasksThatNoNodeCanRun(t *testing.T) {
 	if got := r.admin(request{method: "GET", path: "/v1/status"}); !strings.Contains(string(got.body), "task lost cannot run: no node has an engine nowhere") {
 		t.Errorf("%s", got.body)
 	}
+}
+
+// withLists completes a state that a test has built from a literal.
+func withLists(s clusterState) clusterState {
+	s.figures, s.taskRows = stats.NewKeeper(stats.Config{Self: n1}), new(taskRows)
+	s.clusterLists = newClusterLists(s)
+	return s
 }

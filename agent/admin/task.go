@@ -85,7 +85,7 @@ func (c *call) taskIn(v fsm.View) (api.Task, error) {
 	}
 	setbacks := setbacksIn(v)
 	out := c.taskOf(v, row, next, setbacks)
-	out.Waits = c.waitReason(v, row, nil)
+	out.Waits = c.s.cfg.WaitReason(v, row, nil)
 	addRuns(v, &out, runs)
 	c.addChain(v, row, &out, setbacks)
 	return out, nil

@@ -65,11 +65,9 @@ func previewTask(c *call, in api.TaskSpec) (api.TaskPreview, error) {
 		return api.TaskPreview{}, outOfScope(s, "the new task")
 	}
 	out := api.TaskPreview{Next: list(c.s.cfg.NextDue(row, c.now(), next)), Nodes: []api.Ref{}}
-	if places := c.s.cfg.TaskPlaces; places != nil {
-		for _, p := range places(v, &row) {
-			if ref := refOf(v, p.Node); c.caller.scope.matchesNode(v, p.Node) && !slices.Contains(out.Nodes, ref) {
-				out.Nodes = append(out.Nodes, ref)
-			}
+	for _, p := range c.s.cfg.TaskPlaces(v, &row) {
+		if ref := refOf(v, p.Node); c.caller.scope.matchesNode(v, p.Node) && !slices.Contains(out.Nodes, ref) {
+			out.Nodes = append(out.Nodes, ref)
 		}
 	}
 	slices.SortFunc(out.Nodes, func(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) })
@@ -88,22 +86,20 @@ func (c *call) runTaskOn(in api.Run) (api.Occurrence, error) {
 		return api.Occurrence{}, notFound("there is no task %q", truncate(c.taskName(), 64))
 	}
 	cmd := &fsm.RequestRunAt{Task: t.Name, Values: fsm.PairsOf(in.Values), Only: fsm.Place{Node: n.ID}}
-	if places := c.s.cfg.TaskPlaces; places != nil {
-		here := slices.DeleteFunc(places(v, t), func(p fsm.Place) bool { return p.Node != n.ID })
-		if len(here) == 0 {
-			return api.Occurrence{}, problem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name), "usher task explain "+t.Name+" shows what the task requires")
-		}
-		load := c.clusterState(v).peers.of(n.ID).Load
-		busy := func(p fsm.Place) int { e, _ := load.Engine(p.Engine); return e.InFlight }
-		cmd.Only = slices.MinFunc(here, func(a, b fsm.Place) int { return cmp.Compare(busy(a), busy(b)) })
+	here := slices.DeleteFunc(c.s.cfg.TaskPlaces(v, t), func(p fsm.Place) bool { return p.Node != n.ID })
+	if len(here) == 0 {
+		return api.Occurrence{}, problem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name), "usher task explain "+t.Name+" shows what the task requires")
 	}
+	load := c.clusterState(v).peers.of(n.ID).Load
+	busy := func(p fsm.Place) int { e, _ := load.Engine(p.Engine); return e.InFlight }
+	cmd.Only = slices.MinFunc(here, func(a, b fsm.Place) int { return cmp.Compare(busy(a), busy(b)) })
 	return c.requestedRun(cmd, t.Name)
 }
 
 // heldTasksWarning returns a warning while any task that a restore has paused is still paused.
 func (s clusterState) heldTasksWarning() []api.Warning {
 	held := 0
-	for _, t := range s.tasks().of(s.view) {
+	for _, t := range s.taskRows.of(s.view) {
 		if t.held {
 			held++
 		}

@@ -74,9 +74,6 @@ func onlyNamedGroups(v fsm.View, p *pass.Pass) *pass.Pass {
 // openTerminalToken identifies the user of a terminal.
 func (s *Server) openTerminalToken(v fsm.View, text string, now time.Time) (who caller, why string) {
 	sealed, secret, _ := strings.Cut(strings.TrimPrefix(text, api.LoginPrefix), ".")
-	if s.cfg.UserSealer == nil {
-		return caller{}, invalidToken
-	}
 	b, err := s.cfg.UserSealer.Open(pass.Terminal, sealed)
 	hash := sha256.Sum256([]byte(secret))
 	if err != nil || len(b) < len(hash) || subtle.ConstantTimeCompare(hash[:], b[:len(hash)]) != 1 {

@@ -38,21 +38,14 @@ func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
 }
 
 func (c *call) turnedAwayOn(ctx context.Context, id peer.ID) (api.List[api.TurnedAway], error) {
-	switch {
-	case id == c.self():
+	if id == c.self() {
 		return internalTurnedAway(c, api.Nothing{})
-	case c.s.cfg.Peers == nil:
-		return api.List[api.TurnedAway]{}, errNoPeers
 	}
 	return c.s.cfg.Peers.TurnedAway(ctx, id)
 }
 
 func internalTurnedAway(c *call, _ api.Nothing) (api.List[api.TurnedAway], error) {
-	away := c.s.cfg.TurnedAway
-	if away == nil {
-		return api.List[api.TurnedAway]{}, notFound("this agent does not know whom it turned away")
-	}
-	return api.List[api.TurnedAway]{Items: list(away())}, nil
+	return api.List[api.TurnedAway]{Items: list(c.s.cfg.TurnedAway())}, nil
 }
 
 // listSeatDays counts the seats of users by the day on which they were taken.

@@ -59,8 +59,6 @@ func putUser(c *call, in api.UserChange) (api.User, error) {
 	switch {
 	case len(in.Password) > maxPassword:
 		return api.User{}, invalid(fmt.Sprintf("a password must be at most %d bytes long", maxPassword), "")
-	case in.Password != "" && c.s.cfg.HashPassword == nil:
-		return api.User{}, problem(http.StatusServiceUnavailable, api.CodeInternal, "this agent cannot keep passwords", "")
 	case in.Password != "":
 		var err error
 		if row.Hash, err = c.s.cfg.HashPassword(c.ctx, in.Password); err != nil {

@@ -57,9 +57,6 @@ func (s *Server) sealUserPass(p *userPass) (string, error) {
 
 // openUserPass decrypts and checks the value of a user's sign-in cookie.
 func (s *Server) openUserPass(v fsm.View, text string, now time.Time) (who caller, why string) {
-	if s.cfg.UserSealer == nil {
-		return caller{}, notSignedIn
-	}
 	b, err := s.cfg.UserSealer.Open(pass.Console, strings.TrimPrefix(text, userPassPrefix))
 	if err != nil {
 		return caller{}, notSignedIn

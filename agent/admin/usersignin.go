@@ -47,7 +47,7 @@ func userSignInPages() []route {
 
 // consoleAddress returns the entry of sign_in.consoles that matches the request's host, or "" if users cannot sign in there.
 func (c *call) consoleAddress(v fsm.View) string {
-	if c.from != originTCP || c.s.cfg.UserSealer == nil || v.Text("sign_in.provider") == "" || v.Text("sign_in.url") == "" || v.Text(settingRoles) == "" {
+	if c.from != originTCP || v.Text("sign_in.provider") == "" || v.Text("sign_in.url") == "" || v.Text(settingRoles) == "" {
 		return ""
 	}
 	for _, address := range v.List("sign_in.consoles") {

@@ -314,14 +314,14 @@ func testTerminal(t *testing.T) {
 	secret := "kept by the terminal"
 	hash := sha256.Sum256([]byte(secret))
 	body := `{"hash": "` + base64.RawURLEncoding.EncodeToString(hash[:]) + `"}`
-	var grant api.TerminalGrant
-	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &grant)
-	token := api.LoginPrefix + grant.Text + "." + secret
+	var issued api.TerminalGrant
+	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &issued)
+	token := api.LoginPrefix + issued.Text + "." + secret
 	ask := func(id peer.ID, token, method, path, body string) int {
 		return k.do(context.Background(), id, originTCP, request{method: method, path: path, token: token, body: body}).status
 	}
 	const debug = `{"value": "debug"}`
-	for name, bad := range map[string]string{"without the secret": api.LoginPrefix + grant.Text, "another secret": token + "x", "as a browser's": userPassPrefix + grant.Text} {
+	for name, bad := range map[string]string{"without the secret": api.LoginPrefix + issued.Text, "another secret": token + "x", "as a browser's": userPassPrefix + issued.Text} {
 		if got := ask(n1, bad, "GET", "/v1/whoami", ""); got != 401 {
 			t.Errorf("%s: %d", name, got)
 		}
@@ -347,9 +347,9 @@ func testTerminal(t *testing.T) {
 		t.Errorf("after usher logout: %d", got)
 	}
 	ada = k.signIn(n1)
-	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &grant)
+	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &issued)
 	k.tr.advance(passLifetime)
-	if got := ask(n1, api.LoginPrefix+grant.Text+"."+secret, "GET", "/v1/whoami", ""); got != 401 {
+	if got := ask(n1, api.LoginPrefix+issued.Text+"."+secret, "GET", "/v1/whoami", ""); got != 401 {
 		t.Errorf("after 8 hours: %d", got)
 	}
 }
@@ -375,13 +375,13 @@ func testTerminalEndsWithSignInLife(t *testing.T) {
 	k := newCompany(t)
 	k.tr.must(t, &fsm.SetSetting{Key: "sign_in.life", Value: "2h"})
 	hash := sha256.Sum256([]byte("secret"))
-	var grant api.TerminalGrant
-	mustRead(t, k.signIn(n1).do(n1, "POST", "/v1/sign-in/terminal", `{"hash": "`+base64.RawURLEncoding.EncodeToString(hash[:])+`"}`).body, &grant)
-	if left := grant.Expires.Sub(k.tr.Now()); left > 2*time.Hour {
+	var issued api.TerminalGrant
+	mustRead(t, k.signIn(n1).do(n1, "POST", "/v1/sign-in/terminal", `{"hash": "`+base64.RawURLEncoding.EncodeToString(hash[:])+`"}`).body, &issued)
+	if left := issued.Expires.Sub(k.tr.Now()); left > 2*time.Hour {
 		t.Errorf("it is said to hold for %s", left)
 	}
 	ask := func() int {
-		return k.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/whoami", token: api.LoginPrefix + grant.Text + ".secret"}).status
+		return k.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/whoami", token: api.LoginPrefix + issued.Text + ".secret"}).status
 	}
 	k.tr.advance(2*time.Hour - time.Minute)
 	if got := ask(); got != 200 {

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -53,11 +52,9 @@ func newClientCrowd(t testing.TB) *clientCrowd {
 		t.Fatal(err)
 	}
 	k.registry = prometheus.NewRegistry()
-	s := New(Config{
-		Registerer: k.registry,
-		Backend:    &fakeBackend{sharedState: k.tr, self: n1}, Now: k.tr.Now, Log: zerolog.Nop(), SocketUser: func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
-		ValidateTask: func(fsm.Task) error { return nil }, NextDue: func(fsm.Task, time.Time, int) []time.Time { return nil },
-	})
+	cfg := testConfig(t, &fakeBackend{sharedState: k.tr, self: n1})
+	cfg.Registerer = k.registry
+	s := New(cfg)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- s.ServeLocal(ctx, ln) }()

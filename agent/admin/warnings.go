@@ -27,7 +27,7 @@ func listWarnings(c *call) (api.List[api.Warning], error) {
 
 // warnings returns the warnings about the cluster and about the caller, and marks those that are silenced.
 func (c *call) warnings(s clusterState) []api.Warning {
-	all := slices.Concat(s.lists.warnings(), c.callerWarnings()) // Copy the list, which other requests share.
+	all := slices.Concat(s.warnings(), c.callerWarnings()) // Copy the list, which other requests share.
 	for i := range all {
 		if by := s.view.Silence(all[i].ID, s.now); by != nil {
 			all[i].Silenced = &api.Silence{By: by.By, At: by.At.Time(), Until: by.Until.Time(), Reason: by.Reason}
@@ -95,8 +95,8 @@ func warning(code string, about api.WarningObject, text, next string) api.Warnin
 	return w
 }
 
-// warnings returns the warnings about the cluster, most urgent first.
-func (s clusterState) warnings() []api.Warning {
+// collectWarnings returns the warnings about the cluster, most urgent first.
+func (s clusterState) collectWarnings() []api.Warning {
 	nodes := s.nodes()
 	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes), s.taskWarnings(nodes), s.libraryWarnings(), s.grantWarnings(), versionWarnings(nodes))
 	for _, n := range s.view.CAWaits() {
@@ -286,7 +286,7 @@ func (s clusterState) taskWarnings(nodes []api.Node) []api.Warning {
 	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "task", Name: name} }
 	var out []api.Warning
 	lacks := map[[3]string]string{} // Cache the results, because thousands of tasks have the same requirements.
-	for _, t := range s.tasks().of(s.view) {
+	for _, t := range s.taskRows.of(s.view) {
 		if !t.needs {
 			continue
 		}

@@ -147,6 +147,7 @@ func testNewUsersRefused(t *testing.T) {
 			s.peers[c.away] = &peer.Peer{ID: c.away, Status: peer.StatusFailed}
 		}
 		s.local.Refuses = c.refuses[n1]
+		s = withLists(s)
 		var got []string
 		for _, w := range s.newUserWarnings() {
 			got = append(got, w.ID)

@@ -184,9 +184,6 @@ const (
 // awaitOthers waits briefly until every live node has reached a revision, because each door opens sessions based on its local
 // state.
 func (c *call) awaitOthers(revision uint64) {
-	if c.s.cfg.Peers == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(c.boundedContext(), othersWait)
 	defer cancel()
 	var all sync.WaitGroup

@@ -69,10 +69,10 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 		return none, err
 	}
 	q.User, q.Document, q.Most = canonicalUser(v, q.User), documentKey(v, q.Document), w.limit
-	asked := c.clusterState(v).sessionNodes()
-	return c.s.accesses.answer(c, func(c *call, soFar *progress[api.Access]) api.List[api.Access] {
+	nodes := c.clusterState(v).sessionNodes()
+	return c.s.accesses.answer(c, func(c *call, partial *progress[api.Access]) api.List[api.Access] {
 		newest := newNewestTimes(w.limit + 1)
-		ask := func(ctx context.Context, n api.Ref) (api.FoundAccesses, error) {
+		query := func(ctx context.Context, n api.Ref) (api.FoundAccesses, error) {
 			q := q
 			q.Since = newest.since(q.Since)
 			if !from.at.IsZero() {
@@ -87,10 +87,10 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 			}
 			return part, err
 		}
-		away := nodesBut(v, asked) // These nodes are not queried, so their records are missing.
-		return gatherParts(c, refsOf(v, asked), soFar, ask, func(found []api.FoundAccesses) api.List[api.Access] {
+		skipped := nodesExcept(v, nodes) // These nodes are not queried, so their records are missing.
+		return gatherParts(c, refsOf(v, nodes), partial, query, func(found []api.FoundAccesses) api.List[api.Access] {
 			page, next := mergeAccesses(found, w.limit)
-			out := api.List[api.Access]{Items: page, Missing: slices.Clone(away)}
+			out := api.List[api.Access]{Items: page, Missing: slices.Clone(skipped)}
 			if !next.at.IsZero() {
 				out.Next = next.cursor()
 			}
@@ -103,11 +103,11 @@ func listAccesses(c *call) (api.List[api.Access], error) {
 // search further back than that.
 type newestTimes struct {
 	mu    sync.Mutex
-	first firstOf[time.Time]
+	first topN[time.Time]
 }
 
 func newNewestTimes(rows int) *newestTimes {
-	return &newestTimes{first: firstOf[time.Time]{most: rows, compare: func(a, b time.Time) int { return b.Compare(a) }}}
+	return &newestTimes{first: topN[time.Time]{limit: rows, compare: func(a, b time.Time) int { return b.Compare(a) }}}
 }
 
 func (t *newestTimes) add(rows []api.Access) {
@@ -120,17 +120,17 @@ func (t *newestTimes) add(rows []api.Access) {
 }
 
 // since returns the oldest time that still fits on the page. While the page is not full, it returns the requested time.
-func (t *newestTimes) since(asked time.Time) time.Time {
+func (t *newestTimes) since(requested time.Time) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if last, full := t.first.last(); full {
 		return last
 	}
-	return asked
+	return requested
 }
 
-// nodesBut returns all nodes except the given ones.
-func nodesBut(v fsm.View, some []peer.ID) (out []api.Ref) {
+// nodesExcept returns all nodes except the given ones.
+func nodesExcept(v fsm.View, some []peer.ID) (out []api.Ref) {
 	some = slices.Sorted(slices.Values(some))
 	for _, n := range v.Nodes() {
 		if _, found := slices.BinarySearch(some, n.ID); !found {
@@ -148,7 +148,7 @@ func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, nex
 			next.at = part.Reached
 		}
 	}
-	first := firstOf[*api.Access]{most: limit + 1, compare: func(a, b *api.Access) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Node.ID, a.Node.ID)) }}
+	first := topN[*api.Access]{limit: limit + 1, compare: func(a, b *api.Access) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Node.ID, a.Node.ID)) }}
 	for _, part := range found {
 		for i := range part.Items {
 			if a := &part.Items[i]; !a.At.Before(next.at) {
@@ -170,7 +170,7 @@ func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, nex
 
 func (c *call) accessesOn(ctx context.Context, id peer.ID, q record.Query) (api.FoundAccesses, error) {
 	if id == c.self() {
-		return c.ownAccesses(q)
+		return c.localAccesses(q)
 	}
 	return c.s.cfg.Peers.Accesses(ctx, id, q)
 }
@@ -183,12 +183,12 @@ func internalAccesses(c *call, _ api.Nothing) (api.FoundAccesses, error) {
 	if q.Before, err = c.timeParam("before"); err != nil {
 		return api.FoundAccesses{}, err
 	}
-	most, err := c.intParam("limit", api.MaxPage)
+	limit, err := c.intParam("limit", api.MaxPage)
 	if err != nil {
 		return api.FoundAccesses{}, err
 	}
-	q.Most = int(max(most, 1))
-	return c.ownAccesses(q)
+	q.Most = int(max(limit, 1))
+	return c.localAccesses(q)
 }
 
 // accessQuery parses the parameters that the public and the internal route share.
@@ -203,8 +203,8 @@ func (c *call) accessQuery() (q record.Query, err error) {
 	return q, nil
 }
 
-// ownAccesses searches the local access log.
-func (c *call) ownAccesses(q record.Query) (api.FoundAccesses, error) {
+// localAccesses searches the local access log.
+func (c *call) localAccesses(q record.Query) (api.FoundAccesses, error) {
 	found, err := c.s.cfg.Accesses(q)
 	if err != nil {
 		return api.FoundAccesses{}, problem(http.StatusInternalServerError, api.CodeInternal, "cannot read the access log: "+err.Error(), "")

@@ -51,7 +51,7 @@ func (c *call) application(v fsm.View, name string) (api.Application, error) {
 		row := v.Application(name)
 		a.HostProblems = c.s.cfg.HostProblems(v, row)
 		if why := grant.NobodyGranted(v, row); why != "" {
-			a.HostProblems = append(a.HostProblems, why+"; "+nextGranted(v, row))
+			a.HostProblems = append(a.HostProblems, why+"; "+grantAdvice(v, row))
 		}
 	}
 	return a, err
@@ -69,11 +69,11 @@ func showAssertedUser(c *call) (api.AssertedUser, error) {
 		}
 	}
 	out := api.AssertedUser{Application: name, User: canonicalUser(v, c.param("name"))}
-	told, err := assertion.In(v.For(v.Application(name)), name)
-	switch out.Headers, out.Name = told.Headers, told.Name(out.User); {
+	identity, err := assertion.In(v.For(v.Application(name)), name)
+	switch out.Headers, out.Name = identity.Headers, identity.Name(out.User); {
 	case err != nil:
 		out.Problem = err.Error()
-	case len(told.Headers) == 0:
+	case len(identity.Headers) == 0:
 		out.Problem = "engine.identity is none"
 	case out.User == "":
 		out.Problem = "no user was specified"
@@ -145,7 +145,7 @@ func putApplication(c *call, in api.ApplicationSpec) (api.Application, error) {
 	}
 	out, err := c.application(c.view, name)
 	if why := closedEngines(c.view); why != "" {
-		out.HostProblems = append(out.HostProblems, why+"; "+nextClosed)
+		out.HostProblems = append(out.HostProblems, why+"; "+closedAdvice)
 	}
 	return out, err
 }

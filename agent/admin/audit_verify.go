@@ -32,7 +32,7 @@ func internalAudit(c *call, _ api.Nothing) (rpc.AuditSum, error) {
 // sumAudit returns the digest of the local audit rows in a range of revisions. If this node has not reached the end of the range,
 // it waits briefly.
 func (c *call) sumAudit(from, to uint64) (rpc.AuditSum, error) {
-	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout/2)
+	ctx, cancel := context.WithTimeout(c.boundedContext(), peerTimeout/2)
 	defer cancel()
 	v, err := c.waitForRevision(ctx, to)
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -125,7 +125,7 @@ func latestStart(copies []auditCopy) (since uint64) {
 // auditCopies fetches the digest of a range of rows from the given nodes, which may include this one.
 func (c *call) auditCopies(servers []peer.ID, from, to uint64) []auditCopy {
 	out := make([]auditCopy, len(servers))
-	askEach(c.boundedContext(), refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
+	fanOut(c.boundedContext(), refsOf(c.s.cfg.Backend.View(), servers), func(ctx context.Context, n api.Ref) {
 		id, s := n.ID, &out[slices.Index(servers, n.ID)]
 		s.node = id
 		if id == c.self() {

@@ -34,16 +34,16 @@ type caller struct {
 	peer  peer.ID // the calling node, on internal routes
 	class peer.Class
 
-	pass *consolePass // set if a browser signed in with a token; secret is then the cookie's value
-	user *userPass    // set if the user signed in through the identity provider
+	pass *tokenCookie // set if a browser signed in with a token; secret is then the cookie's value
+	user *userCookie  // set if the user signed in through the identity provider
 }
 
-// passTimes returns the times in the caller's sign-in cookie. The caller must have one.
-func (a caller) passTimes() passTimes {
+// cookieTimes returns the times in the caller's sign-in cookie. The caller must have one.
+func (a caller) cookieTimes() cookieTimes {
 	if a.user != nil {
-		return a.user.passTimes
+		return a.user.cookieTimes
 	}
-	return a.pass.passTimes
+	return a.pass.cookieTimes
 }
 
 func (a caller) actor(via peer.ID) fsm.Actor {
@@ -75,7 +75,7 @@ func (c *call) authenticate() (caller, error) {
 	}
 	text, given := bearer(c.r.Header)
 	if !given {
-		if pass := c.passFromCookie(); pass != "" {
+		if pass := c.cookieValue(); pass != "" {
 			return c.authenticateBrowser(pass)
 		}
 		c.s.stats.refused.WithLabelValues("no_token").Inc()

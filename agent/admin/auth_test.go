@@ -370,7 +370,7 @@ func testForgedTokensAreRefused(t *testing.T) {
 	if _, err := r.client(n1, forgeToken(t, r.tok.admin)).Whoami(context.Background()); !errors.As(err, &p) || p.Code != api.CodeUnauthenticated {
 		t.Error(err)
 	}
-	if _, bad := new(Server).authorise(r.tr.fsm.View(), r.tr.Now(), peerIdentity{n2, peer.ClassServer}, rpc.ApplyItem{Token: forgeToken(t, r.tok.admin)}, &fsm.RenameCluster{Name: "x"}, new(callerCache)); bad == nil {
+	if _, bad := new(Server).authorize(r.tr.fsm.View(), r.tr.Now(), peerIdentity{n2, peer.ClassServer}, rpc.ApplyItem{Token: forgeToken(t, r.tok.admin)}, &fsm.RenameCluster{Name: "x"}, new(callerCache)); bad == nil {
 		t.Error("the leader takes it")
 	}
 }

@@ -31,9 +31,9 @@ type call struct {
 	bounded context.Context // ctx with callTimeout; nil before boundedContext was called
 	cancel  context.CancelFunc
 
-	values          url.Values // the parsed query, cached on first use
-	indexDone       bool       // the request has already waited for ?index, which it does only once
-	holdsAnswerSlot bool       // the request counts toward maxAnswering
+	values            url.Values // the parsed query, cached on first use
+	indexDone         bool       // the request has already waited for ?index, which it does only once
+	holdsResponseSlot bool       // the request counts toward maxResponding
 
 	view      fsm.View // the state that the response is based on, once it has been read
 	viewSet   bool
@@ -60,8 +60,8 @@ func (c *call) boundedContext() context.Context {
 	return c.bounded
 }
 
-// renewBound restarts the timeout of boundedContext, for work that has several steps.
-func (c *call) renewBound() {
+// restartTimeout restarts the timeout of boundedContext, for work that has several steps.
+func (c *call) restartTimeout() {
 	if c.cancel != nil {
 		c.cancel()
 	}
@@ -72,7 +72,7 @@ func (c *call) finish() {
 	if c.cancel != nil {
 		c.cancel()
 	}
-	c.releaseAnswerSlot()
+	c.releaseResponseSlot()
 	c.s.stats.observe(c, time.Since(c.started))
 }
 
@@ -158,7 +158,7 @@ func (c *call) send(status int, contentType string, body []byte) {
 
 // setHeaders sets the headers that every response has, except the security headers.
 func (c *call) setHeaders(contentType string) {
-	c.releaseAnswerSlot() // A slow client must not hold the slot.
+	c.releaseResponseSlot() // A slow client must not hold the slot.
 	h := c.w.Header()
 	h.Set("Content-Type", contentType)
 	h.Set(api.HeaderIndex, strconv.FormatUint(c.revision(), 10))

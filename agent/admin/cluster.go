@@ -141,14 +141,14 @@ func rotateAuthority(c *call, _ api.Nothing) (api.Authority, error) {
 	if err := c.clusterState(c.s.cfg.Backend.View()).checkRotation(); err != nil {
 		return api.Authority{}, err
 	}
-	asked, err := c.propose(&fsm.ReplaceCA{})
+	started, err := c.propose(&fsm.ReplaceCA{})
 	if err != nil {
 		return api.Authority{}, err
 	}
 	// Below feature level 10, the command leaves join tokens valid. These proposals must not carry the request's
 	// Idempotency-Key, which would make them repeats of that command.
 	for _, t := range c.view.JoinTokens() {
-		if t.Revoked != 0 || t.Created > asked.Revision {
+		if t.Revoked != 0 || t.Created > started.Revision {
 			continue
 		}
 		p := fsm.Proposal{Known: c.view.Revision(), Actor: c.caller.actor(c.self()), Command: &fsm.RevokeJoinToken{ID: t.ID}}

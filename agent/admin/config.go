@@ -146,7 +146,7 @@ type Config struct {
 	// redirect users.
 	TryProvider func(ctx context.Context, name string) (callback string, err error)
 	// TryDirectory tests a directory or a SAML provider, and reports each step to the callback. user and password may be "".
-	TryDirectory func(ctx context.Context, provider, user, password string, tell func(format string, args ...any)) error
+	TryDirectory func(ctx context.Context, provider, user, password string, report func(format string, args ...any)) error
 	// NewProviderKey generates the key that identifies this cluster to a SAML provider.
 	NewProviderKey func() ([]byte, error)
 	// ProviderMetadata returns the cluster's metadata for a SAML provider.

@@ -34,7 +34,7 @@ func showDayRuns(c *call) (api.DayRuns, error) {
 	}
 	now := fsm.StampOf(c.now())
 	out := api.DayRuns{From: c.now().Add(-dayOfRuns), Runs: []api.DayRun{}}
-	shown := firstOf[dayRun]{most: maxDayRuns, compare: dayRun.before}
+	shown := topN[dayRun]{limit: maxDayRuns, compare: dayRun.before}
 	for _, o := range v.OpenOccurrences() {
 		if o.Started != 0 && wanted(o) {
 			shown.add(dayRun{o, beganAt(o), now, false})

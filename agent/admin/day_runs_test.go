@@ -57,7 +57,7 @@ func testDayRuns(t *testing.T) {
 
 // If there are too many runs for the chart, it keeps the failed and the longest ones.
 func TestFewOfManyRuns(t *testing.T) {
-	few := firstOf[dayRun]{most: maxDayRuns, compare: dayRun.before}
+	few := topN[dayRun]{limit: maxDayRuns, compare: dayRun.before}
 	for i := range 5000 {
 		few.add(dayRun{Occurrence: &fsm.Occurrence{}, began: fsm.Stamp(i), until: fsm.Stamp(i + i*7919%5000), failed: i%500 == 3})
 	}

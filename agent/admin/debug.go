@@ -12,8 +12,8 @@ import (
 
 // Limits for a CPU profile.
 const (
-	leastProfile = time.Second
-	mostProfile  = time.Minute
+	minProfile = time.Second
+	maxProfile = time.Minute
 )
 
 // text removes secrets from body and sends it as the response.
@@ -76,10 +76,10 @@ func (c *call) profile(name string, level int) {
 // debugCPU records a CPU profile, which may take longer than callTimeout. The profile holds only function names and counts, so it
 // needs no scrubbing.
 func debugCPU(c *call) {
-	length := leastProfile
+	length := minProfile
 	if text := c.param("seconds"); text != "" {
 		n, err := strconv.Atoi(text)
-		if length = time.Duration(n) * time.Second; err != nil || length < leastProfile || length > mostProfile {
+		if length = time.Duration(n) * time.Second; err != nil || length < minProfile || length > maxProfile {
 			c.fail(invalidParameter("seconds", text, "use 1 to 60"))
 			return
 		}

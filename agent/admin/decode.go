@@ -55,12 +55,12 @@ func (c *call) decode(into any) error {
 }
 
 // decodeLarge is like decode, but for a JSON object with its own size limit.
-func (c *call) decodeLarge(into any, most int64) error {
-	b, err := c.body(most)
+func (c *call) decodeLarge(into any, limit int64) error {
+	b, err := c.body(limit)
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return problem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the request body is larger than %d bytes", most), "send fewer changes at once")
+		return problem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the request body is larger than %d bytes", limit), "send fewer changes at once")
 	case err != nil:
 		return malformed("the body is incomplete", "")
 	}
@@ -68,12 +68,12 @@ func (c *call) decodeLarge(into any, most int64) error {
 }
 
 // body reads the whole request body. It fails if the body is larger than the given number of bytes.
-func (c *call) body(most int64) ([]byte, error) {
+func (c *call) body(limit int64) ([]byte, error) {
 	var b bytes.Buffer
-	if n := c.r.ContentLength; n > 0 && n <= most {
+	if n := c.r.ContentLength; n > 0 && n <= limit {
 		b.Grow(int(n) + bytes.MinRead) // ReadFrom needs spare capacity to detect the end.
 	}
-	_, err := b.ReadFrom(http.MaxBytesReader(c.w, c.r.Body, most))
+	_, err := b.ReadFrom(http.MaxBytesReader(c.w, c.r.Body, limit))
 	if err == nil {
 		c.clearReadDeadline()
 	}

@@ -53,7 +53,7 @@ func (c *call) documents(v fsm.View) []*api.Document {
 }
 
 func showDocument(c *call) (api.Document, error) {
-	most, err := c.limitOr(api.MaxPage)
+	limit, err := c.limitOr(api.MaxPage)
 	if err != nil {
 		return api.Document{}, err
 	}
@@ -67,7 +67,7 @@ func showDocument(c *call) (api.Document, error) {
 	if at, ok := slices.BinarySearchFunc(all, key, func(d *api.Document, key string) int { return strings.Compare(d.Key, key) }); ok {
 		out = c.describeDocument(v, *all[at])
 	}
-	sessions, err := c.gatherOrSoon(v, c.clusterState(v).sessionNodes(), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, findRequest: findRequest{pageRequest: pageRequest{limit: most}}})
+	sessions, err := c.gatherOrSoon(v, c.clusterState(v).sessionNodes(), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, findRequest: findRequest{pageRequest: pageRequest{limit: limit}}})
 	if err != nil {
 		return api.Document{}, err
 	}
@@ -83,8 +83,8 @@ func showDocument(c *call) (api.Document, error) {
 	return out, nil
 }
 
-// reloadsLookedAt limits the search for a task's last successful run, because a task that fails every minute has a long history.
-const reloadsLookedAt = 100
+// maxReloadsScanned limits the search for a task's last successful run, because a task that fails every minute has a long history.
+const maxReloadsScanned = 100
 
 // describeDocument adds the nodes that have the document loaded, and the time of its last reload.
 func (c *call) describeDocument(v fsm.View, d api.Document) api.Document {
@@ -99,7 +99,7 @@ func (c *call) describeDocument(v fsm.View, d api.Document) api.Document {
 			if o.State == fsm.OccurrenceSucceeded && o.Ended.Time().After(d.Reloaded) {
 				d.Reloaded = o.Ended.Time()
 			}
-			if looked++; o.State == fsm.OccurrenceSucceeded || looked == reloadsLookedAt {
+			if looked++; o.State == fsm.OccurrenceSucceeded || looked == maxReloadsScanned {
 				break
 			}
 		}

@@ -53,8 +53,8 @@ func engineFinder() finder[api.Engine] {
 // engineKey sorts engines by the names of their nodes.
 func engineKey(e api.Engine) string { return e.Node.Name + "\x00" + e.Name }
 
-// askTimeout limits the duration of a call to another node.
-const askTimeout = 2 * time.Second
+// peerTimeout limits the duration of a call to another node.
+const peerTimeout = 2 * time.Second
 
 // showEngine queries the engine's own agent for the details that gossip does not carry. If that agent does not respond, they are
 // omitted.
@@ -69,7 +69,7 @@ func showEngine(c *call) (api.Engine, error) {
 	}
 	s := c.clusterState(v)
 	if n.ID != s.self && s.alive(n.ID) {
-		ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
+		ctx, cancel := context.WithTimeout(c.boundedContext(), peerTimeout)
 		defer cancel()
 		if local, err := c.s.cfg.Peers.Local(ctx, n.ID); err == nil {
 			s.self, s.local = n.ID, local

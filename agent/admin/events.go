@@ -134,7 +134,7 @@ func (st *eventStream) follow() {
 	c := st.c
 	tables := allEventTables()
 	if c.caller.user != nil {
-		tables |= judging
+		tables |= signInTables
 	}
 	for beat := time.Now().Add(heartbeat); st.err == nil; {
 		news, err := c.waitForTables(tables, st.after, time.Until(beat))

@@ -92,8 +92,8 @@ func noEngineText(r *api.Route) string {
 	if len(counts) == 0 {
 		return "no node has an engine"
 	}
-	most := slices.MaxFunc(sortedReasons(counts), func(a, b string) int { return cmp.Compare(counts[a], counts[b]) })
-	return fmt.Sprintf("no engine accepts sessions; most common reason (%d of %d engines): %s", counts[most], len(r.Engines), most)
+	limit := slices.MaxFunc(sortedReasons(counts), func(a, b string) int { return cmp.Compare(counts[a], counts[b]) })
+	return fmt.Sprintf("no engine accepts sessions; most common reason (%d of %d engines): %s", counts[limit], len(r.Engines), limit)
 }
 
 func sortedReasons(counts map[string]int) []string {
@@ -122,7 +122,7 @@ func nodesWithoutEngine(v fsm.View, known []api.RouteEngine) []api.RouteEngine {
 
 // explainRoute reports where the door would place a session.
 func explainRoute(c *call) (api.Route, error) {
-	most, err := c.limitOr(math.MaxInt)
+	limit, err := c.limitOr(math.MaxInt)
 	if err != nil {
 		return api.Route{}, err
 	}
@@ -152,19 +152,19 @@ func explainRoute(c *call) (api.Route, error) {
 	setVerdicts(&out, v, held.Engine)
 	explainNetworks(&out, v)
 	explainGrants(&out, v, strings.Split(c.param("groups"), "\n"), known.Documents)
-	cutEngines(&out, most)
+	limitEngines(&out, limit)
 	return out, nil
 }
 
-// cutEngines truncates the list of engines, but always keeps the chosen one.
-func cutEngines(r *api.Route, most int) {
-	if len(r.Engines) <= most {
+// limitEngines truncates the list of engines, but always keeps the chosen one.
+func limitEngines(r *api.Route, limit int) {
+	if len(r.Engines) <= limit {
 		return
 	}
-	if at := slices.IndexFunc(r.Engines, func(e api.RouteEngine) bool { return e.Verdict == api.RouteChosen }); at >= most {
-		r.Engines[most-1] = r.Engines[at]
+	if at := slices.IndexFunc(r.Engines, func(e api.RouteEngine) bool { return e.Verdict == api.RouteChosen }); at >= limit {
+		r.Engines[limit-1] = r.Engines[at]
 	}
-	r.Engines, r.MoreEngines = r.Engines[:most], len(r.Engines)-most
+	r.Engines, r.MoreEngines = r.Engines[:limit], len(r.Engines)-limit
 }
 
 // explainNetworks adds the allowed client networks to r. If the client is outside all of them, it changes the verdict to a refusal.

@@ -119,7 +119,7 @@ func TestRouteWithFewEngines(t *testing.T) {
 		for _, name := range strings.Split(c.verdicts, "") {
 			r.Engines = append(r.Engines, api.RouteEngine{Rule: name, Verdict: map[string]string{"c": api.RouteChosen}[name]})
 		}
-		cutEngines(&r, c.most)
+		limitEngines(&r, c.most)
 		got := ""
 		for _, e := range r.Engines {
 			got += e.Rule

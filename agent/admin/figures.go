@@ -17,9 +17,9 @@ import (
 // maxStep is the longest interval that one value of the statistics may cover.
 const maxStep = time.Hour
 
-func figureRoutes() []route {
+func statisticsRoutes() []route {
 	return []route{
-		readRoute("/v1/figures", fsm.RoleViewer, "Show per-minute statistics of the last 24 hours, for the cluster or one node", showFigures, withFallback,
+		readRoute("/v1/figures", fsm.RoleViewer, "Show per-minute statistics of the last 24 hours, for the cluster or one node", showStatistics, withFallback,
 			withQuery("node", "name or ID of the node whose statistics to fetch"),
 			withQuery("since", "start time, in RFC 3339 format or as a duration before now, such as 2h"),
 			withQuery("step", "interval between values, such as 15m: whole minutes up to 1h, 1m by default")),
@@ -28,9 +28,9 @@ func figureRoutes() []route {
 	}
 }
 
-// showFigures responds from this node's memory, unless the request is for another node's statistics.
-func showFigures(c *call) (api.Figures, error) {
-	q, err := c.figuresQuery()
+// showStatistics responds from this node's memory, unless the request is for another node's statistics.
+func showStatistics(c *call) (api.Figures, error) {
+	q, err := c.statisticsQuery()
 	if err != nil {
 		return api.Figures{}, err
 	}
@@ -39,7 +39,7 @@ func showFigures(c *call) (api.Figures, error) {
 		return api.Figures{}, err
 	}
 	if c.param("node") == "" {
-		out := c.figures(q)
+		out := c.statistics(q)
 		out.Absences = c.absences(v, q.Since, "")
 		return out, nil
 	}
@@ -50,9 +50,9 @@ func showFigures(c *call) (api.Figures, error) {
 	q.Own = true
 	var out api.Figures
 	if n.ID == c.self() {
-		out = c.figures(q)
+		out = c.statistics(q)
 	} else {
-		err = c.askNode(n.Name, askTimeout, func(ctx context.Context, f *rpc.Client) (err error) {
+		err = c.callNode(n.Name, peerTimeout, func(ctx context.Context, f *rpc.Client) (err error) {
 			out, err = f.Figures(ctx, n.ID, q)
 			return err
 		})
@@ -71,8 +71,8 @@ func (c *call) absences(v fsm.View, since time.Time, of peer.ID) []api.Absence {
 	return out
 }
 
-func internalFigures(c *call, _ api.Nothing) (api.Figures, error) {
-	q, err := c.figuresQuery()
+func internalStatistics(c *call, _ api.Nothing) (api.Figures, error) {
+	q, err := c.statisticsQuery()
 	if err != nil {
 		return api.Figures{}, err
 	}
@@ -82,14 +82,14 @@ func internalFigures(c *call, _ api.Nothing) (api.Figures, error) {
 	if q.Nodes, err = c.boolParam("nodes"); err != nil {
 		return api.Figures{}, err
 	}
-	out := c.figures(q)
+	out := c.statistics(q)
 	if q.Nodes {
 		out.OfNodes, out.Absences = c.s.cfg.Figures.Nodes.All(c.now()), c.s.cfg.Figures.Absences.Since(q.Since)
 	}
 	return out, nil
 }
 
-func (c *call) figuresQuery() (rpc.FiguresQuery, error) {
+func (c *call) statisticsQuery() (rpc.FiguresQuery, error) {
 	var q rpc.FiguresQuery
 	var err error
 	if q.Since, err = c.sinceParam(); err != nil {
@@ -104,8 +104,8 @@ func (c *call) figuresQuery() (rpc.FiguresQuery, error) {
 	return q, nil
 }
 
-// figures returns the statistics that this node has in memory.
-func (c *call) figures(q rpc.FiguresQuery) api.Figures {
+// statistics returns the statistics that this node has in memory.
+func (c *call) statistics(q rpc.FiguresQuery) api.Figures {
 	keeper := c.s.cfg.Figures
 	day := keeper.Cluster
 	if q.Own {
@@ -114,11 +114,11 @@ func (c *call) figures(q rpc.FiguresQuery) api.Figures {
 	return day.Figures(q.Since, c.now(), q.Step)
 }
 
-// askNode calls another node that the client has named, and converts a failure to a problem that names the node.
-func (c *call) askNode(name string, patience time.Duration, ask func(context.Context, *rpc.Client) error) error {
-	ctx, cancel := context.WithTimeout(c.boundedContext(), patience)
+// callNode calls another node that the client has named, and converts a failure to a problem that names the node.
+func (c *call) callNode(name string, timeout time.Duration, query func(context.Context, *rpc.Client) error) error {
+	ctx, cancel := context.WithTimeout(c.boundedContext(), timeout)
 	defer cancel()
-	err := ask(ctx, c.s.cfg.Peers)
+	err := query(ctx, c.s.cfg.Peers)
 	var p *api.Problem
 	switch {
 	case err == nil:

@@ -128,7 +128,7 @@ func match[R any](q findRequest, rows []R, f finder[R]) ([]keyed[R], api.Totals)
 	for _, s := range f.known {
 		totals.States[s] = 0
 	}
-	page := firstOf[keyed[R]]{most: q.limit + 1, compare: byKey[R]}
+	page := topN[keyed[R]]{limit: q.limit + 1, compare: byKey[R]}
 	var wanted bool
 	count := func(state string) {
 		totals.States[state]++

@@ -35,8 +35,8 @@ func TestSessionsSoon(t *testing.T) {
 			return l.Age.D()
 		}
 		look("while beta is asked", soonAfter, 2, 1)
-		time.Sleep(askTimeout + time.Second)
-		if age := look("when beta has not answered", 0, 2, 1); age == 0 || age > askTimeout {
+		time.Sleep(peerTimeout + time.Second)
+		if age := look("when beta has not answered", 0, 2, 1); age == 0 || age > peerTimeout {
 			t.Errorf("age %v", age)
 		}
 		kept := func() string {
@@ -109,9 +109,9 @@ func TestOtherListsSoon(t *testing.T) {
 					}
 				}
 				look("while beta is asked", state{1, 1, true, false}, api.Soon())
-				time.Sleep(askTimeout)
+				time.Sleep(peerTimeout)
 				look("when it has answered", state{3, 0, false, false}, api.Soon())
-				time.Sleep(keepGathered)
+				time.Sleep(cacheFor)
 				look("while it is asked again", state{3, 0, false, true}, api.Soon())
 				look("who waits, for two rows", state{2, 0, false, false}, api.Page(2, ""))
 			})

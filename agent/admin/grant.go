@@ -101,8 +101,8 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 
 const settingAccess = "sign_in.access"
 
-// nextGranted returns advice for an application whose grants give no user access.
-func nextGranted(v fsm.View, a *fsm.Application) string {
+// grantAdvice returns advice for an application whose grants give no user access.
+func grantAdvice(v fsm.View, a *fsm.Application) string {
 	if slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == applicationName(a) }) {
 		return "set user.source so that the door can identify users: see docs/sign-in.md"
 	}
@@ -118,7 +118,7 @@ func (s clusterState) grantWarnings() []api.Warning {
 	var out []api.Warning
 	for _, l := range grant.Lockouts(s.view) {
 		name := applicationName(l.Application)
-		code, next := api.WarnNobodyGranted, nextGranted(s.view, l.Application)
+		code, next := api.WarnNobodyGranted, grantAdvice(s.view, l.Application)
 		if l.NoEngine {
 			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+name+" --engines PATTERN"
 		}
@@ -135,7 +135,7 @@ func (s clusterState) grantWarnings() []api.Warning {
 		}
 	}
 	if why := closedEngines(s.view); why != "" {
-		out = append(out, clusterWarning(api.WarnEnginesClosed, nextClosed, "%s", why)...)
+		out = append(out, clusterWarning(api.WarnEnginesClosed, closedAdvice, "%s", why)...)
 	}
 	return out
 }
@@ -148,7 +148,7 @@ func withoutEffect(v fsm.View, g *fsm.Grant) string {
 	return grant.NeverMatches(v, g)
 }
 
-const nextClosed = "assign them to an application, or open them to the default application: usher setting unset " + fsm.SettingClosed
+const closedAdvice = "assign them to an application, or open them to the default application: usher setting unset " + fsm.SettingClosed
 
 // closedEngines returns a message that lists the engines closed to all users, or "" if there are none.
 func closedEngines(v fsm.View) string {

@@ -29,7 +29,7 @@ func internalRoutes() []route {
 		internalRoute(http.MethodGet, "/v1/internal/audit", "Compute a digest of this node's audit rows", internalAudit, withQuery("from", ""), withQuery("to", "")),
 		internalRoute(http.MethodGet, "/v1/internal/output", "Read the output of an attempt on this node", internalOutput, withQuery("fence", ""), withQuery("from", "")),
 		internalRoute(http.MethodGet, "/v1/internal/local", "Show this node's local data", internalLocal),
-		internalRoute(http.MethodGet, "/v1/internal/figures", "Show the statistics of the last 24 hours", internalFigures, withQuery("own", ""), withQuery("nodes", ""), withQuery("since", ""), withQuery("step", "")),
+		internalRoute(http.MethodGet, "/v1/internal/figures", "Show the statistics of the last 24 hours", internalStatistics, withQuery("own", ""), withQuery("nodes", ""), withQuery("since", ""), withQuery("step", "")),
 		internalRoute(http.MethodGet, "/v1/internal/log", "Read the last lines of this node's log, without secrets", internalLog, logQuery),
 		internalRoute(http.MethodPost, "/v1/internal/doctor", "Check this node", runDoctor),
 		internalRoute(http.MethodGet, "/v1/internal/turned-away", "List the users who were denied a session at this node's door", internalTurnedAway),
@@ -234,7 +234,7 @@ func (c *call) checkItem(v fsm.View, it rpc.ApplyItem, known *callerCache) (fsm.
 	if it.ID == (fsm.CommandID{}) || err != nil {
 		return fsm.Proposal{}, invalid("the command is malformed, or newer than this usher", "upgrade usher on every node")
 	}
-	actor, refused := c.s.authorise(v, c.now(), peerIdentity{c.caller.peer, c.caller.class}, it, cmd, known)
+	actor, refused := c.s.authorize(v, c.now(), peerIdentity{c.caller.peer, c.caller.class}, it, cmd, known)
 	if refused != nil {
 		return fsm.Proposal{}, refused
 	}
@@ -257,14 +257,14 @@ func (k *callerCache) check(s *Server, v fsm.View, text string, now time.Time) (
 	return k.who, k.why
 }
 
-// authorise identifies the actor of a forwarded command and checks that it may propose the command. There are three kinds:
+// authorize identifies the actor of a forwarded command and checks that it may propose the command. There are three kinds:
 //
 //	token   the token's owner, checked by role and scope; the sending agent's claims are ignored
 //	local   a user of the sending node's socket; the sender is trusted unless it is an edge node
 //	node    the sending node, for commands about itself
 //
 // Nothing else is accepted. Commands that only the leader may propose are never forwarded.
-func (s *Server) authorise(v fsm.View, now time.Time, from peerIdentity, it rpc.ApplyItem, cmd fsm.Command, known *callerCache) (fsm.Actor, *api.Problem) {
+func (s *Server) authorize(v fsm.View, now time.Time, from peerIdentity, it rpc.ApplyItem, cmd fsm.Command, known *callerCache) (fsm.Actor, *api.Problem) {
 	kind := fsm.KindOf(cmd)
 	byOperator := kind.Proposer() == fsm.ByOperator && kind.Role() != ""
 	switch {

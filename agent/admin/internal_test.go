@@ -69,7 +69,7 @@ func TestAuthorise(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			got, p := new(Server).authorise(v, tr.Now(), c.from, c.item, c.cmd, new(callerCache))
+			got, p := new(Server).authorize(v, tr.Now(), c.from, c.item, c.cmd, new(callerCache))
 			code := api.Code("")
 			if p != nil {
 				code = p.Code
@@ -94,7 +94,7 @@ func TestNoLeadersCommandIsForwarded(t *testing.T) {
 			t.Fatalf("%s is not the leader's", fsm.KindOf(cmd))
 		}
 		for _, it := range []rpc.ApplyItem{{Token: tok.admin}, {Kind: rpc.ActorLocal, Actor: "root"}, {Kind: rpc.ActorNode, Actor: string(n2)}} {
-			if _, p := new(Server).authorise(tr.fsm.View(), tr.Now(), peerIdentity{n2, peer.ClassServer}, it, cmd, new(callerCache)); p == nil {
+			if _, p := new(Server).authorize(tr.fsm.View(), tr.Now(), peerIdentity{n2, peer.ClassServer}, it, cmd, new(callerCache)); p == nil {
 				t.Errorf("%s is accepted from %+v", fsm.KindOf(cmd), it)
 			}
 		}

@@ -29,7 +29,7 @@ import (
 type Files interface {
 	Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error)
 	Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
-	Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit library.Commit, tell func(library.Progress)) (library.Published, error)
+	Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit library.Commit, report func(library.Progress)) (library.Published, error)
 	Confirm(library string, putBack bool) error
 	Status(library uint64) (library.Status, error)
 	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
@@ -78,7 +78,7 @@ func listLibraries(c *call) (api.List[api.Library], error) {
 	if err != nil {
 		return api.List[api.Library]{}, err
 	}
-	most, err := c.intParam("carriers", fsm.MaxNodes)
+	limit, err := c.intParam("carriers", fsm.MaxNodes)
 	if err != nil {
 		return api.List[api.Library]{}, err
 	}
@@ -88,12 +88,12 @@ func listLibraries(c *call) (api.List[api.Library], error) {
 	}
 	alive := c.alive()
 	return listOf(w, v.Libraries(), func(l *fsm.Library) string { return l.Name }, func(l *fsm.Library) api.Library {
-		return withFewCarriers(libraryOf(v, l, alive), int(most), c.self())
+		return limitReplicas(libraryOf(v, l, alive), int(limit), c.self())
 	}), nil
 }
 
 func showLibrary(c *call) (api.Library, error) {
-	most, err := c.intParam("carriers", fsm.MaxNodes)
+	limit, err := c.intParam("carriers", fsm.MaxNodes)
 	if err != nil {
 		return api.Library{}, err
 	}
@@ -105,7 +105,7 @@ func showLibrary(c *call) (api.Library, error) {
 	if err != nil {
 		return api.Library{}, err
 	}
-	return withFewCarriers(libraryOf(v, row, c.alive()), int(most), c.self()), nil
+	return limitReplicas(libraryOf(v, row, c.alive()), int(limit), c.self()), nil
 }
 
 func libraryIn(v fsm.View, name string) (*fsm.Library, error) {
@@ -169,7 +169,7 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 			out.Carriers = append(out.Carriers, soon)
 		}
 	}
-	slices.SortFunc(out.Carriers, byCarrierName)
+	slices.SortFunc(out.Carriers, byReplicaName)
 	for i := range out.Carriers {
 		if out.Carriers[i].Complete {
 			out.Whole++
@@ -180,12 +180,12 @@ func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 	return out
 }
 
-func byCarrierName(a, b api.Carrier) int { return byName(a.Node, b.Node) }
+func byReplicaName(a, b api.Carrier) int { return byName(a.Node, b.Node) }
 
-// withFewCarriers limits the number of replicas in l. It prefers this node, and then replicas that are behind. A limit of 0 keeps
+// limitReplicas limits the number of replicas in l. It prefers this node, and then replicas that are behind. A limit of 0 keeps
 // all.
-func withFewCarriers(l api.Library, most int, self peer.ID) api.Library {
-	if most == 0 || len(l.Carriers) <= most {
+func limitReplicas(l api.Library, limit int, self peer.ID) api.Library {
+	if limit == 0 || len(l.Carriers) <= limit {
 		return l
 	}
 	var own, behind, whole []api.Carrier
@@ -193,14 +193,14 @@ func withFewCarriers(l api.Library, most int, self peer.ID) api.Library {
 		switch {
 		case c.Node.ID == self:
 			own = append(own, c)
-		case !c.Complete && len(behind) < most:
+		case !c.Complete && len(behind) < limit:
 			behind = append(behind, c)
-		case c.Complete && len(whole) < most:
+		case c.Complete && len(whole) < limit:
 			whole = append(whole, c)
 		}
 	}
-	l.Carriers = slices.Concat(own, behind, whole)[:most]
-	slices.SortFunc(l.Carriers, byCarrierName)
+	l.Carriers = slices.Concat(own, behind, whole)[:limit]
+	slices.SortFunc(l.Carriers, byReplicaName)
 	return l
 }
 
@@ -262,7 +262,7 @@ func cleanLibrary(c *call, in api.CleanSpec) (api.Cleaned, error) {
 		if len(paths) == 0 || in.Dry {
 			return nil
 		}
-		c.renewBound()
+		c.restartTimeout()
 		_, err := c.propose(&fsm.CleanFiles{Library: row.Name, Paths: paths, Before: before})
 		paths = nil
 		return err
@@ -511,7 +511,7 @@ func (c *call) filesProblem(row *fsm.Library, err error) error {
 	case errors.As(err, &full):
 		return problem(http.StatusInsufficientStorage, api.CodeNoSpace, err.Error(), "")
 	case errors.Is(err, library.ErrNotHere):
-		return problem(http.StatusMisdirectedRequest, api.CodeNotCarrier, err.Error(), otherCarriers(c.s.cfg.Backend.View(), row))
+		return problem(http.StatusMisdirectedRequest, api.CodeNotCarrier, err.Error(), replicaAdvice(c.s.cfg.Backend.View(), row))
 	case errors.Is(err, library.ErrNobodyHas):
 		return problem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start the nodes that had the file; usher file history lists them")
 	case errors.Is(err, library.ErrFewDisks):
@@ -520,8 +520,8 @@ func (c *call) filesProblem(row *fsm.Library, err error) error {
 	return err
 }
 
-// otherCarriers returns advice that names nodes with a working replica of the library.
-func otherCarriers(v fsm.View, row *fsm.Library) string {
+// replicaAdvice returns advice that names nodes with a working replica of the library.
+func replicaAdvice(v fsm.View, row *fsm.Library) string {
 	var names []string
 	for _, c := range v.Carriers(row.ID()) {
 		if c.Stopped() == "" {
@@ -607,17 +607,17 @@ func deleteFile(c *call) {
 }
 
 // publish applies file changes on behalf of the caller.
-func (c *call) publish(row *fsm.Library, changes []fsm.FileChange, tell func(library.Progress)) (api.Published, error) {
+func (c *call) publish(row *fsm.Library, changes []fsm.FileChange, report func(library.Progress)) (api.Published, error) {
 	for i := range changes {
 		if err := ignored(row, changes[i].Path); err != nil {
 			return api.Published{}, err
 		}
 	}
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
-		c.renewBound() // Waiting for the replicas may have used up the timeout.
+		c.restartTimeout() // Waiting for the replicas may have used up the timeout.
 		return c.propose(&fsm.PublishFiles{Library: row.Name, Publication: p})
 	}
-	out, err := c.s.cfg.Files.Publish(c.ctx, row.ID(), changes, commit, tell)
+	out, err := c.s.cfg.Files.Publish(c.ctx, row.ID(), changes, commit, report)
 	if err != nil {
 		return api.Published{}, c.filesProblem(row, err)
 	}

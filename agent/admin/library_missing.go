@@ -49,12 +49,12 @@ func listMissingFiles(c *call) (api.List[api.File], error) {
 			seen++
 		}
 		if len(s.batch) >= missingBatch {
-			if err := s.ask(); err != nil {
+			if err := s.flush(); err != nil {
 				return s.out, err
 			}
 		}
 	}
-	err = s.ask()
+	err = s.flush()
 	s.cut(w.limit)
 	return s.out, err
 }
@@ -73,8 +73,8 @@ type fileVersion struct {
 	version fsm.Version
 }
 
-// ask queries the nodes about the current batch, adds the missing versions to the result, and empties the batch.
-func (s *missingSearch) ask() error {
+// flush queries the nodes about the current batch, adds the missing versions to the result, and empties the batch.
+func (s *missingSearch) flush() error {
 	if len(s.batch) == 0 {
 		return nil
 	}

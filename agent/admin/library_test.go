@@ -74,7 +74,7 @@ func (f *fakeFiles) Open(_ context.Context, _ uint64, id fsm.Content, _ int64) (
 	return file, err
 }
 
-func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileChange, commit library.Commit, tell func(library.Progress)) (library.Published, error) {
+func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileChange, commit library.Commit, report func(library.Progress)) (library.Published, error) {
 	if f.err != nil {
 		return library.Published{}, f.err
 	}
@@ -93,8 +93,8 @@ func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileC
 	if err != nil {
 		return library.Published{}, err
 	}
-	if tell != nil {
-		tell(library.Progress{Files: 1, AllFiles: len(changes), Bytes: 3, AllBytes: 9})
+	if report != nil {
+		report(library.Progress{Files: 1, AllFiles: len(changes), Bytes: 3, AllBytes: 9})
 	}
 	r, err = commit(ctx, fsm.Publication{ID: id, Files: len(changes), Disks: []uint64{carrier.Number}})
 	return library.Published{Revision: r.Revision, Files: len(changes), Nodes: []peer.ID{f.b.self}, Copies: 2}, err
@@ -509,7 +509,7 @@ func TestFewCarriers(t *testing.T) {
 	}
 	for most, want := range map[int]string{0: "a b late self slow", 1: "self", 2: "late self", 4: "a late self slow", 9: "a b late self slow"} {
 		var got []string
-		for _, c := range withFewCarriers(l, most, "self").Carriers {
+		for _, c := range limitReplicas(l, most, "self").Carriers {
 			got = append(got, c.Node.Name)
 		}
 		if strings.Join(got, " ") != want {

@@ -20,12 +20,12 @@ func (s clusterState) libraryWarnings() []api.Warning {
 			}
 			out = append(out, w)
 		}
-		if l.Files > 0 && !s.hasWholeCopy(l) {
+		if l.Files > 0 && !s.hasCompleteReplica(l) {
 			out = append(out, warning(api.WarnLibraryMissing, about, "no reachable replica of library "+l.Name+" has all files",
 				"usher library status "+l.Name+" shows what is missing"))
 		}
 		for _, c := range s.view.Carriers(l.ID()) {
-			out = append(out, s.copyWarnings(l, c)...)
+			out = append(out, s.replicaWarnings(l, c)...)
 		}
 	}
 	return out
@@ -44,8 +44,8 @@ func (s clusterState) unpublishedFolders() (n int) {
 	return n
 }
 
-// copyWarnings returns the warnings that one node has reported about its replica of a library.
-func (s clusterState) copyWarnings(l *fsm.Library, c *fsm.Carrier) (out []api.Warning) {
+// replicaWarnings returns the warnings that one node has reported about its replica of a library.
+func (s clusterState) replicaWarnings(l *fsm.Library, c *fsm.Carrier) (out []api.Warning) {
 	all, node := c.Warnings(), refOf(s.view, c.Node).Name
 	if why := c.Stopped(); why != "" && c.Node != s.self && s.alive(c.Node) { // The affected node shows its own notice.
 		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the replica is not being updated: " + why})
@@ -62,8 +62,8 @@ func (s clusterState) copyWarnings(l *fsm.Library, c *fsm.Carrier) (out []api.Wa
 	return out
 }
 
-// hasWholeCopy reports whether a reachable node has all files of a library.
-func (s clusterState) hasWholeCopy(l *fsm.Library) bool {
+// hasCompleteReplica reports whether a reachable node has all files of a library.
+func (s clusterState) hasCompleteReplica(l *fsm.Library) bool {
 	for _, c := range s.view.Carriers(l.ID()) {
 		if c.Missing == 0 && s.alive(c.Node) {
 			return true

@@ -114,40 +114,40 @@ func (c *call) followLink(use bool) (api.Whoami, error) {
 	if err != nil || !use {
 		return out, err
 	}
-	text, err := c.s.sealPassOf(c.s.cfg.Backend.View(), who, now)
+	text, err := c.s.sealCookieFor(c.s.cfg.Backend.View(), who, now)
 	if err != nil {
 		return api.Whoami{}, withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
-	c.setPassCookie(text)
+	c.setCookie(text)
 	return out, nil
 }
 
-// sealPassOf returns the value of a sign-in cookie that gives a browser the permissions of who.
-func (s *Server) sealPassOf(v fsm.View, who caller, now time.Time) (string, error) {
+// sealCookieFor returns the value of a sign-in cookie that gives a browser the permissions of who.
+func (s *Server) sealCookieFor(v fsm.View, who caller, now time.Time) (string, error) {
 	if who.kind == fsm.ActorLocal {
-		return s.sealLocalPass(who, now)
+		return s.sealLocalCookie(who, now)
 	}
-	row, p := v.Token(who.id), new(consolePass)
+	row, p := v.Token(who.id), new(tokenCookie)
 	p.signedIn, p.renewed, p.signedOut, p.tokenProof = now, now, row.SignedOut, tokenProof{who.id, [32]byte(row.Hash)}
-	return s.sealPass(p)
+	return s.sealTokenCookie(p)
 }
 
 // A local sign-in cookie is issued to a user whom the operating system identified on a node's socket. There is no token that could
-// be revoked, so the cookie contains the user and the role, and expires after passLifetime regardless of activity.
+// be revoked, so the cookie contains the user and the role, and expires after cookieLifetime regardless of activity.
 //
 //	"ushm_" base64url(sealed: "local" signedIn role 0 user)
 const (
-	localPassPrefix = "ushm_"
-	localPassKind   = "local" // No other plaintext under the same keys has this prefix.
+	localCookiePrefix = "ushm_"
+	localCookieKind   = "local" // No other plaintext under the same keys has this prefix.
 )
 
-func (s *Server) sealLocalPass(who caller, now time.Time) (string, error) {
-	b := binary.BigEndian.AppendUint64([]byte(localPassKind), uint64(now.UnixNano())) //nolint:gosec // decoding reverses the conversion
+func (s *Server) sealLocalCookie(who caller, now time.Time) (string, error) {
+	b := binary.BigEndian.AppendUint64([]byte(localCookieKind), uint64(now.UnixNano())) //nolint:gosec // decoding reverses the conversion
 	sealed, err := s.cfg.ConsoleSealer.Seal(append(b, string(who.role)+"\x00"+who.id...))
-	return localPassPrefix + base64.RawURLEncoding.EncodeToString(sealed), err
+	return localCookiePrefix + base64.RawURLEncoding.EncodeToString(sealed), err
 }
 
-func (s *Server) openLocalPass(text string, now time.Time) (who caller, ok bool) {
+func (s *Server) openLocalCookie(text string, now time.Time) (who caller, ok bool) {
 	sealed, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {
 		return caller{}, false
@@ -156,23 +156,23 @@ func (s *Server) openLocalPass(text string, now time.Time) (who caller, ok bool)
 	if err != nil {
 		return caller{}, false
 	}
-	b, ok = bytes.CutPrefix(b, []byte(localPassKind))
+	b, ok = bytes.CutPrefix(b, []byte(localCookieKind))
 	if !ok || len(b) < 8 {
 		return caller{}, false
 	}
-	signedIn := time.Unix(0, int64(binary.BigEndian.Uint64(b))) //nolint:gosec // as sealLocalPass wrote it
+	signedIn := time.Unix(0, int64(binary.BigEndian.Uint64(b))) //nolint:gosec // as sealLocalCookie wrote it
 	role, id, ok := strings.Cut(string(b[8:]), "\x00")
-	ok = ok && slices.Contains(fsm.Roles(), fsm.Role(role)) && now.Before(signedIn.Add(passLifetime)) && !now.Before(signedIn.Add(-passClockSkew))
-	return caller{kind: fsm.ActorLocal, id: id, role: fsm.Role(role), expires: signedIn.Add(passLifetime)}, ok
+	ok = ok && slices.Contains(fsm.Roles(), fsm.Role(role)) && now.Before(signedIn.Add(cookieLifetime)) && !now.Before(signedIn.Add(-cookieClockSkew))
+	return caller{kind: fsm.ActorLocal, id: id, role: fsm.Role(role), expires: signedIn.Add(cookieLifetime)}, ok
 }
 
 // authenticateBrowser identifies a browser's user from any kind of sign-in cookie.
 func (c *call) authenticateBrowser(text string) (caller, error) {
-	text, isLocal := strings.CutPrefix(text, localPassPrefix)
+	text, isLocal := strings.CutPrefix(text, localCookiePrefix)
 	if !isLocal {
-		return c.authenticatePass(text)
+		return c.authenticateCookie(text)
 	}
-	who, ok := c.s.openLocalPass(text, c.now())
+	who, ok := c.s.openLocalCookie(text, c.now())
 	if !ok {
 		return caller{}, c.rejectCredential(notSignedIn)
 	}

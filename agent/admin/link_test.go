@@ -71,7 +71,7 @@ func testSignInLinksEnd(t *testing.T) {
 	b.want(404, n1, "GET", late, "")
 	b.want(404, n1, "POST", late, "")
 	b.want(200, n1, "POST", r.link(originSocket, ""), "")
-	r.tr.advance(passLifetime - 1)
+	r.tr.advance(cookieLifetime - 1)
 	b.want(200, n2, "GET", "/v1/whoami", "")
 	r.tr.advance(1)
 	b.want(401, n2, "GET", "/v1/whoami", "")

@@ -81,7 +81,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, of listenerKind) er
 	base, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), stopKey{}, stopping.Done()))
 	defer cancel()
 	conns, g := newLimitedListener(ln), newRequestTracker()
-	base = context.WithValue(base, afterwardsKey{}, func(work func(context.Context)) bool { return g.background(stopping, work) })
+	base = context.WithValue(base, backgroundKey{}, func(work func(context.Context)) bool { return g.background(stopping, work) })
 	hs := &http.Server{
 		Handler:           g.track(of.handler),
 		ReadHeaderTimeout: headerTimeout,
@@ -141,9 +141,9 @@ const (
 // clients.
 type limitedListener struct {
 	net.Listener
-	placeFreed chan struct{} // signals that a slot may be free; has capacity 1
-	done       chan struct{}
-	once       sync.Once
+	slotFreed chan struct{} // signals that a slot may be free; has capacity 1
+	done      chan struct{}
+	once      sync.Once
 
 	mu      sync.Mutex
 	open    map[net.Conn]*linked.Element // each connection's element in pending; nil once authenticated
@@ -156,14 +156,14 @@ type pendingConn struct {
 }
 
 func newLimitedListener(ln net.Listener) *limitedListener {
-	return &limitedListener{Listener: ln, placeFreed: make(chan struct{}, 1), done: make(chan struct{}), open: map[net.Conn]*linked.Element{}}
+	return &limitedListener{Listener: ln, slotFreed: make(chan struct{}, 1), done: make(chan struct{}), open: map[net.Conn]*linked.Element{}}
 }
 
 // Accept implements net.Listener. Only one goroutine may call it.
 func (c *limitedListener) Accept() (net.Conn, error) {
-	for wait := c.placeIn(); wait > 0; wait = c.placeIn() {
+	for wait := c.slotDelay(); wait > 0; wait = c.slotDelay() {
 		select {
-		case <-c.placeFreed:
+		case <-c.slotFreed:
 		case <-time.After(wait):
 		case <-c.done:
 			return nil, net.ErrClosed
@@ -179,9 +179,9 @@ func (c *limitedListener) Accept() (net.Conn, error) {
 	return conn, nil
 }
 
-// placeIn returns 0 if a connection slot is free, and otherwise how long to wait before checking again. It may free a slot by
+// slotDelay returns 0 if a connection slot is free, and otherwise how long to wait before checking again. It may free a slot by
 // closing the oldest unauthenticated connection.
-func (c *limitedListener) placeIn() time.Duration {
+func (c *limitedListener) slotDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= maxConns {
@@ -210,7 +210,7 @@ func (c *limitedListener) markAuthenticated(conn net.Conn) {
 
 func (c *limitedListener) wakeAccept() {
 	select {
-	case c.placeFreed <- struct{}{}:
+	case c.slotFreed <- struct{}{}:
 	default: // A wake-up is already pending.
 	}
 }

@@ -108,7 +108,7 @@ func (c *call) sessionCount(id peer.ID) *api.Count {
 		own := c.s.cfg.Backend.Count()
 		return &own
 	}
-	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
+	ctx, cancel := context.WithTimeout(c.boundedContext(), peerTimeout)
 	defer cancel()
 	local, err := c.s.cfg.Peers.Local(ctx, id)
 	if err != nil {

@@ -57,16 +57,16 @@ func showLog(c *call) (api.NodeLog, error) {
 	if err != nil {
 		return api.NodeLog{}, err
 	}
-	if !c.readLately(v, n.ID) {
+	if !c.readRecently(v, n.ID) {
 		if _, err := c.propose(&fsm.ReadLog{Node: n.ID}); err != nil {
 			return api.NodeLog{}, err
 		}
 	}
 	var out api.NodeLog
 	if n.ID == c.self() {
-		out, err = c.ownLog()
+		out, err = c.localLog()
 	} else {
-		err = c.askNode(n.Name, askTimeout, func(ctx context.Context, p *rpc.Client) (err error) {
+		err = c.callNode(n.Name, peerTimeout, func(ctx context.Context, p *rpc.Client) (err error) {
 			out, err = p.Log(ctx, n.ID, c.r.URL.RawQuery)
 			return err
 		})
@@ -75,8 +75,8 @@ func showLog(c *call) (api.NodeLog, error) {
 	return out, err
 }
 
-// readLately reports whether the audit log shows that the caller recently read the given node's log.
-func (c *call) readLately(v fsm.View, node peer.ID) bool {
+// readRecently reports whether the audit log shows that the caller recently read the given node's log.
+func (c *call) readRecently(v fsm.View, node peer.ID) bool {
 	who := c.caller.actor(c.self()).String()
 	for a := range v.AuditBefore(math.MaxUint64) {
 		if c.now().Sub(a.At.Time()) > logAuditEvery {
@@ -89,7 +89,7 @@ func (c *call) readLately(v fsm.View, node peer.ID) bool {
 	return false
 }
 
-func internalLog(c *call, _ api.Nothing) (api.NodeLog, error) { return c.ownLog() }
+func internalLog(c *call, _ api.Nothing) (api.NodeLog, error) { return c.localLog() }
 
 // levels returns the log levels, least severe first.
 func levels() []string { return []string{"debug", "info", "warn", "error", "fatal", "panic"} }
@@ -119,9 +119,9 @@ func (c *call) logFilter() (logFilter, error) {
 	return f, err
 }
 
-// ownLog returns the log lines in this node's memory. It removes secrets before it applies the search, so that searches cannot be
+// localLog returns the log lines in this node's memory. It removes secrets before it applies the search, so that searches cannot be
 // used to guess them.
-func (c *call) ownLog() (api.NodeLog, error) {
+func (c *call) localLog() (api.NodeLog, error) {
 	f, err := c.logFilter()
 	if err != nil {
 		return api.NodeLog{}, err
@@ -195,7 +195,7 @@ func runDoctorOf(c *call, in api.Nothing) (api.Doctor, error) {
 		return runDoctor(c, in)
 	}
 	var out api.Doctor
-	err = c.askNode(n.Name, doctorTime, func(ctx context.Context, p *rpc.Client) (err error) {
+	err = c.callNode(n.Name, doctorTime, func(ctx context.Context, p *rpc.Client) (err error) {
 		out, err = p.Doctor(ctx, n.ID)
 		return err
 	})

@@ -41,7 +41,7 @@ func TestNodeCounts(t *testing.T) {
 		if n, err := c.Node(ctx, "beta", api.Counted(), api.Stale()); err != nil || n.Count != nil {
 			t.Errorf("of a node that does not answer: %+v, %v", n.Count, err)
 		}
-		if took := time.Since(began); took > askTimeout+100*time.Millisecond {
+		if took := time.Since(began); took > peerTimeout+100*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
 		r.net.HealAll()

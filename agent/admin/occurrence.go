@@ -258,7 +258,7 @@ func (c *call) outputOn(v fsm.View, node peer.ID, fence uint64, from int64) (api
 	case v.Node(node) == nil:
 		return api.OutputPage{}, problem(http.StatusGone, api.CodeRemoved, "the output was on node "+name+", which was removed from the cluster", next)
 	}
-	ctx, cancel := context.WithTimeout(c.boundedContext(), askTimeout)
+	ctx, cancel := context.WithTimeout(c.boundedContext(), peerTimeout)
 	defer cancel()
 	page, err := c.s.cfg.Peers.Output(ctx, node, fence, from)
 	var p *api.Problem

@@ -44,7 +44,7 @@ func TestOutputOfAnotherNode(t *testing.T) {
 			began := time.Now()
 			_, err := ask(0)
 			var p *api.Problem
-			if !errors.As(err, &p) || p.Code != code || !strings.Contains(p.Detail, "node beta") || time.Since(began) > askTimeout+100*time.Millisecond {
+			if !errors.As(err, &p) || p.Code != code || !strings.Contains(p.Detail, "node beta") || time.Since(began) > peerTimeout+100*time.Millisecond {
 				t.Errorf("want %s: %v after %s", code, err, time.Since(began))
 			}
 		}

@@ -32,7 +32,7 @@ func (c *call) lastSignIns(p api.Provider) (attempts []nodeAttempt, silent []str
 		nodes = append(nodes, refOf(v, n.ID))
 	}
 	var mu sync.Mutex
-	askEach(c.boundedContext(), nodes, func(ctx context.Context, n api.Ref) {
+	fanOut(c.boundedContext(), nodes, func(ctx context.Context, n api.Ref) {
 		var local rpc.Local
 		var err error
 		if n.ID == c.self() {

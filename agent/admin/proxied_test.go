@@ -45,7 +45,7 @@ func TestCookieIsSecureBehindTLS(t *testing.T) {
 				secure[k.Name] = k.Secure
 			}
 			want := value != "plain"
-			if is, set := secure[passCookieName]; !set || is != want || secure["__Host-usher_tls"] != want {
+			if is, set := secure[cookieName]; !set || is != want || secure["__Host-usher_tls"] != want {
 				t.Errorf("%d %q", got.status, got.header["Set-Cookie"])
 			}
 		})

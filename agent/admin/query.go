@@ -212,14 +212,14 @@ func listOf[R, T any](w pageRequest, rows []R, key func(R) string, convert func(
 }
 
 // intParam parses a number between 0 and the given maximum. It returns 0 if the parameter is absent.
-func (c *call) intParam(name string, most int64) (int64, error) {
+func (c *call) intParam(name string, limit int64) (int64, error) {
 	text := c.param(name)
 	if text == "" {
 		return 0, nil
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || n < 0 || n > most {
-		return 0, invalidParameter(name, text, "use a number from 0 to "+strconv.FormatInt(most, 10))
+	if err != nil || n < 0 || n > limit {
+		return 0, invalidParameter(name, text, "use a number from 0 to "+strconv.FormatInt(limit, 10))
 	}
 	return n, nil
 }

@@ -107,7 +107,7 @@ func (c *call) waitForIndex() error {
 	if err != nil || wait == 0 || c.indexDone {
 		return err
 	}
-	news, err := c.waitForNews(after, wait)
+	news, err := c.waitForChange(after, wait)
 	c.indexDone, c.authRevision = true, 0 // a token may have expired meanwhile
 	if !c.networkAllowed() {
 		panic(http.ErrAbortHandler) // as guardTCP does
@@ -116,19 +116,19 @@ func (c *call) waitForIndex() error {
 		return err
 	}
 	select {
-	case c.s.answerSlots <- struct{}{}:
-		c.holdsAnswerSlot = true
+	case c.s.responseSlots <- struct{}{}:
+		c.holdsResponseSlot = true
 		return nil
 	case <-c.ctx.Done():
 		return c.ctx.Err()
 	}
 }
 
-// releaseAnswerSlot frees this request's slot, so that another woken request can build its response.
-func (c *call) releaseAnswerSlot() {
-	if c.holdsAnswerSlot {
-		c.holdsAnswerSlot = false
-		<-c.s.answerSlots
+// releaseResponseSlot frees this request's slot, so that another woken request can build its response.
+func (c *call) releaseResponseSlot() {
+	if c.holdsResponseSlot {
+		c.holdsResponseSlot = false
+		<-c.s.responseSlots
 	}
 }
 
@@ -154,17 +154,17 @@ func (c *call) parseIndex() (after uint64, wait time.Duration, err error) {
 	return after, min(wait, maxWait), nil
 }
 
-// judging is the set of tables that determine a signed-in user's permissions.
-const judging = fsm.InSignIns | fsm.InSettings
+// signInTables is the set of tables that determine a signed-in user's permissions.
+const signInTables = fsm.InSignIns | fsm.InSettings
 
-// waitForNews waits for a change to the route's data. It fails early if a signed-in user loses access.
-func (c *call) waitForNews(after uint64, wait time.Duration) (news bool, err error) {
+// waitForChange waits for a change to the route's data. It fails early if a signed-in user loses access.
+func (c *call) waitForChange(after uint64, wait time.Duration) (news bool, err error) {
 	if c.caller.user == nil {
 		return c.waitForTables(c.route.tables, after, wait)
 	}
 	end := time.Now().Add(wait)
 	for seen := after; ; {
-		changed, err := c.waitForTables(c.route.tables|judging, seen, time.Until(end))
+		changed, err := c.waitForTables(c.route.tables|signInTables, seen, time.Until(end))
 		v := c.s.cfg.Backend.View()
 		if err != nil || !changed || v.LastChange(c.route.tables) > after {
 			return changed, err

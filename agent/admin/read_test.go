@@ -474,7 +474,7 @@ func TestFewAnswerAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		const callers = 3 * maxAnswering
+		const callers = 3 * maxResponding
 		for range callers {
 			l := r.pipelinedConn()
 			defer l.Close()
@@ -485,7 +485,7 @@ func TestFewAnswerAtATime(t *testing.T) {
 		b.readWait = true
 		r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		synctest.Wait()
-		if got := b.reads.Load(); got != maxAnswering {
+		if got := b.reads.Load(); got != maxResponding {
 			t.Errorf("%d of %d are awake", got, callers)
 		}
 		time.Sleep(time.Minute)
@@ -495,7 +495,7 @@ func TestFewAnswerAtATime(t *testing.T) {
 	})
 }
 
-// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than maxAnswering others do not read their
+// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than maxResponding others do not read their
 // responses.
 func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -503,7 +503,7 @@ func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 		defer r.close()
 		r.node[n1].b.sessions = []api.Session{testSession("nothing", n1, strings.Repeat("x", 1<<20))} // larger than a socket buffer
 		var slow []*pipelinedConn
-		for range 2 * maxAnswering {
+		for range 2 * maxResponding {
 			l := r.pipelinedConn()
 			defer l.Close()
 			l.send("/v1/sessions?stale&wait=60s&index=" + r.revision())

@@ -12,7 +12,7 @@ import (
 // routes returns the route table of the public API.
 func routes() []route {
 	var all []route
-	for _, part := range [][]route{clusterRoutes(), figureRoutes(), authorityRoutes(), auditRoutes(), nodeRoutes(), nodeRoutesRemote(), sessionRoutes(), settingRoutes(), applicationRoutes(), providerRoutes(), userRoutes(), userTokenRoutes(), grantRoutes(), catalogueRoutes(), ruleRoutes(), warningRoutes(), taskRoutes(), secretRoutes(), licenseRoutes(), libraryRoutes(), tokenRoutes(), signInRoutes(), doctorRoutes(), debugRoutes(), plainRoutes()} {
+	for _, part := range [][]route{clusterRoutes(), statisticsRoutes(), authorityRoutes(), auditRoutes(), nodeRoutes(), nodeRoutesRemote(), sessionRoutes(), settingRoutes(), applicationRoutes(), providerRoutes(), userRoutes(), userTokenRoutes(), grantRoutes(), catalogueRoutes(), ruleRoutes(), warningRoutes(), taskRoutes(), secretRoutes(), licenseRoutes(), libraryRoutes(), tokenRoutes(), signInRoutes(), doctorRoutes(), debugRoutes(), plainRoutes()} {
 		all = append(all, part...)
 	}
 	return all

@@ -15,7 +15,7 @@ import (
 
 // listSnapshots collects the lists of saved snapshots from all nodes that store the Raft log.
 func listSnapshots(c *call) (api.List[api.SavedSnapshot], error) {
-	most, err := c.limitOr(math.MaxInt / 2)
+	limit, err := c.limitOr(math.MaxInt / 2)
 	if err != nil {
 		return api.List[api.SavedSnapshot]{}, err
 	}
@@ -29,10 +29,10 @@ func listSnapshots(c *call) (api.List[api.SavedSnapshot], error) {
 			servers = append(servers, api.Ref{ID: n.ID, Name: n.Name})
 		}
 	}
-	return c.s.snapshots.answer(c, func(c *call, soFar *progress[api.SavedSnapshot]) api.List[api.SavedSnapshot] {
+	return c.s.snapshots.answer(c, func(c *call, partial *progress[api.SavedSnapshot]) api.List[api.SavedSnapshot] {
 		var mu sync.Mutex
 		var failures []string
-		ask := func(ctx context.Context, n api.Ref) ([]api.SavedSnapshot, error) {
+		query := func(ctx context.Context, n api.Ref) ([]api.SavedSnapshot, error) {
 			part, err := c.snapshotsOn(ctx, n.ID)
 			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInternal {
 				mu.Lock()
@@ -45,7 +45,7 @@ func listSnapshots(c *call) (api.List[api.SavedSnapshot], error) {
 			}
 			return part.Items, err
 		}
-		out := gatherParts(c, servers, soFar, ask, firstOfParts(most, func(a, b *api.SavedSnapshot) int {
+		out := gatherParts(c, servers, partial, query, topOfParts(limit, func(a, b *api.SavedSnapshot) int {
 			return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.Node.Name, b.Node.Name))
 		}))
 		slices.Sort(failures)

@@ -18,27 +18,27 @@ import (
 
 // Server serves the admin API on any number of listeners: see ServeLocal, ServeTCP and ServePeers. It is safe for concurrent use.
 type Server struct {
-	cfg         Config
-	log         zerolog.Logger
-	stats       *requestStats
-	hosts       map[string]bool
-	crossOrigin *http.CrossOriginProtection
-	failures    *failureLimiter
-	refusals    *refusalLog
-	tokens      tokenCache
-	tokenUses   tokenUses
-	streams     chan struct{} // semaphore for open event streams
-	answerSlots chan struct{} // semaphore for woken requests that are building their responses
-	changes     changeWatcher
-	links       signInLinks
-	ended       endedRuns
-	tasks       taskRows
-	lists       sharedLists
-	sessions    sessionLists
-	accesses    gatherings[api.Access]
-	turnedAway  gatherings[api.TurnedAway]
-	snapshots   gatherings[api.SavedSnapshot]
-	metricsRead atomic.Pointer[api.TokenUse] // the last scrape; nil if there has been none
+	cfg           Config
+	log           zerolog.Logger
+	stats         *requestStats
+	hosts         map[string]bool
+	crossOrigin   *http.CrossOriginProtection
+	failures      *failureLimiter
+	refusals      *refusalLog
+	tokens        tokenCache
+	tokenUses     tokenUses
+	streams       chan struct{} // semaphore for open event streams
+	responseSlots chan struct{} // semaphore for woken requests that are building their responses
+	changes       changeWatcher
+	links         signInLinks
+	ended         endedRuns
+	tasks         taskRows
+	lists         sharedLists
+	sessions      sessionLists
+	accesses      listCache[api.Access]
+	turnedAway    listCache[api.TurnedAway]
+	snapshots     listCache[api.SavedSnapshot]
+	metricsRead   atomic.Pointer[api.TokenUse] // the last scrape; nil if there has been none
 
 	socket, tcp, peers http.Handler
 	allowedNetworks    atomic.Pointer[allowedNetworks] // see networkAllowed
@@ -48,9 +48,9 @@ type Server struct {
 const (
 	maxBody    = 1 << 20
 	maxStreams = 10_240
-	// maxAnswering limits how many woken requests build their responses at once. Otherwise writes and Raft would queue behind the
+	// maxResponding limits how many woken requests build their responses at once. Otherwise writes and Raft would queue behind the
 	// thousands of readers that one change can wake.
-	maxAnswering = 64
+	maxResponding = 64
 
 	callTimeout     = 15 * time.Second       // limits a request, not counting ?wait
 	fallbackAfter   = 700 * time.Millisecond // how long a read waits for a quorum before it falls back to stale data
@@ -69,7 +69,7 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, log: cfg.Log, stats: newStats(cfg.Registerer), hosts: hostSet(cfg.Hosts),
 		crossOrigin: http.NewCrossOriginProtection(), failures: newFailureLimiter(cfg.Now), refusals: &refusalLog{now: cfg.Now}, streams: make(chan struct{}, maxStreams),
-		answerSlots: make(chan struct{}, maxAnswering),
+		responseSlots: make(chan struct{}, maxResponding),
 	}
 	s.changes = changeWatcher{view: func() fsm.View { return s.cfg.Backend.View() }, groups: map[fsm.Tables]*watcherGroup{}}
 	s.links.addFirst(cfg.FirstLink)
@@ -212,12 +212,12 @@ func (c *call) stopping() <-chan struct{} {
 	return stop // nil blocks forever, which is right without a listener
 }
 
-// afterwardsKey is the context key of the function that starts background work.
-type afterwardsKey struct{}
+// backgroundKey is the context key of the function that starts background work.
+type backgroundKey struct{}
 
-// afterwards runs work in a goroutine that may outlive the request. When the listener stops, it cancels the work and waits for it.
+// background runs work in a goroutine that may outlive the request. When the listener stops, it cancels the work and waits for it.
 // If no listener can take the work, it is not started and the result is false.
-func (c *call) afterwards(work func(context.Context)) bool {
-	begin, ok := c.r.Context().Value(afterwardsKey{}).(func(func(context.Context)) bool)
+func (c *call) background(work func(context.Context)) bool {
+	begin, ok := c.r.Context().Value(backgroundKey{}).(func(func(context.Context)) bool)
 	return ok && begin(work)
 }

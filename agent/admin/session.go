@@ -23,9 +23,9 @@ import (
 type sessionQuery struct {
 	rpc.SessionFilter
 	findRequest
-	before string                 // rows from this sort key on are counted but not returned; "" for no bound
-	only   string                 // if set, the search ends as soon as a node returns this session ID
-	soFar  *progress[api.Session] // receives the partial result; may be nil
+	before  string                 // rows from this sort key on are counted but not returned; "" for no bound
+	only    string                 // if set, the search ends as soon as a node returns this session ID
+	partial *progress[api.Session] // receives the partial result; may be nil
 }
 
 func sessionFinder() finder[api.Session] {
@@ -127,10 +127,10 @@ func (c *call) gather(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.
 func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {
 	few := q
 	few.limit = min(q.limit, 2+4*q.limit/max(1, len(nodes)))
-	asked := newAskedNodes(refsOf(v, nodes), 2*q.limit+1)
-	q.soFar.offer(func() api.List[api.Session] { return cutSessions(q, asked.first(q.limit+1)) })
-	c.ask(v, asked, few)
-	out, last := asked.first(q.limit+1), asked.last
+	results := newSessionResults(refsOf(v, nodes), 2*q.limit+1)
+	q.partial.register(func() api.List[api.Session] { return sessionPage(q, results.first(q.limit+1)) })
+	c.queryNodes(v, results, few)
+	out, last := results.first(q.limit+1), results.last
 	if few.limit < q.limit {
 		end := ""
 		if len(out.Items) >= q.limit {
@@ -138,13 +138,13 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 		}
 		maps.DeleteFunc(last, func(_ peer.ID, key string) bool { return end != "" && key >= end })
 		if len(last) > 0 {
-			again := newAskedNodes(refsOf(v, slices.Collect(maps.Keys(last))), 2*q.limit+1)
-			c.ask(v, again, q)
+			again := newSessionResults(refsOf(v, slices.Collect(maps.Keys(last))), 2*q.limit+1)
+			c.queryNodes(v, again, q)
 			whole := again.first(q.limit + 1)
 			for _, n := range whole.Missing { // Keep the first-round rows of nodes that failed in the second.
 				delete(last, n.ID)
 			}
-			out = asked.firstBut(q.limit+1, last) // Drop the rows that were fetched again, because their order may have changed.
+			out = results.firstExcept(q.limit+1, last) // Drop the rows that were fetched again, because their order may have changed.
 			out.Items = append(out.Items, slices.DeleteFunc(whole.Items, func(s api.Session) bool { return last[s.Node.ID] == "" })...)
 			sortSessions(q.findRequest, out.Items)
 			if out.Next == "" {
@@ -152,11 +152,11 @@ func (c *call) gatherAll(v fsm.View, nodes []peer.ID, q sessionQuery) api.List[a
 			}
 		}
 	}
-	return cutSessions(q, out)
+	return sessionPage(q, out)
 }
 
-// cutSessions truncates sorted sessions to one page and sets the cursor.
-func cutSessions(q sessionQuery, out api.List[api.Session]) api.List[api.Session] {
+// sessionPage truncates sorted sessions to one page and sets the cursor.
+func sessionPage(q sessionQuery, out api.List[api.Session]) api.List[api.Session] {
 	if len(out.Items) > q.limit {
 		out.Items, out.Next = out.Items[:q.limit], "more"
 	}
@@ -166,16 +166,16 @@ func cutSessions(q sessionQuery, out api.List[api.Session]) api.List[api.Session
 	return out
 }
 
-// lastTenth is the minimum time to wait for the slowest tenth of the nodes. If the other nodes took longer than this, the slowest
+// minStragglerWait is the minimum time to wait for the slowest tenth of the nodes. If the other nodes took longer than this, the slowest
 // get that much time again.
-const lastTenth = 500 * time.Millisecond
+const minStragglerWait = 500 * time.Millisecond
 
-// ask queries the nodes of a concurrently, and adds the responses that arrive in time to a.
-func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) {
+// queryNodes queries the nodes of a concurrently, and adds the responses that arrive in time to a.
+func (c *call) queryNodes(v fsm.View, a *sessionResults, q sessionQuery) {
 	enough, giveUp := context.WithCancel(c.boundedContext())
 	defer giveUp()
 	began, applications, f := time.Now(), v.Applications(), sessionFinder()
-	askEach(enough, a.nodes, func(ctx context.Context, node api.Ref) {
+	fanOut(enough, a.nodes, func(ctx context.Context, node api.Ref) {
 		q := q
 		q.before = a.bound()
 		part, err := c.sessionsOn(ctx, node.ID, q)
@@ -186,7 +186,7 @@ func (c *call) ask(v fsm.View, a *askedNodes, q sessionQuery) {
 			rows[i] = keyed[*api.Session]{sortKey(q.findRequest, f, *s), s}
 		}
 		if left := a.add(q, node, part, rows, err); len(a.nodes)-left == (9*len(a.nodes)+9)/10 {
-			time.AfterFunc(max(time.Since(began), lastTenth), giveUp)
+			time.AfterFunc(max(time.Since(began), minStragglerWait), giveUp)
 		}
 		if q.only != "" && slices.ContainsFunc(part.Items, func(s api.Session) bool { return s.ID == q.only }) {
 			giveUp()
@@ -322,7 +322,7 @@ func closeSession(c *call, _ api.Nothing) (api.Nothing, error) {
 	var missing []api.Ref
 	if !closed {
 		others := slices.DeleteFunc(c.clusterState(v).sessionNodes(), func(n peer.ID) bool { return n == c.self() })
-		askEach(c.boundedContext(), refsOf(v, others), func(ctx context.Context, n api.Ref) {
+		fanOut(c.boundedContext(), refsOf(v, others), func(ctx context.Context, n api.Ref) {
 			ok, err := c.s.cfg.Peers.CloseSession(ctx, n.ID, id)
 			mu.Lock()
 			defer mu.Unlock()

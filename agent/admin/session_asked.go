@@ -10,33 +10,33 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// askedNodes accumulates the nodes' responses to a session query. A console page may read it while a thousand responses arrive, so
+// sessionResults accumulates the nodes' responses to a session query. A console page may read it while a thousand responses arrive, so
 // little work is done under its lock.
-type askedNodes struct {
+type sessionResults struct {
 	nodes []api.Ref // sorted by name
 
 	mu        sync.Mutex
 	rows      []keyed[*api.Session] // append-only
-	best      firstOf[string]       // the lowest sort keys so far
+	best      topN[string]          // the lowest sort keys so far
 	totals    api.Totals
 	uncounted bool               // a node sent no totals, so the sums are too low
 	more      bool               // some node has more rows
-	told      map[peer.ID]bool   // nodes whose query has finished; false if the result was unusable
+	finished  map[peer.ID]bool   // nodes whose query has finished; false if the result was unusable
 	last      map[peer.ID]string // the last sort key from each node that has more rows
 }
 
-// newAskedNodes returns an accumulator for a caller that needs at most the given number of rows.
-func newAskedNodes(nodes []api.Ref, needed int) *askedNodes {
+// newSessionResults returns an accumulator for a caller that needs at most the given number of rows.
+func newSessionResults(nodes []api.Ref, needed int) *sessionResults {
 	slices.SortFunc(nodes, byName)
 	n := len(nodes)
-	return &askedNodes{
-		nodes: nodes, best: firstOf[string]{most: needed, compare: strings.Compare},
-		totals: api.Totals{States: make(map[string]int, n)}, told: make(map[peer.ID]bool, n), last: map[peer.ID]string{},
+	return &sessionResults{
+		nodes: nodes, best: topN[string]{limit: needed, compare: strings.Compare},
+		totals: api.Totals{States: make(map[string]int, n)}, finished: make(map[peer.ID]bool, n), last: map[peer.ID]string{},
 	}
 }
 
 // bound returns the sort key from which on no more rows are needed, or "" while there are too few rows.
-func (a *askedNodes) bound() string {
+func (a *sessionResults) bound() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	key, full := a.best.last()
@@ -46,13 +46,13 @@ func (a *askedNodes) bound() string {
 
 // add records a node's response or error. rows holds the items of part with their sort keys. It returns the number of nodes that
 // are still pending.
-func (a *askedNodes) add(q sessionQuery, node api.Ref, part api.List[api.Session], rows []keyed[*api.Session], err error) int {
+func (a *sessionResults) add(q sessionQuery, node api.Ref, part api.List[api.Session], rows []keyed[*api.Session], err error) int {
 	older := part.Totals == nil // Older releases do not search, sort or count.
 	usable := err == nil && (!older || len(q.words) == 0 && q.column == "")
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.told[node.ID] = usable
-	left := len(a.nodes) - len(a.told)
+	a.finished[node.ID] = usable
+	left := len(a.nodes) - len(a.finished)
 	if !usable {
 		return left
 	}
@@ -77,15 +77,15 @@ func (a *askedNodes) add(q sessionQuery, node api.Ref, part api.List[api.Session
 }
 
 // first returns the first n rows in sort order. Next is not empty if some node has more rows than it sent.
-func (a *askedNodes) first(n int) api.List[api.Session] { return a.firstBut(n, nil) }
+func (a *sessionResults) first(n int) api.List[api.Session] { return a.firstExcept(n, nil) }
 
-// firstBut is like first, but omits the rows of the given nodes.
-func (a *askedNodes) firstBut(n int, but map[peer.ID]string) api.List[api.Session] {
+// firstExcept is like first, but omits the rows of the given nodes.
+func (a *sessionResults) firstExcept(n int, except map[peer.ID]string) api.List[api.Session] {
 	out := api.List[api.Session]{Items: []api.Session{}}
 	a.mu.Lock()
 	rows := a.rows
 	for _, node := range a.nodes {
-		if !a.told[node.ID] {
+		if !a.finished[node.ID] {
 			out.Missing = append(out.Missing, node)
 		}
 	}
@@ -96,9 +96,9 @@ func (a *askedNodes) firstBut(n int, but map[peer.ID]string) api.List[api.Sessio
 		out.Next = "more"
 	}
 	a.mu.Unlock()
-	first := firstOf[keyed[*api.Session]]{most: max(n, 1), compare: byKey[*api.Session]}
+	first := topN[keyed[*api.Session]]{limit: max(n, 1), compare: byKey[*api.Session]}
 	for _, r := range rows {
-		if _, left := but[r.row.Node.ID]; !left {
+		if _, left := except[r.row.Node.ID]; !left {
 			first.add(r)
 		}
 	}

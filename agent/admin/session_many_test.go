@@ -140,7 +140,7 @@ func testRowsBeforeABound(t *testing.T) {
 
 // TestBound checks that a bound exists only after more rows than needed have arrived, and that it always implies a next page.
 func TestBound(t *testing.T) {
-	a := newAskedNodes(nil, 3)
+	a := newSessionResults(nil, 3)
 	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {
 		var rows []keyed[*api.Session]
 		for _, key := range strings.Split(step.answer, "") {

@@ -25,13 +25,13 @@ func moveSession(c *call, in api.SessionMove) (api.MovedSession, error) {
 	if in.From != "" && in.From != s.Engine {
 		return out, problem(http.StatusConflict, api.CodeConflict, "the session has already moved to "+engineName(v, s.Engine), "check the session before you move it again")
 	}
-	ask := rpc.SessionMove{Choose: true}
+	choice := rpc.SessionMove{Choose: true}
 	if in.To != "" {
-		if ask.Among, err = enginesNamed(v, in.To); err != nil {
+		if choice.Among, err = enginesNamed(v, in.To); err != nil {
 			return out, err
 		}
 	}
-	chosen, err := c.moveOn(s, ask)
+	chosen, err := c.moveOn(s, choice)
 	if err != nil {
 		return out, err
 	}

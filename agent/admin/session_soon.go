@@ -10,12 +10,12 @@ import (
 )
 
 // sessionLists caches the lists of sessions that were collected for ?soon.
-type sessionLists struct{ gatherings[api.Session] }
+type sessionLists struct{ listCache[api.Session] }
 
 // gatherOrSoon collects a page of sessions. With ?soon, it returns whatever is available after a short wait.
 func (c *call) gatherOrSoon(v fsm.View, nodes []peer.ID, q sessionQuery) (api.List[api.Session], error) {
-	return c.s.sessions.answer(c, func(c *call, soFar *progress[api.Session]) api.List[api.Session] {
-		q.soFar = soFar
+	return c.s.sessions.answer(c, func(c *call, partial *progress[api.Session]) api.List[api.Session] {
+		q.partial = partial
 		return c.gather(v, nodes, q)
 	})
 }
@@ -25,17 +25,17 @@ func (a *sessionLists) forget(session string) {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for question, g := range a.all {
+	for cacheKey, g := range a.all {
 		last := g.latest(now)
 		if last == nil {
-			delete(a.all, question)
+			delete(a.all, cacheKey)
 			continue
 		}
 		without := *last
 		without.outdated, without.Items = true, slices.DeleteFunc(slices.Clone(last.Items), func(s api.Session) bool { return s.ID == session })
 		done := make(chan struct{})
 		close(done)
-		a.all[question] = &gathering[api.Session]{done: done, whole: &without}
+		a.all[cacheKey] = &collection[api.Session]{done: done, result: &without}
 	}
 }
 

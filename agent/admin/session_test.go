@@ -100,7 +100,7 @@ func TestSilentNodesAreNamed(t *testing.T) {
 		if err != nil || len(got.Items) != 1 || len(got.Missing) == 0 || got.Missing[0].Name != "beta" {
 			t.Errorf("%+v, %v", got, err)
 		}
-		if took := time.Since(began); took > askTimeout+100*time.Millisecond {
+		if took := time.Since(began); took > peerTimeout+100*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
 		var p *api.Problem

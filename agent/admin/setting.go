@@ -109,7 +109,7 @@ func setSetting(c *call, in api.SettingValue) (api.Setting, error) {
 	}
 	out := settingOf(c.view, spec)
 	if why := grant.NobodyGranted(c.view, nil); why != "" && spec.Key == settingAccess {
-		out.Warnings = []string{why + "; " + nextGranted(c.view, nil)}
+		out.Warnings = []string{why + "; " + grantAdvice(c.view, nil)}
 	}
 	return out, nil
 }

@@ -23,15 +23,15 @@ func signIn(c *call, in api.SignIn) (api.Whoami, error) {
 		return api.Whoami{}, c.rejectCredential(why)
 	}
 	row := v.Token(who.id)
-	p := &consolePass{passTimes: passTimes{now, now}, signedOut: row.SignedOut, tokenProof: tokenProof{who.id, [32]byte(row.Hash)}}
-	text, err := c.s.sealPass(p)
+	p := &tokenCookie{cookieTimes: cookieTimes{now, now}, signedOut: row.SignedOut, tokenProof: tokenProof{who.id, [32]byte(row.Hash)}}
+	text, err := c.s.sealTokenCookie(p)
 	if err != nil {
 		return api.Whoami{}, withRetry(problem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
 	c.caller = who
 	out, err := whoami(c)
 	if err == nil {
-		c.setPassCookie(text)
+		c.setCookie(text)
 	}
 	return out, err
 }
@@ -44,18 +44,18 @@ func signOut(c *call, _ api.Nothing) (api.Nothing, error) {
 	}
 	text, given := bearer(c.r.Header)
 	if !given {
-		text = c.passFromCookie()
+		text = c.cookieValue()
 	}
-	c.setPassCookie("")
+	c.setCookie("")
 	// This includes a user who has lost their role, because they may get it back.
 	if who, _ := c.s.checkCredential(c.s.cfg.Backend.View(), text, c.now()); who.user != nil {
-		return api.Nothing{}, c.s.endPass(c.boundedContext(), who.user)
+		return api.Nothing{}, c.s.revokeSignIn(c.boundedContext(), who.user)
 	}
 	return api.Nothing{}, nil
 }
 
-// endPass revokes one sign-in of a user. This node proposes the command in its own name.
-func (s *Server) endPass(ctx context.Context, p *userPass) error {
+// revokeSignIn revokes one sign-in of a user. This node proposes the command in its own name.
+func (s *Server) revokeSignIn(ctx context.Context, p *userCookie) error {
 	b := s.cfg.Backend
 	cmd := &fsm.EndPass{Node: b.ID(), User: p.Name, Pass: p.id}
 	_, err := b.Apply(ctx, fsm.Proposal{Known: b.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(b.ID()), Via: b.ID()}, Command: cmd})
@@ -69,77 +69,77 @@ type Sealer interface {
 	Open(sealed []byte) ([]byte, error)
 }
 
-// consolePass is the content of the sign-in cookie of a browser that signed in with a token. Scripts cannot read the cookie. It
+// tokenCookie is the content of the sign-in cookie of a browser that signed in with a token. Scripts cannot read the cookie. It
 // contains the token's hash, as stored in the state, but not its secret. Every node can decrypt it, so a follower forwards the
 // cookie instead of the token, and the leader checks it again.
 //
 //	"ushp_" base64url(sealed: signedIn renewed signedOut hash token)
-type consolePass struct {
-	passTimes
+type tokenCookie struct {
+	cookieTimes
 	// signedOut is the token's last sign-out at the time the browser signed in. Any further sign-out invalidates the cookie,
 	// regardless of clock differences.
 	signedOut fsm.Stamp
 	tokenProof
 }
 
-// passTimes holds the time of a browser's sign-in and of its user's last activity.
-type passTimes struct{ signedIn, renewed time.Time }
+// cookieTimes holds the time of a browser's sign-in and of its user's last activity.
+type cookieTimes struct{ signedIn, renewed time.Time }
 
-func (t passTimes) valid(now time.Time) bool {
-	return now.Before(t.signedIn.Add(passLifetime)) && now.Before(t.renewed.Add(passIdleTimeout)) && !now.Before(t.renewed.Add(-passClockSkew))
+func (t cookieTimes) valid(now time.Time) bool {
+	return now.Before(t.signedIn.Add(cookieLifetime)) && now.Before(t.renewed.Add(cookieIdleTimeout)) && !now.Before(t.renewed.Add(-cookieClockSkew))
 }
 
 // Time limits and the prefix of a sign-in cookie.
 const (
-	passLifetime    = 8 * time.Hour
-	passIdleTimeout = 30 * time.Minute // maximum time without a request by the user
-	passRenewAfter  = time.Minute      // minimum age at which a cookie is renewed
-	passClockSkew   = time.Minute      // how far the issuing node's clock may be ahead
+	cookieLifetime    = 8 * time.Hour
+	cookieIdleTimeout = 30 * time.Minute // maximum time without a request by the user
+	cookieRenewAfter  = time.Minute      // minimum age at which a cookie is renewed
+	cookieClockSkew   = time.Minute      // how far the issuing node's clock may be ahead
 
-	passPrefix = "ushp_"
+	tokenCookiePrefix = "ushp_"
 )
 
-// passCookieName is the name of the console's sign-in cookie. Doors hide it from their engines.
-const passCookieName = cookie.Console
+// cookieName is the name of the console's sign-in cookie. Doors hide it from their engines.
+const cookieName = cookie.Console
 
 // appendTo appends the binary encoding of p to b.
-func (p *consolePass) appendTo(b []byte) []byte {
+func (p *tokenCookie) appendTo(b []byte) []byte {
 	for _, n := range []int64{p.signedIn.UnixNano(), p.renewed.UnixNano(), int64(p.signedOut)} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
 	return append(append(b, p.hash[:]...), p.id...)
 }
 
-func parsePass(b []byte) *consolePass {
+func parseTokenCookie(b []byte) *tokenCookie {
 	const fixed = 3*8 + len(tokenProof{}.hash)
 	if len(b) <= fixed {
 		return nil
 	}
 	number := func(i int) int64 { return int64(binary.BigEndian.Uint64(b[8*i:])) }
-	return &consolePass{
-		passTimes: passTimes{time.Unix(0, number(0)), time.Unix(0, number(1))}, signedOut: fsm.Stamp(number(2)),
+	return &tokenCookie{
+		cookieTimes: cookieTimes{time.Unix(0, number(0)), time.Unix(0, number(1))}, signedOut: fsm.Stamp(number(2)),
 		tokenProof: tokenProof{hash: [32]byte(b[3*8 : fixed]), id: string(b[fixed:])},
 	}
 }
 
 // valid reports whether the cookie has neither expired nor been signed out. The token itself is checked separately.
-func (p *consolePass) valid(row *fsm.Token, now time.Time) bool {
-	return p.signedOut == row.SignedOut && p.passTimes.valid(now)
+func (p *tokenCookie) valid(row *fsm.Token, now time.Time) bool {
+	return p.signedOut == row.SignedOut && p.cookieTimes.valid(now)
 }
 
-// sealPass encrypts p and returns the cookie's value.
-func (s *Server) sealPass(p *consolePass) (string, error) {
+// sealTokenCookie encrypts p and returns the cookie's value.
+func (s *Server) sealTokenCookie(p *tokenCookie) (string, error) {
 	sealed, err := s.cfg.ConsoleSealer.Seal(p.appendTo(nil))
-	return passPrefix + base64.RawURLEncoding.EncodeToString(sealed), err
+	return tokenCookiePrefix + base64.RawURLEncoding.EncodeToString(sealed), err
 }
 
 // checkCredential checks a token or the value of a sign-in cookie, such as one that a follower has forwarded. why is "" if it is
 // valid.
 func (s *Server) checkCredential(v fsm.View, text string, now time.Time) (who caller, why string) {
-	if strings.HasPrefix(text, userPassPrefix) {
-		return s.openUserPass(v, text, now)
+	if strings.HasPrefix(text, userCookiePrefix) {
+		return s.openUserCookie(v, text, now)
 	}
-	sealed, isPass := strings.CutPrefix(text, passPrefix)
+	sealed, isPass := strings.CutPrefix(text, tokenCookiePrefix)
 	if !isPass {
 		return s.checkBearer(v, text, now)
 	}
@@ -150,7 +150,7 @@ func (s *Server) checkCredential(v fsm.View, text string, now time.Time) (who ca
 	if b, err = s.cfg.ConsoleSealer.Open(b); err != nil {
 		return caller{}, notSignedIn
 	}
-	p := parsePass(b)
+	p := parseTokenCookie(b)
 	if p == nil {
 		return caller{}, notSignedIn
 	}
@@ -163,16 +163,16 @@ func (s *Server) checkCredential(v fsm.View, text string, now time.Time) (who ca
 
 const notSignedIn = "the browser is no longer signed in"
 
-// passFromCookie returns the value of the request's sign-in cookie. It returns "" if there is none, or if a page of another site
+// cookieValue returns the value of the request's sign-in cookie. It returns "" if there is none, or if a page of another site
 // sent the request. Callers use it only if there is no Authorization header.
-func (c *call) passFromCookie() string {
+func (c *call) cookieValue() string {
 	if c.from != originTCP || len(c.r.Header["Cookie"]) == 0 {
 		return ""
 	}
 	if site := c.r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
 		return ""
 	}
-	switch cookies := c.r.CookiesNamed(c.newPassCookie().Name); len(cookies) {
+	switch cookies := c.r.CookiesNamed(c.newCookie().Name); len(cookies) {
 	case 0:
 		return ""
 	case 1:
@@ -182,11 +182,11 @@ func (c *call) passFromCookie() string {
 	}
 }
 
-// authenticatePass identifies the user of a signed-in browser and renews the cookie. Requests that wait for changes do not renew
+// authenticateCookie identifies the user of a signed-in browser and renews the cookie. Requests that wait for changes do not renew
 // it, because pages send them without user activity.
-func (c *call) authenticatePass(text string) (caller, error) {
+func (c *call) authenticateCookie(text string) (caller, error) {
 	v, now := c.s.cfg.Backend.View(), c.now()
-	if !strings.HasPrefix(text, passPrefix) && !strings.HasPrefix(text, userPassPrefix) {
+	if !strings.HasPrefix(text, tokenCookiePrefix) && !strings.HasPrefix(text, userCookiePrefix) {
 		return caller{}, c.rejectCredential(notSignedIn)
 	}
 	who, why := c.s.checkCredential(v, text, now)
@@ -199,38 +199,38 @@ func (c *call) authenticatePass(text string) (caller, error) {
 	if !v.Cached() {
 		c.authRevision = v.Revision()
 	}
-	if !c.route.streams && !c.query().Has("index") && now.Sub(who.passTimes().renewed) >= passRenewAfter {
-		if text, err := c.s.renewPass(who, now); err == nil { // On an error, the browser keeps the old cookie.
-			c.setPassCookie(text)
+	if !c.route.streams && !c.query().Has("index") && now.Sub(who.cookieTimes().renewed) >= cookieRenewAfter {
+		if text, err := c.s.renewCookie(who, now); err == nil { // On an error, the browser keeps the old cookie.
+			c.setCookie(text)
 		}
 	}
 	return who, nil
 }
 
-func (s *Server) renewPass(who caller, now time.Time) (string, error) {
+func (s *Server) renewCookie(who caller, now time.Time) (string, error) {
 	if who.user != nil {
 		fresh := *who.user
 		fresh.renewed = now
-		return s.sealUserPass(&fresh)
+		return s.sealUserCookie(&fresh)
 	}
 	fresh := *who.pass
 	fresh.renewed = now
-	return s.sealPass(&fresh)
+	return s.sealTokenCookie(&fresh)
 }
 
-// newPassCookie returns the sign-in cookie without a value. It lasts until the browser closes. Over TLS it has the __Host- prefix,
+// newCookie returns the sign-in cookie without a value. It lasts until the browser closes. Over TLS it has the __Host- prefix,
 // so neither other hosts nor network attackers can set it (RFC 6265bis, 4.1.3.2). It is SameSite=Lax rather than Strict, because
-// alarms link to console pages. passFromCookie and guardTCP reject requests from other sites' pages anyway.
-func (c *call) newPassCookie() *http.Cookie {
-	k := &http.Cookie{Name: passCookieName, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: behindTLSProxy(c.r)}
+// alarms link to console pages. cookieValue and guardTCP reject requests from other sites' pages anyway.
+func (c *call) newCookie() *http.Cookie {
+	k := &http.Cookie{Name: cookieName, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: behindTLSProxy(c.r)}
 	if c.r.TLS != nil {
-		k.Name, k.Secure = "__Host-"+passCookieName, true
+		k.Name, k.Secure = "__Host-"+cookieName, true
 	}
 	return k
 }
 
-func (c *call) setPassCookie(text string) {
-	k := c.newPassCookie()
+func (c *call) setCookie(text string) {
+	k := c.newCookie()
 	if k.Value = text; text == "" {
 		k.MaxAge = -1
 	}

@@ -77,7 +77,7 @@ func TestSignIn(t *testing.T) { synctest.Test(t, testSignIn) }
 func testSignIn(t *testing.T) {
 	r := newTestCluster(t)
 	b := r.signIn(r.tok.admin)
-	if k := b.cookie; k.Name != passCookieName || !k.HttpOnly || k.SameSite != http.SameSiteLaxMode || k.Path != "/" || k.Secure || k.MaxAge != 0 || strings.Contains(k.Value, r.tok.admin) {
+	if k := b.cookie; k.Name != cookieName || !k.HttpOnly || k.SameSite != http.SameSiteLaxMode || k.Path != "/" || k.Secure || k.MaxAge != 0 || strings.Contains(k.Value, r.tok.admin) {
 		t.Errorf("cookie %+v", k)
 	}
 	b.want(200, n1, "GET", "/v1/whoami", "")
@@ -98,17 +98,17 @@ func testSignIn(t *testing.T) {
 	b.want(401, n1, "GET", "/v1/status", "", with("Sec-Fetch-Site", "same-site")) // a page served by the door on this host
 	b.want(401, n1, "GET", "/v1/status", "", with("Authorization", "Bearer "+r.tok.unknown))
 	b.want(401, n1, "GET", "/v1/status", "", without("Cookie"), with("Authorization", "Bearer "+b.cookie.Value))
-	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", passCookieName+"=a; "+passCookieName+"="+b.cookie.Value))
+	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookieName+"=a; "+cookieName+"="+b.cookie.Value))
 	who, why := r.node[n1].s.checkCredential(r.tr.fsm.View(), b.cookie.Value, r.tr.Now())
 	if why != "" {
 		t.Fatal(why)
 	}
 	who.pass.hash[0] ^= 1
-	other, err := r.node[n1].s.sealPass(who.pass)
+	other, err := r.node[n1].s.sealTokenCookie(who.pass)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", passCookieName+"="+other)) // a cookie for a different secret
+	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookieName+"="+other)) // a cookie for a different secret
 	b.want(200, n1, "DELETE", "/v1/sign-in", "")
 	b.want(401, n1, "GET", "/v1/status", "")
 }
@@ -133,8 +133,8 @@ func TestPassesExpire(t *testing.T) {
 	for name, end := range map[string]func(r *testCluster, id string){
 		"revoked":              func(r *testCluster, id string) { r.tr.must(r.t, &fsm.RevokeToken{ID: id}) },
 		"signed out":           func(r *testCluster, id string) { r.tr.must(r.t, &fsm.SignOut{ID: id}) },
-		"idle":                 func(r *testCluster, _ string) { r.tr.advance(passIdleTimeout) },
-		"of a clock far ahead": func(r *testCluster, _ string) { r.tr.advance(-2 * passClockSkew) },
+		"idle":                 func(r *testCluster, _ string) { r.tr.advance(cookieIdleTimeout) },
+		"of a clock far ahead": func(r *testCluster, _ string) { r.tr.advance(-2 * cookieClockSkew) },
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			r := newTestCluster(t)
@@ -149,7 +149,7 @@ func TestPassesExpire(t *testing.T) {
 				t.Error("who waits is let on")
 			}
 			it := rpc.ApplyItem{Token: b.cookie.Value}
-			if _, p := r.node[n1].s.authorise(r.tr.fsm.View(), r.tr.Now(), peerIdentity{n2, peer.ClassServer}, it, &fsm.RequestRun{}, &callerCache{}); p == nil || p.Status != 401 {
+			if _, p := r.node[n1].s.authorize(r.tr.fsm.View(), r.tr.Now(), peerIdentity{n2, peer.ClassServer}, it, &fsm.RequestRun{}, &callerCache{}); p == nil || p.Status != 401 {
 				t.Errorf("the leader takes it from another node: %+v", p)
 			}
 		})
@@ -163,16 +163,16 @@ func testPassesAreRenewed(t *testing.T) {
 	r := newTestCluster(t)
 	b := r.signIn(r.tok.admin)
 	used := time.Duration(0)
-	for ; used+passIdleTimeout/2 < passLifetime; used += passIdleTimeout / 2 {
-		r.tr.advance(passIdleTimeout / 2)
+	for ; used+cookieIdleTimeout/2 < cookieLifetime; used += cookieIdleTimeout / 2 {
+		r.tr.advance(cookieIdleTimeout / 2)
 		b.want(200, n2, "GET", "/v1/status", "")
 	}
-	r.tr.advance(passLifetime - used)
+	r.tr.advance(cookieLifetime - used)
 	b.want(401, n1, "GET", "/v1/status", "")
 	b = r.signIn(r.tok.admin)
-	r.tr.advance(passIdleTimeout / 2)
+	r.tr.advance(cookieIdleTimeout / 2)
 	b.want(200, n1, "GET", "/v1/status?index=1", "")
-	r.tr.advance(passIdleTimeout / 2)
+	r.tr.advance(cookieIdleTimeout / 2)
 	b.want(401, n1, "GET", "/v1/status?index=1", "")
 }
 
@@ -182,7 +182,7 @@ func TestInvalidPassesCountAsFailures(t *testing.T) {
 
 func testInvalidPassesCountAsFailures(t *testing.T) {
 	r := newTestCluster(t)
-	b := &browser{r: r, cookie: &http.Cookie{Name: passCookieName, Value: passPrefix + "AAAA"}}
+	b := &browser{r: r, cookie: &http.Cookie{Name: cookieName, Value: tokenCookiePrefix + "AAAA"}}
 	for range maxAuthFailures / 2 {
 		b.want(401, n1, "GET", "/v1/status", "")
 		b.want(401, n1, "POST", "/v1/sign-in", `{"token": "`+r.tok.unknown+`"}`)
@@ -193,9 +193,9 @@ func testInvalidPassesCountAsFailures(t *testing.T) {
 }
 
 func FuzzReadPass(f *testing.F) {
-	f.Add((&consolePass{tokenProof: tokenProof{id: "abc"}, signedOut: 1}).appendTo(nil))
+	f.Add((&tokenCookie{tokenProof: tokenProof{id: "abc"}, signedOut: 1}).appendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if p := parsePass(b); p != nil && !slices.Equal(p.appendTo(nil), b) {
+		if p := parseTokenCookie(b); p != nil && !slices.Equal(p.appendTo(nil), b) {
 			t.Errorf("%x became %+v", b, p)
 		}
 	})

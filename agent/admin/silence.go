@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// seenHere lists the codes of warnings that only one node can see. The leader cannot tell when they are resolved.
-var seenHere = []string{api.WarnNotice, api.WarnStatesDiffer, api.WarnTokenEnds}
+// localWarnings lists the codes of warnings that only one node can see. The leader cannot tell when they are resolved.
+var localWarnings = []string{api.WarnNotice, api.WarnStatesDiffer, api.WarnTokenEnds}
 
 func silenceWarning(c *call, in api.SilenceWarning) (api.Warning, error) {
 	cmd := &fsm.SilenceWarning{Warning: in.ID, Reason: in.Reason, End: in.End}
@@ -28,7 +28,7 @@ func silenceWarning(c *call, in api.SilenceWarning) (api.Warning, error) {
 		return api.Warning{}, invalid("the duration of a silence must not be negative", "")
 	case in.For > 0:
 		cmd.Until = fsm.StampOf(c.now().Add(in.For.D()))
-	case !in.End && slices.Contains(seenHere, w.Code):
+	case !in.End && slices.Contains(localWarnings, w.Code):
 		return api.Warning{}, invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text, "specify how long to silence it, such as 24h")
 	}
 	if _, err := c.propose(cmd); err != nil {
@@ -40,9 +40,9 @@ func silenceWarning(c *call, in api.SilenceWarning) (api.Warning, error) {
 	return api.Warning{ID: in.ID}, nil // The warning has disappeared in the meantime.
 }
 
-// testFor is the default duration of a test alarm. It is long enough for Prometheus to scrape the node and for the alert to be
+// testAlarmDuration is the default duration of a test alarm. It is long enough for Prometheus to scrape the node and for the alert to be
 // delivered.
-const testFor = 10 * time.Minute
+const testAlarmDuration = 10 * time.Minute
 
 func testAlarm(c *call, in api.TestAlarm) (api.AlarmTest, error) {
 	cmd := &fsm.TestAlarm{}
@@ -50,7 +50,7 @@ func testAlarm(c *call, in api.TestAlarm) (api.AlarmTest, error) {
 		if in.For < 0 {
 			return api.AlarmTest{}, invalid("the duration of a test must not be negative", "")
 		}
-		cmd.Until = fsm.StampOf(c.now().Add(cmp.Or(in.For.D(), testFor)))
+		cmd.Until = fsm.StampOf(c.now().Add(cmp.Or(in.For.D(), testAlarmDuration)))
 	}
 	if _, err := c.propose(cmd); err != nil {
 		return api.AlarmTest{}, err

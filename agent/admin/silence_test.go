@@ -95,7 +95,7 @@ func testAlarmTest(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.operator)
 	got, err := c.TestAlarm(t.Context(), api.TestAlarm{})
-	if err != nil || got.Until.Sub(r.tr.now) < testFor-time.Second || got.MetricsRead != nil {
+	if err != nil || got.Until.Sub(r.tr.now) < testAlarmDuration-time.Second || got.MetricsRead != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
 	stands := func() bool {

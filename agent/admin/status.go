@@ -37,7 +37,7 @@ type clusterState struct {
 	now   fsm.Stamp
 
 	unreachable []peer.ID // see peer.Unreachable
-	figures     *stats.Keeper
+	statistics  *stats.Keeper
 
 	*clusterLists
 	taskRows *taskRows
@@ -59,7 +59,7 @@ func (c *call) clusterState(v fsm.View) clusterState { return c.s.clusterState(v
 func (s *Server) clusterState(v fsm.View) clusterState {
 	b := s.cfg.Backend
 	out := clusterState{view: v, self: b.ID(), raft: b.Raft(), local: b.Local(), now: fsm.StampOf(s.cfg.Now()), taskRows: &s.tasks}
-	out.unreachable, out.figures = peer.Unreachable(b.Peers()), s.cfg.Figures
+	out.unreachable, out.statistics = peer.Unreachable(b.Peers()), s.cfg.Figures
 	out.peers, out.clusterLists = s.lists.of(out, b.Peers)
 	return out
 }
@@ -101,7 +101,7 @@ func (s clusterState) nodeStatus(n *fsm.Node) peer.Status {
 	switch {
 	case n.ID == s.self:
 		return peer.StatusAlive
-	case p == nil && s.figures.Absences.Stopped(n.ID): // the other nodes saw it stop
+	case p == nil && s.statistics.Absences.Stopped(n.ID): // the other nodes saw it stop
 		return peer.StatusLeft
 	case p == nil && (now.Sub(s.local.Started) < startTime || now.Sub(n.Joined.Time()) < startTime):
 		return peer.StatusUnknown

@@ -134,7 +134,7 @@ func testTasksThatNoNodeCanRun(t *testing.T) {
 
 // withLists completes a state that a test has built from a literal.
 func withLists(s clusterState) clusterState {
-	s.figures, s.taskRows = stats.NewKeeper(stats.Config{Self: n1}), new(taskRows)
+	s.statistics, s.taskRows = stats.NewKeeper(stats.Config{Self: n1}), new(taskRows)
 	s.clusterLists = newClusterLists(s)
 	return s
 }

@@ -38,10 +38,10 @@ func listTasks(c *call) (api.List[api.Task], error) {
 	if err != nil {
 		return api.List[api.Task]{}, err
 	}
-	setbacks := setbacksIn(v)
+	failures := failuresIn(v)
 	inside := func(t *taskRow) bool { return c.caller.scope.includesTask(v, t.Task) }
-	return find(q, inScope(c.caller.scope, c.s.tasks.of(v), inside), c.taskFinder(v, setbacks), func(t *taskRow) api.Task {
-		out := c.taskOf(v, t.Task, next, setbacks)
+	return find(q, inScope(c.caller.scope, c.s.tasks.of(v), inside), c.taskFinder(v, failures), func(t *taskRow) api.Task {
+		out := c.taskOf(v, t.Task, next, failures)
 		addRuns(v, &out, runs)
 		return out
 	})
@@ -83,11 +83,11 @@ func (c *call) taskIn(v fsm.View) (api.Task, error) {
 	if err != nil {
 		return api.Task{}, err
 	}
-	setbacks := setbacksIn(v)
-	out := c.taskOf(v, row, next, setbacks)
+	failures := failuresIn(v)
+	out := c.taskOf(v, row, next, failures)
 	out.Waits = c.s.cfg.WaitReason(v, row, nil)
 	addRuns(v, &out, runs)
-	c.addChain(v, row, &out, setbacks)
+	c.addChain(v, row, &out, failures)
 	return out, nil
 }
 
@@ -177,11 +177,11 @@ func (c *call) dueTimes(t *fsm.Task, after time.Time, n int) []time.Time {
 }
 
 // taskOf returns the API representation of a task, with its next n due times.
-func (c *call) taskOf(v fsm.View, t *fsm.Task, n int, setbacks setbacks) api.Task {
+func (c *call) taskOf(v fsm.View, t *fsm.Task, n int, failures failures) api.Task {
 	out := api.Task{
 		Row: rowOf(t.Meta), Name: t.Name,
 		TaskSpec: taskspec.Of(t, v.TaskFiles(t.Name)),
-		Paused:   t.Paused, Reason: t.Reason, By: t.By, Next: []time.Time{}, After: list(t.Upstream()), Starts: []string{}, HeldBy: c.heldBy(v, t, setbacks),
+		Paused:   t.Paused, Reason: t.Reason, By: t.By, Next: []time.Time{}, After: list(t.Upstream()), Starts: []string{}, HeldBy: c.heldBy(v, t, failures),
 	}
 	for _, next := range v.TasksAfter(t.Name) {
 		if c.caller.scope.includesTask(v, next) {

@@ -9,29 +9,29 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// setbacks records the tasks whose last run failed, and the tasks that these failures block.
-type setbacks struct {
+// failures records the tasks whose last run failed, and the tasks that these failures block.
+type failures struct {
 	failed map[string]bool
 	held   map[string][]string // maps a blocked task to the failed tasks that block it
 }
 
-func setbacksIn(v fsm.View) setbacks {
-	out := setbacks{map[string]bool{}, map[string][]string{}}
-	failures := v.FailedRuns()
-	for _, o := range failures {
+func failuresIn(v fsm.View) failures {
+	out := failures{map[string]bool{}, map[string][]string{}}
+	runs := v.FailedRuns()
+	for _, o := range runs {
 		out.failed[o.Task] = true
 	}
-	for _, o := range failures {
+	for _, o := range runs {
 		if len(v.OpenOf(o.Task)) == 0 { // A task with an open run is being retried and blocks nothing.
-			out.holdUp(v, o)
+			out.addBlocked(v, o)
 		}
 	}
 	return out
 }
 
-// holdUp records the tasks that a failed run would have started, directly or indirectly, if it had succeeded. Tasks that have run
+// addBlocked records the tasks that a failed run would have started, directly or indirectly, if it had succeeded. Tasks that have run
 // since then, or that have their own schedule, are not blocked.
-func (s *setbacks) holdUp(v fsm.View, failed *fsm.Occurrence) {
+func (s *failures) addBlocked(v fsm.View, failed *fsm.Occurrence) {
 	seen := map[string]bool{failed.Task: true}
 	for todo := []string{failed.Task}; len(todo) > 0; todo = todo[1:] {
 		for _, t := range v.TasksAfter(todo[0]) {
@@ -66,12 +66,12 @@ func needsSuccess(t *fsm.Task, other string) bool {
 }
 
 // heldBy returns the failed tasks that block t, omitting those outside the caller's scope.
-func (c *call) heldBy(v fsm.View, t *fsm.Task, s setbacks) []string {
+func (c *call) heldBy(v fsm.View, t *fsm.Task, s failures) []string {
 	return inScope(c.caller.scope, list(s.held[t.Name]), func(name string) bool { return c.caller.scope.includesTask(v, v.Task(name)) })
 }
 
 // addChain adds the upstream and downstream tasks of t to out.
-func (c *call) addChain(v fsm.View, t *fsm.Task, out *api.Task, s setbacks) {
+func (c *call) addChain(v fsm.View, t *fsm.Task, out *api.Task, s failures) {
 	before := func(t *fsm.Task) (all []*fsm.Task) {
 		for _, name := range t.Upstream() {
 			if up := v.Task(name); up != nil {
@@ -86,7 +86,7 @@ func (c *call) addChain(v fsm.View, t *fsm.Task, out *api.Task, s setbacks) {
 }
 
 // links returns either the upstream or the downstream tasks of t, nearest first.
-func (c *call) links(v fsm.View, t *fsm.Task, step int, next func(*fsm.Task) []*fsm.Task, s setbacks) []api.Link {
+func (c *call) links(v fsm.View, t *fsm.Task, step int, next func(*fsm.Task) []*fsm.Task, s failures) []api.Link {
 	var out []api.Link
 	seen := map[string]bool{t.Name: true}
 	for at, level := step, []*fsm.Task{t}; len(level) > 0; at += step {
@@ -108,7 +108,7 @@ func (c *call) links(v fsm.View, t *fsm.Task, step int, next func(*fsm.Task) []*
 	return out
 }
 
-func (c *call) linkOf(v fsm.View, t *fsm.Task, step int, s setbacks) api.Link {
+func (c *call) linkOf(v fsm.View, t *fsm.Task, step int, s failures) api.Link {
 	out := api.Link{Task: t.Name, Step: step, Paused: t.Paused, HeldBy: c.heldBy(v, t, s)}
 	if last := v.LastOccurrence(t.Name); last != nil {
 		out.State, out.At = string(last.State), cmp.Or(last.Ended, last.Due).Time()

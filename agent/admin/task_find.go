@@ -15,7 +15,7 @@ const (
 )
 
 // taskFinder searches tasks by their definitions, and filters and sorts them by the results of their runs.
-func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
+func (c *call) taskFinder(v fsm.View, failures failures) finder[*taskRow] {
 	open := map[string]string{} // list state of each task that has open occurrences
 	for _, o := range v.OpenOccurrences() {
 		if o.State != fsm.OccurrencePending {
@@ -28,10 +28,10 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 	states := func(t *taskRow, in func(string)) {
 		if state := open[t.Name]; state != "" {
 			in(state)
-		} else if len(setbacks.held[t.Name]) > 0 {
+		} else if len(failures.held[t.Name]) > 0 {
 			in(taskWaiting)
 		}
-		if setbacks.failed[t.Name] {
+		if failures.failed[t.Name] {
 			in(taskFailed)
 		}
 		if t.paused || allPaused {
@@ -48,11 +48,11 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 			"name": func(t *taskRow) string { return t.Name },
 			"attention": func(t *taskRow) string {
 				switch state := open[t.Name]; {
-				case setbacks.failed[t.Name]:
+				case failures.failed[t.Name]:
 					return "1"
 				case state == taskRunning:
 					return "2"
-				case state == taskWaiting, len(setbacks.held[t.Name]) > 0:
+				case state == taskWaiting, len(failures.held[t.Name]) > 0:
 					return "3"
 				case t.paused || allPaused:
 					return "5"
@@ -73,7 +73,7 @@ func (c *call) taskFinder(v fsm.View, setbacks setbacks) finder[*taskRow] {
 			},
 			"took": func(t *taskRow) string {
 				if last := v.LastRun(t.Name); last != nil {
-					return numberKey(int64(tookOf(last)))
+					return numberKey(int64(durationOf(last)))
 				}
 				return numberKey(0)
 			},
@@ -92,8 +92,8 @@ func beganAt(o *fsm.Occurrence) fsm.Stamp {
 	return began
 }
 
-// tookOf is the time from the first start of an occurrence to its end; 0 if it never started.
-func tookOf(o *fsm.Occurrence) time.Duration {
+// durationOf is the time from the first start of an occurrence to its end; 0 if it never started.
+func durationOf(o *fsm.Occurrence) time.Duration {
 	began := beganAt(o)
 	if began == 0 || o.Ended < began {
 		return 0

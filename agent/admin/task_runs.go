@@ -25,7 +25,7 @@ func addRuns(v fsm.View, t *api.Task, n int) {
 		if !o.State.Terminal() || o.State == fsm.OccurrenceSkipped {
 			continue
 		}
-		run := api.PastRun{ID: occurrenceID(o.ID()), State: string(o.State), Ended: o.Ended.Time(), Took: api.Duration(tookOf(o))}
+		run := api.PastRun{ID: occurrenceID(o.ID()), State: string(o.State), Ended: o.Ended.Time(), Took: api.Duration(durationOf(o))}
 		if t.Runs = append(t.Runs, run); o.State == fsm.OccurrenceSucceeded {
 			took = append(took, run.Took.D())
 		}

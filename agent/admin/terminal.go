@@ -21,7 +21,7 @@ import (
 // secret's hash. The console returns an encrypted text, which the user pastes into the terminal. That text and the secret, which
 // only the terminal knows, form a token:
 //
-//	"ushl_" sealed "." secret       sealed: SHA-256 of secret, userPass
+//	"ushl_" sealed "." secret       sealed: SHA-256 of secret, userCookie
 //
 // No node stores the token. It is checked like a browser's sign-in cookie, but has no idle timeout. It also ignores
 // sign_in.recheck, because a terminal cannot be redirected to the provider. sign_in.life still applies.
@@ -43,7 +43,7 @@ func grantTerminal(c *call, in api.TerminalRequest) (api.TerminalGrant, error) {
 		return api.TerminalGrant{}, fmt.Errorf("generate a login ID: %w", err)
 	}
 	v, now := c.s.cfg.Backend.View(), c.now()
-	p := &userPass{passTimes: passTimes{now, now}, id: binary.BigEndian.Uint64(id[:]), Pass: onlyNamedGroups(v, user.Pass), terminal: true}
+	p := &userCookie{cookieTimes: cookieTimes{now, now}, id: binary.BigEndian.Uint64(id[:]), Pass: onlyNamedGroups(v, user.Pass), terminal: true}
 	b, err := p.encode()
 	if err != nil {
 		return api.TerminalGrant{}, err
@@ -79,7 +79,7 @@ func (s *Server) openTerminalToken(v fsm.View, text string, now time.Time) (who 
 	if err != nil || len(b) < len(hash) || subtle.ConstantTimeCompare(hash[:], b[:len(hash)]) != 1 {
 		return caller{}, invalidToken
 	}
-	p := parseUserPass(b[len(hash):])
+	p := parseUserCookie(b[len(hash):])
 	if p == nil {
 		return caller{}, invalidToken
 	}

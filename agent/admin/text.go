@@ -24,14 +24,14 @@ func utf8Body(b []byte) ([]byte, error) {
 		}
 		b = []byte(text)
 	}
-	if half := halfCharacter(b); half != "" {
+	if half := loneSurrogate(b); half != "" {
 		return nil, malformed("the body has "+half+", which is half of a surrogate pair", "send both halves, or the character itself")
 	}
 	return b, nil
 }
 
-// halfCharacter returns the first \uXXXX escape in b that is an unpaired surrogate, or "" if there is none.
-func halfCharacter(b []byte) string {
+// loneSurrogate returns the first \uXXXX escape in b that is an unpaired surrogate, or "" if there is none.
+func loneSurrogate(b []byte) string {
 	for {
 		i := bytes.IndexByte(b, '\\')
 		if i < 0 || i+1 >= len(b) {

@@ -13,7 +13,7 @@ import (
 
 // listTurnedAway collects from all doors the users who were denied a session.
 func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
-	most, err := c.limitOr(api.MaxPage)
+	limit, err := c.limitOr(api.MaxPage)
 	if err != nil {
 		return api.List[api.TurnedAway]{}, err
 	}
@@ -22,8 +22,8 @@ func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
 		return api.List[api.TurnedAway]{}, err
 	}
 	nodes := c.clusterState(v).sessionNodes()
-	return c.s.turnedAway.answer(c, func(c *call, soFar *progress[api.TurnedAway]) api.List[api.TurnedAway] {
-		ask := func(ctx context.Context, n api.Ref) ([]api.TurnedAway, error) {
+	return c.s.turnedAway.answer(c, func(c *call, partial *progress[api.TurnedAway]) api.List[api.TurnedAway] {
+		query := func(ctx context.Context, n api.Ref) ([]api.TurnedAway, error) {
 			part, err := c.turnedAwayOn(ctx, n.ID)
 			part.Items = slices.Clone(part.Items)
 			for i := range part.Items {
@@ -31,7 +31,7 @@ func listTurnedAway(c *call) (api.List[api.TurnedAway], error) {
 			}
 			return part.Items, err
 		}
-		return gatherParts(c, refsOf(v, nodes), soFar, ask, firstOfParts(most, func(a, b *api.TurnedAway) int {
+		return gatherParts(c, refsOf(v, nodes), partial, query, topOfParts(limit, func(a, b *api.TurnedAway) int {
 			return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Node.Name, b.Node.Name), cmp.Compare(a.User, b.User))
 		}))
 	})

@@ -13,16 +13,16 @@ const settingRoles = grant.SettingRoles
 func roleOf(v fsm.View, p *pass.Pass) (role fsm.Role, by string) {
 	all, _ := grant.Operators(v.Text(settingRoles))
 	for _, o := range all {
-		fits := o.IsGroup && p.In(o.Name) || !o.IsGroup && canonicalUser(v, o.Name) == p.Name
-		if fits && (o.Provider == "" || o.Provider == p.Provider) && reach(o.Role) > reach(role) {
+		matches := o.IsGroup && p.In(o.Name) || !o.IsGroup && canonicalUser(v, o.Name) == p.Name
+		if matches && (o.Provider == "" || o.Provider == p.Provider) && rank(o.Role) > rank(role) {
 			role, by = o.Role, o.Text
 		}
 	}
 	return role, by
 }
 
-// reach returns the number of roles that r includes.
-func reach(r fsm.Role) (n int) {
+// rank returns the number of roles that r includes.
+func rank(r fsm.Role) (n int) {
 	for _, other := range fsm.Roles() {
 		if r.Includes(other) {
 			n++

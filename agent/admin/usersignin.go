@@ -78,11 +78,11 @@ func beginUserSignIn(c *call) {
 	if login := c.param("login"); login != "" { // The user came from usher login.
 		to += "?login=" + url.QueryEscape(login)
 	}
-	c.askDoor(to, 1)
+	c.redirectToDoor(to, 1)
 }
 
-// askDoor redirects the browser to the door's sign-in host. After signing in, the browser returns to the console path to.
-func (c *call) askDoor(to string, tries byte) {
+// redirectToDoor redirects the browser to the door's sign-in host. After signing in, the browser returns to the console path to.
+func (c *call) redirectToDoor(to string, tries byte) {
 	v := c.s.cfg.Backend.View()
 	address := c.consoleAddress(v)
 	if address == "" {
@@ -103,8 +103,8 @@ func (c *call) askDoor(to string, tries byte) {
 		c.signInPage(http.StatusServiceUnavailable, "This node has no key for sign-ins yet. Try again in a moment.")
 		return
 	}
-	k := c.newPassCookie()
-	k.Name = strings.Replace(k.Name, passCookieName, secretCookieName, 1)
+	k := c.newCookie()
+	k.Name = strings.Replace(k.Name, cookieName, secretCookieName, 1)
 	k.Value, k.SameSite, k.MaxAge = base64.RawURLEncoding.EncodeToString(secret), http.SameSiteLaxMode, int(secretLife/time.Second)
 	http.SetCookie(c.w, k)
 	c.redirect(strings.TrimSuffix(v.Text("sign_in.url"), "/") + v.Text("door.own_path") + pass.AskPath + text)
@@ -112,7 +112,7 @@ func (c *call) askDoor(to string, tries byte) {
 
 // signInSecret returns the secret of the browser's sign-in in progress, or nil if there is none.
 func (c *call) signInSecret() []byte {
-	name := strings.Replace(c.newPassCookie().Name, passCookieName, secretCookieName, 1)
+	name := strings.Replace(c.newCookie().Name, cookieName, secretCookieName, 1)
 	if k := c.r.CookiesNamed(name); len(k) == 1 {
 		if b, err := base64.RawURLEncoding.DecodeString(k[0].Value); err == nil && len(b) == 32 {
 			return b
@@ -125,7 +125,7 @@ func finishUserSignIn(c *call) {
 	v, now, text := c.s.cfg.Backend.View(), c.now(), c.param("answer")
 	address := c.consoleAddress(v)
 	if address == "" {
-		c.askDoor(consolePath, 1) // This shows the page that explains why sign-in is unavailable.
+		c.redirectToDoor(consolePath, 1) // This shows the page that explains why sign-in is unavailable.
 		return
 	}
 	a, err := c.s.cfg.UserSealer.OpenAnswer(text)
@@ -143,24 +143,24 @@ func finishUserSignIn(c *call) {
 			c.signInPage(http.StatusBadRequest, "Sign-in failed, because the browser does not accept cookies or the clocks of two nodes differ by more than a minute.")
 			return
 		}
-		c.askDoor(a.Ask.Path, a.Ask.Tries+1)
+		c.redirectToDoor(a.Ask.Path, a.Ask.Tries+1)
 		return
 	}
 	sum := sha256.Sum256([]byte(text)) // The ID derives from the response, so replaying it cannot undo a sign-out.
-	p := &userPass{passTimes: passTimes{now, now}, id: binary.BigEndian.Uint64(sum[:]), Pass: a.Pass}
+	p := &userCookie{cookieTimes: cookieTimes{now, now}, id: binary.BigEndian.Uint64(sum[:]), Pass: a.Pass}
 	who, why := p.check(c.newestView(), "", now)
 	if why != "" {
 		c.s.log.Info().Str("user", p.Name).Str("why", why).Msg("user not signed in to the console")
 		c.signInPage(http.StatusForbidden, why+".")
 		return
 	}
-	sealed, err := c.s.sealUserPass(p)
+	sealed, err := c.s.sealUserCookie(p)
 	if err != nil {
 		c.fail(err)
 		return
 	}
 	c.s.log.Info().Str("user", p.Name).Str("role", string(who.role)).Str("rule", who.rule).Msg("user signed in to the console")
-	c.setPassCookie(sealed)
+	c.setCookie(sealed)
 	c.redirect(address + a.Ask.Path)
 }
 

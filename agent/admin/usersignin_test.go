@@ -120,7 +120,7 @@ func (k *company) signIn(id peer.ID) *jar {
 	j := &jar{k, map[string]string{}}
 	begun := j.get(id, signInPath)
 	got := j.get(id, k.answer(begun.header.Get("Location")), fromElsewhere)
-	if got.status != http.StatusSeeOther || got.header.Get("Location") != "http://"+k.node[id].host.IP()+"/console/" || j.cookies[passCookieName] == "" {
+	if got.status != http.StatusSeeOther || got.header.Get("Location") != "http://"+k.node[id].host.IP()+"/console/" || j.cookies[cookieName] == "" {
 		k.t.Fatalf("signing in: %d %s %s", got.status, got.header.Get("Location"), got.body)
 	}
 	return j
@@ -152,7 +152,7 @@ func testUserSignsIn(t *testing.T) {
 	if len(rows.Items) != 2 || rows.Items[0].From != "10.0.0.100" {
 		t.Errorf("the audit says %+v", rows.Items)
 	}
-	copied := &jar{k, map[string]string{passCookieName: ada.cookies[passCookieName]}}
+	copied := &jar{k, map[string]string{cookieName: ada.cookies[cookieName]}}
 	ada.want(200, n2, "DELETE", "/v1/sign-in", "")
 	ada.want(401, n1, "GET", "/v1/status", "")
 	copied.want(401, n1, "GET", "/v1/status", "")
@@ -165,7 +165,7 @@ func testAnswersOfOthers(t *testing.T) {
 	k := newCompany(t)
 	eve, ada := &jar{k, map[string]string{}}, &jar{k, map[string]string{}}
 	planted := k.answer(eve.get(n1, signInPath).header.Get("Location"))
-	if got := ada.get(n1, planted, fromElsewhere); ada.cookies[passCookieName] != "" || !strings.HasPrefix(got.header.Get("Location"), "https://bi.example/usher/") {
+	if got := ada.get(n1, planted, fromElsewhere); ada.cookies[cookieName] != "" || !strings.HasPrefix(got.header.Get("Location"), "https://bi.example/usher/") {
 		t.Errorf("an answer of another browser: %d %v", got.status, got.header)
 	}
 	if got := ada.get(n1, signInPath, fromElsewhere); got.header.Get("Location") != "/console/" {
@@ -191,7 +191,7 @@ func testAnswersOfOthers(t *testing.T) {
 	eve.want(200, n1, "GET", "/v1/status", "")
 	eve.want(200, n1, "DELETE", "/v1/sign-in", "")
 	for name, again := range map[string]string{"as it was": late, "with a line's end in it": late + "%0A"} {
-		if got := eve.get(n1, again, fromElsewhere); got.status != http.StatusForbidden && got.status != http.StatusBadRequest || eve.cookies[passCookieName] != "" {
+		if got := eve.get(n1, again, fromElsewhere); got.status != http.StatusForbidden && got.status != http.StatusBadRequest || eve.cookies[cookieName] != "" {
 			t.Errorf("an answer that was used before signing out, %s: %d", name, got.status)
 		}
 	}
@@ -215,13 +215,13 @@ func TestUsersLoseTheirRights(t *testing.T) {
 		"another provider":           set("sign_in.provider", "other"),
 		"the same provider again":    set("sign_in.provider", "corp"),
 		"the provider admits others": do(&fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Issuer: "https://id.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"group:hr"}}}),
-		"idle":                       later(passIdleTimeout),
+		"idle":                       later(cookieIdleTimeout),
 		"recheck":                    set("sign_in.recheck", "1m"),
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			k := newCompany(t)
 			ada := k.signIn(n1)
-			text := ada.cookies[passCookieName]
+			text := ada.cookies[cookieName]
 			who, why := k.node[n1].s.checkCredential(k.tr.fsm.View(), text, k.tr.Now())
 			if why != "" || who.checkStillValid(k.tr.fsm.View(), k.tr.Now()) != nil {
 				t.Fatal(why)
@@ -241,7 +241,7 @@ func TestUsersLoseTheirRights(t *testing.T) {
 				t.Error("who waits is let on")
 			}
 			it := rpc.ApplyItem{Token: text}
-			if _, p := k.node[n1].s.authorise(k.tr.fsm.View(), k.tr.Now(), peerIdentity{n2, peer.ClassServer}, it, &fsm.SetSetting{}, &callerCache{}); p == nil || p.Status != want {
+			if _, p := k.node[n1].s.authorize(k.tr.fsm.View(), k.tr.Now(), peerIdentity{n2, peer.ClassServer}, it, &fsm.SetSetting{}, &callerCache{}); p == nil || p.Status != want {
 				t.Errorf("the leader takes it from another node: %+v", p)
 			}
 			if got := k.do(context.Background(), n1, originSocket, request{method: "PUT", path: "/v1/settings/" + settingRoles, body: `{"value": ""}`}); got.status != 200 {
@@ -258,7 +258,7 @@ func TestUserWaits(t *testing.T) {
 		k := newCompany(t)
 		defer k.close()
 		ada := k.signIn(n1)
-		header := map[string]string{"Cookie": passCookieName + "=" + ada.cookies[passCookieName]}
+		header := map[string]string{"Cookie": cookieName + "=" + ada.cookies[cookieName]}
 		began, done := time.Now(), make(chan reply, 2)
 		for _, path := range []string{"/v1/events", "/v1/rules?wait=60s&index=" + ada.get(n1, "/v1/rules").header.Get(api.HeaderIndex)} {
 			go func() {
@@ -301,7 +301,7 @@ func testWhoMaySignOutUsers(t *testing.T) {
 	}
 	k.groups = []string{"hr"}
 	j := &jar{k, map[string]string{}}
-	if got := j.get(n1, k.answer(j.get(n1, signInPath).header.Get("Location")), fromElsewhere); got.status != 403 || !strings.Contains(string(got.body), "has no role here") || j.cookies[passCookieName] != "" {
+	if got := j.get(n1, k.answer(j.get(n1, signInPath).header.Get("Location")), fromElsewhere); got.status != 403 || !strings.Contains(string(got.body), "has no role here") || j.cookies[cookieName] != "" {
 		t.Errorf("who has no role: %d %s", got.status, got.body)
 	}
 }
@@ -321,12 +321,12 @@ func testTerminal(t *testing.T) {
 		return k.do(context.Background(), id, originTCP, request{method: method, path: path, token: token, body: body}).status
 	}
 	const debug = `{"value": "debug"}`
-	for name, bad := range map[string]string{"without the secret": api.LoginPrefix + issued.Text, "another secret": token + "x", "as a browser's": userPassPrefix + issued.Text} {
+	for name, bad := range map[string]string{"without the secret": api.LoginPrefix + issued.Text, "another secret": token + "x", "as a browser's": userCookiePrefix + issued.Text} {
 		if got := ask(n1, bad, "GET", "/v1/whoami", ""); got != 401 {
 			t.Errorf("%s: %d", name, got)
 		}
 	}
-	if got := (&jar{k, map[string]string{passCookieName: token}}).get(n1, "/v1/whoami").status; got != 401 {
+	if got := (&jar{k, map[string]string{cookieName: token}}).get(n1, "/v1/whoami").status; got != 401 {
 		t.Errorf("as a cookie: %d", got)
 	}
 	k.tr.advance(7 * time.Hour) // The token is idle until long after sign_in.recheck.
@@ -348,7 +348,7 @@ func testTerminal(t *testing.T) {
 	}
 	ada = k.signIn(n1)
 	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &issued)
-	k.tr.advance(passLifetime)
+	k.tr.advance(cookieLifetime)
 	if got := ask(n1, api.LoginPrefix+issued.Text+"."+secret, "GET", "/v1/whoami", ""); got != 401 {
 		t.Errorf("after 8 hours: %d", got)
 	}
@@ -360,7 +360,7 @@ func TestSignOutWithoutRole(t *testing.T) { synctest.Test(t, testSignOutWithoutR
 func testSignOutWithoutRole(t *testing.T) {
 	k := newCompany(t)
 	ada := k.signIn(n1)
-	copied := &jar{k, map[string]string{passCookieName: ada.cookies[passCookieName]}}
+	copied := &jar{k, map[string]string{cookieName: ada.cookies[cookieName]}}
 	roles := k.tr.fsm.View().Text(settingRoles)
 	k.tr.must(t, &fsm.SetSetting{Key: settingRoles, Value: "group:others=admin"})
 	ada.want(200, n1, "DELETE", "/v1/sign-in", "")

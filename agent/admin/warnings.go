@@ -157,7 +157,7 @@ func newUsersOf(s clusterState) api.NewUsers {
 	return out
 }
 
-const nextNewUsers = `see "No new user gets in" in the runbook`
+const newUsersAdvice = `see "No new user gets in" in the runbook`
 
 // newUserWarnings returns one warning if all doors refuse new sessions for the same reason, and otherwise one for each refusing
 // door.
@@ -168,11 +168,11 @@ func (s clusterState) newUserWarnings() []api.Warning {
 	}
 	first := all.Refused[0].Reason
 	if !all.Admitted && !slices.ContainsFunc(all.Refused, func(r api.Refusal) bool { return r.Reason != first }) {
-		return clusterWarning(api.WarnNewUsersRefused, nextNewUsers, "new sessions are refused: %s", first)
+		return clusterWarning(api.WarnNewUsersRefused, newUsersAdvice, "new sessions are refused: %s", first)
 	}
 	var out []api.Warning
 	for _, r := range all.Refused {
-		out = append(out, warning(api.WarnNewUsersRefused, nodeObject(r.Node.Name), fmt.Sprintf("new sessions are refused at the door of %s: %s", r.Node.Name, r.Reason), nextNewUsers))
+		out = append(out, warning(api.WarnNewUsersRefused, nodeObject(r.Node.Name), fmt.Sprintf("new sessions are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice))
 	}
 	return out
 }

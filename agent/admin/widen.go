@@ -85,7 +85,7 @@ func (c *call) guardAccess(cmd fsm.Command) error {
 
 // refuseWidening returns nil if the caller has consented to all widenings. named are the settings that the request names.
 func refuseWidening(all []api.Widening, named []string, consent string) error {
-	const most = 20 // clients limit the size of a problem
+	const limit = 20 // clients limit the size of a problem
 	var sideEffects, purposes []api.Widening
 	for _, w := range all {
 		if w.Named = w.Named || slices.Contains(named, w.Setting); w.Named {
@@ -97,7 +97,7 @@ func refuseWidening(all []api.Widening, named []string, consent string) error {
 	if len(all) == 0 || consent == api.WidenAllow || consent == "" && len(sideEffects) == 0 {
 		return nil
 	}
-	shown := slices.Concat(sideEffects, purposes)[:min(len(all), most)]
+	shown := slices.Concat(sideEffects, purposes)[:min(len(all), limit)]
 	texts := make([]string, len(shown))
 	for i, w := range shown {
 		texts[i] = w.Text

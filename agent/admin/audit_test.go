@@ -11,10 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -23,9 +21,9 @@ import (
 func (r *testCluster) renames(actor string, n int) {
 	r.t.Helper()
 	for i := range n {
-		r.tr.advance(time.Minute)
-		p := fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorToken, ID: actor, Via: n1}, Known: r.tr.fsm.View().Revision(), Command: &fsm.RenameCluster{Name: fmt.Sprintf("%s-%d", actor, i)}}
-		if _, err := r.tr.apply(p); err != nil {
+		r.tr.Advance(time.Minute)
+		p := fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorToken, ID: actor, Via: n1}, Known: r.tr.FSM.View().Revision(), Command: &fsm.RenameCluster{Name: fmt.Sprintf("%s-%d", actor, i)}}
+		if _, err := r.tr.Apply(p); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -34,7 +32,7 @@ func (r *testCluster) renames(actor string, n int) {
 // replica returns an independent copy of the state machine.
 func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	t.Helper()
-	s, err := tr.fsm.Snapshot()
+	s, err := tr.FSM.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +53,7 @@ func testAuditFilters(t *testing.T) {
 	r := newTestCluster(t)
 	r.renames("ada", 3)
 	r.renames("bob", 2)
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	if _, err := c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: new(50)}); err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +64,7 @@ func testAuditFilters(t *testing.T) {
 	}{
 		"all": {api.AuditFilter{}, 6}, "actor": {api.AuditFilter{Actor: "token:ada"}, 3}, "action": {api.AuditFilter{Action: "node.set"}, 1},
 		"a node by name": {api.AuditFilter{Target: "beta"}, 1}, "a node by ID": {api.AuditFilter{Target: string(n2)}, 1}, "nobody": {api.AuditFilter{Target: "nobody"}, 0},
-		"how long ago": {api.AuditFilter{Since: "90s"}, 3}, "a time": {api.AuditFilter{Since: now.Add(-90 * time.Second).Format(time.RFC3339), Actor: "token:bob"}, 2},
+		"a duration before now": {api.AuditFilter{Since: "90s"}, 3}, "a time": {api.AuditFilter{Since: now.Add(-90 * time.Second).Format(time.RFC3339), Actor: "token:bob"}, 2},
 	} {
 		l, err := c.Audit(context.Background(), tt.f)
 		if err != nil || len(l.Items) != tt.want {
@@ -76,25 +74,6 @@ func testAuditFilters(t *testing.T) {
 	got := r.admin(request{method: "GET", path: "/v1/audit?since=yesterday"})
 	if p := got.problem(t); p.Status != 400 || !strings.Contains(p.Next, "2h") {
 		t.Errorf("%+v", p)
-	}
-}
-
-func TestAuditRowsTellWhatChanged(t *testing.T) {
-	row := &fsm.Audit{
-		Revision: 9, At: 1, Actor: "token:x", Via: n1, Action: "node.set", Target: string(n2), From: "192.0.2.7", Changes: []fsm.Change{{Field: "weight", Before: "100", After: "50"}},
-	}
-	tr := newSharedState()
-	tr.seed(t)
-	want := api.Audit{
-		Revision: 9, At: time.Unix(0, 1).UTC(), Actor: "token:x", Via: api.Ref{ID: n1, Name: "alpha"}, Action: "node.set", Target: string(n2), Name: "beta", From: "192.0.2.7",
-		Changes: []api.AuditChange{{Field: "weight", Before: "100", After: "50"}}, Result: api.AuditDone,
-	}
-	if diff := cmp.Diff(want, auditOf(tr.fsm.View(), row)); diff != "" {
-		t.Error(diff)
-	}
-	row.Code = fsm.CodeInvalid
-	if got := auditOf(tr.fsm.View(), row); got.Result != api.AuditRefused || got.Code != "invalid" {
-		t.Errorf("%+v", got)
 	}
 }
 
@@ -119,8 +98,8 @@ func testExportBeginsWithTheArchive(t *testing.T) {
 		}
 	})
 	r.renames("ada", 3)
-	first := r.tr.fsm.View().Revision() - 2
-	c := r.client(n1, r.tok.operator)
+	first := r.tr.FSM.View().Revision() - 2
+	c := r.client(n1, r.tok.Operator)
 	export := func(after uint64, f api.AuditFilter, opts ...api.Option) (revs []uint64, end uint64) {
 		t.Helper()
 		end, err := c.ExportAudit(context.Background(), f, after, func(a api.Audit) error { revs = append(revs, a.Revision); return nil }, opts...)
@@ -161,7 +140,7 @@ func TestVerifyFindsADifference(t *testing.T) { synctest.Test(t, testVerifyFinds
 func testVerifyFindsADifference(t *testing.T) {
 	r := newTestCluster(t)
 	r.renames("ada", 5)
-	c := r.client(n1, r.tok.operator)
+	c := r.client(n1, r.tok.Operator)
 	verify := func() api.AuditCheck {
 		t.Helper()
 		got, err := c.VerifyAudit(context.Background())
@@ -175,11 +154,13 @@ func testVerifyFindsADifference(t *testing.T) {
 	}
 
 	forged := r.tr.replica(t)
-	other := &sharedState{fsm: forged, now: r.tr.Now()}
-	lie := &testCluster{t: t, tr: other}
+	other := statetest.New()
+	other.FSM = forged
+	other.Advance(r.tr.Now().Sub(other.Now()))
+	lie := &testCluster{t: t, tr: &sharedState{State: other}}
 	lie.renames("eve", 1)
 	r.renames("ada", 1)
-	at := r.tr.fsm.View().Revision()
+	at := r.tr.FSM.View().Revision()
 	for _, who := range []*testCluster{r, lie} {
 		who.renames("bob", 3)
 	}
@@ -196,32 +177,5 @@ func testVerifyFindsADifference(t *testing.T) {
 	r.node[n2].stop()
 	if got := verify(); got.Result != api.AuditIncomplete || got.Copies[1].Error == "" || got.Copies[0].Result != api.AuditSame {
 		t.Errorf("a server that is away: %+v", got)
-	}
-}
-
-func TestJudgeAudit(t *testing.T) {
-	sum := func(b byte) auditCopy {
-		return auditCopy{AuditSum: rpc.AuditSum{AuditDigest: fsm.AuditDigest{Since: uint64(b), Sum: [32]byte{b &^ 0x80}}}}
-	}
-	away := auditCopy{err: errors.New("away")}
-	const same, different, missing = api.AuditSame, api.AuditDifferent, api.AuditMissing
-	for name, c := range map[string]struct {
-		copies []auditCopy
-		want   []string
-		all    string
-	}{
-		"alike":                   {[]auditCopy{sum(1), sum(1), sum(1)}, []string{same, same, same}, same},
-		"one that let rows go":    {[]auditCopy{sum(1), sum(0x81)}, []string{same, same}, same},
-		"one of three":            {[]auditCopy{sum(1), sum(2), sum(1)}, []string{same, different, same}, different},
-		"one of two":              {[]auditCopy{sum(1), sum(2)}, []string{different, different}, different},
-		"two against two":         {[]auditCopy{sum(1), sum(2), sum(2), sum(1)}, []string{different, different, different, different}, different},
-		"one away":                {[]auditCopy{sum(1), away, sum(1)}, []string{same, missing, same}, api.AuditIncomplete},
-		"one away, one different": {[]auditCopy{sum(1), away, sum(2)}, []string{different, missing, different}, different},
-		"all away":                {[]auditCopy{away}, []string{missing}, api.AuditIncomplete},
-	} {
-		got := compareAuditCopies(c.copies)
-		if !slices.Equal(got, c.want) || auditResult(got) != c.all {
-			t.Errorf("%s: %v, %s", name, got, auditResult(got))
-		}
 	}
 }

@@ -5,74 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/cluster"
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-// Every page size yields the same rows in the same order, each exactly once, even if many rows have equal values in the sort
-// column.
-func TestFindInPages(t *testing.T) {
-	rows := make([]int, 50)
-	for i := range rows {
-		rows[i] = i - 25
-	}
-	f := finder[int]{
-		key:    func(i int) string { return numberKey(int64(i)) },
-		text:   func(i int) string { return fmt.Sprintf("Row %d", i) },
-		states: func(i int, in func(string)) { in([]string{"even", "odd"}[i&1]) },
-		columns: map[string]func(int) string{
-			"third": func(i int) string { return numberKey(int64(i / 3)) },
-			"text":  func(i int) string { return strings.Repeat("a", (i+25)%4) },
-		},
-	}
-	for _, q := range []findRequest{
-		{}, {column: "third"}, {column: "third", descending: true}, {column: "text"}, {column: "text", descending: true}, {state: "odd", column: "text"}, {words: []string{"row", "2"}},
-	} {
-		q.limit = 1000
-		whole, err := find(q, rows, f, func(i int) int { return i })
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n := whole.Totals.Rows; n != len(whole.Items) || whole.Totals.All != whole.Totals.States["odd"]+whole.Totals.States["even"] || n == 0 {
-			t.Errorf("%+v: %d rows, %+v", q, len(whole.Items), whole.Totals)
-		}
-		if q.column == "text" {
-			lengths := func(a, b int) int { return (a+25)%4 - (b+25)%4 }
-			if q.descending {
-				lengths = func(a, b int) int { return (b+25)%4 - (a+25)%4 }
-			}
-			if !slices.IsSortedFunc(whole.Items, lengths) {
-				t.Errorf("%+v: %v", q, whole.Items)
-			}
-		}
-		for _, limit := range []int{1, 7} {
-			var got []int
-			w := q
-			for w.limit = limit; ; {
-				page, err := find(w, rows, f, func(i int) int { return i })
-				if err != nil {
-					t.Fatal(err)
-				}
-				if got = append(got, page.Items...); page.Next == "" {
-					break
-				}
-				last := page.Items[len(page.Items)-1]
-				w.after = sortKey(w, f, last)
-			}
-			if !slices.Equal(got, whole.Items) {
-				t.Errorf("%+v in pages of %d: %v, not %v", q, limit, got, whole.Items)
-			}
-		}
-	}
-}
 
 func TestFindSessions(t *testing.T) { synctest.Test(t, testFindSessions) }
 
@@ -84,7 +28,7 @@ func testFindSessions(t *testing.T) {
 		s.User, s.Requests = fmt.Sprintf("User-%d", i%5), uint64(i*7%23)
 		r.node[node].b.sessions = append(r.node[node].b.sessions, s)
 	}
-	c := r.client(n1, r.tok.viewer)
+	c := r.client(n1, r.tok.Viewer)
 	busiest, err := api.All(t.Context(), func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		return c.Sessions(ctx, api.SessionFilter{}, append(opts, api.Page(4, ""), api.Sort("-requests"))...)
 	})
@@ -121,11 +65,11 @@ func testFindTasks(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.failedRun(t, "broken")
 	r.tr.run(t, "sales", "")
-	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "idle", Document: "Budget", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
-	r.tr.must(t, &fsm.PauseTask{Name: "idle", Paused: true, Reason: "month end"})
-	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "due", Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
-	r.tr.must(t, &fsm.RequestRun{Task: "due"})
-	c := r.client(n1, r.tok.viewer)
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "idle", Document: "Budget", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	r.tr.Must(t, &fsm.PauseTask{Name: "idle", Paused: true, Reason: "month end"})
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "due", Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	r.tr.Must(t, &fsm.RequestRun{Task: "due"})
+	c := r.client(n1, r.tok.Viewer)
 	for _, tt := range []struct {
 		opts []api.Option
 		want string
@@ -165,10 +109,10 @@ func testEveryColumnSorts(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	for _, rt := range routes() {
-		for _, column := range rt.columns {
-			got := r.admin(request{method: rt.method, path: r.sampleRequest(rt).path + "?search=a&sort=-" + column})
+		for _, column := range rt.Columns {
+			got := r.admin(request{method: rt.Method, path: r.sampleRequest(rt).path + "?search=a&sort=-" + column})
 			if got.status != http.StatusOK || !strings.Contains(string(got.body), `"totals"`) {
-				t.Errorf("%s by %s: %d %.200s", rt.pattern, column, got.status, got.body)
+				t.Errorf("%s by %s: %d %.200s", rt.Pattern, column, got.status, got.body)
 			}
 		}
 	}
@@ -182,9 +126,9 @@ func testPreviewTask(t *testing.T) {
 			return []fsm.Place{{Node: n2, Engine: "a"}, {Node: n2, Engine: "b"}, {Node: n1, Engine: "a"}}
 		}
 	})
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	got, err := c.PreviewTask(t.Context(), api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}, api.NextTimes(3))
-	if err != nil || len(got.Next) != 3 || len(got.Nodes) != 2 || got.Nodes[0].Name != "alpha" || r.tr.fsm.View().Task("preview") != nil {
+	if err != nil || len(got.Next) != 3 || len(got.Nodes) != 2 || got.Nodes[0].Name != "alpha" || r.tr.FSM.View().Task("preview") != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
 	var p *api.Problem
@@ -202,7 +146,7 @@ func testFiguresAnswer(t *testing.T) {
 		}
 		c.Figures.Absences.Note([]api.Ref{{ID: n2}, {ID: "removed"}}, []peer.Peer{{ID: n2, Status: peer.StatusFailed, Since: c.Now()}, {ID: "removed", Status: peer.StatusLeft, Since: c.Now()}}, c.Now())
 	})
-	c := r.client(n1, r.tok.viewer)
+	c := r.client(n1, r.tok.Viewer)
 	for node, want := range map[string]int{"": 2, "alpha": 0, "beta": 1} {
 		if got, err := c.Figures(t.Context(), api.FiguresFilter{Node: node}); err != nil || len(got.Absences) != want || want > 0 && got.Absences[want-1].Removed != (node == "") {
 			t.Errorf("absences of %q: %+v, %v", node, got.Absences, err)
@@ -226,9 +170,9 @@ func TestLogOfAnotherNode(t *testing.T) { synctest.Test(t, testLogOfAnotherNode)
 
 func testLogOfAnotherNode(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.client(n1, r.tok.operator)
+	c := r.client(n1, r.tok.Operator)
 	rows := func() (n int) {
-		for a := range r.tr.fsm.View().Audit(0) {
+		for a := range r.tr.FSM.View().Audit(0) {
 			if a.Action == "node.log" && a.Target == string(n2) {
 				n++
 			}
@@ -244,8 +188,8 @@ func testLogOfAnotherNode(t *testing.T) {
 			t.Errorf("%d rows in the audit", rows())
 		}
 	}
-	r.tr.advance(logAuditEvery + time.Minute)
-	if _, err := r.client(n2, r.tok.operator).NodeLog(t.Context(), "beta", api.LogFilter{}); err != nil || rows() != 2 {
+	r.tr.Advance(cluster.LogAuditEvery + time.Minute)
+	if _, err := r.client(n2, r.tok.Operator).NodeLog(t.Context(), "beta", api.LogFilter{}); err != nil || rows() != 2 {
 		t.Errorf("later: %d rows, %v", rows(), err)
 	}
 	if got, err := c.NodeLog(t.Context(), "beta", api.LogFilter{Search: "hunter2"}); err != nil || len(got.Lines) != 0 {
@@ -266,7 +210,7 @@ func testLastLinesOfALog(t *testing.T) {
 	}
 	r := newTestCluster(t, func(_ peer.ID, c *Config) { c.Debug.Logs = func() ([][]byte, uint64) { return lines, 0 } })
 	for f, want := range map[api.LogFilter]string{{}: "012345", {Lines: 2}: "45", {Lines: 2, Level: "warn"}: "13", {Lines: 4, Search: "WARN"}: "013"} {
-		l, err := r.client(n1, r.tok.operator).NodeLog(t.Context(), "alpha", f)
+		l, err := r.client(n1, r.tok.Operator).NodeLog(t.Context(), "alpha", f)
 		got := ""
 		for _, line := range l.Lines {
 			got += line.Message
@@ -282,7 +226,7 @@ func TestDoctorOfAnotherNode(t *testing.T) { synctest.Test(t, testDoctorOfAnothe
 func testDoctorOfAnotherNode(t *testing.T) {
 	r := newTestCluster(t)
 	for _, name := range []string{"alpha", "beta"} {
-		if got, err := r.client(n1, r.tok.operator).DoctorOf(t.Context(), name); err != nil || got.Node.Name != name || len(got.Checks) != 1 {
+		if got, err := r.client(n1, r.tok.Operator).DoctorOf(t.Context(), name); err != nil || got.Node.Name != name || len(got.Checks) != 1 {
 			t.Errorf("%+v, %v", got, err)
 		}
 	}
@@ -294,11 +238,11 @@ func testSavedSnapshots(t *testing.T) {
 	r := newTestCluster(t, func(id peer.ID, c *Config) {
 		if id == n1 || id == n2 {
 			c.SavedSnapshots = func() ([]api.SavedSnapshot, error) {
-				return []api.SavedSnapshot{{Name: string(id), At: epoch().Add(time.Duration(len(id))), Size: 3}}, nil
+				return []api.SavedSnapshot{{Name: string(id), At: statetest.Epoch().Add(time.Duration(len(id))), Size: 3}}, nil
 			}
 		}
 	})
-	got, err := r.client(n1, r.tok.viewer).SavedSnapshots(t.Context())
+	got, err := r.client(n1, r.tok.Viewer).SavedSnapshots(t.Context())
 	if err != nil || len(got.Items) != 2 || got.Items[0].Node.Name != "alpha" || len(got.Missing) != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -308,7 +252,7 @@ func TestEngineOfANode(t *testing.T) { synctest.Test(t, testEngineOfANode) }
 
 func testEngineOfANode(t *testing.T) {
 	r := newTestCluster(t)
-	c, id := r.client(n1, r.tok.operator), peer.MakeEngineID(n2, "builtin")
+	c, id := r.client(n1, r.tok.Operator), peer.MakeEngineID(n2, "builtin")
 	e, err := c.DrainEngine(t.Context(), id, api.StateChange{Reason: "upgrade"})
 	if err != nil || e.State != peer.StateDraining || e.StateReason != "upgrade" || e.Weight != 100 || e.Etag == "" {
 		t.Fatalf("%+v, %v", e, err)
@@ -341,20 +285,22 @@ func TestSeatDaysAndWhoWasTurnedAway(t *testing.T) { synctest.Test(t, testSeatDa
 
 func testSeatDaysAndWhoWasTurnedAway(t *testing.T) {
 	r := newTestCluster(t, func(id peer.ID, c *Config) {
-		c.TurnedAway = func() []api.TurnedAway { return []api.TurnedAway{{User: string(id), Last: epoch(), Count: 2}} }
+		c.TurnedAway = func() []api.TurnedAway {
+			return []api.TurnedAway{{User: string(id), Last: statetest.Epoch(), Count: 2}}
+		}
 	})
 	r.stop(n3)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nDOCUMENT_CALS;3")
 	c := r.client(n1, r.token(fsm.RoleLicense, nil, nil))
 	for i, s := range []api.SeatSpec{{User: "ada"}, {User: "bob"}, {User: "cy", Document: "sales"}, {User: "dee"}} {
 		if i == 3 {
-			r.tr.advance(24 * time.Hour)
+			r.tr.Advance(24 * time.Hour)
 		}
 		if _, err := c.AssignSeat(t.Context(), s); err != nil {
 			t.Fatal(err)
 		}
 	}
-	v := r.client(n1, r.tok.viewer)
+	v := r.client(n1, r.tok.Viewer)
 	days, err := v.SeatDays(t.Context())
 	if err != nil || len(days.Items) != 3 || days.Items[0].Taken != 1 || days.Items[1].Kind != "document" || days.Items[2].Taken != 2 || days.Items[0].Day <= days.Items[1].Day {
 		t.Errorf("%+v, %v", days.Items, err)

@@ -42,10 +42,10 @@ func newFullCluster(b testing.TB) *testCluster {
 	}
 	r.tr.mustAll(b, puts)
 	for range pastRunsOfFull {
-		r.tr.advance(4 * time.Hour)
+		r.tr.Advance(4 * time.Hour)
 		due := fsm.StampOf(r.tr.Now())
 		var starts, ends []fsm.Command
-		fence := r.tr.fsm.View().Revision()
+		fence := r.tr.FSM.View().Revision()
 		for i := range fsm.MaxTasks - 1 {
 			id := fsm.OccurrenceID{Task: fullTask(i), Due: due}
 			fence++
@@ -54,7 +54,7 @@ func newFullCluster(b testing.TB) *testCluster {
 			fence++
 		}
 		r.tr.mustAll(b, starts)
-		r.tr.advance(time.Duration(10) * time.Minute)
+		r.tr.Advance(time.Duration(10) * time.Minute)
 		r.tr.mustAll(b, ends)
 	}
 	return r
@@ -75,7 +75,7 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			known := tr.fsm.View().Revision()
+			known := tr.FSM.View().Revision()
 			items[i] = fsm.Item{Known: known, Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(n1)}, Command: text}
 			binary.BigEndian.PutUint64(items[i].ID[:], known+uint64(i)+1)
 		}
@@ -83,7 +83,7 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		results, err := tr.fsm.Apply(entry)
+		results, err := tr.FSM.Apply(entry)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,9 +99,13 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 func BenchmarkFullCluster(b *testing.B) {
 	r := newFullCluster(b)
 	s := r.node[n1]
+	var handler http.Handler
+	r.reconfigure(n1, func(c *Config) {
+		c.Console = func(h http.Handler) http.Handler { handler = h; return http.NotFoundHandler() }
+	})
 	pages := console.New(console.Config{Now: r.tr.Now, API: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		q.Header.Set("Authorization", "Bearer "+r.tok.admin)
-		s.s.tcp.ServeHTTP(w, q)
+		q.Header.Set("Authorization", "Bearer "+r.tok.Admin)
+		handler.ServeHTTP(w, q)
 	})})
 	for _, page := range []string{
 		"", "tasks", "tasks?sort=next", "tasks?sort=-last", "tasks?search=task-099", "tasks?state=failed", "tasks/task-00001", "tasks/task-00007/run", "documents", "alarms", "find?search=task-0777",
@@ -115,8 +119,8 @@ func BenchmarkFullCluster(b *testing.B) {
 				serve := pages.ServeHTTP
 				if page != "" && page[0] == 'v' {
 					q = httptest.NewRequest(http.MethodGet, "/"+page, http.NoBody)
-					q.Header.Set("Authorization", "Bearer "+r.tok.admin)
-					serve = s.s.tcp.ServeHTTP
+					q.Header.Set("Authorization", "Bearer "+r.tok.Admin)
+					serve = handler.ServeHTTP
 				}
 				q.Host, q.RemoteAddr = s.host.IP(), "127.0.0.1:1"
 				if serve(w, q); w.Code != http.StatusOK && w.Code != http.StatusSeeOther {

@@ -27,6 +27,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/admin/cluster"
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
@@ -38,15 +41,19 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
+// The nodes of the test cluster: n1 leads, n2 follows, and n3 is an edge node.
+const n1, n2, n3 = statetest.N1, statetest.N2, statetest.N3
+
 var update = flag.Bool("update", false, "rewrite golden files")
 
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
-	path := filepath.Join("testdata", name)
+	goldenFile(t, filepath.Join("testdata", name), got)
+}
+
+func goldenFile(t *testing.T, path string, got []byte) {
+	t.Helper()
 	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
 		if err := os.WriteFile(path, got, 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +63,7 @@ func golden(t *testing.T, name string, got []byte) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
-		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", name, diff)
+		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", path, diff)
 	}
 }
 
@@ -140,8 +147,8 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 }
 
 // fakeDebug provides fixed diagnostic data.
-func fakeDebug() Debug {
-	return Debug{
+func fakeDebug() cluster.Debug {
+	return cluster.Debug{
 		Diagnose: func(context.Context) ([]api.Line, error) {
 			return []api.Line{{Check: "clock", Verdict: api.VerdictFailed, Seen: "an hour off", Next: "set it"}}, nil
 		},
@@ -164,13 +171,14 @@ type testCluster struct {
 	net  *memnet.Net
 	hub  *memnet.Host // the host of the clients
 	tr   *sharedState
-	tok  tokens
+	tok  statetest.Tokens
 	node map[peer.ID]*clusterNode
 
 	registry map[peer.ID]*prometheus.Registry
 }
 
 type clusterNode struct {
+	cfg    Config
 	host   *memnet.Host
 	b      *fakeBackend
 	s      *Server
@@ -200,7 +208,7 @@ func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster
 	t.Helper()
 	r := &testCluster{t: t, net: memnet.New(), tr: newSharedState(), node: map[peer.ID]*clusterNode{}, registry: map[peer.ID]*prometheus.Registry{}}
 	r.hub = r.net.Host("hub", "10.0.0.100")
-	r.tok = r.tr.seed(t)
+	r.tok = r.tr.Seed(t)
 	for i, id := range []peer.ID{n1, n2, n3} {
 		host := r.net.Host(string(id), fmt.Sprintf("10.0.0.%d", i+1))
 		n := &clusterNode{host: host, b: &fakeBackend{sharedState: r.tr, self: id}}
@@ -215,7 +223,7 @@ func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster
 		for _, c := range change {
 			c(id, &cfg)
 		}
-		n.s = New(cfg)
+		n.cfg, n.s = cfg, New(cfg)
 	}
 	for _, n := range r.node {
 		r.start(n)
@@ -247,6 +255,31 @@ func (r *testCluster) start(n *clusterNode) {
 func (r *testCluster) stop(id peer.ID) {
 	r.node[id].stop()
 	r.node[id].served.Wait()
+}
+
+// reconfigure restarts a node's server with a changed configuration.
+func (r *testCluster) reconfigure(id peer.ID, change func(*Config)) {
+	n := r.node[id]
+	r.stop(id)
+	r.registry[id] = prometheus.NewRegistry()
+	n.cfg.Registerer = r.registry[id]
+	change(&n.cfg)
+	n.s = New(n.cfg)
+	r.start(n)
+}
+
+// forward makes n2 forward a command that needs an admin to the leader, without checking the credential. It returns the status.
+func (r *testCluster) forward(credential string) int {
+	r.t.Helper()
+	_, err := r.node[n2].f.Apply(rpc.WithCredential(r.t.Context(), credential), n1, fsm.Proposal{
+		ID: fsm.CommandID{9}, Actor: fsm.Actor{Kind: fsm.ActorToken, ID: "x"}, Command: &fsm.SetSetting{Key: "log.level", Value: "warn"},
+	})
+	if p, ok := errors.AsType[*api.Problem](err); ok {
+		return p.Status
+	} else if err != nil {
+		r.t.Fatal(err)
+	}
+	return http.StatusOK
 }
 
 func (r *testCluster) close() {
@@ -306,7 +339,7 @@ func (b *fakeBackend) View() fsm.View {
 	if v := b.behind.Load(); v != nil {
 		return *v
 	}
-	return b.fsm.View()
+	return b.FSM.View()
 }
 
 // open decrypts a secret that the test's Seal has stored.
@@ -340,7 +373,7 @@ func (b *fakeBackend) Read(ctx context.Context) (fsm.View, error) {
 	case leader == "":
 		return fsm.View{}, consensus.ErrNoQuorum
 	}
-	return b.fsm.View(), nil // Ignore behind, because a real read waits until the node has caught up.
+	return b.FSM.View(), nil // Ignore behind, because a real read waits until the node has caught up.
 }
 
 func (b *fakeBackend) ReadHere(context.Context) (fsm.View, error) {
@@ -395,14 +428,14 @@ func (b *fakeBackend) Propose(_ context.Context, p fsm.Proposal) (fsm.Result, er
 			return fsm.Result{}, err
 		}
 	}
-	return b.apply(p)
+	return b.State.Apply(p)
 }
 
 func (b *fakeBackend) LogEnd() (index, term uint64) { return 40, 3 }
 
-func (b *fakeBackend) Raft() RaftStatus {
+func (b *fakeBackend) Raft() rest.RaftStatus {
 	leader, quorum := b.state()
-	s := RaftStatus{State: "follower", Leader: leader, Term: 3, LastIndex: 40, CommitIndex: 40, AppliedIndex: 40, Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{}, Quorum: quorum}
+	s := rest.RaftStatus{State: "follower", Leader: leader, Term: 3, LastIndex: 40, CommitIndex: 40, AppliedIndex: 40, Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{}, Quorum: quorum}
 	if !quorum {
 		s.Leader = ""
 	}
@@ -418,15 +451,15 @@ func (b *fakeBackend) Peers() []peer.Peer {
 		{Name: "builtin", Health: peer.Healthy, Sessions: 2, InFlight: 1, Permille: -1, Documents: []string{"sales"}},
 	}}
 	return append([]peer.Peer{
-		{ID: n1, Name: "alpha", Status: peer.StatusAlive, Version: "1.0.0", Load: load, Since: epoch()},
-		{ID: n2, Name: "beta", Status: peer.StatusAlive, Version: "1.0.0", Load: load, Since: epoch()},
+		{ID: n1, Name: "alpha", Status: peer.StatusAlive, Version: "1.0.0", Load: load, Since: statetest.Epoch()},
+		{ID: n2, Name: "beta", Status: peer.StatusAlive, Version: "1.0.0", Load: load, Since: statetest.Epoch()},
 	}, b.morePeers...)
 }
 
 func (b *fakeBackend) Local() rpc.Local {
 	return rpc.Local{
-		Version: "1.0.0", Started: epoch(), Door: "127.0.0.1:8080", API: "127.0.0.1:14748", Warnings: []string{},
-		Engines: []rpc.LocalEngine{{Name: "builtin", URL: "http://127.0.0.1:8787", Health: peer.Healthy, Since: epoch(), Sessions: 2, Documents: []string{"sales"}}},
+		Version: "1.0.0", Started: statetest.Epoch(), Door: "127.0.0.1:8080", API: "127.0.0.1:14748", Warnings: []string{},
+		Engines: []rpc.LocalEngine{{Name: "builtin", URL: "http://127.0.0.1:8787", Health: peer.Healthy, Since: statetest.Epoch(), Sessions: 2, Documents: []string{"sales"}}},
 	}
 }
 
@@ -472,9 +505,9 @@ func (b *fakeBackend) MoveSession(_ context.Context, id string, m rpc.SessionMov
 	i := slices.IndexFunc(b.sessions, func(s api.Session) bool { return s.ID == id })
 	switch {
 	case i < 0:
-		return rpc.SessionMoved{}, &SessionStaysError{"the session has ended, or has moved", true}
+		return rpc.SessionMoved{}, &rest.SessionStaysError{"the session has ended, or has moved", true}
 	case slices.Contains(m.Among, b.sessions[i].Engine):
-		return rpc.SessionMoved{}, &SessionStaysError{Text: "beta/builtin has the session already"}
+		return rpc.SessionMoved{}, &rest.SessionStaysError{Text: "beta/builtin has the session already"}
 	case m.Choose:
 		to := peer.MakeEngineID(n1, "builtin")
 		if b.self == n1 {
@@ -541,36 +574,18 @@ func (b *fakeBackend) DialBack(_ context.Context, addr string, nonce []byte) err
 	return nil
 }
 
-// The test cluster: n1 leads, n2 follows, n3 is an edge.
-const (
-	n1 = peer.ID("aaaaaaaaaaaaaaab")
-	n2 = peer.ID("aaaaaaaaaaaaaaac")
-	n3 = peer.ID("aaaaaaaaaaaaaaad")
-)
-
-// epoch returns the time at which the tests' clock starts.
-func epoch() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
-
-// sharedState is a real FSM with a manual clock. The backends of a test share it to simulate replication.
+// sharedState is the state that the backends of a test share, to simulate replication.
 type sharedState struct {
+	*statetest.State
 	morePeers []peer.Peer // gossip entries in addition to alpha and beta
 
-	mu      sync.Mutex
-	fsm     *fsm.FSM
-	now     time.Time
-	leader  peer.ID
-	quorum  bool
-	applied int // number of commands applied
+	mu     sync.Mutex
+	leader peer.ID
+	quorum bool
 }
 
 func newSharedState() *sharedState {
-	return &sharedState{fsm: fsm.New(fsm.Options{}), now: epoch(), leader: n1, quorum: true}
-}
-
-func (tr *sharedState) Now() time.Time {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	return tr.now
+	return &sharedState{State: statetest.New(), leader: n1, quorum: true}
 }
 
 func (tr *sharedState) setLeader(id peer.ID) {
@@ -585,112 +600,10 @@ func (tr *sharedState) setQuorum(q bool) {
 	tr.quorum = q
 }
 
-func (tr *sharedState) advance(d time.Duration) {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	tr.now = tr.now.Add(d)
-}
-
-func (tr *sharedState) apply(p fsm.Proposal) (fsm.Result, error) {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	if p.ID == (fsm.CommandID{}) {
-		rand.Read(p.ID[:])
-	}
-	cmd, err := fsm.Encode(p.Command)
-	if err != nil {
-		return fsm.Result{}, err
-	}
-	b, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(tr.now), Items: []fsm.Item{{ID: p.ID, Known: p.Known, Actor: p.Actor, Command: cmd}}})
-	if err != nil {
-		return fsm.Result{}, err
-	}
-	out, err := tr.fsm.Apply(b)
-	if err != nil {
-		return fsm.Result{}, err
-	}
-	tr.applied++
-	return out[0], nil
-}
-
-// must applies a command as the leader itself.
-func (tr *sharedState) must(t testing.TB, c fsm.Command) fsm.Result {
-	t.Helper()
-	r, err := tr.apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(n1)}, Known: tr.fsm.View().Revision(), Command: c})
-	if err == nil {
-		err = r.Err()
-	}
-	if err != nil {
-		t.Fatalf("apply %T: %v", c, err)
-	}
-	return r
-}
-
-func testNode(id peer.ID, name string, class peer.Class) fsm.Node {
-	hash := sha256.Sum256([]byte(id))
-	return fsm.Node{
-		ID: id, Name: name, Class: class, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: name + ":14747", Door: name + ":8080",
-		KeyHash: hash[:], Engines: []string{"builtin"}, Version: "1.0.0",
-	}
-}
-
-// tokens are API tokens of the test cluster.
-type tokens struct{ viewer, operator, admin, expired, revoked, unknown string }
-
-// seed creates the cluster with its nodes, tokens, a rule and a task.
-func (tr *sharedState) seed(t testing.TB) tokens {
-	t.Helper()
-	draw := func() (pki.APIToken, []byte) {
-		tok, err := pki.NewAPIToken(rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		h := tok.Hash()
-		return tok, h[:]
-	}
-	admin, hash := draw()
-	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	joinHash := join.Hash()
-	tr.must(t, &fsm.InitCluster{
-		UUID: "7e8d4b9c-5a53-4b1f-9a55-1f2b6a0f3c11", Name: "test", Root: []byte("ca"), Node: testNode(n1, "alpha", peer.ClassServer),
-		Token:     fsm.Token{ID: admin.ID(), Name: "first", Hash: hash, Role: fsm.RoleAdmin},
-		JoinToken: fsm.JoinToken{ID: join.ID(), Hash: joinHash[:], Uses: 5, Expires: fsm.StampOf(tr.now.Add(time.Hour))},
-	})
-	tr.must(t, &fsm.AdmitNode{TokenID: join.ID(), Node: testNode(n2, "beta", peer.ClassServer)})
-	tr.must(t, &fsm.AdmitNode{TokenID: join.ID(), Node: testNode(n3, "gamma", peer.ClassEdge)})
-	tr.must(t, &fsm.PutRule{Rule: fsm.Rule{Name: "sales", Resource: "sales*", Condition: "true", Priority: 100}})
-	make := func(name string, role fsm.Role, expires fsm.Stamp) (string, string) {
-		tok, hash := draw()
-		tr.must(t, &fsm.CreateToken{ID: tok.ID(), Name: name, Hash: hash, Role: role, Expires: expires})
-		return tok.ID(), tok.Reveal()
-	}
-	out := tokens{admin: admin.Reveal()}
-	_, out.viewer = make("viewer", fsm.RoleViewer, 0)
-	_, out.operator = make("operator", fsm.RoleOperator, 0)
-	_, out.expired = make("expired", fsm.RoleAdmin, fsm.StampOf(tr.now.Add(time.Second)))
-	id, revoked := make("revoked", fsm.RoleAdmin, 0)
-	tr.must(t, &fsm.RevokeToken{ID: id})
-	out.revoked = revoked
-	unknown, _ := draw()
-	out.unknown = unknown.Reveal()
-	tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour}})
-	tr.now = tr.now.Add(time.Minute)
-	return out
-}
-
 // token creates an API token, optionally with a scope.
 func (r *testCluster) token(role fsm.Role, documents, tags []string) string {
 	r.t.Helper()
-	tok, err := pki.NewAPIToken(rand.Reader)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	hash := tok.Hash()
-	r.tr.must(r.t, &fsm.IssueToken{ID: tok.ID(), Name: string(role), Hash: hash[:], Role: role, Documents: documents, Tags: tags})
-	return tok.Reveal()
+	return r.tr.IssueToken(r.t, role, documents, tags)
 }
 
 // reply is a raw HTTP response.
@@ -712,7 +625,7 @@ func (p reply) problem(t testing.TB) api.Problem {
 	return out
 }
 
-const originLoopback origin = "loopback" // TCP from the node's own machine; used only in tests
+const originLoopback rest.Origin = "loopback" // TCP from the node's own machine; used only in tests
 
 // request is a raw request of a test.
 type request struct {
@@ -722,16 +635,16 @@ type request struct {
 }
 
 // do sends a raw request to a node's listener: tcp, unix or peer.
-func (r *testCluster) do(ctx context.Context, id peer.ID, via origin, q request) reply {
+func (r *testCluster) do(ctx context.Context, id peer.ID, via rest.Origin, q request) reply {
 	r.t.Helper()
 	node := r.node[id].host
 	network, addr, from := "tcp", node.IP()+":14748", r.hub
 	switch via {
 	case originLoopback:
 		addr = "127.0.0.1:14748"
-	case originSocket:
+	case rest.OriginSocket:
 		network, addr, from = "unix", "/sock", node
-	case originPeer:
+	case rest.OriginPeer:
 		addr, from = node.IP()+":14747", r.node[n2].host
 		if q.host == "edge" {
 			from, q.host = r.node[n3].host, ""
@@ -784,12 +697,12 @@ func (r *testCluster) loopback(id peer.ID, q request) reply {
 // admin sends a raw request as an administrator to n1.
 func (r *testCluster) admin(q request) reply {
 	r.t.Helper()
-	q.token = r.tok.admin
-	return r.do(context.Background(), n1, originTCP, q)
+	q.token = r.tok.Admin
+	return r.do(context.Background(), n1, rest.OriginTCP, q)
 }
 
 func testSession(id string, node peer.ID, docs ...string) api.Session {
-	return api.Session{ID: id, Engine: peer.MakeEngineID(node, "builtin"), Client: "192.0.2.7", Documents: docs, Created: epoch(), LastSeen: epoch()}
+	return api.Session{ID: id, Engine: peer.MakeEngineID(node, "builtin"), Client: "192.0.2.7", Documents: docs, Created: statetest.Epoch(), LastSeen: statetest.Epoch()}
 }
 
 func mustJSON(t testing.TB, v any) string {

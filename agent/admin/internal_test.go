@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -17,89 +18,6 @@ import (
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-func TestAuthorise(t *testing.T) {
-	tr := newSharedState()
-	tok := tr.seed(t)
-	v := tr.fsm.View()
-	admin, _ := checkToken(v, tok.admin, tr.Now())
-	operator, _ := checkToken(v, tok.operator, tr.Now())
-	set := &fsm.SetSetting{Key: "log.level", Value: "warn"} // needs admin
-	run := &fsm.RequestRun{Task: "sales"}                   // needs operator
-	report := &fsm.ReportNode{ID: n2}
-	server, edge := peerIdentity{n2, peer.ClassServer}, peerIdentity{n3, peer.ClassEdge}
-	tokenActor := func(id string, via peer.ID) fsm.Actor { return fsm.Actor{Kind: fsm.ActorToken, ID: id, Via: via} }
-	cases := []struct {
-		name string
-		from peerIdentity
-		item rpc.ApplyItem
-		cmd  fsm.Command
-		want fsm.Actor
-		code api.Code
-	}{
-		{"admin token", server, rpc.ApplyItem{Token: tok.admin}, set, tokenActor(admin.id, n2), ""},
-		{"admin token through an edge", edge, rpc.ApplyItem{Token: tok.admin}, set, tokenActor(admin.id, n3), ""},
-		{"operator's command", server, rpc.ApplyItem{Token: tok.operator}, run, tokenActor(operator.id, n2), ""},
-		{"operator, admin's command", server, rpc.ApplyItem{Token: tok.operator}, set, fsm.Actor{}, api.CodeDenied},
-		{"viewer", server, rpc.ApplyItem{Token: tok.viewer}, run, fsm.Actor{}, api.CodeDenied},
-		{"unknown token", server, rpc.ApplyItem{Token: tok.unknown}, run, fsm.Actor{}, api.CodeUnauthenticated},
-		{"expired token", server, rpc.ApplyItem{Token: tok.expired}, run, fsm.Actor{}, api.CodeUnauthenticated},
-		{"revoked token", server, rpc.ApplyItem{Token: tok.revoked}, run, fsm.Actor{}, api.CodeUnauthenticated},
-		{"a bad token does not become a vouched caller", server, rpc.ApplyItem{Token: tok.revoked, Kind: rpc.ActorLocal, Actor: "root"}, run, fsm.Actor{}, api.CodeUnauthenticated},
-		{"the actor beside a token is not believed", server, rpc.ApplyItem{Token: tok.operator, Kind: rpc.ActorToken, Actor: admin.id}, run, tokenActor(operator.id, n2), ""},
-		{"token for an agent's command", server, rpc.ApplyItem{Token: tok.admin}, report, fsm.Actor{}, api.CodeDenied},
-		{"token for a leader's command", server, rpc.ApplyItem{Token: tok.admin}, &fsm.PutDataKey{KeyID: 1}, fsm.Actor{}, api.CodeDenied},
-		{"claimed token without its secret", server, rpc.ApplyItem{Kind: rpc.ActorToken, Actor: admin.id}, set, fsm.Actor{}, api.CodeDenied},
-		{"local on a server", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root"}, set, fsm.Actor{Kind: fsm.ActorLocal, ID: "root", Via: n2}, ""},
-		{"local on an edge", edge, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root"}, set, fsm.Actor{}, api.CodeDenied},
-		{"local without a name", server, rpc.ApplyItem{Kind: rpc.ActorLocal}, set, fsm.Actor{}, api.CodeDenied},
-		{"local with a strange name", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root\nnode:x"}, set, fsm.Actor{}, api.CodeDenied},
-		{"local for an agent's command", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root"}, report, fsm.Actor{}, api.CodeDenied},
-		{"local for a leader's command", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root"}, &fsm.RaiseFeatureLevel{To: 2}, fsm.Actor{}, api.CodeDenied},
-		{"node about itself", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(n2)}, report, fsm.Actor{Kind: fsm.ActorNode, ID: string(n2), Via: n2}, ""},
-		{"edge about itself", edge, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(n3)}, &fsm.ReportNode{ID: n3}, fsm.Actor{Kind: fsm.ActorNode, ID: string(n3), Via: n3}, ""},
-		{"node about another", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(n2)}, &fsm.ReportNode{ID: n1}, fsm.Actor{}, api.CodeDenied},
-		{"node that calls itself another", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(n1)}, &fsm.ReportNode{ID: n1}, fsm.Actor{}, api.CodeDenied},
-		{"node about its own run", server, rpc.ApplyItem{Kind: rpc.ActorNode}, &fsm.StartOccurrence{Node: n2}, fsm.Actor{Kind: fsm.ActorNode, ID: string(n2), Via: n2}, ""},
-		{"node about another's run", server, rpc.ApplyItem{Kind: rpc.ActorNode}, &fsm.FinishOccurrence{Node: n1}, fsm.Actor{}, api.CodeDenied},
-		{"node for an operator's command", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(n2)}, set, fsm.Actor{}, api.CodeDenied},
-		{"node for a leader's command", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(n2)}, &fsm.LoseOccurrence{}, fsm.Actor{}, api.CodeDenied},
-		{"nobody", server, rpc.ApplyItem{}, set, fsm.Actor{}, api.CodeDenied},
-		{"an invented kind", server, rpc.ApplyItem{Kind: "root", Actor: "root"}, set, fsm.Actor{}, api.CodeDenied},
-	}
-	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
-			got, p := new(Server).authorize(v, tr.Now(), c.from, c.item, c.cmd, new(callerCache))
-			code := api.Code("")
-			if p != nil {
-				code = p.Code
-			}
-			if got != c.want || code != c.code {
-				t.Errorf("%+v, %q; want %+v, %q", got, code, c.want, c.code)
-			}
-		})
-	}
-}
-
-// TestNoLeadersCommandIsForwarded tries every kind of command.
-func TestNoLeadersCommandIsForwarded(t *testing.T) {
-	tr := newSharedState()
-	tok := tr.seed(t)
-	leaders := []fsm.Command{
-		&fsm.InitCluster{}, &fsm.AdmitNode{}, &fsm.RaiseFeatureLevel{}, &fsm.PutSecret{}, &fsm.PutDataKey{},
-		&fsm.ClaimOccurrence{Node: n2}, &fsm.LoseOccurrence{}, &fsm.SkipOccurrence{},
-	}
-	for _, cmd := range leaders {
-		if fsm.KindOf(cmd).Proposer() != fsm.ByLeader {
-			t.Fatalf("%s is not the leader's", fsm.KindOf(cmd))
-		}
-		for _, it := range []rpc.ApplyItem{{Token: tok.admin}, {Kind: rpc.ActorLocal, Actor: "root"}, {Kind: rpc.ActorNode, Actor: string(n2)}} {
-			if _, p := new(Server).authorize(tr.fsm.View(), tr.Now(), peerIdentity{n2, peer.ClassServer}, it, cmd, new(callerCache)); p == nil {
-				t.Errorf("%s is accepted from %+v", fsm.KindOf(cmd), it)
-			}
-		}
-	}
-}
 
 func TestApplyOverTheWire(t *testing.T) { synctest.Test(t, testApplyOverTheWire) }
 
@@ -110,28 +28,27 @@ func testApplyOverTheWire(t *testing.T) {
 	set := func(ctx context.Context, f *rpc.Client, a fsm.Actor) (fsm.Result, error) {
 		return f.Apply(ctx, n1, fsm.Proposal{ID: fsm.CommandID{1}, Known: 1, Actor: a, Command: &fsm.SetSetting{Key: "log.level", Value: "warn"}})
 	}
-	who, _ := checkToken(r.tr.fsm.View(), r.tok.admin, r.tr.Now())
-	actor := fsm.Actor{Kind: fsm.ActorToken, ID: who.id, Via: n2}
+	actor := fsm.Actor{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n2}
 	if _, err := set(ctx, f, actor); !errors.Is(err, consensus.ErrDenied) {
 		t.Errorf("without the token: %v", err)
 	}
-	_, err := set(rpc.WithCredential(ctx, r.tok.revoked), f, actor)
+	_, err := set(rpc.WithCredential(ctx, r.tok.Revoked), f, actor)
 	var p *api.Problem
 	if !errors.Is(err, consensus.ErrDenied) || !errors.As(err, &p) || p.Code != api.CodeUnauthenticated {
 		t.Errorf("with a revoked token: %v", err)
 	}
-	first, err := set(rpc.WithCredential(ctx, r.tok.admin), f, actor)
-	if err != nil || first.Code != "" || first.Revision != r.tr.fsm.View().Revision() {
+	first, err := set(rpc.WithCredential(ctx, r.tok.Admin), f, actor)
+	if err != nil || first.Code != "" || first.Revision != r.tr.FSM.View().Revision() {
 		t.Fatalf("%+v, %v", first, err)
 	}
-	again, err := set(rpc.WithCredential(ctx, r.tok.admin), f, actor)
+	again, err := set(rpc.WithCredential(ctx, r.tok.Admin), f, actor)
 	if err != nil || again.Revision != first.Revision || !again.Repeated {
 		t.Errorf("the same command again: %+v, %v", again, err)
 	}
 	if _, err := set(ctx, r.node[n3].f, fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}); !errors.Is(err, consensus.ErrDenied) {
 		t.Errorf("an edge vouches for its socket: %v", err)
 	}
-	refused, err := f.Apply(rpc.WithCredential(ctx, r.tok.admin), n1, fsm.Proposal{ID: fsm.CommandID{2}, Actor: actor, Command: &fsm.RequestRun{Task: "none"}})
+	refused, err := f.Apply(rpc.WithCredential(ctx, r.tok.Admin), n1, fsm.Proposal{ID: fsm.CommandID{2}, Actor: actor, Command: &fsm.RequestRun{Task: "none"}})
 	if err != nil || refused.Code != fsm.CodeNotFound || refused.Message == "" || !fsm.IsCode(refused.Err(), fsm.CodeNotFound) {
 		t.Errorf("refused by the state: %+v, %v", refused, err)
 	}
@@ -151,10 +68,10 @@ func testMalformedItems(t *testing.T) {
 	}
 	good := fsm.CommandID{1}
 	for name, it := range map[string]rpc.ApplyItem{
-		"no ID":        {Token: r.tok.admin, Command: cmd},
-		"no command":   {ID: good, Token: r.tok.admin},
-		"unknown kind": {ID: good, Token: r.tok.admin, Command: []byte{1, 255, 255, 0x90}},
-		"cut command":  {ID: good, Token: r.tok.admin, Command: cmd[:4]},
+		"no ID":        {Token: r.tok.Admin, Command: cmd},
+		"no command":   {ID: good, Token: r.tok.Admin},
+		"unknown kind": {ID: good, Token: r.tok.Admin, Command: []byte{1, 255, 255, 0x90}},
+		"cut command":  {ID: good, Token: r.tok.Admin, Command: cmd[:4]},
 	} {
 		var out rpc.ApplyAnswer
 		err := r.node[n2].f.Call(context.Background(), n1, "POST", "/v1/internal/apply", &rpc.ApplyRequest{Items: []rpc.ApplyItem{it}}, &out)
@@ -180,8 +97,8 @@ func TestNewLeaderReadsBeforeRefusing(t *testing.T) {
 func testNewLeaderReadsBeforeRefusing(t *testing.T) {
 	r := newTestCluster(t)
 	b := &laggingBackend{fakeBackend: r.node[n1].b, old: fsm.New(fsm.Options{}).View()}
-	r.node[n1].s.cfg.Backend = b
-	_, err := r.node[n2].f.Apply(rpc.WithCredential(context.Background(), r.tok.admin), n1, fsm.Proposal{
+	r.reconfigure(n1, func(c *Config) { c.Backend = b })
+	_, err := r.node[n2].f.Apply(rpc.WithCredential(context.Background(), r.tok.Admin), n1, fsm.Proposal{
 		ID: fsm.CommandID{9}, Actor: fsm.Actor{Kind: fsm.ActorToken, ID: "x"}, Command: &fsm.RequestRun{Task: "sales"},
 	})
 	if err != nil || b.reads != 1 {
@@ -229,13 +146,13 @@ func testOtherInternalCalls(t *testing.T) {
 		t.Errorf("dial back: %v", err)
 	}
 	var p *api.Problem
-	if err := f.MoveCentral(rpc.WithCredential(ctx, r.tok.viewer), n1, n2); !errors.As(err, &p) || p.Code != api.CodeDenied {
+	if err := f.MoveCentral(rpc.WithCredential(ctx, r.tok.Viewer), n1, n2); !errors.As(err, &p) || p.Code != api.CodeDenied {
 		t.Errorf("a viewer's move: %v", err)
 	}
-	if err := f.MoveCentral(rpc.WithCredential(ctx, r.tok.operator), n1, n2); err != nil || len(r.node[n1].b.moved) != 1 {
+	if err := f.MoveCentral(rpc.WithCredential(ctx, r.tok.Operator), n1, n2); err != nil || len(r.node[n1].b.moved) != 1 {
 		t.Errorf("an operator's move: %v", err)
 	}
-	r.tr.must(t, &fsm.RemoveNode{ID: n2})
+	r.tr.Must(t, &fsm.RemoveNode{ID: n2})
 	if _, err := f.Local(ctx, n1); !errors.As(err, &p) || p.Code != api.CodeDenied {
 		t.Errorf("a removed node: %v", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/content"
@@ -78,7 +79,7 @@ func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileC
 	if f.err != nil {
 		return library.Published{}, f.err
 	}
-	v := f.b.fsm.View()
+	v := f.b.FSM.View()
 	carrier := v.Carrier(lib, f.b.self)
 	if carrier == nil {
 		return library.Published{}, library.ErrNotHere
@@ -86,7 +87,7 @@ func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileC
 	var id fsm.PublicationID
 	rand.Read(id[:])
 	stage := &fsm.StageFiles{Node: f.b.self, Publication: id, Library: lib, Changes: changes}
-	r, err := f.b.apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(f.b.self)}, Known: v.Revision(), Command: stage})
+	r, err := f.b.State.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(f.b.self)}, Known: v.Revision(), Command: stage})
 	if err == nil {
 		err = r.Err()
 	}
@@ -124,27 +125,27 @@ func (f *fakeFiles) Confirm(name string, _ bool) error {
 }
 
 func (f *fakeFiles) Status(uint64) (library.Status, error) {
-	return library.Status{Folder: "/srv/usher/sales", Missing: []string{"feb.csv"}, Aside: []folder.Aside{{Path: "jan.csv", Kept: "/srv/usher/sales/.usher/aside/1/jan.csv", At: epoch(), Size: 3}}, Free: 1 << 30}, f.err
+	return library.Status{Folder: "/srv/usher/sales", Missing: []string{"feb.csv"}, Aside: []folder.Aside{{Path: "jan.csv", Kept: "/srv/usher/sales/.usher/aside/1/jan.csv", At: statetest.Epoch(), Size: 3}}, Free: 1 << 30}, f.err
 }
 
 // files returns a node's fake replica.
-func (r *testCluster) files(id peer.ID) *fakeFiles { return r.node[id].s.cfg.Files.(*fakeFiles) }
+func (r *testCluster) files(id peer.ID) *fakeFiles { return r.node[id].cfg.Files.(*fakeFiles) }
 
 // seedLibrary creates the library sales, with a replica on alpha and the file 2030/jan.csv.
 func (r *testCluster) seedLibrary() {
 	r.t.Helper()
-	r.tr.must(r.t, &fsm.PutLibrary{Name: "sales", Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
-	id := r.tr.fsm.View().Library("sales").ID()
-	r.tr.must(r.t, &fsm.ReportCarrier{Node: n1, Library: id, Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales"})
+	r.tr.Must(r.t, &fsm.PutLibrary{Name: "sales", Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
+	id := r.tr.FSM.View().Library("sales").ID()
+	r.tr.Must(r.t, &fsm.ReportCarrier{Node: n1, Library: id, Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales"})
 	f := r.files(n1)
 	sum, size, err := f.Upload(id, strings.NewReader("a,b\n1,2\n"), -1)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
-		return r.tr.apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.PublishFiles{Library: "sales", Publication: p}})
+		return r.tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.PublishFiles{Library: "sales", Publication: p}})
 	}
-	change := fsm.FileChange{Path: "2030/jan.csv", Content: sum, Size: size, Changed: fsm.StampOf(epoch())}
+	change := fsm.FileChange{Path: "2030/jan.csv", Content: sum, Size: size, Changed: fsm.StampOf(statetest.Epoch())}
 	if _, err := f.Publish(context.Background(), id, []fsm.FileChange{change}, commit, nil); err != nil {
 		r.t.Fatal(err)
 	}
@@ -154,7 +155,7 @@ func TestBrowseShowsDirectoryEntriesAsFolders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedLibrary()
-		c := r.client(n1, r.tok.admin)
+		c := r.client(n1, r.tok.Admin)
 		up, err := c.Upload(t.Context(), "sales", strings.NewReader(""), 0)
 		if err == nil {
 			_, err = c.ChangeFiles(t.Context(), "sales", []api.FileChange{
@@ -244,15 +245,15 @@ func testChangesThatAreRefused(t *testing.T) {
 	}{
 		{"out of the folder", api.FileChange{Path: "../passwd", Content: some}, "leads out of its folder"},
 		{"not on Windows", api.FileChange{Path: "aux.csv", Content: some}, "Windows has a device"},
-		{"nothing said", api.FileChange{Path: "a.csv"}, "give one of content, from and delete"},
-		{"two things said", api.FileChange{Path: "a.csv", Content: some, Delete: true}, "give one of content, from and delete"},
+		{"nothing said", api.FileChange{Path: "a.csv"}, "specify exactly one of content, from and delete"},
+		{"two things said", api.FileChange{Path: "a.csv", Content: some, Delete: true}, "specify exactly one of content, from and delete"},
 		{"ignored", api.FileChange{Path: "a.tmp", Content: some}, "takes no file a.tmp"},
 		{"no source", api.FileChange{Path: "a.csv", From: "b.csv"}, `there is no file "b.csv"`},
 		{"no such version", api.FileChange{Path: "a.csv", From: "2030/jan.csv@1"}, "has no version 1"},
 		{"changed since", api.FileChange{Path: "2030/jan.csv", Delete: true, Etag: "1"}, "2030/jan.csv"},
 		{"in other letters", api.FileChange{Path: "2030/JAN.csv", Content: some}, "is there as 2030/jan.csv"},
 	}
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	for _, tt := range tests {
 		runStep(t, tt.name, func(t *testing.T) {
 			_, err := c.ChangeFiles(context.Background(), "sales", []api.FileChange{tt.change}, nil)
@@ -300,7 +301,7 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 		code       api.Code
 		says, next string
 	}{
-		{library.ErrNotHere, api.CodeNotCarrier, "no copy", "ask a node that has one: alpha"},
+		{library.ErrNotHere, api.CodeNotCarrier, "no copy", "use a node that has a replica: alpha"},
 		{&folder.SpaceError{Dir: "/srv/usher/sales", Size: 2 << 20, Free: 7}, api.CodeNoSpace, "/srv/usher/sales has room for 7 bytes", ""},
 		{library.ErrNobodyHas, api.CodeUnreachable, "", "usher file history"},
 		{library.ErrFewDisks, api.CodeUnreachable, "too few disks", "usher library status sales"},
@@ -311,7 +312,7 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 			r.seedLibrary()
 			r.files(n1).err = tt.err
 			body := strings.NewReader(strings.Repeat("x", 2<<20))
-			_, err := r.client(n1, r.tok.admin).Upload(context.Background(), "sales", body, body.Size())
+			_, err := r.client(n1, r.tok.Admin).Upload(context.Background(), "sales", body, body.Size())
 			var p *api.Problem
 			if !errors.As(err, &p) || p.Code != tt.code || !strings.Contains(p.Detail, tt.says) || !strings.Contains(p.Next, tt.next) {
 				t.Errorf("%v (%+v)", err, p)
@@ -330,10 +331,10 @@ func TestLibraryOfANodeThatHasStarted(t *testing.T) {
 
 func testLibraryOfANodeThatHasStarted(t *testing.T) {
 	r := newTestCluster(t)
-	old := r.tr.fsm.View()
+	old := r.tr.FSM.View()
 	r.seedLibrary()
 	r.node[n1].b.behind.Store(&old)
-	if _, err := r.client(n1, r.tok.admin).Upload(context.Background(), "sales", strings.NewReader("x"), 1); err != nil {
+	if _, err := r.client(n1, r.tok.Admin).Upload(context.Background(), "sales", strings.NewReader("x"), 1); err != nil {
 		t.Error(err)
 	}
 }
@@ -345,7 +346,7 @@ func TestLibraryOfANodeWithoutAFolder(t *testing.T) {
 func testLibraryOfANodeWithoutAFolder(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
-	l, err := r.client(n1, r.tok.viewer).Library(context.Background(), "sales")
+	l, err := r.client(n1, r.tok.Viewer).Library(context.Background(), "sales")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -360,7 +361,7 @@ func TestMissingFiles(t *testing.T) { synctest.Test(t, testMissingFiles) }
 func testMissingFiles(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
-	ctx, c, files := context.Background(), r.client(n1, r.tok.admin), r.files(n1)
+	ctx, c, files := context.Background(), r.client(n1, r.tok.Admin), r.files(n1)
 	files.silent = []peer.ID{n2}
 	for _, path := range []string{"a.csv", "b.csv", "c.csv", "a.csv"} {
 		up, err := c.Upload(ctx, "sales", strings.NewReader(path+strings.Repeat("x", len(files.bytes))), -1)
@@ -416,14 +417,14 @@ func TestConfirmAndClean(t *testing.T) { synctest.Test(t, testConfirmAndClean) }
 func testConfirmAndClean(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
-	ctx, c := context.Background(), r.client(n1, r.tok.admin)
+	ctx, c := context.Background(), r.client(n1, r.tok.Admin)
 	if err := c.ConfirmFolder(ctx, "sales", api.ConfirmSpec{}); err != nil || !slices.Equal(r.files(n1).confirmed, []string{"sales"}) {
 		t.Errorf("%v, confirmed %v", err, r.files(n1).confirmed)
 	}
 	if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: "2030/jan.csv", Delete: true}}, nil); err != nil {
 		t.Fatal(err)
 	}
-	r.tr.advance(2 * time.Hour)
+	r.tr.Advance(2 * time.Hour)
 	for _, tt := range []struct {
 		name string
 		spec api.CleanSpec
@@ -460,7 +461,7 @@ func TestBrowse(t *testing.T) { synctest.Test(t, testBrowse) }
 func testBrowse(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	var changes []api.FileChange
 	for _, path := range []string{"2030/feb.csv", "2030/q1/all.csv", "2030-old.csv", "readme.txt", "2031/jan.csv"} {
 		changes = append(changes, api.FileChange{Path: path, From: "2030/jan.csv"})
@@ -502,28 +503,12 @@ func testBrowse(t *testing.T) {
 	}
 }
 
-func TestFewCarriers(t *testing.T) {
-	var l api.Library
-	for _, name := range []string{"a", "b", "late", "self", "slow"} {
-		l.Carriers = append(l.Carriers, api.Carrier{Node: api.Ref{ID: peer.ID(name), Name: name}, Complete: name != "late" && name != "slow"})
-	}
-	for most, want := range map[int]string{0: "a b late self slow", 1: "self", 2: "late self", 4: "a late self slow", 9: "a b late self slow"} {
-		var got []string
-		for _, c := range limitReplicas(l, most, "self").Carriers {
-			got = append(got, c.Node.Name)
-		}
-		if strings.Join(got, " ") != want {
-			t.Errorf("%d: %v, want %s", most, got, want)
-		}
-	}
-}
-
 func TestHistoryHasLostConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedLibrary()
-		r.files(n2).aside = map[peer.ID][]folder.Aside{n1: {{Kept: ".usher/aside/1/2030/jan.csv", At: epoch(), Size: 3}}}
-		got, err := r.client(n2, r.tok.viewer).FileVersions(t.Context(), "sales", "2030/jan.csv")
+		r.files(n2).aside = map[peer.ID][]folder.Aside{n1: {{Kept: ".usher/aside/1/2030/jan.csv", At: statetest.Epoch(), Size: 3}}}
+		got, err := r.client(n2, r.tok.Viewer).FileVersions(t.Context(), "sales", "2030/jan.csv")
 		if err != nil || len(got.Aside) != 1 || got.Aside[0].Node.Name != "alpha" || got.Aside[0].Kept != ".usher/aside/1/2030/jan.csv" {
 			t.Errorf("%+v, %v", got.Aside, err)
 		}
@@ -534,9 +519,9 @@ func TestLibraryThatATaskWritesStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedLibrary()
-		r.tr.must(t, &fsm.PutLibrary{Name: "sale", Copies: 2, Least: 1})
+		r.tr.Must(t, &fsm.PutLibrary{Name: "sale", Copies: 2, Least: 1})
 		task := fsm.Task{Name: "load", Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}
-		r.tr.must(t, &fsm.PutWritingTask{Task: task, Writes: []string{"sales/*.qvd"}})
+		r.tr.Must(t, &fsm.PutWritingTask{Task: task, Writes: []string{"sales/*.qvd"}})
 		c := r.client(n1, r.token(fsm.RoleAdmin, nil, nil))
 		if err := c.RemoveLibrary(t.Context(), "sales"); err == nil || !strings.Contains(err.Error(), "task load writes to it") {
 			t.Errorf("removing the library of the task: %v", err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/admin/licenses"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/fsm"
@@ -21,7 +22,7 @@ import (
 // mustApply applies a license on the first node.
 func (r *testCluster) mustApply(text string) api.LicenseChange {
 	r.t.Helper()
-	out, err := r.client(n1, r.tok.admin).ApplyLicense(r.t.Context(), api.LicenseSpec{Text: text})
+	out, err := r.client(n1, r.tok.Admin).ApplyLicense(r.t.Context(), api.LicenseSpec{Text: text})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -43,7 +44,7 @@ func testLicenseLifecycle(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
-	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	spec := api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;20\nPRODUCTLEVEL;10\n", Serial: "1234 5678", Control: "secret"}
 	first, err := c.ApplyLicense(ctx, spec, api.IfAbsent())
 	if err != nil || first.Same || len(first.Losses) > 0 || first.License.Standing != "valid" || !slices.Equal(first.License.Unknown, []string{"PRODUCTLEVEL;10"}) {
@@ -52,10 +53,10 @@ func testLicenseLifecycle(t *testing.T) {
 	if first.Etag != first.License.Etag || first.Etag == "" {
 		t.Errorf("etags %q and %q", first.Etag, first.License.Etag)
 	}
-	applied := r.tr.applied
+	applied := r.tr.Applied
 	again, err := c.ApplyLicense(ctx, spec)
-	if err != nil || !again.Same || len(again.Changes) > 0 || again.Etag != first.Etag || r.tr.applied != applied {
-		t.Errorf("the same again: %+v, %v, %d commands", again, err, r.tr.applied-applied)
+	if err != nil || !again.Same || len(again.Changes) > 0 || again.Etag != first.Etag || r.tr.Applied != applied {
+		t.Errorf("the same again: %+v, %v, %d commands", again, err, r.tr.Applied-applied)
 	}
 	spec.Control = "another"
 	if other, err := c.CheckLicense(ctx, spec); err != nil || other.Same {
@@ -92,11 +93,11 @@ func TestControlNumber(t *testing.T) { synctest.Test(t, testControlNumber) }
 func testControlNumber(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	if _, err := c.ApplyLicense(ctx, api.LicenseSpec{Text: "NAMED_CALS;2", Control: "hunter2"}); err != nil {
 		t.Fatal(err)
 	}
-	for token, want := range map[string]string{r.tok.admin: "hunter2", r.token(fsm.RoleLicense, nil, nil): "hunter2", r.tok.viewer: "", r.tok.operator: ""} {
+	for token, want := range map[string]string{r.tok.Admin: "hunter2", r.token(fsm.RoleLicense, nil, nil): "hunter2", r.tok.Viewer: "", r.tok.Operator: ""} {
 		f, err := r.client(n1, token).LicenseFile(ctx)
 		if err != nil || f.Control != want || f.Withheld != (want == "") || f.Text != "NAMED_CALS;2\n" {
 			t.Errorf("%+v, %v", f, err)
@@ -132,7 +133,7 @@ func TestLicenseRefused(t *testing.T) { synctest.Test(t, testLicenseRefused) }
 func testLicenseRefused(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	private, public, err := license.NewKey()
 	if err != nil {
 		t.Fatal(err)
@@ -141,7 +142,7 @@ func testLicenseRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	set := func(key, value string) { r.tr.must(t, &fsm.SetSetting{Key: key, Value: value}) }
+	set := func(key, value string) { r.tr.Must(t, &fsm.SetSetting{Key: key, Value: value}) }
 	for _, tt := range []struct {
 		name, text string
 		keys       string
@@ -149,7 +150,7 @@ func testLicenseRefused(t *testing.T) {
 		next       string
 	}{
 		{"malformed", "A;1\nNAMED_CALS 5\nB;1;soon", "", "line 2: \"NAMED_CALS 5\" has no semicolon: write ATTRIBUTE;VALUE\nline 3: VALID_FROM", "correct the file"},
-		{"more terms than one may have", longLicense(), "", "65 of its lines count something, and at most 64 may", "correct the file"},
+		{"more terms than one may have", longLicense(), "", "the license has 65 terms, but at most 64 are supported", "correct the file"},
 		{"no number", "NAMED_CALS;many", "", "line 1: NAMED_CALS is \"many\"", "correct the file"},
 		{"empty", "", "", "it contains no license lines", "correct the file"},
 		{"signed by a stranger", string(signed), "", "a key that the cluster does not trust: " + public, "usher setting set license.trusted_keys " + public},
@@ -160,11 +161,11 @@ func testLicenseRefused(t *testing.T) {
 	} {
 		runStep(t, tt.name, func(t *testing.T) {
 			set("license.trusted_keys", tt.keys)
-			before := len(r.tr.fsm.View().Licenses())
+			before := len(r.tr.FSM.View().Licenses())
 			_, checked := c.CheckLicense(ctx, api.LicenseSpec{Text: tt.text})
 			_, err := c.ApplyLicense(ctx, api.LicenseSpec{Text: tt.text})
 			if tt.detail == "" {
-				if l := r.tr.fsm.View().License(); checked != nil || err != nil || l == nil || l.Signer != public || l.Text != string(signed) {
+				if l := r.tr.FSM.View().License(); checked != nil || err != nil || l == nil || l.Signer != public || l.Text != string(signed) {
 					t.Errorf("%+v, %v, %v", l, checked, err)
 				}
 				return
@@ -176,7 +177,7 @@ func testLicenseRefused(t *testing.T) {
 			if checked == nil || err == nil || checked.Error() != err.Error() {
 				t.Errorf("a check says %v", checked)
 			}
-			if len(r.tr.fsm.View().Licenses()) != before {
+			if len(r.tr.FSM.View().Licenses()) != before {
 				t.Error("something was applied")
 			}
 		})
@@ -199,9 +200,9 @@ func TestLicenseOnAnEdge(t *testing.T) { synctest.Test(t, testLicenseOnAnEdge) }
 
 func testLicenseOnAnEdge(t *testing.T) {
 	r := newTestCluster(t)
-	_, err := r.client(n3, r.tok.admin).ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;2"})
+	_, err := r.client(n3, r.tok.Admin).ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;2"})
 	var p *api.Problem
-	if !errors.As(err, &p) || !strings.Contains(p.Next, "apply it on a server") {
+	if !errors.As(err, &p) || !strings.Contains(p.Next, "apply it on a node that is not an edge node") {
 		t.Errorf("%v", err)
 	}
 }
@@ -213,12 +214,12 @@ func TestDuplicateLicense(t *testing.T) { synctest.Test(t, testDuplicateLicense)
 func testDuplicateLicense(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3")
-	r.tr.must(t, &fsm.ReportTwin{Node: string(n1), License: 1, Cluster: "other", Name: "lab", Born: 5})
+	r.tr.Must(t, &fsm.ReportTwin{Node: string(n1), License: 1, Cluster: "other", Name: "lab", Born: 5})
 	for setting, want := range map[string]bool{"warn": false, "enforce": true} {
-		r.tr.must(t, &fsm.SetSetting{Key: "license.duplicate", Value: setting})
-		l, err := r.client(n1, r.tok.viewer).License(t.Context())
-		if err != nil || len(l.Twins) != 1 || l.Twins[0].Name != "lab" || !strings.Contains(l.Notes[0], "the cluster lab (other) has the same license") ||
-			strings.Contains(l.Notes[0], "opens no new session from 2026-03-01 12:11Z on") != want {
+		r.tr.Must(t, &fsm.SetSetting{Key: "license.duplicate", Value: setting})
+		l, err := r.client(n1, r.tok.Viewer).License(t.Context())
+		if err != nil || len(l.Twins) != 1 || l.Twins[0].Name != "lab" || !strings.Contains(l.Notes[0], "the cluster lab (other) has used the same license") ||
+			strings.Contains(l.Notes[0], "refuses new sessions from 2026-03-01 12:11Z on") != want {
 			t.Errorf("%s: %+v, %v", setting, l, err)
 		}
 	}
@@ -229,23 +230,23 @@ func TestLicenseHints(t *testing.T) { synctest.Test(t, testLicenseHints) }
 
 func testLicenseHints(t *testing.T) {
 	r := newTestCluster(t)
-	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	hints := func() string {
-		l, err := r.client(n1, r.tok.viewer).License(t.Context())
+		l, err := r.client(n1, r.tok.Viewer).License(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		return strings.Join(l.Notes, "\n")
 	}
 	first := r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nUSERS;5")
-	check, err := r.client(n1, r.tok.admin).CheckLicense(t.Context(), api.LicenseSpec{Text: "USERS;5"})
+	check, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: "USERS;5"})
 	if err != nil || len(check.License.Notes) != 2 || !slices.Equal(check.License.Notes[1:], first.License.Notes) {
 		t.Errorf("a check says %q, %v", check.License.Notes, err)
 	}
 	if got := hints(); !strings.Contains(got, "usher setting set license.aliases TAG=named") || strings.Contains(got, "changed after") {
 		t.Error(got)
 	}
-	r.tr.must(t, &fsm.SetSetting{Key: "license.aliases", Value: "users=named"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "license.aliases", Value: "users=named"})
 	if got := hints(); !strings.Contains(got, "because license.aliases or usher changed after it was applied") {
 		t.Error(got)
 	}
@@ -262,7 +263,7 @@ func TestSenseLicense(t *testing.T) { synctest.Test(t, testSenseLicense) }
 
 func testSenseLicense(t *testing.T) {
 	r := newTestCluster(t)
-	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	got := r.mustApply("1600000000000123\nPRODUCTLEVEL;50;;2027-01-30\nTIMELIMIT;;;2027-01-30\nPROFESSIONAL;3;;\nANALYZER;40;;\nOVERAGE;NO;;\nAB12-CD34-EF56-GH78-JK90\n")
 	until := time.Date(2027, 1, 31, 0, 0, 0, 0, time.UTC)
 	if len(got.Losses) > 0 || got.License.Nodes.Limit != 0 || !got.License.Until.Equal(until) || len(got.License.Notes) > 0 {
@@ -275,10 +276,171 @@ func testSenseLicense(t *testing.T) {
 	if diff := cmp.Diff([]string{"OVERAGE;NO;;"}, got.License.Unknown); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if l := r.tr.fsm.View().License(); l.Nodes(fsm.StampOf(until.AddDate(1, 0, 0))) < 3 || l.Owned(1).Named != 43 {
+	if l := r.tr.FSM.View().License(); l.Nodes(fsm.StampOf(until.AddDate(1, 0, 0))) < 3 || l.Owned(1).Named != 43 {
 		t.Errorf("%+v", l)
 	}
-	if got := r.mustApply("PRODUCTLEVEL;50;;2026-03-20\nTOKENS;5"); !strings.Contains(strings.Join(got.License.Notes, "\n"), "any number of active nodes, ends after 2026-03-20") {
+	if got := r.mustApply("PRODUCTLEVEL;50;;2026-03-20\nTOKENS;5"); !strings.Contains(strings.Join(got.License.Notes, "\n"), "any number of active nodes, expires after 2026-03-20") {
 		t.Errorf("%q", got.License.Notes)
 	}
+}
+
+// TestLicenseLosses checks that previewing and applying a license report the same losses.
+func TestLicenseLosses(t *testing.T) {
+	const has = "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;5\n"
+	for _, tt := range []struct {
+		name, before, text string
+		want               []string
+	}{
+		{"more of everything", has, "NUMBER_OF_CLUSTER_NODES;4\nNAMED_CALS;6\nSESSION_CALS;6", []string{}},
+		{"fewer that are free", has, "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;3\nSESSION_CALS;1", []string{}},
+		{"one node fewer", has, "NUMBER_OF_CLUSTER_NODES;2\nNAMED_CALS;5\nSESSION_CALS;5",
+			[]string{"the license allows 2 active nodes, but there are 3: beta goes on standby"}},
+		{"a file that does not say how many nodes", has, "NAMED_CALS;5\nSESSION_CALS;5",
+			[]string{"the license allows 1 active node, but there are 3: beta, then gamma go on standby"}},
+		{"fewer than are taken", has, "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1\nSESSION_CALS;5",
+			[]string{"more seats are in use than the license has (1 named seat): current holders keep theirs, but none is free until 3 are returned"}},
+		{"tokens in their place", has, "NUMBER_OF_CLUSTER_NODES;3\nTOKENS;3\nSESSION_CALS;5", []string{}},
+		{"a kind gone", has, "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5", []string{
+			"the license only has seats for identified users, but the doors do not identify users: no new session can be opened " +
+				"until user.source is set",
+			"5 session seats: the license no longer has any"}},
+		{"ended", has, has + "TIMELIMIT;2026-02-28", []string{"the license has expired, so no new session can be opened",
+			"the license does not include a kind of seat that is in use (3 named seats): current holders keep theirs, but no more are assigned", "5 session seats: the license no longer has any"}},
+		{"not begun", has, "NUMBER_OF_CLUSTER_NODES;3;2027-01-01", []string{"the license begins on 2027-01-01 00:00Z, and no new session can be opened before then"}},
+		{"the first that counts seats", "NUMBER_OF_CLUSTER_NODES;3", "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;1",
+			[]string{"sessions will need seats: 4 sessions are open, and the license has 1"}},
+	} {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			r := newTestCluster(t)
+			r.tr.Must(t, &fsm.UpdateNode{ID: n2, Priority: new(7)})
+			r.mustApply(tt.before)
+			if strings.Contains(tt.before, "NAMED") {
+				for _, user := range []string{"ada", "bob", "cy"} {
+					r.tr.Must(t, &fsm.AssignSeat{Kind: fsm.SeatNamed, User: user})
+				}
+			}
+			check, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: tt.text})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(tt.want, check.Losses); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+			if got := r.mustApply(tt.text); !slices.Equal(got.Losses, check.Losses) || !slices.Equal(got.Changes, check.Changes) {
+				t.Errorf("applied: %+v\nchecked: %+v", got, check)
+			}
+		})
+	}
+}
+
+// TestLicenseWarnings checks that the status and the license show the same warnings, starting 30 days before expiry.
+func TestLicenseWarnings(t *testing.T) {
+	const nodes = "NUMBER_OF_CLUSTER_NODES;3\n"
+	for _, tt := range []struct {
+		name, text string
+		settings   map[string]string
+		want       string // the beginning of the only warning; "" for none
+	}{
+		{"none", "", nil, ""},
+		{"none, and one is required", "", map[string]string{"license.required": "true"}, "there is no license, so no session can be opened"},
+		{"31 days", nodes + "TIMELIMIT;2026-03-31", nil, ""},
+		{"30 days", nodes + "TIMELIMIT;2026-03-30", nil, "the license expires after 2026-03-30, in 29 days"},
+		{"a day", nodes + "TIMELIMIT;2026-03-02T18:00:00Z", nil, "the license expires at 2026-03-02 18:00Z, in a day"},
+		{"a part", nodes + "NAMED_CALS;25;;2026-03-10\nSESSION_CALS;3;;2026-03-10\nUSAGE_CALS;1", nil, "a part of the license, 25 named seats and 3 session seats, expires after 2026-03-10, in 9 days"},
+		{"fewer follow", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;24;2026-03-11\nSESSION_CALS;3", nil, "a part of the license, 25 named seats, expires after 2026-03-10"},
+		{"as many follow, for a while", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;25;2026-03-11;2026-03-20\nSESSION_CALS;3", nil, "a part of the license, 25 named seats, expires after 2026-03-20"},
+		{"a part that goes on", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;40;2026-03-11\nSESSION_CALS;3", nil, ""},
+		{"a part that is over", nodes + "NAMED_CALS;25;;2026-02-10\nNAMED_CALS;40;2026-02-11;2026-03-10\nSESSION_CALS;3", nil, "a part of the license, 40 named seats, expires after 2026-03-10, in 9 days"},
+		{"for users who are known", nodes + "NAMED_CALS;25", map[string]string{"user.source": "header"}, ""},
+		{"and nobody is", nodes + "NAMED_CALS;25", nil, "the license only has seats for identified users, but the doors do not identify users"},
+		{"expired", nodes + "TIMELIMIT;2026-02-28", nil, "the license has expired"},
+		{"early", "NUMBER_OF_CLUSTER_NODES;3;2027-01-01", nil, "the license begins on 2027-01-01 00:00Z"},
+		{"too many nodes", "NUMBER_OF_CLUSTER_NODES;2", nil, "the license allows 2 active nodes, but there are 3: the extra nodes go on standby"},
+	} {
+		runInBubble(t, tt.name, func(t *testing.T) {
+			r := newTestCluster(t)
+			for key, value := range tt.settings {
+				r.tr.Must(t, &fsm.SetSetting{Key: key, Value: value})
+			}
+			if tt.text != "" {
+				r.mustApply(tt.text)
+			}
+			c := r.client(n1, r.tok.Viewer)
+			s, err := c.Status(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			l, err := c.License(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			about := slices.DeleteFunc(s.Warnings, func(w string) bool { return !strings.Contains(w, "license") })
+			if len(about) > 1 || (len(about) == 1) != (tt.want != "") || len(about) == 1 && !strings.HasPrefix(about[0], tt.want) {
+				t.Errorf("status says %q, want %q", about, tt.want)
+			}
+			if len(about) == 1 && (len(l.Notes) == 0 || l.Notes[0] != about[0]) {
+				t.Errorf("the license says %q", l.Notes)
+			}
+		})
+	}
+}
+
+func TestExpiredLicenseHasNoSeatWarnings(t *testing.T) {
+	synctest.Test(t, testExpiredLicenseHasNoSeatWarnings)
+}
+
+func testExpiredLicenseHasNoSeatWarnings(t *testing.T) {
+	r := newTestCluster(t)
+	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nTIMELIMIT;2026-03-02")
+	r.tr.Must(t, &fsm.AssignSeat{Kind: fsm.SeatNamed, User: "ada"})
+	got := licenses.Warnings(r.tr.FSM.View(), time.Date(2026, 3, 3, 0, 0, 0, 0, time.UTC))
+	if len(got) != 1 || !strings.HasPrefix(got[0], "the license has expired") {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestLimitsOfALicenseAreNotOverlooked(t *testing.T) {
+	const seats = "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;5\n"
+	const joined = "several attributes"
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		for _, tt := range []struct{ text, standing, says string }{
+			{"1600000000000123 PRODUCTLEVEL;50;;2020-01-30 TIMELIMIT;;;2020-01-30 AB12-CD34-EF56-GH78-JK90", "", joined},
+			{"1600 0000 0000 0123PRODUCTLEVEL;50;;2020-01-30TOKENS;5;;", "", joined},
+			{"1600000000000123\tTIMELIMIT;;;2020-01-30", "", joined},
+			{"1600000000000123 NAMED_CALS;5;;2020-01-30", "", joined},
+			{seats + "OVERAGE;NO TimeLimit;2020-01-30", "", joined},
+			{seats + "Licensed to ACME;;; NAMED_CALS;5;;", "", joined},
+			{seats + "QLIK SENSE PROFESSIONAL;see contract;;\n# TIMELIMIT;2020-01-30\nFEATURE;ANALYZER;;\nX_TIMELIMIT;1", "valid", ""},
+			{seats + "TIMELIMIT;;2031-01-01;2032-01-01", "not_yet_valid", "begins on 2031-01-01"},
+			{seats + "TIMELIMIT;;2020-01-01;2032-01-01", "valid", ""},
+			{seats + "NAMED_CALS;1;;2030-01-01\nTIMELIMIT;;2031-01-01;2032-01-01", "", "ends before the license begins"},
+			{"OVERAGE;NO\nTIMELIMIT;;2031-01-01;2032-01-01", "not_yet_valid", "begins on 2031-01-01"},
+			{seats + "TIMELIMIT;;2020-01-01", "valid", "TIMELIMIT names no end"},
+			{seats + "TIMELIMIT;31.12.2020", "valid", "is not a date"},
+		} {
+			got, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: tt.text})
+			said := strings.Join(slices.Concat(got.Losses, got.License.Notes), "\n")
+			if err != nil {
+				said = err.Error()
+			}
+			if got.License.Standing != tt.standing || !strings.Contains(said, tt.says) {
+				t.Errorf("%q: standing %q: %s", tt.text, got.License.Standing, said)
+			}
+		}
+	})
+}
+
+func TestLicenseStoredByAReleaseStaysValid(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		keys := r.tr.FSM.View().DataKeys()
+		for _, text := range []string{"SESSION_CALS;5\nTIMELIMIT;;2031-01-01;\n", "SESSION_CALS;5\nOVERAGE;NO TIMELIMIT;2020-01-30\n"} {
+			r.tr.Must(t, &fsm.ApplyLicense{Text: text, Terms: []fsm.Term{{Kind: fsm.SeatSession, Count: 5}}, KeyID: keys[len(keys)-1].ID, Sealed: []byte("s")})
+			got, err := r.client(n1, r.tok.Admin).License(t.Context())
+			if err != nil || got.Standing != "valid" || got.Terms[0].Attribute != "SESSION_CALS" {
+				t.Errorf("%q: %+v, %v", text, got, err)
+			}
+		}
+	})
 }

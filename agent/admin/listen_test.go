@@ -15,6 +15,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -45,14 +47,14 @@ func TestSlowClients(t *testing.T) {
 		if _, err := io.ReadAll(c); err != nil {
 			t.Error(err)
 		}
-		if took := time.Since(began); took != headerTimeout {
+		if took := time.Since(began); took != rest.HeaderTimeout {
 			t.Errorf("an unfinished head was borne for %v", took)
 		}
 		c.Close()
 		began = time.Now()
-		c = r.raw("PUT /v1/tasks/x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\nAuthorization: Bearer " + r.tok.admin + "\r\n\r\n{")
+		c = r.raw("PUT /v1/tasks/x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\nAuthorization: Bearer " + r.tok.Admin + "\r\n\r\n{")
 		b, _ := io.ReadAll(c)
-		if took := time.Since(began); took > bodyTimeout+10*time.Second || !strings.Contains(string(b), " 400 ") {
+		if took := time.Since(began); took > rest.BodyTimeout+10*time.Second || !strings.Contains(string(b), " 400 ") {
 			t.Errorf("an unfinished body after %v: %s", took, b)
 		}
 		c.Close()
@@ -63,7 +65,7 @@ func TestLargeHeaders(t *testing.T) { synctest.Test(t, testLargeHeaders) }
 
 func testLargeHeaders(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", maxHeader+8192) + "\r\n\r\n")
+	c := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", rest.MaxHeader+8192) + "\r\n\r\n")
 	defer c.Close()
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil || resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
@@ -76,7 +78,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
 		var open []net.Conn
-		for range maxPendingConns {
+		for range rest.MaxPendingConns {
 			open = append(open, r.raw(""))
 		}
 		synctest.Wait()
@@ -114,13 +116,13 @@ func TestUnauthenticatedConnsKeepNobodyOut(t *testing.T) {
 				known.send("/v1/whoami")
 				known.readAnswer()
 				var open []net.Conn
-				for range maxPendingConns {
+				for range rest.MaxPendingConns {
 					open = append(open, r.raw(says))
 				}
 				for range 3 {
 					began := time.Now()
 					late := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n")
-					if _, err := http.ReadResponse(bufio.NewReader(late), nil); err != nil || time.Since(began) > pendingGrace {
+					if _, err := http.ReadResponse(bufio.NewReader(late), nil); err != nil || time.Since(began) > rest.PendingGrace {
 						t.Errorf("served after %v: %v", time.Since(began), err)
 					}
 					open = append(open, late)
@@ -144,7 +146,7 @@ func TestUnauthenticatedConnsStayWhileThereIsRoom(t *testing.T) {
 		const health = "GET /v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n"
 		old := r.raw("")
 		defer old.Close()
-		time.Sleep(2 * pendingGrace)
+		time.Sleep(2 * rest.PendingGrace)
 		for range 50 {
 			r.raw("").Close()
 			synctest.Wait()
@@ -158,7 +160,7 @@ func TestUnauthenticatedConnsStayWhileThereIsRoom(t *testing.T) {
 	})
 }
 
-// TestAuthenticatedConnsAreNotPending checks that authenticated connections do not count toward maxPendingConns.
+// TestAuthenticatedConnsAreNotPending checks that authenticated connections do not count toward rest.MaxPendingConns.
 func TestAuthenticatedConnsAreNotPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -170,18 +172,18 @@ func TestAuthenticatedConnsAreNotPending(t *testing.T) {
 			}
 		}
 		var open []net.Conn
-		for range maxPendingConns + 10 {
-			c := r.raw("GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.viewer + "\r\n\r\n")
-			ask(c, r.tok.viewer, http.StatusOK)
+		for range rest.MaxPendingConns + 10 {
+			c := r.raw("GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.Viewer + "\r\n\r\n")
+			ask(c, r.tok.Viewer, http.StatusOK)
 			open = append(open, c)
 		}
-		for i := range maxPendingConns {
-			c := r.raw("GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.unknown + "\r\n\r\n")
+		for i := range rest.MaxPendingConns {
+			c := r.raw("GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.Unknown + "\r\n\r\n")
 			want := http.StatusUnauthorized
-			if i >= maxAuthFailures {
+			if i >= rest.MaxAuthFailures {
 				want = http.StatusTooManyRequests
 			}
-			ask(c, r.tok.unknown, want)
+			ask(c, r.tok.Unknown, want)
 			open = append(open, c)
 		}
 		late := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -215,7 +217,7 @@ func TestStopLetsRequestsEnd(t *testing.T) {
 				time.Sleep(min(work, 8*time.Second)) // This backend ignores its context.
 				return nil
 			}
-			c := r.client(n1, r.tok.admin)
+			c := r.client(n1, r.tok.Admin)
 			defer c.Close()
 			done := make(chan error, 1)
 			go func() {
@@ -228,10 +230,10 @@ func TestStopLetsRequestsEnd(t *testing.T) {
 			n.served.Wait()
 			took := time.Since(began)
 			err := <-done
-			if work < closeTimeout && (err != nil || took > work+time.Second) {
+			if work < rest.CloseTimeout && (err != nil || took > work+time.Second) {
 				t.Errorf("a request of %v was cut off: %v after %v", work, err, took)
 			}
-			if work > closeTimeout && err == nil {
+			if work > rest.CloseTimeout && err == nil {
 				t.Errorf("a request of %v was waited for", work)
 			}
 			c.Close()
@@ -247,7 +249,7 @@ func testPanicIsLogged(t *testing.T) {
 		c.Log = zerolog.New(&log)
 		c.ValidateSetting = func(string, string) error { panic("a defect") }
 	})
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	if _, err := c.SetSetting(context.Background(), "log.level", "warn"); err == nil {
 		t.Error("no error")
 	}
@@ -265,11 +267,11 @@ func testSocketRefusesOthers(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.SocketUser = func(net.Conn) (string, fsm.Role, error) { return "mallory", "", fmt.Errorf("uid 1001 is nobody") }
 	})
-	got := r.do(context.Background(), n1, originSocket, request{method: "GET", path: "/v1/status", token: r.tok.admin})
+	got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: "/v1/status", token: r.tok.Admin})
 	if p := got.problem(t); got.status != 403 || p.Code != api.CodeDenied || p.Next == "" {
 		t.Errorf("%d %s", got.status, got.body)
 	}
-	if got := r.do(context.Background(), n1, originSocket, request{method: "GET", path: "/v1/health"}); got.status != 200 {
+	if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: "/v1/health"}); got.status != 200 {
 		t.Errorf("health: %d", got.status)
 	}
 }
@@ -278,20 +280,20 @@ func TestWithoutState(t *testing.T) { synctest.Test(t, testWithoutState) }
 
 func testWithoutState(t *testing.T) {
 	r := newTestCluster(t)
-	empty := &fakeBackend{sharedState: &sharedState{fsm: fsm.New(fsm.Options{}), now: epoch()}, self: n1}
+	empty := &fakeBackend{sharedState: &sharedState{State: statetest.New()}, self: n1}
 	empty.contact = -1
-	r.node[n1].s.cfg.Backend = empty
-	got := r.do(context.Background(), n1, originSocket, request{method: "GET", path: "/v1/status"})
+	r.reconfigure(n1, func(c *Config) { c.Backend = empty })
+	got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: "/v1/status"})
 	var st api.Status
 	if err := json.Unmarshal(got.body, &st); err != nil || got.status != 200 || !st.Stale || st.Cluster.ID != "" || len(st.Warnings) == 0 {
 		t.Errorf("%d %s", got.status, got.body)
 	}
 	for path, want := range map[string]int{"/v1/nodes": 200, "/v1/cluster": 503, "/v1/cluster?stale": 503, "/v1/health": 503, "/v1/whoami": 200, "/v1/settings": 503} {
-		if got := r.do(context.Background(), n1, originSocket, request{method: "GET", path: path}); got.status != want {
+		if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: path}); got.status != want {
 			t.Errorf("%s: %d, want %d: %s", path, got.status, want, got.body)
 		}
 	}
-	if got := r.do(context.Background(), n1, originSocket, request{method: "POST", path: "/v1/join-tokens"}); got.status != 503 {
+	if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "POST", path: "/v1/join-tokens"}); got.status != 503 {
 		t.Errorf("join token: %d", got.status)
 	}
 }

@@ -14,25 +14,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-func TestAddressAllowed(t *testing.T) {
-	office := fsm.Networks("192.0.2.0/24,2001:db8::/32")
-	for remote, want := range map[string]bool{
-		"192.0.2.7:1": true, "[::ffff:192.0.2.7]:1": true, "[2001:db8::7%eth0]:1": true, "127.0.0.9:1": true, "[::1]:1": true, "[::ffff:127.0.0.1]:1": true,
-		"192.0.3.7:1": false, "[2001:db9::1]:1": false, "@": false, "": false,
-	} {
-		if addressAllowed(office, remote) != want {
-			t.Errorf("%q: want %v", remote, want)
-		}
-		if !addressAllowed(nil, remote) {
-			t.Errorf("%q is shut out by nothing", remote)
-		}
-	}
-}
 
 // TestAllowedNetworks holds connections of all kinds while the setting changes.
 func TestAllowedNetworks(t *testing.T) { synctest.Test(t, testAllowedNetworks) }
@@ -40,7 +26,7 @@ func TestAllowedNetworks(t *testing.T) { synctest.Test(t, testAllowedNetworks) }
 func testAllowedNetworks(t *testing.T) {
 	r := newTestCluster(t)
 	defer r.close()
-	head := " HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.admin + "\r\n"
+	head := " HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.Admin + "\r\n"
 	const status = "GET /v1/whoami"
 	open := map[string]net.Conn{
 		"one that asked":  r.raw(status + head + "\r\n"),
@@ -55,7 +41,7 @@ func testAllowedNetworks(t *testing.T) {
 		}
 	}
 	set := func(value string) reply {
-		return r.admin(request{method: "PUT", path: "/v1/settings/" + allowNetworksKey, body: `{"value": "` + value + `"}`})
+		return r.admin(request{method: "PUT", path: "/v1/settings/" + "api.allow_networks", body: `{"value": "` + value + `"}`})
 	}
 	for _, got := range []reply{set("192.0.2.0/24"), r.admin(request{method: "POST", path: "/v1/settings/import", body: `{"settings": {"api.allow_networks": "192.0.2.0/24"}}`})} {
 		if p := got.problem(t); got.status != 422 || p.Next == "" {
@@ -65,7 +51,7 @@ func testAllowedNetworks(t *testing.T) {
 	if got := set("192.0.2.0/24,10.0.0.100"); got.status != 200 {
 		t.Errorf("with his own address: %d %s", got.status, got.body)
 	}
-	r.tr.must(t, &fsm.SetSetting{Key: allowNetworksKey, Value: "192.0.2.0/24"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "api.allow_networks", Value: "192.0.2.0/24"})
 	for name, c := range open {
 		if name != "a stream" { // A stream ends without another request.
 			io.WriteString(c, status+head+"\r\n") // fails if it has been closed already
@@ -84,31 +70,14 @@ func testAllowedNetworks(t *testing.T) {
 	if n, err := c.Read(answered); n != 0 || err == nil || time.Since(began) != 0 {
 		t.Errorf("a new one reads %q, %v after %v", answered[:n], err, time.Since(began))
 	}
-	if got := r.loopback(n1, request{method: "GET", path: "/v1/whoami", token: r.tok.viewer}); got.status != 200 {
+	if got := r.loopback(n1, request{method: "GET", path: "/v1/whoami", token: r.tok.Viewer}); got.status != 200 {
 		t.Errorf("from the node itself: %d", got.status)
 	}
-	if got := r.do(context.Background(), n1, originSocket, request{method: "DELETE", path: "/v1/settings/" + allowNetworksKey}); got.status != 200 {
+	if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "DELETE", path: "/v1/settings/" + "api.allow_networks"}); got.status != 200 {
 		t.Errorf("by the socket: %d", got.status)
 	}
 	if got := r.admin(request{method: "GET", path: "/v1/whoami"}); got.status != 200 {
 		t.Errorf("after that: %d", got.status)
-	}
-}
-
-// TestNetworkAllowedAllocatesNothing matters because every request over TCP is checked.
-func TestNetworkAllowedAllocatesNothing(t *testing.T) {
-	tr := newSharedState()
-	tr.seed(t)
-	tr.must(t, &fsm.SetSetting{Key: allowNetworksKey, Value: "192.0.2.0/24,2001:db8::/32"})
-	s := New(Config{Backend: &fakeBackend{sharedState: tr, self: n1}, Now: tr.Now})
-	for _, remote := range []string{"192.0.2.7:1234", "[2001:db8::7]:1234"} {
-		if n := testing.AllocsPerRun(100, func() {
-			if !s.networkAllowed(remote) {
-				t.Error(remote + " is not welcome")
-			}
-		}); n != 0 {
-			t.Errorf("%s: %v allocations", remote, n)
-		}
 	}
 }
 
@@ -117,8 +86,8 @@ func TestSecurityHeaders(t *testing.T) { synctest.Test(t, testSecurityHeaders) }
 
 func testSecurityHeaders(t *testing.T) {
 	r := newTestCluster(t, withConsole)
-	index := r.tr.fsm.View().Revision()
-	bearer := "Authorization: Bearer " + r.tok.admin + "\r\n"
+	index := r.tr.FSM.View().Revision()
+	bearer := "Authorization: Bearer " + r.tok.Admin + "\r\n"
 	cases := []struct {
 		name, line, head string
 		status           int
@@ -143,13 +112,13 @@ func testSecurityHeaders(t *testing.T) {
 			if got.StatusCode != c.status {
 				t.Errorf("status %d, want %d", got.StatusCode, c.status)
 			}
-			for _, f := range securityHeaders() {
-				want := f.value
-				if c.name == "the console" && f.name == "Content-Security-Policy" {
+			for name, fixed := range rest.SecurityHeaders() {
+				want := fixed[0]
+				if c.name == "the console" && name == "Content-Security-Policy" {
 					want = "of its own"
 				}
-				if values := got.Header.Values(f.name); len(values) != 1 || values[0] != want {
-					t.Errorf("%s: %q", f.name, values)
+				if values := got.Header.Values(name); len(values) != 1 || values[0] != want {
+					t.Errorf("%s: %q", name, values)
 				}
 			}
 		})
@@ -200,7 +169,7 @@ func testHosts(t *testing.T) {
 		"evil.example": 421, "alpha.example.evil": 421, "10.0.0.9": 421, "127.0.0.1.nip.io": 421, "localhost.evil": 421,
 	}
 	for host, want := range cases {
-		got := r.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/health", host: host})
+		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/health", host: host})
 		if got.status != want {
 			t.Errorf("Host %s: %d, want %d", host, got.status, want)
 		}

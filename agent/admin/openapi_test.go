@@ -5,23 +5,53 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestOpenAPIGolden(t *testing.T) {
-	b, err := json.MarshalIndent(describe(routes()), "", " ")
+	b, err := json.MarshalIndent(rest.OpenAPI(routes()), "", " ")
 	if err != nil {
 		t.Fatal(err)
 	}
 	golden(t, "openapi.json", append(b, '\n'))
+}
+
+// TestAPIPage keeps the table in docs/api.md current. The text above the table is not generated.
+func TestAPIPage(t *testing.T) {
+	const path, heading = "../../docs/api.md", "| Route | Role | Summary |\n|---|---|---|\n"
+	old, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	intro, _, _ := strings.Cut(string(old), heading)
+	page, table := []byte(intro+heading), routes()
+	slices.SortStableFunc(table, func(a, b rest.Route) int {
+		return slices.Compare(strings.Split(a.Pattern, "/"), strings.Split(b.Pattern, "/"))
+	})
+	for _, rt := range table {
+		role := string(rt.Role)
+		switch {
+		case rt.Open:
+			role = "none"
+		case rt.Scoped:
+			role += ", scoped"
+		case rt.Local:
+			role += ", local"
+		}
+		page = fmt.Appendf(page, "| `%s %s` | %s | %s |\n", rt.Method, rt.Pattern, role, rt.Summary)
+	}
+	goldenFile(t, path, page)
 }
 
 // schemaCheck validates values against the subset of JSON Schema that the OpenAPI document uses.
@@ -120,32 +150,31 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	ctx := context.Background()
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales"), testSession("s2", n1)}
-	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Triggers: []fsm.Trigger{{Kind: fsm.TriggerExternal}}}})
-	due := r.tr.now.Add(-time.Hour)
-	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "other", Document: "d", Cron: "0 * * * *", Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
-	run := r.tr.must(t, &fsm.RequestRun{Task: "sales"})
-	occ := r.tr.fsm.View().Occurrences("sales")[0]
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Triggers: []fsm.Trigger{{Kind: fsm.TriggerExternal}}}})
+	due := r.tr.Now().Add(-time.Hour)
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "other", Document: "d", Cron: "0 * * * *", Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	run := r.tr.Must(t, &fsm.RequestRun{Task: "sales"})
+	occ := r.tr.FSM.View().Occurrences("sales")[0]
 	id := fsm.OccurrenceID{Task: "sales", Due: occ.Due}
-	claim := r.tr.must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"})
-	r.tr.must(t, &fsm.StartOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1})
-	r.tr.must(t, &fsm.FinishOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1, Error: "disk full", Took: time.Second})
+	claim := r.tr.Must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"})
+	r.tr.Must(t, &fsm.StartOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1})
+	r.tr.Must(t, &fsm.FinishOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1, Error: "disk full", Took: time.Second})
 	_, _ = due, run
 	r.tr.failedRun(t, "fails")
-	r.tr.must(t, &fsm.ApplyLicense{Text: "x", Terms: []fsm.Term{{Kind: fsm.SeatDocument, Count: 1}, {Kind: fsm.CountNodes, Count: 9}}, Sealed: []byte("x")})
-	r.tr.must(t, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "bob", Document: "sales"})
+	r.tr.Must(t, &fsm.ApplyLicense{Text: "x", Terms: []fsm.Term{{Kind: fsm.SeatDocument, Count: 1}, {Kind: fsm.CountNodes, Count: 9}}, Sealed: []byte("x")})
+	r.tr.Must(t, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "bob", Document: "sales"})
 	r.seedLibrary()
-	r.tr.must(t, &fsm.PutApplication{Application: fsm.Application{Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"}}})
-	r.tr.must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "sales", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}})
-	r.tr.must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "saml", Kind: fsm.ProviderSAML, Metadata: fsm.Metadata{URL: "https://corp.example/metadata"}, Allow: []string{"everybody"}}})
-	r.tr.must(t, &fsm.PutGrant{Grant: fsm.Grant{Name: "sales", Document: "*", To: []string{"signed-in"}}})
-	r.tr.must(t, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: "sales", Title: "Sales", Picture: []byte("GIF89a")}})
-	r.tr.must(t, &fsm.PutUser{User: fsm.User{Name: "ada", Hash: "$argon2id$"}})
-	r.tr.must(t, &fsm.CreateUserToken{Token: fsm.UserToken{ID: "nothing", Hash: make([]byte, 32), User: "ada", Application: "sales", Expires: fsm.StampOf(r.tr.Now().Add(time.Hour))}})
+	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"}}})
+	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "sales", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}})
+	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "saml", Kind: fsm.ProviderSAML, Metadata: fsm.Metadata{URL: "https://corp.example/metadata"}, Allow: []string{"everybody"}}})
+	r.tr.Must(t, &fsm.PutGrant{Grant: fsm.Grant{Name: "sales", Document: "*", To: []string{"signed-in"}}})
+	r.tr.Must(t, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: "sales", Title: "Sales", Picture: []byte("GIF89a")}})
+	r.tr.Must(t, &fsm.PutUser{User: fsm.User{Name: "ada", Hash: "$argon2id$"}})
+	r.tr.Must(t, &fsm.CreateUserToken{Token: fsm.UserToken{ID: "nothing", Hash: make([]byte, 32), User: "ada", Application: "sales", Expires: fsm.StampOf(r.tr.Now().Add(time.Hour))}})
 	r.tr.morePeers = []peer.Peer{{ID: n3, Status: peer.StatusAlive}} // the CA can be replaced only if all nodes are up
-	join := r.tr.fsm.View().JoinTokens()[0].ID
-	good, _ := checkToken(r.tr.fsm.View(), r.tok.operator, r.tr.Now())
-	token := good.id
-	spec, err := r.client(n1, r.tok.viewer).OpenAPI(ctx)
+	join := r.tr.FSM.View().JoinTokens()[0].ID
+	token := statetest.TokenID(r.tok.Operator)
+	spec, err := r.client(n1, r.tok.Viewer).OpenAPI(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,40 +188,40 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	s := schemaCheck{doc.Components.Schemas}
 	checked := 0
 	table := routes()
-	slices.SortStableFunc(table, func(a, b route) int { return requestOrder(a) - requestOrder(b) }) // Removals come last.
+	slices.SortStableFunc(table, func(a, b rest.Route) int { return requestOrder(a) - requestOrder(b) }) // Removals come last.
 	for _, rt := range table {
-		if rt.out == nil || rt.pattern == terminalRoute().pattern { // That route needs a signed-in user: see TestTerminal.
+		if rt.Out == nil || rt.Pattern == "/v1/sign-in/terminal" { // That route needs a signed-in user: see TestTerminal.
 			continue
 		}
 		q := r.sampleRequest(rt)
-		q.path = strings.NewReplacer("/v1/sessions/nothing", "/v1/sessions/s1", "/v1/providers/sales/metadata", "/v1/providers/saml/metadata", "sales@2026-01-01T00:00:00Z", occurrenceID(id),
+		q.path = strings.NewReplacer("/v1/sessions/nothing", "/v1/sessions/s1", "/v1/providers/sales/metadata", "/v1/providers/saml/metadata", "sales@2026-01-01T00:00:00Z", id.String(),
 			"/v1/join-tokens/nothing", "/v1/join-tokens/"+join, "/v1/tokens/nothing", "/v1/tokens/"+token).Replace(q.path)
-		via := originSocket
-		switch rt.pattern {
+		via := rest.OriginSocket
+		switch rt.Pattern {
 		case "/v1/sign-in":
-			via = originTCP
+			via = rest.OriginTCP
 		case "/v1/sign-in/links/{code}":
-			via, q.path = originTCP, r.link(originSocket, "")
+			via, q.path = rest.OriginTCP, r.link(rest.OriginSocket, "")
 		}
 		got := r.do(ctx, n1, via, q)
-		if got.status != rt.status {
-			t.Errorf("%s %s: %d, want %d; sent as sample has it, %q: %s", rt.method, q.path, got.status, rt.status, q.body, got.body)
+		if got.status != rt.Status {
+			t.Errorf("%s %s: %d, want %d; sent as sample has it, %q: %s", rt.Method, q.path, got.status, rt.Status, q.body, got.body)
 			continue
 		}
-		op := doc.Paths[rt.pattern][strings.ToLower(rt.method)]
-		schema := lookUp(op, "responses", fmt.Sprint(rt.status), "content", "application/json", "schema")
+		op := doc.Paths[rt.Pattern][strings.ToLower(rt.Method)]
+		schema := lookUp(op, "responses", fmt.Sprint(rt.Status), "content", "application/json", "schema")
 		var v any
 		if err := json.Unmarshal(got.body, &v); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.check(schema, v, "$"); err != nil {
-			t.Errorf("%s %s: %v\n%s", rt.method, rt.pattern, err, got.body)
+			t.Errorf("%s %s: %v\n%s", rt.Method, rt.Pattern, err, got.body)
 		}
 		if q.body != "" {
 			var in any
 			_ = json.Unmarshal([]byte(q.body), &in)
 			if err := s.check(lookUp(op, "requestBody", "content", "application/json", "schema"), in, "body"); err != nil {
-				t.Errorf("%s %s: %v", rt.method, rt.pattern, err)
+				t.Errorf("%s %s: %v", rt.Method, rt.Pattern, err)
 			}
 		}
 		checked++
@@ -208,8 +237,8 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	}
 }
 
-func requestOrder(r route) int {
-	if r.method == http.MethodDelete {
+func requestOrder(r rest.Route) int {
+	if r.Method == http.MethodDelete {
 		return 1
 	}
 	return 0

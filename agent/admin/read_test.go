@@ -17,17 +17,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestStaleFallback(t *testing.T) {
 	for _, rt := range routes() {
-		if rt.method != http.MethodGet || rt.out == nil || rt.open || rt.pattern == "/v1/whoami" {
+		if rt.Method != http.MethodGet || rt.Out == nil || rt.Open || rt.Pattern == "/v1/whoami" {
 			continue
 		}
-		t.Run(strings.TrimPrefix(rt.pattern, "/v1/"), func(t *testing.T) {
+		t.Run(strings.TrimPrefix(rt.Pattern, "/v1/"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newTestCluster(t)
 				defer r.close()
@@ -40,7 +42,7 @@ func TestStaleFallback(t *testing.T) {
 				began := time.Now()
 				got := r.admin(q)
 				took := time.Since(began)
-				if !rt.fallback {
+				if !rt.Fallback {
 					if got.status < 500 && got.status != 404 {
 						t.Errorf("answered %d without a quorum: %s", got.status, got.body)
 					}
@@ -72,7 +74,7 @@ func testFreshIsNotLabelled(t *testing.T) {
 	if got.header.Get(api.HeaderStale) != "" || got.header.Get(api.HeaderAge) != "" || strings.Contains(string(got.body), `"stale"`) {
 		t.Errorf("a fresh answer is labelled stale: %v", got.header)
 	}
-	if want := strconv.FormatUint(r.tr.fsm.View().Revision(), 10); got.header.Get(api.HeaderIndex) != want {
+	if want := strconv.FormatUint(r.tr.FSM.View().Revision(), 10); got.header.Get(api.HeaderIndex) != want {
 		t.Errorf("%s %q, want %s", api.HeaderIndex, got.header.Get(api.HeaderIndex), want)
 	}
 }
@@ -97,14 +99,14 @@ func testNoQuorumIsReported(t *testing.T) {
 	if got.status != 200 || got.header.Get(api.HeaderStale) != "true" {
 		t.Errorf("?stale: %d %s", got.status, got.body)
 	}
-	st, err := r.client(n1, r.tok.viewer).Status(context.Background())
+	st, err := r.client(n1, r.tok.Viewer).Status(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if st.Quorum || !st.Stale || len(st.Warnings) == 0 || !strings.HasPrefix(st.Warnings[0], "no quorum: 2 of 2") {
 		t.Errorf("status %+v", st)
 	}
-	h := r.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/health"})
+	h := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/health"})
 	if h.status != 503 || !strings.Contains(string(h.body), api.HealthNoQuorum) {
 		t.Errorf("health: %d %s", h.status, h.body)
 	}
@@ -114,11 +116,11 @@ func TestReadThroughAFollower(t *testing.T) { synctest.Test(t, testReadThroughAF
 
 func testReadThroughAFollower(t *testing.T) {
 	r := newTestCluster(t)
-	got, err := r.client(n2, r.tok.viewer).Settings(context.Background(), api.Page(1000, ""))
+	got, err := r.client(n2, r.tok.Viewer).Settings(context.Background(), api.Page(1000, ""))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Stale || len(got.Items) != len(fsm.Schema()) || got.Revision != r.tr.fsm.View().Revision() {
+	if got.Stale || len(got.Items) != len(fsm.Schema()) || got.Revision != r.tr.FSM.View().Revision() {
 		t.Errorf("%d settings at revision %d, stale %v", len(got.Items), got.Revision, got.Stale)
 	}
 }
@@ -127,12 +129,12 @@ func TestBlockingQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		c := r.client(n1, r.tok.viewer)
+		c := r.client(n1, r.tok.Viewer)
 		defer c.Close()
 		var now uint64
 		change := func(after time.Duration) {
 			time.Sleep(after)
-			r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
+			r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		}
 		cases := []struct {
 			name  string
@@ -147,7 +149,7 @@ func TestBlockingQuery(t *testing.T) {
 			{"at most a minute", 1, 10 * time.Minute, 0, time.Minute},
 		}
 		for _, k := range cases {
-			now = r.tr.fsm.View().Revision()
+			now = r.tr.FSM.View().Revision()
 			began := time.Now()
 			if k.after > 0 {
 				go change(k.after)
@@ -160,7 +162,7 @@ func TestBlockingQuery(t *testing.T) {
 			if took := time.Since(began); took != k.took {
 				t.Errorf("%s: took %v, want %v", k.name, took, k.took)
 			}
-			if want := r.tr.fsm.View().Revision(); got.Revision != want {
+			if want := r.tr.FSM.View().Revision(); got.Revision != want {
 				t.Errorf("%s: revision %d, want %d", k.name, got.Revision, want)
 			}
 		}
@@ -176,11 +178,11 @@ func TestBlockingQueryEndsWithTheServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		c := r.client(n1, r.tok.viewer)
+		c := r.client(n1, r.tok.Viewer)
 		defer c.Close()
 		done := make(chan error, 1)
 		go func() {
-			_, err := c.Setting(context.Background(), "log.level", api.WaitIndex(r.tr.fsm.View().Revision(), time.Minute))
+			_, err := c.Setting(context.Background(), "log.level", api.WaitIndex(r.tr.FSM.View().Revision(), time.Minute))
 			done <- err
 		}()
 		synctest.Wait()
@@ -231,7 +233,7 @@ func TestPagesAreWholeAndStable(t *testing.T) { synctest.Test(t, testPagesAreWho
 
 func testPagesAreWholeAndStable(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
 	var want []string
 	for _, s := range fsm.Schema() {
@@ -260,7 +262,7 @@ func testPagesAreWholeAndStable(t *testing.T) {
 		}
 	}
 	for i := range 25 {
-		r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "t" + strconv.Itoa(i), Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "t" + strconv.Itoa(i), Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
 	}
 	all, err := api.All(ctx, c.Tasks)
 	if err != nil || len(all.Items) != 26 {
@@ -272,7 +274,7 @@ func TestAuditPagesNewestFirst(t *testing.T) { synctest.Test(t, testAuditPagesNe
 
 func testAuditPagesNewestFirst(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
 	for _, v := range []string{"warn", "debug", "error", "info"} {
 		if _, err := c.SetSetting(ctx, "log.level", v); err != nil {
@@ -315,12 +317,17 @@ func testAuditPagesNewestFirst(t *testing.T) {
 // parked returns the number of waiting requests, from the server's metrics.
 func parked(t testing.TB, reg *prometheus.Registry) int {
 	t.Helper()
+	return gauge(t, reg, "usher_admin_parked_connections")
+}
+
+func gauge(t testing.TB, reg *prometheus.Registry, name string) int {
+	t.Helper()
 	families, err := reg.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range families {
-		if f.GetName() == "usher_admin_parked_connections" {
+		if f.GetName() == name {
 			return int(f.GetMetric()[0].GetGauge().GetValue())
 		}
 	}
@@ -343,7 +350,7 @@ func (r *testCluster) pipelinedConn() *pipelinedConn {
 
 func (l *pipelinedConn) send(path string) {
 	l.r.t.Helper()
-	if _, err := io.WriteString(l, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+l.r.tok.viewer+"\r\n\r\n"); err != nil {
+	if _, err := io.WriteString(l, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+l.r.tok.Viewer+"\r\n\r\n"); err != nil {
 		l.r.t.Fatal(err)
 	}
 }
@@ -361,7 +368,7 @@ func (l *pipelinedConn) readAnswer() (status int, body string) {
 	return resp.StatusCode, string(b)
 }
 
-func (r *testCluster) revision() string { return strconv.FormatUint(r.tr.fsm.View().Revision(), 10) }
+func (r *testCluster) revision() string { return strconv.FormatUint(r.tr.FSM.View().Revision(), 10) }
 
 // TestOneConnectionForAllRequests sends blocking and ordinary requests on one connection, both sequentially and pipelined.
 func TestOneConnectionForAllRequests(t *testing.T) {
@@ -376,7 +383,7 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 			if n := parked(t, r.registry[n1]); n != 1 {
 				t.Fatalf("%d are parked", n)
 			}
-			r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: level})
+			r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: level})
 			if status, body := l.readAnswer(); status != 200 || !strings.Contains(body, `"value":"`+level+`"`) {
 				t.Errorf("%d: %d %s", i, status, body)
 			}
@@ -403,7 +410,7 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 		l.send("/v1/settings/log.level?wait=1s&index=" + r.revision())
 		l.readAnswer()
 		began = time.Now()
-		if _, err := l.in.ReadByte(); err != io.EOF || time.Since(began) != idleTimeout {
+		if _, err := l.in.ReadByte(); err != io.EOF || time.Since(began) != rest.IdleTimeout {
 			t.Errorf("idle for %v: %v", time.Since(began), err)
 		}
 	})
@@ -414,8 +421,8 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		// More rounds than maxConns also show that each client gives its connection slot back.
-		for round := range testtier.Size(10, maxConns+2) {
+		// More rounds than rest.MaxConns also show that each client gives its connection slot back.
+		for round := range testtier.Size(10, rest.MaxConns+2) {
 			l := r.pipelinedConn()
 			if round%2 == 0 {
 				l.send("/v1/settings?wait=60s&index=" + r.revision())
@@ -423,7 +430,7 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 				l.send("/v1/events")
 			}
 			synctest.Wait()
-			look := round < 10 || round >= maxConns
+			look := round < 10 || round >= rest.MaxConns
 			if look && parked(t, r.registry[n1]) != 1 {
 				t.Fatalf("nobody is parked in round %d", round)
 			}
@@ -432,7 +439,7 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 			if !look {
 				continue
 			}
-			if n, streams := parked(t, r.registry[n1]), len(r.node[n1].s.streams); n != 0 || streams != 0 {
+			if n, streams := parked(t, r.registry[n1]), gauge(t, r.registry[n1], "usher_admin_event_streams"); n != 0 || streams != 0 {
 				t.Fatalf("%d are parked, %d streams are open after the caller went", n, streams)
 			}
 		}
@@ -454,15 +461,15 @@ func TestOnlyAffectedRequestsWake(t *testing.T) {
 			synctest.Wait()
 			return int(r.requests(n1, "GET /v1/settings/{key}") + 10*r.requests(n1, "GET /v1/cluster") + 100*r.requests(n1, "GET /v1/status"))
 		}
-		r.tr.must(t, &fsm.RequestRun{Task: "sales"})
+		r.tr.Must(t, &fsm.RequestRun{Task: "sales"})
 		if got := woken(); got != 100 {
 			t.Errorf("a run has woken %03d", got)
 		}
-		r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
+		r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		if got := woken(); got != 101 {
 			t.Errorf("a setting has woken %03d", got)
 		}
-		r.tr.must(t, &fsm.RenameCluster{Name: "x"})
+		r.tr.Must(t, &fsm.RenameCluster{Name: "x"})
 		if got := woken(); got != 111 {
 			t.Errorf("a name has woken %03d", got)
 		}
@@ -474,7 +481,7 @@ func TestFewAnswerAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
-		const callers = 3 * maxResponding
+		const callers = 3 * rest.MaxResponding
 		for range callers {
 			l := r.pipelinedConn()
 			defer l.Close()
@@ -483,9 +490,9 @@ func TestFewAnswerAtATime(t *testing.T) {
 		synctest.Wait()
 		b := r.node[n1].b
 		b.readWait = true
-		r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
+		r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		synctest.Wait()
-		if got := b.reads.Load(); got != maxResponding {
+		if got := b.reads.Load(); got != rest.MaxResponding {
 			t.Errorf("%d of %d are awake", got, callers)
 		}
 		time.Sleep(time.Minute)
@@ -495,7 +502,7 @@ func TestFewAnswerAtATime(t *testing.T) {
 	})
 }
 
-// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than maxResponding others do not read their
+// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than rest.MaxResponding others do not read their
 // responses.
 func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -503,7 +510,7 @@ func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 		defer r.close()
 		r.node[n1].b.sessions = []api.Session{testSession("nothing", n1, strings.Repeat("x", 1<<20))} // larger than a socket buffer
 		var slow []*pipelinedConn
-		for range 2 * maxResponding {
+		for range 2 * rest.MaxResponding {
 			l := r.pipelinedConn()
 			defer l.Close()
 			l.send("/v1/sessions?stale&wait=60s&index=" + r.revision())
@@ -517,7 +524,7 @@ func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 			t.Fatalf("%d are parked", n)
 		}
 		began := time.Now()
-		r.tr.must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
+		r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		if status, _ := l.readAnswer(); status != 200 || time.Since(began) > time.Second {
 			t.Errorf("%d after %v", status, time.Since(began))
 		}
@@ -558,19 +565,20 @@ func TestStopEndsWaits(t *testing.T) {
 // TestPanicWhileWaiting checks that a panic in a handler ends one connection only.
 func TestPanicWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTestCluster(t)
+		r := newTestCluster(t, func(_ peer.ID, c *Config) {
+			c.NextDue = func(fsm.Task, time.Time, int) []time.Time { panic("a defect") }
+		})
 		defer r.close()
 		l := r.pipelinedConn()
 		defer l.Close()
 		l.send("/v1/tasks?wait=60s&index=" + r.revision())
 		synctest.Wait()
-		r.node[n1].s.cfg.NextDue = func(fsm.Task, time.Time, int) []time.Time { panic("a defect") }
-		r.tr.must(t, &fsm.RequestRun{Task: "sales"})
+		r.tr.Must(t, &fsm.RequestRun{Task: "sales"})
 		if _, err := l.in.ReadByte(); err != io.EOF {
 			t.Errorf("after a panic: %v", err)
 		}
 		synctest.Wait()
-		got := r.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/whoami", token: r.tok.viewer})
+		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/whoami", token: r.tok.Viewer})
 		if n := parked(t, r.registry[n1]); n != 0 || got.status != 200 {
 			t.Errorf("%d are parked, %d", n, got.status)
 		}
@@ -583,10 +591,10 @@ func TestStaleReadsAskNobody(t *testing.T) { synctest.Test(t, testStaleReadsAskN
 func testStaleReadsAskNobody(t *testing.T) {
 	r := newTestCluster(t)
 	for _, rt := range routes() {
-		if rt.method != "GET" || rt.out == nil || rt.open || rt.pattern == "/v1/whoami" {
+		if rt.Method != "GET" || rt.Out == nil || rt.Open || rt.Pattern == "/v1/whoami" {
 			continue
 		}
-		if rt.pattern == "/v1/nodes/{id}/log" { // Reading a log writes an audit row, which needs a quorum.
+		if rt.Pattern == "/v1/nodes/{id}/log" { // Reading a log writes an audit row, which needs a quorum.
 			continue
 		}
 		q := r.sampleRequest(rt)
@@ -596,9 +604,9 @@ func testStaleReadsAskNobody(t *testing.T) {
 				sep = "&"
 			}
 		}
-		q.path, q.token = q.path+sep+"stale", r.tok.admin
+		q.path, q.token = q.path+sep+"stale", r.tok.Admin
 		before := r.node[n2].b.reads.Load()
-		if got := r.do(context.Background(), n2, originTCP, q); got.header.Get(api.HeaderStale) != "true" {
+		if got := r.do(context.Background(), n2, rest.OriginTCP, q); got.header.Get(api.HeaderStale) != "true" {
 			t.Errorf("%s: %d %s", q.path, got.status, got.body)
 		}
 		if n := r.node[n2].b.reads.Load() - before; n != 0 {

@@ -10,15 +10,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // sampleRequest returns a request that is valid enough to reach the route's handler. The objects that it names need not exist.
-func (r *testCluster) sampleRequest(rt route) request {
+func (r *testCluster) sampleRequest(rt rest.Route) request {
 	path := strings.NewReplacer("{path...}", "2030/jan.csv", "{key}/history", "log.level/history", "/v1/settings/{key}", "/v1/settings/log.level", "{node}/{engine}", "alpha/builtin",
-		"{name}", "sales", "{key}", "sales", "/v1/nodes/{id}", "/v1/nodes/gamma", "/v1/occurrences/{id}", "/v1/occurrences/sales@2026-01-01T00:00:00Z", "{id}", "nothing", "{user}", "ada", "{group}", "finance", "{document}", "sales").Replace(rt.pattern)
+		"{name}", "sales", "{key}", "sales", "/v1/nodes/{id}", "/v1/nodes/gamma", "/v1/occurrences/{id}", "/v1/occurrences/sales@2026-01-01T00:00:00Z", "{id}", "nothing", "{user}", "ada", "{group}", "finance", "{document}", "sales").Replace(rt.Pattern)
 	body := map[string]string{
 		"POST /v1/cluster/rename":           `{"name": "other"}`,
 		"POST /v1/central/move":             `{"to": "alpha"}`,
@@ -40,7 +42,7 @@ func (r *testCluster) sampleRequest(rt route) request {
 		"PUT /v1/license":                   `{"text": "NAMED_CALS;5"}`,
 		"POST /v1/license/check":            `{"text": "NAMED_CALS;5"}`,
 		"POST /v1/seats":                    `{"user": "ada"}`,
-		"POST /v1/sign-in":                  `{"token": "` + r.tok.viewer + `"}`,
+		"POST /v1/sign-in":                  `{"token": "` + r.tok.Viewer + `"}`,
 		"POST /v1/tokens":                   `{"name": "bot", "role": "viewer"}`,
 		"PUT /v1/libraries/{name}":          `{"copies": 1}`,
 		"POST /v1/internal/apply":           `{"items": [{}]}`,
@@ -54,14 +56,14 @@ func (r *testCluster) sampleRequest(rt route) request {
 
 		"POST /v1/warnings/acknowledge": `{"id": "task_failed/fails", "note": "the source was down"}`,
 		"POST /v1/warnings/silence":     `{"id": "task_failed/fails", "for": "1h"}`,
-	}[rt.method+" "+rt.pattern]
-	return request{method: rt.method, path: path, body: body}
+	}[rt.Method+" "+rt.Pattern]
+	return request{method: rt.Method, path: path, body: body}
 }
 
 // testCaller is a client and what it may do.
 type testCaller struct {
 	name   string
-	via    origin
+	via    rest.Origin
 	token  string
 	host   string
 	header map[string]string
@@ -72,34 +74,34 @@ type testCaller struct {
 
 // identities returns clients of all kinds. The scoped ones can access the objects that sampleRequest names.
 func (r *testCluster) identities() []testCaller {
-	r.tr.must(r.t, &fsm.UpdateNode{ID: n3, Tags: &[]string{"dmz"}})
-	sales := *r.tr.fsm.View().Task("sales")
+	r.tr.Must(r.t, &fsm.UpdateNode{ID: n3, Tags: &[]string{"dmz"}})
+	sales := *r.tr.FSM.View().Task("sales")
 	sales.Tag = "dmz"
-	r.tr.must(r.t, &fsm.PutTask{Task: sales})
+	r.tr.Must(r.t, &fsm.PutTask{Task: sales})
 	ids := []testCaller{
 		{name: "no token"},
 		{name: "garbage", token: "usht_garbage"},
-		{name: "unknown token", token: r.tok.unknown},
-		{name: "expired token", token: r.tok.expired},
-		{name: "revoked token", token: r.tok.revoked},
-		{name: "a join token's form", token: strings.Replace(r.tok.admin, "usht_", "ushj_", 1)},
-		{name: "a door's cookie", header: map[string]string{"Cookie": "usher=" + r.tok.admin}},
-		{name: "a door's cookie over TLS", header: map[string]string{"Cookie": "__Host-usher=" + r.tok.admin}},
-		{name: "a page of another site", token: r.tok.admin, header: map[string]string{"Origin": "https://evil.example"}, role: "admin"},
-		{name: "another name", token: r.tok.admin, host: "evil.example", role: "admin"},
+		{name: "unknown token", token: r.tok.Unknown},
+		{name: "expired token", token: r.tok.Expired},
+		{name: "revoked token", token: r.tok.Revoked},
+		{name: "a join token's form", token: strings.Replace(r.tok.Admin, "usht_", "ushj_", 1)},
+		{name: "a door's cookie", header: map[string]string{"Cookie": "usher=" + r.tok.Admin}},
+		{name: "a door's cookie over TLS", header: map[string]string{"Cookie": "__Host-usher=" + r.tok.Admin}},
+		{name: "a page of another site", token: r.tok.Admin, header: map[string]string{"Origin": "https://evil.example"}, role: "admin"},
+		{name: "another name", token: r.tok.Admin, host: "evil.example", role: "admin"},
 		{name: "a scheduler for some documents", token: r.token(fsm.RoleScheduler, []string{"sal*"}, nil), role: "scheduler", scoped: true},
 		{name: "an operator for some nodes", token: r.token(fsm.RoleOperator, nil, []string{"dmz"}), role: "operator", scoped: true},
-		{name: "socket", via: originSocket, role: "admin"},
-		{name: "server", via: originPeer, token: r.tok.admin},
-		{name: "edge", via: originPeer, host: "edge", token: r.tok.admin},
-		{name: "stranger", via: originPeer, host: "stranger", token: r.tok.admin},
+		{name: "socket", via: rest.OriginSocket, role: "admin"},
+		{name: "server", via: rest.OriginPeer, token: r.tok.Admin},
+		{name: "edge", via: rest.OriginPeer, host: "edge", token: r.tok.Admin},
+		{name: "stranger", via: rest.OriginPeer, host: "stranger", token: r.tok.Admin},
 	}
 	for _, role := range fsm.Roles() {
 		ids = append(ids, testCaller{name: string(role), token: r.token(role, nil, nil), role: string(role)})
 	}
 	for i := range ids {
 		if ids[i].via == "" {
-			ids[i].via = originTCP
+			ids[i].via = rest.OriginTCP
 		}
 	}
 	return ids
@@ -112,17 +114,17 @@ func (n accessRule) expects(method string, id testCaller) string {
 		return "wrong host"
 	case id.header["Origin"] != "" && method != http.MethodGet:
 		return "denied"
-	case (id.via == originPeer) != (n.peers != ""):
+	case (id.via == rest.OriginPeer) != (n.peers != ""):
 		return "absent"
-	case id.via == originPeer && !strings.Contains(n.peers, id.name):
+	case id.via == rest.OriginPeer && !strings.Contains(n.peers, id.name):
 		return "denied"
-	case id.via == originPeer:
+	case id.via == rest.OriginPeer:
 		return "in"
 	case n.open:
 		return "in"
 	case id.role == "":
 		return "unauthenticated"
-	case !slices.Contains(strings.Fields(n.role), id.role), id.scoped && !n.scoped, n.local && id.via == originTCP:
+	case !slices.Contains(strings.Fields(n.role), id.role), id.scoped && !n.scoped, n.local && id.via == rest.OriginTCP:
 		return "denied"
 	}
 	return "in"
@@ -144,10 +146,10 @@ func answerClass(got reply) string {
 }
 
 func TestEveryRouteWithEveryIdentity(t *testing.T) {
-	table, all := accessTable(), append(routes(), internalRoutes()...)
+	table, all := accessTable(), allRoutes()
 	for _, rt := range all {
-		if _, ok := table[rt.method+" "+rt.pattern]; !ok {
-			t.Errorf("%s %s has no row in accessTable", rt.method, rt.pattern)
+		if _, ok := table[rt.Method+" "+rt.Pattern]; !ok {
+			t.Errorf("%s %s has no row in accessTable", rt.Method, rt.Pattern)
 		}
 	}
 	if len(table) > len(all) {
@@ -163,24 +165,24 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 			r := newTestCluster(t)
 			id := r.identities()[i]
 			for _, rt := range all {
-				want := table[rt.method+" "+rt.pattern].expects(rt.method, id)
-				if rt.streams && want == "in" {
+				want := table[rt.Method+" "+rt.Pattern].expects(rt.Method, id)
+				if rt.Streams && want == "in" {
 					continue // never ends; see TestEventsNeedARole
 				}
 				r.tr.setLeader(n1) // An earlier route may have moved the leader.
 				q := r.sampleRequest(rt)
 				q.token, q.host, q.header = id.token, id.host, id.header
-				if tok, err := pki.ParseAPIToken(id.token); err == nil && rt.kind == fsm.KindSignOut {
+				if tok, err := pki.ParseAPIToken(id.token); err == nil && rt.Kind == fsm.KindSignOut {
 					q.path = "/v1/tokens/" + tok.ID() + "/sign-out"
 				}
-				if rt.pattern == "/v1/debug/cpu" {
+				if rt.Pattern == "/v1/debug/cpu" {
 					q.path += "?seconds=0" // The handler refuses that. A real profile would stop the fake clock.
 				}
 				ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second) // ends a stream that should have been refused
 				got := r.do(ctx, n1, id.via, q)
 				cancel()
 				if answerClass(got) != want {
-					t.Errorf("%s %s: %d %s, want %s", rt.method, rt.pattern, got.status, got.body, want)
+					t.Errorf("%s %s: %d %s, want %s", rt.Method, rt.Pattern, got.status, got.body, want)
 				}
 			}
 		})
@@ -189,26 +191,29 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 
 func TestRoutesAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
-	for _, rt := range append(routes(), internalRoutes()...) {
-		key := rt.method + " " + rt.pattern
+	for _, rt := range allRoutes() {
+		key := rt.Method + " " + rt.Pattern
 		if seen[key] {
 			t.Errorf("%s is there twice", key)
 		}
 		seen[key] = true
-		internal := strings.HasPrefix(rt.pattern, "/v1/internal/")
-		if !internal && rt.role == "" && !rt.open {
+		internal := strings.HasPrefix(rt.Pattern, "/v1/internal/")
+		if internal != rt.Internal {
+			t.Errorf("%s is served on the wrong listener", key)
+		}
+		if !internal && rt.Role == "" && !rt.Open {
 			t.Errorf("%s has no role", key)
 		}
-		if internal && (rt.role != "" || rt.open) {
+		if internal && (rt.Role != "" || rt.Open) {
 			t.Errorf("%s is internal and has a role", key)
 		}
-		if rt.open && rt.pattern != "/v1/health" && rt.pattern != "/v1/sign-in" && rt.pattern != "/v1/sign-in/links/{code}" {
+		if rt.Open && rt.Pattern != "/v1/health" && rt.Pattern != "/v1/sign-in" && rt.Pattern != "/v1/sign-in/links/{code}" {
 			t.Errorf("%s is open", key)
 		}
-		if rt.kind != 0 && (rt.kind.Proposer() != fsm.ByOperator || rt.role != rt.kind.Role()) {
-			t.Errorf("%s: role %q, its command needs %q", key, rt.role, rt.kind.Role())
+		if rt.Kind != 0 && (rt.Kind.Proposer() != fsm.ByOperator || rt.Role != rt.Kind.Role()) {
+			t.Errorf("%s: role %q, its command needs %q", key, rt.Role, rt.Kind.Role())
 		}
-		if rt.summary == "" || rt.status == 0 {
+		if rt.Summary == "" || rt.Status == 0 {
 			t.Errorf("%s has no summary or status", key)
 		}
 	}
@@ -237,21 +242,21 @@ func TestRoleMessages(t *testing.T) { synctest.Test(t, testRoleMessages) }
 
 func testRoleMessages(t *testing.T) {
 	r := newTestCluster(t)
-	got := r.do(context.Background(), n1, originTCP, request{method: http.MethodPost, path: "/v1/tasks/sales/run", token: r.tok.viewer})
+	got := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodPost, path: "/v1/tasks/sales/run", token: r.tok.Viewer})
 	p := got.problem(t)
 	if got.status != http.StatusForbidden || p.Code != api.CodeDenied || !strings.Contains(p.Detail, "operator") || p.Next == "" {
 		t.Errorf("%d %s", got.status, got.body)
 	}
-	for _, tok := range []string{"", r.tok.unknown, r.tok.revoked} {
-		got := r.do(context.Background(), n1, originTCP, request{method: http.MethodGet, path: "/v1/status", token: tok})
+	for _, tok := range []string{"", r.tok.Unknown, r.tok.Revoked} {
+		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodGet, path: "/v1/status", token: tok})
 		if got.status != http.StatusUnauthorized || got.header.Get("WWW-Authenticate") == "" || got.problem(t).Code != api.CodeUnauthenticated {
 			t.Errorf("token %.8q: %d %v", tok, got.status, got.header)
 		}
 	}
 	// An attacker learns nothing: an unknown ID and a wrong secret look the same.
-	wrong := forgeToken(t, r.tok.admin)
-	a := r.do(context.Background(), n1, originTCP, request{method: http.MethodGet, path: "/v1/status", token: wrong})
-	b := r.do(context.Background(), n1, originTCP, request{method: http.MethodGet, path: "/v1/status", token: r.tok.unknown})
+	wrong := statetest.ForgeToken(t, r.tok.Admin)
+	a := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodGet, path: "/v1/status", token: wrong})
+	b := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodGet, path: "/v1/status", token: r.tok.Unknown})
 	if string(a.body) != string(b.body) {
 		t.Errorf("wrong secret: %s\nunknown ID:   %s", a.body, b.body)
 	}
@@ -483,4 +488,14 @@ func accessTable() map[string]accessRule {
 
 		"POST /v1/internal/sessions/{id}/move": {peers: "server"},
 	}
+}
+
+// routes returns the public routes.
+func routes() []rest.Route {
+	return slices.DeleteFunc(allRoutes(), func(r rest.Route) bool { return r.Internal })
+}
+
+// allRoutes returns the public and the internal routes.
+func allRoutes() []rest.Route {
+	return slices.DeleteFunc(slices.Clone(New(Config{}).Routes()), func(r rest.Route) bool { return !r.Public() && !r.Internal })
 }

@@ -11,154 +11,27 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestScope(t *testing.T) {
-	docs, tags := &scope{Documents: []string{"sales*", "hr"}}, &scope{Tags: []string{"night", "dmz"}}
-	both := &scope{Documents: docs.Documents, Tags: tags.Tags}
-	named := &scope{Tasks: []string{"load*"}}
-	tr := newSharedState()
-	tr.seed(t)
-	tr.must(t, &fsm.PutApplication{Application: fsm.Application{Name: "finance", Hosts: []string{"finance.example"}, Engines: []string{"finance-*"}}})
-	v := tr.fsm.View()
-	task := func(document, tag string) func(*scope) bool {
-		return func(s *scope) bool { return s.includesTask(v, &fsm.Task{Document: document, Tag: tag}) }
-	}
-	node := func(tags ...string) func(*scope) bool { return func(s *scope) bool { return s.includesNode(tags) } }
-	call := &fsm.Task{Name: "load-it", Action: fsm.ActionHTTP, Tag: "dmz"}
-	sales := &fsm.Task{Name: "sales", Document: "sales"}
-	finance := &scope{Documents: []string{"finance:*"}}
-	for _, c := range []struct {
-		s    *scope
-		t    *fsm.Task
-		want bool
-	}{
-		{named, call, true}, {named, sales, false}, {docs, call, false}, {tags, call, true}, {&scope{Documents: docs.Documents, Tasks: named.Tasks}, sales, false},
-		{docs, &fsm.Task{Document: "sales", Engine: "finance-1"}, false}, {docs, &fsm.Task{Document: "sales", Engine: "main"}, true},
-		{finance, &fsm.Task{Document: "sales", Engine: "finance-1"}, true}, {finance, &fsm.Task{Document: "sales"}, false},
-		{finance, &fsm.Task{Document: "../hr", Engine: "finance-1"}, false},
-	} {
-		if got := c.s.includesTask(v, c.t); got != c.want {
-			t.Errorf("task %s is inside of %s: %t", c.t.Name, c.s, got)
-		}
-	}
-	if named.includesSession(fsm.View{}, api.Session{}) || named.filterDocument(fsm.View{}, &api.Document{Key: "sales", Tasks: []string{"load"}}) || named.includesNode([]string{"dmz"}) {
-		t.Error("a token for some tasks is for more")
-	}
-	cases := []struct {
-		name                    string
-		inside                  func(*scope) bool
-		all, docs, tagged, both bool
-	}{
-		{"a task", task("sales-eu", "night"), true, true, true, true},
-		{"a task that runs anywhere", task("sales", ""), true, true, false, false},
-		{"a task of another tag", task("hr", "day"), true, true, false, false},
-		{"a task for another document", task("HR", "dmz"), true, false, true, false},
-		{"a task for a path out of a document", task("sales/../salaries", "dmz"), true, false, true, false},
-		{"the same the other way", task(`sales\..\salaries`, "dmz"), true, false, true, false},
-		{"a task that was removed", func(s *scope) bool { return s.includesTask(v, nil) }, true, false, false, false},
-		{"a node", node("big", "dmz"), true, false, true, true},
-		{"a node of another tag", node("big"), true, false, false, false},
-		{"a node without tags", node(), true, false, false, false},
-	}
-	for _, c := range cases {
-		got := []bool{c.inside(nil), c.inside(docs), c.inside(tags), c.inside(both)}
-		if want := []bool{c.all, c.docs, c.tagged, c.both}; !cmp.Equal(got, want) {
-			t.Errorf("%s: everything, documents, tags, both: %v, want %v", c.name, got, want)
-		}
-	}
-}
-
-// permitCases returns commands, and whether each of two scoped tokens may propose them. One token is limited to the documents
-// sales*, the other to the tag dmz. The only task is sales, which has no tag. Only the node gamma has the tag.
-func permitCases() map[string]struct {
-	cmd          fsm.Command
-	docs, tagged bool
-} {
-	put := func(name, document, tag string) fsm.Command {
-		return &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Tag: tag}}
-	}
-	type c = struct {
-		cmd          fsm.Command
-		docs, tagged bool
-	}
-	return map[string]c{
-		"a new task":                  {put("new", "sales-eu", "dmz"), true, true},
-		"a new one outside":           {put("new", "hr", ""), false, false},
-		"changed within":              {put("sales", "sales-eu", "dmz"), true, false},
-		"taken out":                   {put("sales", "hr", "dmz"), false, false},
-		"taken over":                  {put("hr", "sales", "dmz"), false, false},
-		"a call":                      {&fsm.PutTask{Task: fsm.Task{Name: "new", Action: fsm.ActionHTTP, Tag: "dmz"}}, false, false},
-		"a chain out of it":           {&fsm.PutTask{Task: fsm.Task{Name: "new", Document: "sales", Tag: "dmz", Triggers: []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{"hr"}}}}}, false, false},
-		"run":                         {&fsm.RequestRun{Task: "sales"}, true, false},
-		"run outside":                 {&fsm.RequestRun{Task: "hr"}, false, false},
-		"cancelled":                   {&fsm.CancelOccurrence{OccurrenceID: fsm.OccurrenceID{Task: "sales"}}, true, false},
-		"cancelled outside":           {&fsm.CancelOccurrence{OccurrenceID: fsm.OccurrenceID{Task: "hr"}}, false, false},
-		"paused":                      {&fsm.PauseTask{Name: "sales"}, true, false},
-		"paused outside":              {&fsm.PauseTask{Name: "hr"}, false, false},
-		"removed":                     {&fsm.RemoveTask{Name: "sales"}, true, false},
-		"removed outside":             {&fsm.RemoveTask{Name: "hr"}, false, false},
-		"removed already":             {&fsm.RemoveTask{Name: "none"}, true, true},
-		"a node":                      {&fsm.SetNodeState{ID: n3}, false, true},
-		"a node outside":              {&fsm.SetNodeState{ID: n1}, false, false},
-		"a drain":                     {&fsm.DrainNode{ID: n3}, false, true},
-		"a drain outside":             {&fsm.DrainNode{ID: n1}, false, false},
-		"a command for admins":        {&fsm.SetSetting{Key: "log.level", Value: "warn"}, false, false},
-		"a command that has no scope": {&fsm.UpdateNode{ID: n3}, false, false},
-		"another's browsers":          {&fsm.SignOut{ID: "other"}, false, false},
-		"one's own browsers":          {&fsm.SignOut{ID: "mine"}, true, true},
-	}
-}
-
-func TestPermits(t *testing.T) {
-	tr := newSharedState()
-	tr.seed(t)
-	tr.must(t, &fsm.UpdateNode{ID: n3, Tags: &[]string{"dmz"}})
-	tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
-	v := tr.fsm.View()
-	who := caller{kind: fsm.ActorToken, id: "mine", role: fsm.RoleOperator}
-	for name, c := range permitCases() {
-		for _, s := range []struct {
-			scope *scope
-			want  bool
-		}{{&scope{Documents: []string{"sales*"}}, c.docs}, {&scope{Tags: []string{"dmz"}}, c.tagged}} {
-			who.scope = s.scope
-			if p := checkPermission(v, who, c.cmd); (p == nil) != s.want || p != nil && (p.Status != http.StatusForbidden && p.Status != http.StatusNotFound || p.Detail == "") {
-				t.Errorf("%s, for %s: %v, want %v", name, s.scope, p, s.want)
-			}
-		}
-		who.scope = nil
-		if p := checkPermission(v, who, c.cmd); (p == nil) == (name == "another's browsers") {
-			t.Errorf("%s, for everything: %v", name, p)
-		}
-	}
-	root := caller{kind: fsm.ActorLocal, id: "root", role: fsm.RoleAdmin}
-	if p := checkPermission(v, root, &fsm.SignOut{ID: "other"}); p != nil {
-		t.Errorf("an admin signs out another's browsers: %v", p)
-	}
-	if p := checkPermission(v, caller{kind: fsm.ActorLocal, id: "mine", role: fsm.RoleViewer}, &fsm.SignOut{ID: "mine"}); p == nil {
-		t.Error("a user of the socket is taken for a token of the same name")
-	}
-}
-
 // TestLeaderChecksTheScope checks that the leader enforces a token's scope even if the forwarding follower does not.
 func TestLeaderChecksTheScope(t *testing.T) { synctest.Test(t, testLeaderChecksTheScope) }
 
 func testLeaderChecksTheScope(t *testing.T) {
 	r := newTestCluster(t)
-	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
 	limited := r.token(fsm.RoleOperator, []string{"sales"}, nil)
-	who, _ := checkToken(r.tr.fsm.View(), limited, r.tr.Now())
 	ctx := rpc.WithCredential(context.Background(), limited)
 	for i, c := range []struct {
 		cmd  fsm.Command
 		good bool
-	}{{&fsm.RequestRun{Task: "sales"}, true}, {&fsm.RequestRun{Task: "hr"}, false}, {&fsm.SetNodeState{ID: n3, State: peer.StateStandby}, false}, {&fsm.SignOut{ID: "other"}, false}, {&fsm.SignOut{ID: who.id}, true}} {
-		_, err := r.node[n2].f.Apply(ctx, n1, fsm.Proposal{ID: fsm.CommandID{byte(i + 1)}, Actor: fsm.Actor{Kind: fsm.ActorToken, ID: who.id}, Command: c.cmd})
+	}{{&fsm.RequestRun{Task: "sales"}, true}, {&fsm.RequestRun{Task: "hr"}, false}, {&fsm.SetNodeState{ID: n3, State: peer.StateStandby}, false}, {&fsm.SignOut{ID: "other"}, false}, {&fsm.SignOut{ID: statetest.TokenID(limited)}, true}} {
+		_, err := r.node[n2].f.Apply(ctx, n1, fsm.Proposal{ID: fsm.CommandID{byte(i + 1)}, Actor: fsm.Actor{Kind: fsm.ActorToken, ID: statetest.TokenID(limited)}, Command: c.cmd})
 		var p *api.Problem
 		if c.good && err != nil || !c.good && (!errors.As(err, &p) || p.Code != api.CodeDenied && p.Code != api.CodeNotFound) {
 			t.Errorf("%+v: %v", c.cmd, err)
@@ -174,12 +47,12 @@ func TestLimitedTokensSeeTheirScope(t *testing.T) { synctest.Test(t, testLimited
 
 func testLimitedTokensSeeTheirScope(t *testing.T) {
 	r := newTestCluster(t)
-	r.tr.must(t, &fsm.UpdateNode{ID: n2, Tags: &[]string{"dmz"}})
-	r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Tag: "dmz", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
+	r.tr.Must(t, &fsm.UpdateNode{ID: n2, Tags: &[]string{"dmz"}})
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Tag: "dmz", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
 	for _, name := range []string{"hr", "sales"} {
-		r.tr.must(t, &fsm.RequestRun{Task: name})
+		r.tr.Must(t, &fsm.RequestRun{Task: name})
 	}
-	run := r.tr.fsm.View().Occurrences("hr")[0]
+	run := r.tr.FSM.View().Occurrences("hr")[0]
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales"), testSession("s2", n1, "hr"), testSession("s3", n1, "sales", "hr"), testSession("s4", n1)}
 	r.node[n2].b.sessions = []api.Session{testSession("s5", n2, "sales"), testSession("s6", n2)}
 	docs, tags := r.token(fsm.RoleOperator, []string{"sales*"}, nil), r.token(fsm.RoleOperator, nil, []string{"dmz"})
@@ -191,7 +64,7 @@ func testLimitedTokensSeeTheirScope(t *testing.T) {
 		{"/v1/occurrences?state=open", "sales", "hr"},
 		{"/v1/occurrences?task=hr", "404", "hr"},
 		{"/v1/tasks/hr/occurrences", "404", "hr"},
-		{"/v1/occurrences/" + occurrenceID(fsm.OccurrenceID{Task: "hr", Due: run.Due}), "404", "hr"},
+		{"/v1/occurrences/" + fsm.OccurrenceID{Task: "hr", Due: run.Due}.String(), "404", "hr"},
 		{"/v1/sessions", "s1 s5", "s5 s6"},
 		{"/v1/sessions?limit=1", "s1", "s5"},
 		{"/v1/sessions/s2", "404", "404"},
@@ -208,14 +81,14 @@ func testLimitedTokensSeeTheirScope(t *testing.T) {
 	}
 	for _, c := range cases {
 		for i, tok := range []string{docs, tags} {
-			got := r.do(context.Background(), n1, originTCP, request{method: "GET", path: c.path, token: tok})
+			got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: c.path, token: tok})
 			if want := []string{c.docs, c.tags}[i]; seenIn(t, got) != want {
 				t.Errorf("%s with token %d: %s, want %q\n%s", c.path, i, seenIn(t, got), want, got.body)
 			}
 		}
 	}
 	first, err := r.client(n1, docs).Sessions(context.Background(), api.SessionFilter{}, api.Page(1, ""))
-	if err != nil || first.Next != cursorOf(sessionKey(first.Items[0])) {
+	if err != nil || first.Next != sessionCursor(first.Items[0]) {
 		t.Fatalf("a cursor names what is outside: %+v, %v", first, err)
 	}
 	if next, err := r.client(n1, docs).Sessions(context.Background(), api.SessionFilter{}, api.Page(1, first.Next)); err != nil || len(next.Items) != 1 || next.Items[0].ID != "s5" || next.Next != "" {
@@ -225,13 +98,13 @@ func testLimitedTokensSeeTheirScope(t *testing.T) {
 		"/v1/tasks/sales/run": {201, 404}, "/v1/tasks/hr/run": {404, 201}, "/v1/nodes/beta/drain": {404, 200}, "/v1/nodes/alpha/drain": {404, 404},
 	} {
 		for i, tok := range []string{docs, tags} {
-			if got := r.do(context.Background(), n1, originTCP, request{method: "POST", path: path, token: tok}); got.status != want[i] {
+			if got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "POST", path: path, token: tok}); got.status != want[i] {
 				t.Errorf("%s with token %d: %d, want %d: %s", path, i, got.status, want[i], got.body)
 			}
 		}
 	}
 	for id, want := range map[string]int{"s2": 404, "s3": 404, "s1": 200} {
-		if got := r.do(context.Background(), n1, originTCP, request{method: "DELETE", path: "/v1/sessions/" + id, token: docs}); got.status != want {
+		if got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "DELETE", path: "/v1/sessions/" + id, token: docs}); got.status != want {
 			t.Errorf("end session %s: %d %s", id, got.status, got.body)
 		}
 	}
@@ -244,21 +117,21 @@ func TestScopeWhereCaseDoesNotCount(t *testing.T) { synctest.Test(t, testScopeWh
 
 func testScopeWhereCaseDoesNotCount(t *testing.T) {
 	r := newTestCluster(t)
-	r.tr.must(t, &fsm.SetSetting{Key: "document.ignore_case", Value: "true"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "document.ignore_case", Value: "true"})
 	for name, document := range map[string]string{"upper": "Finance 1", "lower": "finance 2"} {
-		r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
+		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
 	}
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "finance 2026.qvw"), testSession("s2", n1, "hr"), testSession("s3", n1, "finance/../hr")}
 	limited := r.token(fsm.RoleScheduler, []string{"Finance*"}, nil)
 	for path, want := range map[string]string{
 		"/v1/sessions": "s1", "/v1/sessions?document=Finance%202026.QVW": "s1", "/v1/tasks": "upper", "/v1/documents/FINANCE%201": "finance 1",
 	} {
-		if got := r.do(context.Background(), n1, originTCP, request{method: "GET", path: path, token: limited}); seenIn(t, got) != want {
+		if got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: path, token: limited}); seenIn(t, got) != want {
 			t.Errorf("%s: %s, want %q", path, got.body, want)
 		}
 	}
 	for document, good := range map[string]bool{"Finance 3": true, "finance 3": false, "Finance/../hr": false, `Finance\\..\\hr`: false} {
-		got := r.do(context.Background(), n1, originTCP, request{method: "PUT", path: "/v1/tasks/mine", body: `{"document": "` + document + `", "every": "1h"}`, token: limited})
+		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "PUT", path: "/v1/tasks/mine", body: `{"document": "` + document + `", "every": "1h"}`, token: limited})
 		if good != (got.status/100 == 2) || !good && got.status != http.StatusForbidden {
 			t.Errorf("a task for %s: %d: %s", document, got.status, got.body)
 		}
@@ -272,16 +145,16 @@ func TestLimitedTokensLearnNoNames(t *testing.T) { synctest.Test(t, testLimitedT
 func testLimitedTokensLearnNoNames(t *testing.T) {
 	r := newTestCluster(t)
 	for _, name := range []string{"pay", "old"} {
-		r.tr.must(t, &fsm.PutTask{Task: fsm.Task{Name: name, Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
-		r.tr.must(t, &fsm.RequestRun{Task: name})
-		run := r.tr.fsm.View().Occurrences(name)[0]
-		fence := r.tr.must(t, &fsm.ClaimOccurrence{OccurrenceID: run.ID(), Attempt: 1, Node: n1, Engine: "main"}).Revision
-		r.tr.must(t, &fsm.StartOccurrence{OccurrenceID: run.ID(), Fence: fence, Node: n1})
+		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: name, Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
+		r.tr.Must(t, &fsm.RequestRun{Task: name})
+		run := r.tr.FSM.View().Occurrences(name)[0]
+		fence := r.tr.Must(t, &fsm.ClaimOccurrence{OccurrenceID: run.ID(), Attempt: 1, Node: n1, Engine: "main"}).Revision
+		r.tr.Must(t, &fsm.StartOccurrence{OccurrenceID: run.ID(), Fence: fence, Node: n1})
 	}
-	old := r.tr.fsm.View().Occurrences("old")[0].ID()
-	r.tr.must(t, &fsm.RemoveTask{Name: "old"})
+	old := r.tr.FSM.View().Occurrences("old")[0].ID()
+	r.tr.Must(t, &fsm.RemoveTask{Name: "old"})
 	limited := r.token(fsm.RoleScheduler, []string{"sales*"}, nil)
-	due := strings.TrimPrefix(occurrenceID(old), "old@")
+	due := strings.TrimPrefix(old.String(), "old@")
 	for _, c := range []request{
 		{method: "GET", path: "/v1/tasks/%"},
 		{method: "DELETE", path: "/v1/tasks/%"},
@@ -299,7 +172,7 @@ func testLimitedTokensLearnNoNames(t *testing.T) {
 	} {
 		ask := func(name string) string {
 			q := request{method: c.method, path: strings.Replace(c.path, "%", name, 1), body: strings.Replace(c.body, "%", name, 1), token: limited}
-			return strings.ReplaceAll(string(r.do(context.Background(), n1, originTCP, q).body), name, "NAME")
+			return strings.ReplaceAll(string(r.do(context.Background(), n1, rest.OriginTCP, q).body), name, "NAME")
 		}
 		none := ask("xyz")
 		for _, name := range []string{"pay", "old"} {
@@ -308,7 +181,7 @@ func testLimitedTokensLearnNoNames(t *testing.T) {
 			}
 		}
 	}
-	if o := r.tr.fsm.View().Occurrence(old); o.Cancel != "" {
+	if o := r.tr.FSM.View().Occurrence(old); o.Cancel != "" {
 		t.Error("a run of a removed task was cancelled")
 	}
 }

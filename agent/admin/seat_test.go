@@ -21,7 +21,7 @@ func testSeats(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1\nDOCUMENT_CALS;3\nSESSION_CALS;2\nUSAGE_CALS;1")
-	r.tr.must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
 	c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
 	if s, err := c.AssignSeat(ctx, api.SeatSpec{User: `CORP\ada`}); err != nil || s.Kind != "named" || s.State != api.SeatAssigned || !strings.HasPrefix(s.By, "token:") {
 		t.Errorf("%+v, %v", s, err)
@@ -35,14 +35,14 @@ func testSeats(t *testing.T) {
 		}
 	}
 	take := func(n byte, node peer.ID, user, document, machine string) {
-		r.tr.must(t, &fsm.TakeSeat{Session: fsm.SessionID{n}, Node: node, Engine: "builtin", User: user, Document: document, Machine: machine})
+		r.tr.Must(t, &fsm.TakeSeat{Session: fsm.SessionID{n}, Node: node, Engine: "builtin", User: user, Document: document, Machine: machine})
 	}
 	take(1, n1, `CORP\ada`, "x", "192.0.2.1")
 	take(2, n1, "", "x", "192.0.2.2")
 	take(3, n3, "eve", "x", "192.0.2.3")
 	take(4, n3, "fay", "x", "192.0.2.4")
-	r.tr.must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{3}}})
-	r.tr.must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{4}}})
+	r.tr.Must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{3}}})
+	r.tr.Must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{4}}})
 
 	list := func(f api.SeatFilter) string {
 		t.Helper()
@@ -89,7 +89,7 @@ func testSeats(t *testing.T) {
 	if _, err := c.Seats(ctx, api.SeatFilter{Kind: "golden"}); problemCode(err) != api.CodeInvalid {
 		t.Errorf("a kind that there is not: %v", err)
 	}
-	r.tr.must(t, &fsm.LeaveSeats{Node: n1, Sessions: []fsm.SessionID{{1}}})
+	r.tr.Must(t, &fsm.LeaveSeats{Node: n1, Sessions: []fsm.SessionID{{1}}})
 	if l, err := c.Seats(ctx, api.SeatFilter{Kind: "named"}); err != nil || len(l.Items) != 1 || l.Items[0].Used.Before(l.Items[0].Since) {
 		t.Errorf("when its user came last: %+v, %v", l.Items, err)
 	}
@@ -128,7 +128,7 @@ func testSeatsOfUsersInUpperCase(t *testing.T) {
 		}
 	}
 	assign("Ada")
-	r.tr.must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
 	assign("ada")
 	if l, err := c.Seats(ctx, api.SeatFilter{User: "ADA"}); err != nil || len(l.Items) != 1 || l.Items[0].User != "ada" {
 		t.Errorf("%+v, %v", l.Items, err)
@@ -171,12 +171,12 @@ func testSeatsByGroup(t *testing.T) {
 	if g, err := c.PutSeatGroup(ctx, "CN=Board, DC=Corp"); err != nil || g.Group != "cn=board,dc=corp" || len(g.Warnings) != 2 {
 		t.Errorf("%+v, %v", g, err)
 	}
-	r.tr.must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
-	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "sign-in"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "sign-in"})
 	if g, err := c.PutSeatGroup(ctx, "finance"); err != nil || len(g.Warnings) != 0 {
 		t.Errorf("%+v, %v", g, err)
 	}
-	r.tr.must(t, &fsm.SeatMember{Node: n1, User: "ada", Group: "finance"})
+	r.tr.Must(t, &fsm.SeatMember{Node: n1, User: "ada", Group: "finance"})
 	if l, err := c.SeatGroups(ctx); err != nil || len(l.Items) != 2 || l.Items[0].Users != 0 || l.Items[1].Users != 1 || l.Items[1].InUse != 0 {
 		t.Errorf("%+v, %v", l.Items, err)
 	}

@@ -2,15 +2,32 @@ package admin
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	record "github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport/memnet"
 )
 
 func TestSessionsOfAllNodes(t *testing.T) { synctest.Test(t, testSessionsOfAllNodes) }
@@ -31,7 +48,7 @@ func testSessionsOfAllNodes(t *testing.T) {
 			var got []string
 			cursor := ""
 			for {
-				page, err := r.client(via, r.tok.viewer).Sessions(ctx, api.SessionFilter{}, api.Page(limit, cursor))
+				page, err := r.client(via, r.tok.Viewer).Sessions(ctx, api.SessionFilter{}, api.Page(limit, cursor))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -50,7 +67,7 @@ func testSessionsOfAllNodes(t *testing.T) {
 			}
 		}
 	}
-	c := r.client(n1, r.tok.operator)
+	c := r.client(n1, r.tok.Operator)
 	for _, k := range []struct {
 		f    api.SessionFilter
 		want int
@@ -93,14 +110,14 @@ func TestSilentNodesAreNamed(t *testing.T) {
 		r.node[n1].b.sessions = []api.Session{testSession("near", n1)}
 		r.node[n2].b.sessions = []api.Session{testSession("far", n2)}
 		r.net.Cut(r.node[n1].host, r.node[n2].host)
-		c := r.client(n1, r.tok.operator)
+		c := r.client(n1, r.tok.Operator)
 		defer c.Close()
 		began := time.Now()
 		got, err := c.Sessions(context.Background(), api.SessionFilter{})
 		if err != nil || len(got.Items) != 1 || len(got.Missing) == 0 || got.Missing[0].Name != "beta" {
 			t.Errorf("%+v, %v", got, err)
 		}
-		if took := time.Since(began); took > peerTimeout+100*time.Millisecond {
+		if took := time.Since(began); took > rest.PeerTimeout+100*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
 		var p *api.Problem
@@ -115,19 +132,6 @@ func TestSilentNodesAreNamed(t *testing.T) {
 	})
 }
 
-// TestFailedNodesAreNotAsked also checks the exception: a node that is cut off sees all others as failed, and queries them anyway.
-func TestFailedNodesAreNotAsked(t *testing.T) { synctest.Test(t, testFailedNodesAreNotAsked) }
-
-func testFailedNodesAreNotAsked(t *testing.T) {
-	r := newTestCluster(t)
-	for _, quorum := range []bool{true, false} {
-		s := clusterState{view: r.tr.fsm.View(), self: n1, raft: RaftStatus{Quorum: quorum}, peers: peersByID{n2: {Status: peer.StatusFailed}}}
-		if got := withLists(s).sessionNodes(); slices.Contains(got, n2) == quorum || !slices.Contains(got, n1) || !slices.Contains(got, n3) {
-			t.Errorf("with a majority: %v; asked are %v", quorum, got)
-		}
-	}
-}
-
 // TestMoveSession checks that a caller who may end a session may also move it, on any node, and that the move is audited.
 func TestMoveSession(t *testing.T) { synctest.Test(t, testMoveSession) }
 
@@ -137,7 +141,7 @@ func testMoveSession(t *testing.T) {
 	far := testSession("0123456789abcdef0123456789abcdef", n2)
 	far.User = "ada"
 	r.node[n2].b.sessions = []api.Session{far}
-	c := r.client(n1, r.tok.operator)
+	c := r.client(n1, r.tok.Operator)
 	var p *api.Problem
 	for _, k := range []struct {
 		id     string
@@ -146,7 +150,7 @@ func testMoveSession(t *testing.T) {
 		detail string
 	}{
 		{"none", api.SessionMove{}, 404, `there is no session "none"`},
-		{far.ID, api.SessionMove{From: peer.MakeEngineID(n1, "builtin")}, 409, "the session has moved meanwhile, to beta/builtin"},
+		{far.ID, api.SessionMove{From: peer.MakeEngineID(n1, "builtin")}, 409, "the session has already moved to beta/builtin"},
 		{far.ID, api.SessionMove{To: "delta"}, 404, `there is no node "delta"`},
 		{far.ID, api.SessionMove{To: "alpha/qvs"}, 422, `node alpha has no engine "qvs"`},
 		{far.ID, api.SessionMove{To: "beta"}, 409, "beta/builtin has the session already"},
@@ -155,7 +159,7 @@ func testMoveSession(t *testing.T) {
 			t.Errorf("%+v: %+v, want %d %s", k.move, err, k.status, k.detail)
 		}
 	}
-	if _, err := r.client(n1, r.tok.viewer).MoveSession(ctx, far.ID, api.SessionMove{}); !errors.As(err, &p) || p.Code != api.CodeDenied {
+	if _, err := r.client(n1, r.tok.Viewer).MoveSession(ctx, far.ID, api.SessionMove{}); !errors.As(err, &p) || p.Code != api.CodeDenied {
 		t.Errorf("a viewer: %v", err)
 	}
 	got, err := c.MoveSession(ctx, far.ID, api.SessionMove{To: "alpha/builtin", From: far.Engine})
@@ -165,5 +169,244 @@ func testMoveSession(t *testing.T) {
 	rows, err := c.Audit(ctx, api.AuditFilter{Action: "session.move"})
 	if err != nil || len(rows.Items) != 1 || rows.Items[0].Target != "0123456789abcdef" || rows.Items[0].Detail != "of ada from beta/builtin to alpha/builtin" {
 		t.Errorf("the audit has %+v, %v", rows.Items, err)
+	}
+}
+
+// changingBackend returns the sessions in first once, if they are set, and then its own.
+type changingBackend struct {
+	*fakeBackend
+	first atomic.Pointer[[]api.Session]
+}
+
+func (b *changingBackend) Sessions(f rpc.SessionFilter) []api.Session {
+	if first := b.first.Swap(nil); first != nil {
+		return *first
+	}
+	return b.fakeBackend.Sessions(f)
+}
+
+// sessionCursor returns the cursor of the page that follows a session in the default order.
+func sessionCursor(s api.Session) string { return rest.CursorOf(s.ID + "\x00" + string(s.Engine)) }
+
+// newManyNodes simulates a hundred more nodes. hangs selects those that never respond. If ages is set, the busiest node's sessions
+// become the oldest of all after its first response.
+func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bool) (client *rpc.Client, newest []string) {
+	t.Helper()
+	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	hash := join.Hash()
+	tr.Must(t, &fsm.CreateJoinToken{ID: join.ID(), Hash: hash[:], Uses: 100, Expires: fsm.StampOf(tr.Now().Add(time.Hour))})
+	host, ports := memnet.New().Host("many", "10.0.1.1"), map[peer.ID]string{}
+	listen := func(port string) net.Listener {
+		ln, err := host.Listen(t.Context(), "tcp", port)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return ln
+	}
+	var served sync.WaitGroup
+	t.Cleanup(served.Wait)
+	var all []api.Session
+	for i := range 100 {
+		id := peer.ID(fmt.Sprintf("bbbbbbbbbbbbbb%c%c", 'a'+i/20, 'a'+i%20))
+		tr.Must(t, &fsm.AdmitNode{TokenID: join.ID(), Node: statetest.Node(id, fmt.Sprintf("many-%02d", i), peer.ClassServer)})
+		b := &changingBackend{fakeBackend: &fakeBackend{sharedState: tr, self: id}}
+		for n := range 60 {
+			seen := statetest.Epoch().Add(-time.Duration(n*101+i) * time.Second)
+			if i == 7 { // This node has most of the newest sessions.
+				seen = statetest.Epoch().Add(-time.Duration(n) * time.Second)
+			}
+			b.sessions = append(b.sessions, api.Session{ID: fmt.Sprintf("%02d-%02d", i, n), Engine: peer.MakeEngineID(id, "builtin"), LastSeen: seen})
+		}
+		if i == 7 && ages {
+			b.first.Store(new(slices.Clone(b.sessions)))
+			for n := range b.sessions {
+				b.sessions[n].LastSeen = b.sessions[n].LastSeen.Add(-24 * time.Hour)
+			}
+		}
+		if hangs(i) {
+			continue
+		}
+		all = append(all, b.sessions...)
+		cfg := testConfig(t, b.fakeBackend)
+		cfg.Backend, ports[id] = b, fmt.Sprint(":", 20000+i)
+		ln := listen(ports[id])
+		served.Go(func() {
+			_ = New(cfg).ServePeers(t.Context(), ln, func(net.Conn) (peer.ID, peer.Class, bool) { return n1, peer.ClassServer, true })
+		})
+	}
+	hanging := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })}
+	go hanging.Serve(listen(":14747"))
+	t.Cleanup(func() { _ = hanging.Close() })
+	client = rpc.NewClient(func(ctx context.Context, id peer.ID) (net.Conn, error) {
+		port, responds := ports[id]
+		if !responds {
+			port = ":14747"
+		}
+		return host.DialContext(ctx, "tcp", host.IP()+port)
+	}, tr.FSM.View)
+	t.Cleanup(client.Close)
+	slices.SortFunc(all, func(a, b api.Session) int {
+		if c := b.LastSeen.Compare(a.LastSeen); c != 0 {
+			return c
+		}
+		return strings.Compare(a.ID, b.ID)
+	})
+	for _, s := range all {
+		newest = append(newest, s.ID)
+	}
+	return client, newest
+}
+
+// TestSessionsOfManyNodes checks that pages are exact even though only a few sessions are fetched from each node.
+func TestSessionsOfManyNodes(t *testing.T) {
+	for name, tt := range map[string]struct {
+		hanging int
+		ages    bool
+	}{"all answer": {}, "most hang": {hanging: 85}, "one changes between two questions": {ages: true}} {
+		runInBubble(t, name, func(t *testing.T) {
+			r := newTestCluster(t)
+			client, newest := newManyNodes(t, r.tr, func(i int) bool { return i < tt.hanging }, tt.ages)
+			r.reconfigure(n1, func(c *Config) { c.Peers = client })
+			c := r.client(n1, r.tok.Viewer)
+			var got []string
+			for cursor := ""; len(got) < 150; {
+				l, err := c.Sessions(t.Context(), api.SessionFilter{}, api.Sort("-seen"), api.Page(50, cursor))
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, s := range l.Items {
+					got = append(got, s.ID)
+				}
+				if l.Totals.Rows != len(newest) {
+					t.Errorf("%d rows, want %d", l.Totals.Rows, len(newest))
+				}
+				cursor = l.Next
+			}
+			if diff := cmp.Diff(newest[:150], got); diff != "" {
+				t.Errorf("(-want +got)\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestRowsBeforeABound checks that a node omits the rows beyond the bound, but still counts them.
+func TestRowsBeforeABound(t *testing.T) { synctest.Test(t, testRowsBeforeABound) }
+
+func testRowsBeforeABound(t *testing.T) {
+	r := newTestCluster(t)
+	r.node[n2].b.sessions = []api.Session{testSession("a", n2), testSession("b", n2), testSession("c", n2)}
+	l, err := r.node[n1].cfg.Peers.Sessions(t.Context(), n2, rpc.SessionFilter{Before: sessionCursor(testSession("b", n2))}, 2, "")
+	if err != nil || len(l.Items) != 1 || l.Items[0].ID != "a" || l.Next != "" || l.Totals.Rows != 3 {
+		t.Errorf("%+v, %v", l, err)
+	}
+}
+
+// TestSessionsSoon checks that ?soon returns a partial list first, and the complete list once it has been collected.
+func TestSessionsSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		defer r.close()
+		r.node[n1].b.sessions = []api.Session{testSession("near", n1), testSession("other", n1)}
+		r.node[n2].b.sessions = []api.Session{testSession("far", n2)}
+		r.net.Cut(r.node[n1].host, r.node[n2].host)
+		c := r.client(n1, r.tok.Operator)
+		defer c.Close()
+		look := func(what string, atMost time.Duration, rows, missing int) time.Duration {
+			t.Helper()
+			began := time.Now()
+			l, err := c.Sessions(context.Background(), api.SessionFilter{}, api.Soon())
+			if err != nil || len(l.Items) != rows || len(l.Missing) != missing {
+				t.Errorf("%s: %d rows, missing %v, %v; want %d rows, %d missing", what, len(l.Items), l.Missing, err, rows, missing)
+			}
+			if took := time.Since(began); took > atMost {
+				t.Errorf("%s: took %v", what, took)
+			}
+			return l.Age.D()
+		}
+		look("while beta is asked", fanout.SoonAfter, 2, 1)
+		time.Sleep(rest.PeerTimeout + time.Second)
+		if age := look("when beta has not answered", 0, 2, 1); age == 0 || age > rest.PeerTimeout {
+			t.Errorf("age %v", age)
+		}
+		kept := func() string {
+			return r.admin(request{method: http.MethodGet, path: "/v1/sessions?soon=true"}).header.Get(api.HeaderKept)
+		}
+		left, err := time.ParseDuration(kept())
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(left - time.Millisecond)
+		if got := kept(); got != "1ms" {
+			t.Errorf("just before it is renewed the list is kept for %q", got)
+		}
+		time.Sleep(time.Millisecond)
+		if got := kept(); got != "" {
+			t.Errorf("a list that is being renewed is kept for %q", got)
+		}
+		r.net.HealAll()
+		if err := c.CloseSession(context.Background(), "other"); err != nil {
+			t.Fatal(err)
+		}
+		look("after one has ended", fanout.SoonAfter, 2, 0) // The list includes beta's sessions, but not the ended one.
+	})
+}
+
+// TestOtherListsSoon checks ?soon on the other lists that are collected from all nodes, including the flags that show a running
+// collection.
+func TestOtherListsSoon(t *testing.T) {
+	type state struct {
+		rows, missing       int
+		gathering, renewing bool
+	}
+	for name, ask := range map[string]func(*api.Client, ...api.Option) (state, error){
+		"turned away": func(c *api.Client, opts ...api.Option) (state, error) {
+			l, err := c.TurnedAway(context.Background(), opts...)
+			return state{len(l.Items), len(l.Missing), l.Gathering, l.Renewing}, err
+		},
+		"snapshots": func(c *api.Client, opts ...api.Option) (state, error) {
+			l, err := c.SavedSnapshots(context.Background(), opts...)
+			return state{len(l.Items), len(l.Missing), l.Gathering, l.Renewing}, err
+		},
+		"accesses": func(c *api.Client, opts ...api.Option) (state, error) {
+			l, err := c.Accesses(context.Background(), api.AccessFilter{}, opts...)
+			return state{len(l.Items), len(l.Missing), l.Gathering, l.Renewing}, err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newTestCluster(t, func(id peer.ID, c *Config) {
+					rows := func() int { // Only beta is slow and has two rows.
+						if id == n2 {
+							time.Sleep(time.Second)
+							return 2
+						}
+						return map[peer.ID]int{n1: 1}[id]
+					}
+					c.TurnedAway = func() []api.TurnedAway { return make([]api.TurnedAway, rows()) }
+					c.SavedSnapshots = func() ([]api.SavedSnapshot, error) { return make([]api.SavedSnapshot, rows()), nil }
+					c.Accesses = func(record.Query) (record.Found, error) {
+						return record.Found{Records: make([]record.Record, rows())}, nil
+					}
+				})
+				defer r.close()
+				c := r.client(n1, r.tok.Operator)
+				defer c.Close()
+				look := func(what string, want state, opts ...api.Option) {
+					t.Helper()
+					if got, err := ask(c, opts...); err != nil || got != want {
+						t.Errorf("%s: %+v, %v; want %+v", what, got, err, want)
+					}
+				}
+				look("while beta is asked", state{1, 1, true, false}, api.Soon())
+				time.Sleep(rest.PeerTimeout)
+				look("when it has answered", state{3, 0, false, false}, api.Soon())
+				time.Sleep(fanout.CacheFor)
+				look("while it is asked again", state{3, 0, false, true}, api.Soon())
+				look("who waits, for two rows", state{2, 0, false, false}, api.Page(2, ""))
+			})
+		})
 	}
 }

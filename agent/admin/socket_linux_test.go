@@ -19,7 +19,7 @@ import (
 // TestRealSocket uses the kernel's peer credentials. This process is at both ends of the socket, so it is admitted.
 func TestRealSocket(t *testing.T) {
 	tr := newSharedState()
-	tr.seed(t)
+	tr.Seed(t)
 	cfg := testConfig(t, &fakeBackend{sharedState: tr, self: n1})
 	cfg.SocketUser = func(c net.Conn) (string, fsm.Role, error) { return SystemUser(c, NoGroup) }
 	s := New(cfg)
@@ -65,8 +65,8 @@ func TestSocketUsers(t *testing.T) {
 		role        fsm.Role
 		errContains string
 	}{
-		{"nobody", nobody, nobody, nil, NoGroup, "", "65534 is neither root nor the agent's own"},
-		{"nobody, where there is a group", nobody, nobody, nil, ops, "", "nor in the group 4711"},
+		{"nobody", nobody, nobody, nil, NoGroup, "", "65534 is neither root nor the agent's user"},
+		{"nobody, where there is a group", nobody, nobody, nil, ops, "", "nor in group 4711"},
 		{"by the main group", nobody, ops, nil, ops, fsm.RoleOperator, ""},
 		{"by another group", nobody, nobody, append(other, ops), ops, fsm.RoleOperator, ""},
 		{"a member, where there is no group", nobody, ops, []uint32{ops}, NoGroup, "", "65534"},
@@ -139,7 +139,7 @@ func TestSystemUserNeedsASocket(t *testing.T) {
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
-	if name, _, err := SystemUser(a, NoGroup); err == nil || name != "" || !strings.Contains(err.Error(), "unix socket") {
+	if name, _, err := SystemUser(a, NoGroup); err == nil || name != "" || !strings.Contains(err.Error(), "Unix socket") {
 		t.Errorf("%q, %v", name, err)
 	}
 }

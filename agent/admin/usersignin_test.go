@@ -13,10 +13,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/signin"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
-	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -38,11 +40,11 @@ func newCompany(t *testing.T) *company {
 		cfg.UserSealer = pass.NewSealer(func() []cookie.Key { return []cookie.Key{{ID: 1, Key: [32]byte{7}}} }, cfg.Now, rand.Reader)
 		k.sealer = cfg.UserSealer
 	})
-	k.tr.must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Issuer: "https://id.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}})
+	k.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Issuer: "https://id.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}})
 	for key, value := range map[string]string{
-		"sign_in.provider": "corp", "sign_in.url": "https://bi.example/", "sign_in.consoles": "https://Bi1.example:14748/,http://10.0.0.1,http://10.0.0.2", settingRoles: "group:bi-admins=admin,group:finance=viewer",
+		"sign_in.provider": "corp", "sign_in.url": "https://bi.example/", "sign_in.consoles": "https://Bi1.example:14748/,http://10.0.0.1,http://10.0.0.2", grant.SettingRoles: "group:bi-admins=admin,group:finance=viewer",
 	} {
-		k.tr.must(t, &fsm.SetSetting{Key: key, Value: value})
+		k.tr.Must(t, &fsm.SetSetting{Key: key, Value: value})
 	}
 	return k
 }
@@ -55,7 +57,7 @@ func (k *company) answer(question string) string {
 	if !ok || err != nil {
 		k.t.Fatalf("the browser is sent to %q: %v", question, err)
 	}
-	p := &pass.Pass{ID: 77, Host: "10.0.0.1", Provider: "corp", Subject: "u1", Name: cmp.Or(k.user, "ada@corp.example"), At: k.at, Revision: k.tr.fsm.View().Revision()}
+	p := &pass.Pass{ID: 77, Host: "10.0.0.1", Provider: "corp", Subject: "u1", Name: cmp.Or(k.user, "ada@corp.example"), At: k.at, Revision: k.tr.FSM.View().Revision()}
 	if p.At.IsZero() {
 		p.At = k.tr.Now()
 	}
@@ -89,7 +91,7 @@ func (j *jar) do(id peer.ID, method, path, body string, change ...func(map[strin
 	for _, c := range change {
 		c(h)
 	}
-	got := j.k.do(context.Background(), id, originTCP, request{method: method, path: path, body: body, header: h})
+	got := j.k.do(context.Background(), id, rest.OriginTCP, request{method: method, path: path, body: body, header: h})
 	for _, line := range got.header.Values("Set-Cookie") {
 		c, err := http.ParseSetCookie(line)
 		if err != nil {
@@ -118,9 +120,9 @@ func fromElsewhere(h map[string]string) { h["Sec-Fetch-Site"] = "cross-site" }
 func (k *company) signIn(id peer.ID) *jar {
 	k.t.Helper()
 	j := &jar{k, map[string]string{}}
-	begun := j.get(id, signInPath)
+	begun := j.get(id, "/console/sign-in")
 	got := j.get(id, k.answer(begun.header.Get("Location")), fromElsewhere)
-	if got.status != http.StatusSeeOther || got.header.Get("Location") != "http://"+k.node[id].host.IP()+"/console/" || j.cookies[cookieName] == "" {
+	if got.status != http.StatusSeeOther || got.header.Get("Location") != "http://"+k.node[id].host.IP()+"/console/" || j.cookies[cookie.Console] == "" {
 		k.t.Fatalf("signing in: %d %s %s", got.status, got.header.Get("Location"), got.body)
 	}
 	return j
@@ -131,11 +133,11 @@ func TestUserSignsIn(t *testing.T) { synctest.Test(t, testUserSignsIn) }
 func testUserSignsIn(t *testing.T) {
 	k := newCompany(t)
 	var offer api.SignInOffer
-	mustRead(t, k.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/sign-in"}).body, &offer)
+	mustRead(t, k.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/sign-in"}).body, &offer)
 	if offer.Provider != "corp" {
 		t.Errorf("the page offers %+v", offer)
 	}
-	if got := k.do(context.Background(), n3, originTCP, request{method: "GET", path: "/v1/sign-in"}); strings.Contains(string(got.body), "corp") {
+	if got := k.do(context.Background(), n3, rest.OriginTCP, request{method: "GET", path: "/v1/sign-in"}); strings.Contains(string(got.body), "corp") {
 		t.Errorf("an address that is not listed offers %s", got.body)
 	}
 	ada := k.signIn(n1)
@@ -152,7 +154,7 @@ func testUserSignsIn(t *testing.T) {
 	if len(rows.Items) != 2 || rows.Items[0].From != "10.0.0.100" {
 		t.Errorf("the audit says %+v", rows.Items)
 	}
-	copied := &jar{k, map[string]string{cookieName: ada.cookies[cookieName]}}
+	copied := &jar{k, map[string]string{cookie.Console: ada.cookies[cookie.Console]}}
 	ada.want(200, n2, "DELETE", "/v1/sign-in", "")
 	ada.want(401, n1, "GET", "/v1/status", "")
 	copied.want(401, n1, "GET", "/v1/status", "")
@@ -164,34 +166,34 @@ func TestAnswersOfOthers(t *testing.T) { synctest.Test(t, testAnswersOfOthers) }
 func testAnswersOfOthers(t *testing.T) {
 	k := newCompany(t)
 	eve, ada := &jar{k, map[string]string{}}, &jar{k, map[string]string{}}
-	planted := k.answer(eve.get(n1, signInPath).header.Get("Location"))
-	if got := ada.get(n1, planted, fromElsewhere); ada.cookies[cookieName] != "" || !strings.HasPrefix(got.header.Get("Location"), "https://bi.example/usher/") {
+	planted := k.answer(eve.get(n1, "/console/sign-in").header.Get("Location"))
+	if got := ada.get(n1, planted, fromElsewhere); ada.cookies[cookie.Console] != "" || !strings.HasPrefix(got.header.Get("Location"), "https://bi.example/usher/") {
 		t.Errorf("an answer of another browser: %d %v", got.status, got.header)
 	}
-	if got := ada.get(n1, signInPath, fromElsewhere); got.header.Get("Location") != "/console/" {
+	if got := ada.get(n1, "/console/sign-in", fromElsewhere); got.header.Get("Location") != "/console/" {
 		t.Errorf("another site begins a sign-in: %d %v", got.status, got.header)
 	}
 	if got := ada.get(n1, pass.ConsoleAnswerPath+"AAAA"); got.status != http.StatusBadRequest {
 		t.Errorf("no answer: %d", got.status)
 	}
 	none := &jar{k, map[string]string{}}
-	next := none.get(n1, signInPath).header.Get("Location")
+	next := none.get(n1, "/console/sign-in").header.Get("Location")
 	for try := 1; ; try++ {
 		clear(none.cookies)
 		got := none.get(n1, k.answer(next), fromElsewhere)
 		if next = got.header.Get("Location"); next == "" {
-			if try != maxSignInTries || !strings.Contains(string(got.body), "no cookies") {
+			if try != signin.MaxSignInTries || !strings.Contains(string(got.body), "does not accept cookies") {
 				t.Errorf("without cookies it ends after %d tries: %s", try, got.body)
 			}
 			break
 		}
 	}
-	late := k.answer(eve.get(n1, signInPath).header.Get("Location"))
+	late := k.answer(eve.get(n1, "/console/sign-in").header.Get("Location"))
 	eve.get(n1, late, fromElsewhere)
 	eve.want(200, n1, "GET", "/v1/status", "")
 	eve.want(200, n1, "DELETE", "/v1/sign-in", "")
 	for name, again := range map[string]string{"as it was": late, "with a line's end in it": late + "%0A"} {
-		if got := eve.get(n1, again, fromElsewhere); got.status != http.StatusForbidden && got.status != http.StatusBadRequest || eve.cookies[cookieName] != "" {
+		if got := eve.get(n1, again, fromElsewhere); got.status != http.StatusForbidden && got.status != http.StatusBadRequest || eve.cookies[cookie.Console] != "" {
 			t.Errorf("an answer that was used before signing out, %s: %d", name, got.status)
 		}
 	}
@@ -201,34 +203,34 @@ func testAnswersOfOthers(t *testing.T) {
 // waiting.
 func TestUsersLoseTheirRights(t *testing.T) {
 	set := func(key, value string) func(*company) {
-		return func(k *company) { k.tr.must(k.t, &fsm.SetSetting{Key: key, Value: value}) }
+		return func(k *company) { k.tr.Must(k.t, &fsm.SetSetting{Key: key, Value: value}) }
 	}
-	do := func(c fsm.Command) func(*company) { return func(k *company) { k.tr.must(k.t, c) } }
-	later := func(d time.Duration) func(*company) { return func(k *company) { k.tr.advance(d) } }
+	do := func(c fsm.Command) func(*company) { return func(k *company) { k.tr.Must(k.t, c) } }
+	later := func(d time.Duration) func(*company) { return func(k *company) { k.tr.Advance(d) } }
 	for name, end := range map[string]func(*company){
-		"taken out of the setting":   set(settingRoles, "group:others=admin"),
-		"the setting is empty":       set(settingRoles, ""),
-		"fewer rights":               set(settingRoles, "group:finance=viewer"),
+		"taken out of the setting":   set(grant.SettingRoles, "group:others=admin"),
+		"the setting is empty":       set(grant.SettingRoles, ""),
+		"fewer rights":               set(grant.SettingRoles, "group:finance=viewer"),
 		"signed out":                 do(&fsm.SignOutUser{User: "ada@corp.example"}),
 		"signed out at a door":       do(&fsm.EndPass{Node: n1, User: "ada@corp.example", Pass: 77}),
 		"signed out by the provider": do(&fsm.LogOut{Node: n1, Of: pass.SubjectMark("u1")}),
 		"another provider":           set("sign_in.provider", "other"),
 		"the same provider again":    set("sign_in.provider", "corp"),
 		"the provider admits others": do(&fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Issuer: "https://id.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"group:hr"}}}),
-		"idle":                       later(cookieIdleTimeout),
+		"idle":                       later(signin.CookieIdleTimeout),
 		"recheck":                    set("sign_in.recheck", "1m"),
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			k := newCompany(t)
 			ada := k.signIn(n1)
-			text := ada.cookies[cookieName]
-			who, why := k.node[n1].s.checkCredential(k.tr.fsm.View(), text, k.tr.Now())
-			if why != "" || who.checkStillValid(k.tr.fsm.View(), k.tr.Now()) != nil {
+			text := ada.cookies[cookie.Console]
+			who, why := k.node[n1].s.CheckCredential(k.tr.FSM.View(), text, k.tr.Now())
+			if why != "" || who.CheckStillValid(k.tr.FSM.View(), k.tr.Now()) != nil {
 				t.Fatal(why)
 			}
 			end(k)
 			if name == "recheck" {
-				k.tr.advance(time.Minute)
+				k.tr.Advance(time.Minute)
 			}
 			want := 401
 			if name == "fewer rights" {
@@ -237,14 +239,13 @@ func TestUsersLoseTheirRights(t *testing.T) {
 			for _, id := range []peer.ID{n1, n2} {
 				ada.want(want, id, "PUT", "/v1/settings/log.level", `{"value": "debug"}`)
 			}
-			if who.checkStillValid(k.tr.fsm.View(), k.tr.Now()) == nil {
+			if who.CheckStillValid(k.tr.FSM.View(), k.tr.Now()) == nil {
 				t.Error("who waits is let on")
 			}
-			it := rpc.ApplyItem{Token: text}
-			if _, p := k.node[n1].s.authorize(k.tr.fsm.View(), k.tr.Now(), peerIdentity{n2, peer.ClassServer}, it, &fsm.SetSetting{}, &callerCache{}); p == nil || p.Status != want {
-				t.Errorf("the leader takes it from another node: %+v", p)
+			if got := k.forward(text); got != want {
+				t.Errorf("the leader takes it from another node: %d", got)
 			}
-			if got := k.do(context.Background(), n1, originSocket, request{method: "PUT", path: "/v1/settings/" + settingRoles, body: `{"value": ""}`}); got.status != 200 {
+			if got := k.do(context.Background(), n1, rest.OriginSocket, request{method: "PUT", path: "/v1/settings/" + grant.SettingRoles, body: `{"value": ""}`}); got.status != 200 {
 				t.Errorf("the socket: %d %s", got.status, got.body)
 			}
 		})
@@ -258,20 +259,20 @@ func TestUserWaits(t *testing.T) {
 		k := newCompany(t)
 		defer k.close()
 		ada := k.signIn(n1)
-		header := map[string]string{"Cookie": cookieName + "=" + ada.cookies[cookieName]}
+		header := map[string]string{"Cookie": cookie.Console + "=" + ada.cookies[cookie.Console]}
 		began, done := time.Now(), make(chan reply, 2)
 		for _, path := range []string{"/v1/events", "/v1/rules?wait=60s&index=" + ada.get(n1, "/v1/rules").header.Get(api.HeaderIndex)} {
 			go func() {
-				done <- k.do(context.Background(), n1, originTCP, request{method: "GET", path: path, header: header})
+				done <- k.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: path, header: header})
 			}()
 		}
 		time.Sleep(time.Second)
-		k.tr.must(t, &fsm.SignOutUser{User: "eve@corp.example"})
+		k.tr.Must(t, &fsm.SignOutUser{User: "eve@corp.example"})
 		time.Sleep(time.Second)
 		if len(done) > 0 {
 			t.Error("they end when somebody else is signed out")
 		}
-		k.tr.must(t, &fsm.SignOutUser{User: "ada@corp.example"})
+		k.tr.Must(t, &fsm.SignOutUser{User: "ada@corp.example"})
 		for range 2 {
 			if got := <-done; got.status != 200 && got.status != 401 || strings.Contains(string(got.body), "sales") {
 				t.Errorf("%d %s", got.status, got.body)
@@ -291,17 +292,17 @@ func testWhoMaySignOutUsers(t *testing.T) {
 	k.groups = []string{"finance"}
 	ada := k.signIn(n1)
 	ada.want(403, n2, "POST", "/v1/users/eve@corp.example/sign-out", "")
-	if got := k.do(context.Background(), n1, originTCP, request{method: "POST", path: "/v1/users/ada@corp.example/sign-out", token: k.tok.operator}); got.status != 403 {
+	if got := k.do(context.Background(), n1, rest.OriginTCP, request{method: "POST", path: "/v1/users/ada@corp.example/sign-out", token: k.tok.Operator}); got.status != 403 {
 		t.Errorf("an operator's token: %d", got.status)
 	}
 	ada.want(200, n2, "POST", "/v1/users/ada@corp.example/sign-out", "")
 	ada.want(401, n1, "GET", "/v1/status", "")
-	if _, err := k.client(n1, k.tok.admin).SetSetting(context.Background(), settingRoles, "finance=admin"); err == nil || errors.Is(err, api.ErrUnreachable) {
+	if _, err := k.client(n1, k.tok.Admin).SetSetting(context.Background(), grant.SettingRoles, "finance=admin"); err == nil || errors.Is(err, api.ErrUnreachable) {
 		t.Errorf("a setting that names nobody: %v", err)
 	}
 	k.groups = []string{"hr"}
 	j := &jar{k, map[string]string{}}
-	if got := j.get(n1, k.answer(j.get(n1, signInPath).header.Get("Location")), fromElsewhere); got.status != 403 || !strings.Contains(string(got.body), "has no role here") || j.cookies[cookieName] != "" {
+	if got := j.get(n1, k.answer(j.get(n1, "/console/sign-in").header.Get("Location")), fromElsewhere); got.status != 403 || !strings.Contains(string(got.body), "has no role in this cluster") || j.cookies[cookie.Console] != "" {
 		t.Errorf("who has no role: %d %s", got.status, got.body)
 	}
 }
@@ -318,25 +319,25 @@ func testTerminal(t *testing.T) {
 	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &issued)
 	token := api.LoginPrefix + issued.Text + "." + secret
 	ask := func(id peer.ID, token, method, path, body string) int {
-		return k.do(context.Background(), id, originTCP, request{method: method, path: path, token: token, body: body}).status
+		return k.do(context.Background(), id, rest.OriginTCP, request{method: method, path: path, token: token, body: body}).status
 	}
 	const debug = `{"value": "debug"}`
-	for name, bad := range map[string]string{"without the secret": api.LoginPrefix + issued.Text, "another secret": token + "x", "as a browser's": userCookiePrefix + issued.Text} {
+	for name, bad := range map[string]string{"without the secret": api.LoginPrefix + issued.Text, "another secret": token + "x", "as a browser's": "ushu_" + issued.Text} {
 		if got := ask(n1, bad, "GET", "/v1/whoami", ""); got != 401 {
 			t.Errorf("%s: %d", name, got)
 		}
 	}
-	if got := (&jar{k, map[string]string{cookieName: token}}).get(n1, "/v1/whoami").status; got != 401 {
+	if got := (&jar{k, map[string]string{cookie.Console: token}}).get(n1, "/v1/whoami").status; got != 401 {
 		t.Errorf("as a cookie: %d", got)
 	}
-	k.tr.advance(7 * time.Hour) // The token is idle until long after sign_in.recheck.
+	k.tr.Advance(7 * time.Hour) // The token is idle until long after sign_in.recheck.
 	if got := ask(n2, token, "PUT", "/v1/settings/log.level", debug); got != 200 {
 		t.Errorf("a change through a follower: %d", got)
 	}
 	if got := ask(n1, token, "POST", "/v1/sign-in/terminal", body); got == 200 {
 		t.Error("it makes another one, and so never ends")
 	}
-	k.tr.must(t, &fsm.SetSetting{Key: settingRoles, Value: "group:finance=viewer"})
+	k.tr.Must(t, &fsm.SetSetting{Key: grant.SettingRoles, Value: "group:finance=viewer"})
 	if got := ask(n2, token, "PUT", "/v1/settings/log.level", debug); got != 403 {
 		t.Errorf("with fewer rights: %d", got)
 	}
@@ -348,7 +349,7 @@ func testTerminal(t *testing.T) {
 	}
 	ada = k.signIn(n1)
 	mustRead(t, ada.do(n1, "POST", "/v1/sign-in/terminal", body).body, &issued)
-	k.tr.advance(cookieLifetime)
+	k.tr.Advance(signin.CookieLifetime)
 	if got := ask(n1, api.LoginPrefix+issued.Text+"."+secret, "GET", "/v1/whoami", ""); got != 401 {
 		t.Errorf("after 8 hours: %d", got)
 	}
@@ -360,11 +361,11 @@ func TestSignOutWithoutRole(t *testing.T) { synctest.Test(t, testSignOutWithoutR
 func testSignOutWithoutRole(t *testing.T) {
 	k := newCompany(t)
 	ada := k.signIn(n1)
-	copied := &jar{k, map[string]string{cookieName: ada.cookies[cookieName]}}
-	roles := k.tr.fsm.View().Text(settingRoles)
-	k.tr.must(t, &fsm.SetSetting{Key: settingRoles, Value: "group:others=admin"})
+	copied := &jar{k, map[string]string{cookie.Console: ada.cookies[cookie.Console]}}
+	roles := k.tr.FSM.View().Text(grant.SettingRoles)
+	k.tr.Must(t, &fsm.SetSetting{Key: grant.SettingRoles, Value: "group:others=admin"})
 	ada.want(200, n1, "DELETE", "/v1/sign-in", "")
-	k.tr.must(t, &fsm.SetSetting{Key: settingRoles, Value: roles})
+	k.tr.Must(t, &fsm.SetSetting{Key: grant.SettingRoles, Value: roles})
 	copied.want(401, n1, "GET", "/v1/status", "")
 }
 
@@ -373,7 +374,7 @@ func TestTerminalEndsWithSignInLife(t *testing.T) { synctest.Test(t, testTermina
 
 func testTerminalEndsWithSignInLife(t *testing.T) {
 	k := newCompany(t)
-	k.tr.must(t, &fsm.SetSetting{Key: "sign_in.life", Value: "2h"})
+	k.tr.Must(t, &fsm.SetSetting{Key: "sign_in.life", Value: "2h"})
 	hash := sha256.Sum256([]byte("secret"))
 	var issued api.TerminalGrant
 	mustRead(t, k.signIn(n1).do(n1, "POST", "/v1/sign-in/terminal", `{"hash": "`+base64.RawURLEncoding.EncodeToString(hash[:])+`"}`).body, &issued)
@@ -381,13 +382,13 @@ func testTerminalEndsWithSignInLife(t *testing.T) {
 		t.Errorf("it is said to hold for %s", left)
 	}
 	ask := func() int {
-		return k.do(context.Background(), n1, originTCP, request{method: "GET", path: "/v1/whoami", token: api.LoginPrefix + issued.Text + ".secret"}).status
+		return k.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/whoami", token: api.LoginPrefix + issued.Text + ".secret"}).status
 	}
-	k.tr.advance(2*time.Hour - time.Minute)
+	k.tr.Advance(2*time.Hour - time.Minute)
 	if got := ask(); got != 200 {
 		t.Errorf("before its end: %d", got)
 	}
-	k.tr.advance(time.Minute)
+	k.tr.Advance(time.Minute)
 	if got := ask(); got != 401 {
 		t.Errorf("after sign_in.life: %d", got)
 	}
@@ -400,7 +401,7 @@ func testSignOutAfterSpellingChanged(t *testing.T) {
 	k := newCompany(t)
 	k.user = "Ada@corp.example"
 	ada := k.signIn(n1)
-	k.tr.must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
+	k.tr.Must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
 	if got := k.admin(request{method: "POST", path: "/v1/users/Ada@corp.example/sign-out"}); got.status != 200 {
 		t.Fatalf("%d %s", got.status, got.body)
 	}

@@ -45,7 +45,7 @@ type clientCrowd struct {
 func newClientCrowd(t testing.TB) *clientCrowd {
 	t.Helper()
 	k := &clientCrowd{TB: t, tr: newSharedState()}
-	k.tr.seed(t)
+	k.tr.Seed(t)
 	path := filepath.Join(t.TempDir(), "s")
 	ln, err := net.Listen("unix", path)
 	if err != nil {
@@ -230,7 +230,7 @@ func (k *clientCrowd) warmUp() {
 // park makes n clients wait for a change of log.level, on event streams or blocking queries.
 func (k *clientCrowd) park(n int, streams bool) (fds []int) {
 	k.Helper()
-	target := "/v1/settings/log.level?stale&wait=60s&index=" + strconv.FormatUint(k.tr.fsm.View().Revision(), 10)
+	target := "/v1/settings/log.level?stale&wait=60s&index=" + strconv.FormatUint(k.tr.FSM.View().Revision(), 10)
 	if streams {
 		target = "/v1/events"
 	}
@@ -248,22 +248,22 @@ func (k *clientCrowd) park(n int, streams bool) (fds []int) {
 // It returns how long that took, and the duration of each write, of which there is at least one.
 func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, writes []time.Duration) {
 	k.Helper()
-	now := k.tr.fsm.View().Revision()
+	now := k.tr.FSM.View().Revision()
 	witness := k.send(1, "/v1/cluster?stale&wait=60s&index="+strconv.FormatUint(now, 10))[0]
 	k.parked(len(fds) + 1)
-	others := k.tr.must(k.TB, &fsm.RenameCluster{Name: "before"}).Revision
+	others := k.tr.Must(k.TB, &fsm.RenameCluster{Name: "before"}).Revision
 	if got := k.read(witness); index(got) != others {
 		k.Errorf("who waits for the cluster's name is told %s", got)
 	}
 	began := time.Now()
-	change := k.tr.must(k.TB, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
+	change := k.tr.Must(k.TB, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
 	answered := make(chan struct{})
 	waits := make(chan []time.Duration)
 	go func() {
 		var took []time.Duration
 		for i := 0; ; i++ {
 			began := time.Now()
-			k.tr.must(k.TB, &fsm.RenameCluster{Name: strconv.Itoa(i)})
+			k.tr.Must(k.TB, &fsm.RenameCluster{Name: strconv.Itoa(i)})
 			took = append(took, time.Since(began))
 			select {
 			case <-answered:

@@ -1,31 +1,33 @@
 package admin
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // run simulates one run of a task on n1, which ends with the given error.
 func (s *sharedState) run(t *testing.T, task, err string) {
 	t.Helper()
-	s.must(t, &fsm.RequestRun{Task: task})
-	o := s.fsm.View().LastOccurrence(task)
+	s.Must(t, &fsm.RequestRun{Task: task})
+	o := s.FSM.View().LastOccurrence(task)
 	id := fsm.OccurrenceID{Task: task, Due: o.Due}
-	claim := s.must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"})
-	s.must(t, &fsm.StartOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1})
-	s.must(t, &fsm.FinishOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1, Succeeded: err == "", Error: err, Took: time.Second})
+	claim := s.Must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"})
+	s.Must(t, &fsm.StartOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1})
+	s.Must(t, &fsm.FinishOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1, Succeeded: err == "", Error: err, Took: time.Second})
 }
 
 func (s *sharedState) failedRun(t *testing.T, task string) {
 	t.Helper()
-	s.must(t, &fsm.PutTask{Task: fsm.Task{Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	s.Must(t, &fsm.PutTask{Task: fsm.Task{Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
 	s.run(t, task, "disk full\nand more")
 }
 
@@ -34,7 +36,7 @@ func TestFailedRunsAreWarnings(t *testing.T) { synctest.Test(t, testFailedRunsAr
 
 func testFailedRunsAreWarnings(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.client(n2, r.tok.operator)
+	c := r.client(n2, r.tok.Operator)
 	warned := func() (w api.Warning, inStatus bool) {
 		t.Helper()
 		all, err := c.Warnings(t.Context())
@@ -67,7 +69,7 @@ func testFailedRunsAreWarnings(t *testing.T) {
 	if w, told := warned(); told || w.Acknowledged == nil || w.Acknowledged.Note != "known" {
 		t.Errorf("seen: %+v, in status %v", w, told)
 	}
-	r.tr.now = r.tr.now.Add(time.Hour)
+	r.tr.Advance(time.Hour)
 	r.tr.run(t, "load", "disk full again")
 	if w, told := warned(); !told || w.Acknowledged != nil {
 		t.Errorf("failed again: %+v, in status %v", w, told)
@@ -76,7 +78,7 @@ func testFailedRunsAreWarnings(t *testing.T) {
 	if w, told := warned(); told || w.ID != "" {
 		t.Errorf("succeeded: %+v, in status %v", w, told)
 	}
-	r.tr.must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
 	for id, want := range map[string]api.Code{"task_failed/load": api.CodeNotFound, "": api.CodeNotFound, api.WarnSchedulePaused: api.CodeConflict} {
 		var p *api.Problem
 		if _, err := c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: id}); !errors.As(err, &p) || p.Code != want {
@@ -93,81 +95,204 @@ func testDocumentIsReloaded(t *testing.T) {
 	r.tr.failedRun(t, "load")
 	check := func(want time.Time) {
 		t.Helper()
-		all, err := r.client(n2, r.tok.operator).Documents(t.Context())
+		all, err := r.client(n2, r.tok.Operator).Documents(t.Context())
 		i := slices.IndexFunc(all.Items, func(d api.Document) bool { return d.Key == "d" })
 		if err != nil || i < 0 || !all.Items[i].Reloaded.Equal(want) {
 			t.Errorf("%+v, %v; want one that was reloaded at %v", all.Items, err, want)
 		}
 	}
 	check(time.Time{})
-	r.tr.now = r.tr.now.Add(time.Hour)
+	r.tr.Advance(time.Hour)
 	r.tr.run(t, "load", "")
-	good := r.tr.fsm.View().LastRun("load").Ended.Time()
-	r.tr.now = r.tr.now.Add(time.Hour)
+	good := r.tr.FSM.View().LastRun("load").Ended.Time()
+	r.tr.Advance(time.Hour)
 	r.tr.run(t, "load", "disk full")
 	check(good)
 }
 
-func TestNodesByCPU(t *testing.T) {
-	nodes := slices.Repeat([]api.Node{{Status: peer.StatusAlive, Load: api.NodeLoad{CPUPermille: 199}}}, api.ManyNodes)
-	nodes[0].Load.CPUPermille, nodes[1].Status = 1000, peer.StatusFailed
-	if got := nodesByCPU(nodes); !slices.Equal(got, []int{0, 48, 0, 0, 0, 0, 0, 0, 0, 1}) {
-		t.Errorf("of many nodes: %v", got)
+func TestTasksThatNoNodeCanRun(t *testing.T) { synctest.Test(t, testTasksThatNoNodeCanRun) }
+
+func testTasksThatNoNodeCanRun(t *testing.T) {
+	r := newTestCluster(t)
+	if got := r.admin(request{method: "PUT", path: "/v1/tasks/lost", body: `{"document": "d", "every": "1h", "engine": "nowhere"}`}); got.status != 200 && got.status != 201 {
+		t.Fatalf("%d %s", got.status, got.body)
 	}
-	if got := nodesByCPU(nodes[1:]); got != nil {
-		t.Errorf("of few nodes: %v", got)
+	if got := r.admin(request{method: "GET", path: "/v1/status"}); !strings.Contains(string(got.body), "task lost cannot run: no node has an engine nowhere") {
+		t.Errorf("%s", got.body)
 	}
 }
 
-// TestNewUsersRefused expects one warning if all doors refuse new sessions, and otherwise one for each refusing door.
-func TestNewUsersRefused(t *testing.T) { synctest.Test(t, testNewUsersRefused) }
+func TestSilenceWarning(t *testing.T) { synctest.Test(t, testSilenceWarning) }
 
-func testNewUsersRefused(t *testing.T) {
+func testSilenceWarning(t *testing.T) {
 	r := newTestCluster(t)
-	view := r.tr.fsm.View()
-	for _, c := range []struct {
-		name     string
-		refuses  map[peer.ID]string
-		away     peer.ID
-		admitted bool
-		want     []string // IDs of the warnings
+	c := r.client(n2, r.tok.Operator)
+	r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
+	const id = api.WarnSchedulePaused
+	told := func() (api.Warning, bool) {
+		t.Helper()
+		s, err := c.Status(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		i := slices.IndexFunc(s.Alarms, func(w api.Warning) bool { return w.ID == id })
+		if i < 0 {
+			return api.Warning{}, false
+		}
+		return s.Alarms[i], slices.Contains(s.Warnings, s.Alarms[i].String())
+	}
+	silence := func(in api.SilenceWarning) api.Warning {
+		t.Helper()
+		in.ID = id
+		w, err := c.SilenceWarning(t.Context(), in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return w
+	}
+	if w := silence(api.SilenceWarning{For: api.Duration(time.Hour), Reason: "the movers are here"}); w.Silenced == nil || w.Silenced.Reason != "the movers are here" || w.Silenced.Until.IsZero() {
+		t.Errorf("%+v", w)
+	}
+	if w, shown := told(); shown || w.Silenced == nil {
+		t.Errorf("silent, and in the status: %+v", w)
+	}
+	r.tr.Advance(2 * time.Hour)
+	if w, shown := told(); !shown || w.Silenced != nil {
+		t.Errorf("after its time: %+v, %v", w, shown)
+	}
+	silence(api.SilenceWarning{})
+	if w := silence(api.SilenceWarning{End: true}); w.Silenced != nil {
+		t.Errorf("ended: %+v", w)
+	}
+	for _, in := range []api.SilenceWarning{{ID: "nothing"}, {ID: id, End: true}, {ID: id, For: -1}, {ID: id, For: api.Duration(fsm.MaxSilence + time.Hour)}} {
+		var p *api.Problem
+		if _, err := c.SilenceWarning(t.Context(), in); !errors.As(err, &p) {
+			t.Errorf("%+v: %v", in, err)
+		}
+	}
+}
+
+// TestSilentUntilItIsOver checks that the leader ends a silence a minute after the warning is resolved, and not earlier.
+func TestSilentUntilItIsOver(t *testing.T) { synctest.Test(t, testSilentUntilItIsOver) }
+
+func testSilentUntilItIsOver(t *testing.T) {
+	r := newTestCluster(t)
+	r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
+	r.tr.Must(t, &fsm.SilenceWarning{Warning: api.WarnSchedulePaused})
+	go r.node[n1].s.EndSilences(t.Context(), func(_ context.Context, cmd fsm.Command) (fsm.Result, error) { return r.tr.Must(t, cmd), nil })
+	over := func(after time.Duration) bool {
+		r.tr.Advance(after)
+		time.Sleep(time.Minute) // The loop checks several times, but the cluster's clock stands still.
+		synctest.Wait()
+		return len(r.tr.FSM.View().Silences()) == 0
+	}
+	if over(0) || over(time.Hour) {
+		t.Error("it is over while its cause stands")
+	}
+	r.tr.Must(t, &fsm.UnsetSetting{Key: "scheduler.pause"})
+	if over(0) || over(time.Minute-time.Second) {
+		t.Error("it is over before a minute has passed")
+	}
+	if !over(time.Second) {
+		t.Error("it is not over after a minute")
+	}
+}
+
+func TestAlarmTest(t *testing.T) { synctest.Test(t, testAlarmTest) }
+
+func testAlarmTest(t *testing.T) {
+	r := newTestCluster(t)
+	c := r.client(n2, r.tok.Operator)
+	got, err := c.TestAlarm(t.Context(), api.TestAlarm{})
+	if err != nil || got.Until.Sub(r.tr.Now()) < 10*time.Minute-time.Second || got.MetricsRead != nil {
+		t.Errorf("%+v, %v", got, err)
+	}
+	stands := func() bool {
+		all, err := c.Warnings(t.Context())
+		return err == nil && slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Code == api.WarnTest })
+	}
+	if !stands() {
+		t.Error("there is no alarm")
+	}
+	if _, err := c.TestAlarm(t.Context(), api.TestAlarm{End: true}); err != nil || stands() {
+		t.Errorf("it goes on: %v", err)
+	}
+}
+
+func TestLibraryWarnings(t *testing.T) { synctest.Test(t, testLibraryWarnings) }
+
+func testLibraryWarnings(t *testing.T) {
+	r := newTestCluster(t)
+	r.seedLibrary() // with one file of 8 bytes
+	c := r.client(n2, r.tok.Viewer)
+	for _, tt := range []struct {
+		name    string
+		quota   int64
+		missing int
+		want    []string // severity and ID
 	}{
-		{"all let them in", nil, "", true, nil},
-		{"one does not", map[peer.ID]string{n2: "the door's certificate ended"}, "", true, []string{"new_users_refused/beta"}},
-		{"this one does not", map[peer.ID]string{n1: "x"}, "", true, []string{"new_users_refused/alpha"}},
-		{"none does", map[peer.ID]string{n1: "drained", n2: "drained", n3: "drained"}, "", false, []string{"new_users_refused"}},
-		{"none does, for several reasons", map[peer.ID]string{n1: "drained", n2: "drained", n3: "ended"}, "", false, []string{"new_users_refused/alpha", "new_users_refused/beta", "new_users_refused/gamma"}},
-		{"who is away does not count", map[peer.ID]string{n1: "drained", n2: "drained"}, n3, false, []string{"new_users_refused"}},
+		{"no quota", 0, 0, nil},
+		{"room", 11, 0, nil},
+		{"80 %", 10, 0, []string{"warning library_quota/sales"}},
+		{"full", 8, 0, []string{"critical library_quota/sales"}},
+		{"a file is missing", 0, 1, []string{"warning library_missing/sales"}},
 	} {
-		s := clusterState{view: view, self: n1, raft: RaftStatus{Quorum: true}, peers: peersByID{}}
-		for _, id := range []peer.ID{n2, n3} {
-			s.peers[id] = &peer.Peer{ID: id, Status: peer.StatusAlive, Load: peer.Load{Refuses: c.refuses[id]}}
+		r.tr.Must(t, &fsm.PutLibrary{Name: "sales", Copies: 2, Least: 1, Quota: tt.quota})
+		r.tr.Must(t, &fsm.ReportCarrier{Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales", Missing: tt.missing})
+		all, err := c.Warnings(t.Context())
+		if err != nil {
+			t.Fatal(err)
 		}
-		if c.away != "" {
-			s.peers[c.away] = &peer.Peer{ID: c.away, Status: peer.StatusFailed}
-		}
-		s.local.Refuses = c.refuses[n1]
-		s = withLists(s)
 		var got []string
-		for _, w := range s.newUserWarnings() {
-			got = append(got, w.ID)
-			if w.Severity != api.SeverityCritical {
-				t.Errorf("%s: %s is %s", c.name, w.ID, w.Severity)
+		for _, w := range all.Items {
+			if w.Object.Kind == "library" {
+				got = append(got, w.Severity+" "+w.ID)
 			}
 		}
-		if !slices.Equal(got, c.want) || s.newUsers().Admitted != c.admitted {
-			t.Errorf("%s: %v, admitted %v", c.name, got, s.newUsers().Admitted)
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}
 }
 
-func TestNodeWarningsSayWhatToDo(t *testing.T) {
-	got := clusterState{}.nodeWarnings([]api.Node{
-		{Name: "n1", Status: peer.StatusFailed},
-		{Name: "n2", Status: peer.StatusAlive, Engines: []api.Engine{{Name: "shiny", Health: peer.Dead}}},
+// TestCopyWarnings checks that one node shows the warnings that another has reported about its replica.
+func TestCopyWarnings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		r.seedLibrary()
+		c := r.client(n2, r.tok.Viewer)
+		r.tr.Must(t, &fsm.PutLibrary{Name: "sales", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		packed := fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibraryUnpublished, Text: "one"}, {Code: api.WarnLibrarySetAside, Text: "two"}})
+		for _, tt := range []struct {
+			reported, problem, warning string
+			ids                        []string
+			unpublished                int
+		}{
+			{packed, "", "one; two", []string{"library_set_aside/sales/alpha", "library_unpublished/sales/alpha"}, 1},
+			{fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibrarySetAside, Text: "two"}}), "", "two", []string{"library_set_aside/sales/alpha"}, 0},
+			{"the disk is full", "the disk is full", "", []string{"library_behind/sales/alpha"}, 1},
+			{"", "", "", nil, 0},
+		} {
+			r.tr.Must(t, &fsm.ReportCarrier{
+				Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales", Problem: tt.reported,
+			})
+			all, err := c.Warnings(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			var ids []string
+			for _, w := range all.Items {
+				if w.Object.Kind == "library" {
+					ids = append(ids, w.ID)
+				}
+			}
+			if h, err := c.Health(t.Context()); err != nil || h.Status != api.HealthOK || h.UnpublishedFolders != tt.unpublished {
+				t.Errorf("%q: health %+v, %v", tt.reported, h, err)
+			}
+			l, err := c.Library(t.Context(), "sales")
+			if err != nil || !slices.Equal(ids, tt.ids) || l.Carriers[0].Problem != tt.problem || l.Carriers[0].Warning != tt.warning {
+				t.Errorf("%q: warnings %v, copies %+v, %v", tt.reported, ids, l.Carriers, err)
+			}
+		}
 	})
-	want := []string{"node n1 has failed; start it; if it is lost for good: usher node remove n1", "engine shiny on node n2 is dead; usher node show n2 says what the last probe met"}
-	if len(got) != len(want) || got[0].String() != want[0] || got[1].String() != want[1] {
-		t.Errorf("%v", got)
-	}
 }

@@ -2,16 +2,20 @@ package admin
 
 import (
 	"context"
-	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -46,7 +50,7 @@ func testCompareAndSet(t *testing.T) {
 	}
 	for i, c := range cases {
 		runStep(t, c.name, func(t *testing.T) {
-			before := r.tr.fsm.View().Text("log.level")
+			before := r.tr.FSM.View().Text("log.level")
 			got := set([]string{"warn", "error"}[i%2], c.header)
 			if got.status != c.status {
 				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
@@ -57,7 +61,7 @@ func testCompareAndSet(t *testing.T) {
 			if p := got.problem(t); p.Code != c.code || p.Next == "" && c.code == api.CodePrecondition {
 				t.Errorf("%s", got.body)
 			}
-			if now := r.tr.fsm.View().Text("log.level"); now != before {
+			if now := r.tr.FSM.View().Text("log.level"); now != before {
 				t.Errorf("the setting is %s now", now)
 			}
 		})
@@ -67,12 +71,12 @@ func testCompareAndSet(t *testing.T) {
 		t.Errorf("If-Match of an unset setting: %d %s", absent.status, absent.body)
 	}
 	absent = r.admin(request{method: "PUT", path: "/v1/settings/door.show_node", body: `{"value": "true"}`, header: map[string]string{"If-Match": "*"}})
-	if absent.status != 412 || r.tr.fsm.View().SettingRow("door.show_node") != nil {
+	if absent.status != 412 || r.tr.FSM.View().SettingRow("door.show_node") != nil {
 		t.Errorf("If-Match: * of an unset setting: %d %s", absent.status, absent.body)
 	}
 	// A route that cannot check a precondition must not ignore it.
 	got := r.admin(request{method: "POST", path: "/v1/tokens", body: `{"name":"x","role":"viewer"}`, header: map[string]string{"If-None-Match": "*"}})
-	if got.status != 400 || len(r.tr.fsm.View().Tokens()) != 5 {
+	if got.status != 400 || len(r.tr.FSM.View().Tokens()) != 5 {
 		t.Errorf("condition on POST /v1/tokens: %d %s", got.status, got.body)
 	}
 }
@@ -100,7 +104,7 @@ func TestEtagsOfRowsAreTheirHeaders(t *testing.T) { synctest.Test(t, testEtagsOf
 
 func testEtagsOfRowsAreTheirHeaders(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	n, err := c.Node(context.Background(), "beta")
 	if err != nil {
 		t.Fatal(err)
@@ -122,21 +126,21 @@ func TestIdempotencyKey(t *testing.T) { synctest.Test(t, testIdempotencyKey) }
 func testIdempotencyKey(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
-	c := r.client(n1, r.tok.operator)
+	c := r.client(n1, r.tok.Operator)
 	a, err := c.RunTask(ctx, "sales", api.Idempotent("monday"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	applied := r.tr.fsm.View().Revision()
-	b, err := r.client(n2, r.tok.operator).RunTask(ctx, "sales", api.Idempotent("monday")) // through another node
-	if err != nil || b.ID != a.ID || r.tr.fsm.View().Revision() != applied {
-		t.Errorf("repeat made %s, first %s; revision %d, was %d; %v", b.ID, a.ID, r.tr.fsm.View().Revision(), applied, err)
+	applied := r.tr.FSM.View().Revision()
+	b, err := r.client(n2, r.tok.Operator).RunTask(ctx, "sales", api.Idempotent("monday")) // through another node
+	if err != nil || b.ID != a.ID || r.tr.FSM.View().Revision() != applied {
+		t.Errorf("repeat made %s, first %s; revision %d, was %d; %v", b.ID, a.ID, r.tr.FSM.View().Revision(), applied, err)
 	}
-	other, err := r.client(n1, r.tok.admin).RunTask(ctx, "sales", api.Idempotent("monday")) // another caller's key
+	other, err := r.client(n1, r.tok.Admin).RunTask(ctx, "sales", api.Idempotent("monday")) // another caller's key
 	if err != nil || other.ID == a.ID {
 		t.Errorf("another caller got %s, %v", other.ID, err)
 	}
-	r.tr.fillMemory(t)
+	r.tr.FillMemory(t)
 	late, err := c.RunTask(ctx, "sales", api.Idempotent("monday"))
 	if err != nil || late.ID != a.ID {
 		t.Errorf("a late repeat made %s, first %s; %v", late.ID, a.ID, err)
@@ -149,38 +153,13 @@ func testIdempotencyKey(t *testing.T) {
 	}
 }
 
-// fillMemory applies enough commands to evict the earlier ones from the state's table of remembered results.
-func (tr *sharedState) fillMemory(t *testing.T) {
-	t.Helper()
-	cmd, err := fsm.Encode(&fsm.RemoveTask{Name: "none"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	for n := 0; n <= fsm.MemorySize; n += fsm.MaxEntryItems {
-		items := make([]fsm.Item, fsm.MaxEntryItems)
-		for i := range items {
-			items[i] = fsm.Item{Known: tr.fsm.View().Revision(), Command: cmd}
-			binary.BigEndian.PutUint64(items[i].ID[:], uint64(n+i+1))
-		}
-		b, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(tr.now), Items: items})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := tr.fsm.Apply(b); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 func TestRepeatedTokenShowsNoWrongSecret(t *testing.T) {
 	synctest.Test(t, testRepeatedTokenShowsNoWrongSecret)
 }
 
 func testRepeatedTokenShowsNoWrongSecret(t *testing.T) {
 	r := newTestCluster(t)
-	c := r.client(n1, r.tok.admin)
+	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
 	first, err := c.CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer", TTL: api.Duration(time.Hour)}, api.Idempotent("bot"))
 	if err != nil {
@@ -256,7 +235,7 @@ func testRefusals(t *testing.T) {
 			}
 		})
 	}
-	if v := r.tr.fsm.View(); len(v.SettingRows()) != 0 {
+	if v := r.tr.FSM.View(); len(v.SettingRows()) != 0 {
 		t.Errorf("settings were changed: %v", v.SettingRows())
 	}
 }
@@ -287,14 +266,13 @@ func testActors(t *testing.T) {
 		seen = append(seen, p.Actor)
 		return nil
 	}
-	for _, c := range []*api.Client{r.client(n1, r.tok.admin), r.client(n2, r.tok.admin), r.local(n1), r.local(n2)} {
+	for _, c := range []*api.Client{r.client(n1, r.tok.Admin), r.client(n2, r.tok.Admin), r.local(n1), r.local(n2)} {
 		if _, err := c.RenameCluster(ctx, "other"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	id, _ := checkToken(r.tr.fsm.View(), r.tok.admin, r.tr.Now())
 	want := []fsm.Actor{
-		{Kind: fsm.ActorToken, ID: id.id, Via: n1, From: r.hub.IP()}, {Kind: fsm.ActorToken, ID: id.id, Via: n2, From: r.hub.IP()},
+		{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n1, From: r.hub.IP()}, {Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n2, From: r.hub.IP()},
 		{Kind: fsm.ActorLocal, ID: "root", Via: n1}, {Kind: fsm.ActorLocal, ID: "root", Via: n2},
 	}
 	for i, a := range want {
@@ -316,13 +294,13 @@ func TestWriteWaitsForItsNode(t *testing.T) {
 		write := func(value string) <-chan reply {
 			done := make(chan reply, 1)
 			go func() {
-				done <- r.do(context.Background(), n2, originTCP, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "` + value + `"}`, token: r.tok.admin})
+				done <- r.do(context.Background(), n2, rest.OriginTCP, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "` + value + `"}`, token: r.tok.Admin})
 			}()
 			return done
 		}
 		done := write("debug")
-		time.Sleep(catchUp - time.Second)
-		if r.tr.fsm.View().Text("log.level") != "debug" || b.View().Text("log.level") == "debug" {
+		time.Sleep(rest.CatchUpTimeout - time.Second)
+		if r.tr.FSM.View().Text("log.level") != "debug" || b.View().Text("log.level") == "debug" {
 			t.Fatal("it is not written, or the node does not lag: this test sees nothing")
 		}
 		select {
@@ -353,7 +331,7 @@ func testBusyIsReported(t *testing.T) {
 	full := &consensus.NotSentError{Err: consensus.ErrBusy}
 	r.node[n1].b.onApply = func(fsm.Proposal) error { return full }
 	for _, id := range []peer.ID{n1, n2} {
-		got := r.do(context.Background(), id, originTCP, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`, token: r.tok.admin})
+		got := r.do(context.Background(), id, rest.OriginTCP, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`, token: r.tok.Admin})
 		if p := got.problem(t); got.status != 503 || p.Code != api.CodeBusy || got.header.Get("Retry-After") != "1" || p.Next == "" {
 			t.Errorf("at %s: %d, Retry-After %q: %s", id, got.status, got.header.Get("Retry-After"), got.body)
 		}
@@ -393,4 +371,112 @@ func testMaybeDone(t *testing.T) {
 			t.Errorf("%v: %d %s", tc.err, got.status, got.body)
 		}
 	}
+}
+
+func TestBadBodies(t *testing.T) { synctest.Test(t, testBadBodies) }
+
+func testBadBodies(t *testing.T) {
+	r := newTestCluster(t)
+	cases := []struct {
+		name, body, contentType string
+		status                  int
+		says                    string
+	}{
+		{"empty", "", "", 400, "must be a JSON object"},
+		{"white space", "  \n", "", 400, "must be a JSON object"},
+		{"not JSON", "document: sales", "", 400, "not JSON"},
+		{"cut off", `{"document": "sales"`, "", 400, "not JSON"},
+		{"garbage behind", `{"document": "sales", "every": "1h"} x`, "", 400, "more data after"},
+		{"two values", `{"document": "sales", "every": "1h"}{}`, "", 400, "more data after"},
+		{"array", `[]`, "", 400, "must be a JSON object"},
+		{"null", `null`, "", 400, "must be a JSON object"},
+		{"text", `"x"`, "", 400, "must be a JSON object"},
+		{"unknown field", `{"document": "sales", "evry": "1h"}`, "", 400, "did you mean every?"},
+		{"far from any field", `{"document": "sales", "colour": "red"}`, "", 400, "valid names are: attempts, catch_up"},
+		{"other case", `{"Document": "sales", "every": "1h"}`, "", 400, "did you mean document?"},
+		{"twice", `{"document": "a", "document": "b", "every": "1h"}`, "", 400, "twice"},
+		{"wrong type", `{"document": 5, "every": "1h"}`, "", 400, "document is a number and must be a string"},
+		{"a number for a duration", `{"document": "d", "every": 3600}`, "", 400, "every is a number and must be a string such as"},
+		{"a huge number", `{"document": "d", "every": "1h", "attempts": 1e99}`, "", 400, "must be a whole number"},
+		{"duration as a number", `{"document": "sales", "every": 3600}`, "", 400, "every"},
+		{"no duration", `{"document": "sales", "every": "hourly"}`, "", 400, `"hourly" is not a duration`},
+		{"fraction", `{"document": "sales", "every": "1h", "attempts": 1.5}`, "", 400, "attempts"},
+		{"of the list, not the request", `{"name": "x", "document": "sales", "every": "1h"}`, "", 400, "no field name"},
+		{"deep", strings.Repeat(`{"document":`, 40) + "1" + strings.Repeat("}", 40), "", 400, "nested too deeply"},
+		{"too large", `{"document": "` + strings.Repeat("x", rest.MaxBody) + `"}`, "", 413, "over 1048576 bytes"},
+		{"form", `{"document": "sales", "every": "1h"}`, "application/x-www-form-urlencoded", 415, "application/json"},
+		{"plain text, as a page of another site can send", `{"document": "sales", "every": "1h"}`, "text/plain", 415, "application/json"},
+		{"with a charset", `{"document": "sales", "every": "1h"}`, "application/json; charset=utf-8", 200, ""},
+	}
+	for _, c := range cases {
+		runStep(t, c.name, func(t *testing.T) {
+			q := request{method: "PUT", path: "/v1/tasks/t", body: c.body}
+			if c.contentType != "" {
+				q.header = map[string]string{"Content-Type": c.contentType}
+			}
+			got := r.admin(q)
+			if got.status != c.status {
+				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
+			}
+			if got.status == 200 {
+				return
+			}
+			if p := got.problem(t); !strings.Contains(p.Detail+" "+p.Next, c.says) {
+				t.Errorf("%s does not say %q", got.body, c.says)
+			}
+		})
+	}
+	if got := r.admin(request{method: "POST", path: "/v1/tasks/sales/resume", body: `{}`}); got.status != 400 {
+		t.Errorf("a body that is not taken: %d", got.status)
+	}
+	if got := r.admin(request{method: "POST", path: "/v1/nodes/beta/drain"}); got.status != 200 {
+		t.Errorf("an optional body left out: %d %s", got.status, got.body)
+	}
+	if r.tr.FSM.View().Task("t") == nil {
+		t.Error("the good one was not stored")
+	}
+}
+
+// FuzzDecode checks that accepted input is exactly one object whose fields survive a round trip:
+// nothing that was sent is dropped silently.
+func FuzzDecode(f *testing.F) {
+	for _, s := range []string{
+		`{"document":"sales","every":"1h"}`, `{"weight":1,"tags":["a"]}`, `{"settings":{"a":"b"},"reset":true}`,
+		`{"document":null}`, `{}`, `[]`, `{"a":{"a":{}}}`, `{"tags":[[]]}`, "{\"\xff\":1}",
+	} {
+		f.Add([]byte(s), true)
+	}
+	types := []reflect.Type{}
+	seen := map[reflect.Type]bool{}
+	for _, rt := range allRoutes() {
+		if rt.In != nil && !seen[rt.In] && !reflect.PointerTo(rt.In).Implements(reflect.TypeFor[rpc.Body]()) {
+			seen[rt.In] = true
+			types = append(types, rt.In)
+		}
+	}
+	f.Fuzz(func(t *testing.T, b []byte, closed bool) {
+		if len(b) > rest.MaxBody || len(strings.TrimSpace(string(b))) == 0 {
+			return
+		}
+		for _, typ := range types {
+			v := reflect.New(typ)
+			if err := rest.DecodeJSON(b, v.Interface(), closed); err != nil {
+				if p, ok := err.(*api.Problem); !ok || p.Status != 400 || p.Detail == "" {
+					t.Fatalf("%T %v", err, err)
+				}
+				continue
+			}
+			if !json.Valid(b) {
+				t.Fatalf("accepted %q", b)
+			}
+			again := reflect.New(typ)
+			out, err := json.Marshal(v.Interface())
+			if err != nil {
+				continue // RFC 3339 cannot represent this year.
+			}
+			if err := rest.DecodeJSON(out, again.Interface(), closed); err != nil {
+				t.Fatalf("%s: own encoding %s of %q is refused: %v", typ, out, b, err)
+			}
+		}
+	})
 }

@@ -1,0 +1,153 @@
+package access
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// MaxPassword is the longest password, in bytes, that the door's sign-in form accepts.
+const MaxPassword = 1024
+
+func (h *handlers) userRoutes() []rest.Route {
+	const one = "/v1/users/{user}"
+	return []rest.Route{
+		rest.ReadRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns), rest.WithPages),
+		rest.ReadRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", h.putUser, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove and sign out a local user", removeUser, rest.WithCondition),
+	}
+}
+
+func listUsers(c *rest.Call) (api.List[api.User], error) {
+	w, err := c.ParsePage()
+	if err != nil {
+		return api.List[api.User]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.User]{}, err
+	}
+	return rest.ListOf(w, v.Users(), func(u *fsm.User) string { return u.Name }, userOf), nil
+}
+
+func showUser(c *rest.Call) (api.User, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.User{}, err
+	}
+	return userIn(v, rest.CanonicalUser(v, c.Request.PathValue("user")))
+}
+
+func userIn(v fsm.View, name string) (api.User, error) {
+	if row := v.User(name); row != nil {
+		return userOf(row), nil
+	}
+	p := rest.NotFound("there is no local user %q", rest.Truncate(name, 64))
+	p.Next = "run usher user list to see the names"
+	return api.User{}, p
+}
+
+func userOf(u *fsm.User) api.User {
+	return api.User{Row: rest.RowOf(u.Meta), Name: u.Name, Groups: u.Groups, By: u.By, At: u.At.Time()}
+}
+
+func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
+	row := fsm.User{Name: rest.CanonicalUser(c.Backend().View(), c.Request.PathValue("user")), Groups: in.Groups}
+	switch {
+	case len(in.Password) > MaxPassword:
+		return api.User{}, rest.Invalid(fmt.Sprintf("a password must be at most %d bytes long", MaxPassword), "")
+	case in.Password != "":
+		var err error
+		if row.Hash, err = h.HashPassword(c.Ctx, in.Password); err != nil {
+			return api.User{}, err
+		}
+	}
+	if _, err := c.Propose(&fsm.PutUser{User: row, If: c.Condition.Match}); err != nil {
+		return api.User{}, err
+	}
+	return userIn(c.View, row.Name)
+}
+
+func removeUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	_, err := c.Propose(&fsm.RemoveUser{Name: rest.CanonicalUser(c.Backend().View(), c.Request.PathValue("user")), If: c.Condition.Match})
+	return api.Nothing{}, err
+}
+
+// maxUserTokenTTL is a day less than the state machine's limit, to allow for clock differences between nodes.
+const maxUserTokenTTL = fsm.LongestUserToken - 24*time.Hour
+
+func (h *handlers) userTokenRoutes() []rest.Route {
+	return []rest.Route{
+		rest.ReadRoute("/v1/user-tokens", fsm.RoleAdmin, "List the tokens with which programs access the door as a user, without their secrets", listUserTokens, rest.WithTables(fsm.InSignIns), rest.WithPages),
+		rest.WriteRoute(http.MethodPost, "/v1/user-tokens", fsm.KindCreateUserToken, "Create a token for a user's program; its secret is shown once", h.createUserToken, rest.WithCreated),
+		rest.WriteRoute(http.MethodDelete, "/v1/user-tokens/{id}", fsm.KindRevokeUserToken, "Revoke a user token, and end the access that depends on it", revokeUserToken),
+	}
+}
+
+func listUserTokens(c *rest.Call) (api.List[api.UserToken], error) {
+	w, err := c.ParsePage()
+	if err != nil {
+		return api.List[api.UserToken]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.UserToken]{}, err
+	}
+	return rest.ListOf(w, v.UserTokens(), func(k *fsm.UserToken) string { return k.ID }, func(k *fsm.UserToken) api.UserToken { return userTokenOf(k, c.Now()) }), nil
+}
+
+func userTokenOf(k *fsm.UserToken, now time.Time) api.UserToken {
+	state := api.TokenValid
+	switch {
+	case k.Revoked != 0:
+		state = api.TokenRevoked
+	case fsm.StampOf(now) >= k.Expires:
+		state = api.TokenExpired
+	}
+	return api.UserToken{
+		Row: rest.RowOf(k.Meta), ID: k.ID, User: k.User, Groups: k.Groups, Application: k.Application, Note: k.Note, State: state,
+		Expires: k.Expires.Time(), Revoked: k.Revoked.Time(), By: k.By, Born: k.Born.Time(),
+	}
+}
+
+func (h *handlers) createUserToken(c *rest.Call, in api.UserTokenSpec) (api.NewUserToken, error) {
+	ttl := cmp.Or(in.TTL.D(), defaultTokenTTL)
+	if ttl < 0 || ttl > maxUserTokenTTL {
+		return api.NewUserToken{}, rest.Invalid("a user token must expire within 365 days", "leave ttl out to use the default of 90 days")
+	}
+	secret, id, hash, err := pki.NewUserToken(h.Rand)
+	if err != nil {
+		return api.NewUserToken{}, err
+	}
+	res, err := c.Propose(&fsm.CreateUserToken{Token: fsm.UserToken{
+		ID: id, Hash: hash[:], User: rest.CanonicalUser(c.Backend().View(), in.User), Groups: in.Groups,
+		Application: cmp.Or(in.Application, fsm.DefaultApplication), Note: in.Note, Expires: fsm.StampOf(c.Now().Add(ttl)),
+	}})
+	if err != nil {
+		return api.NewUserToken{}, err
+	}
+	row := c.View.UserToken(id)
+	if row == nil {
+		return api.NewUserToken{}, secretShownBefore(res)
+	}
+	return api.NewUserToken{UserToken: userTokenOf(row, c.Now()), Secret: secret}, nil
+}
+
+func revokeUserToken(c *rest.Call, _ api.Nothing) (api.UserToken, error) {
+	id := c.Request.PathValue("id")
+	if _, err := c.Propose(&fsm.RevokeUserToken{ID: id}); err != nil {
+		return api.UserToken{}, err
+	}
+	row := c.View.UserToken(id)
+	if row == nil { // see tokenIn
+		return api.UserToken{}, rest.NotFound("there is no user token %s", rest.Truncate(id, 32))
+	}
+	return userTokenOf(row, c.Now()), nil
+}

@@ -1,0 +1,256 @@
+// Package cluster serves the routes for operating the cluster itself: nodes, engines, the CA, settings, the audit log, snapshots,
+// statistics and diagnostics.
+package cluster
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
+type Deps struct {
+	Overview        *overview.Service
+	Statistics      *stats.Keeper
+	Debug           Debug
+	ValidateSetting func(key, value string) error
+	Seal            func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
+	SavedSnapshots  func() ([]api.SavedSnapshot, error)
+	ArchivedAudit   func(from, below uint64, each func(*fsm.Audit) error) error
+}
+
+type handlers struct {
+	Deps
+	snapshots fanout.Cache[api.SavedSnapshot]
+}
+
+// Routes returns the routes of this package.
+func Routes(d Deps) []rest.Route {
+	h := &handlers{Deps: d}
+	return slices.Concat(clusterRoutes(), h.statisticsRoutes(), h.authorityRoutes(), h.auditRoutes(), h.nodeRoutes(), h.settingRoutes(), h.snapshotRoutes(), h.doctorRoutes(), h.debugRoutes(), h.peerRoutes())
+}
+
+func clusterRoutes() []rest.Route {
+	return []rest.Route{
+		rest.ReadRoute("/v1/cluster", fsm.RoleViewer, "Show the cluster's ID, name and CA certificates", showCluster, rest.WithTables(fsm.InCluster)),
+		rest.WriteRoute(http.MethodPost, "/v1/cluster/rename", fsm.KindRenameCluster, "Rename the cluster", renameCluster),
+		rest.ReadRoute("/v1/central", fsm.RoleViewer, "Show the central node", showCentral, rest.WithFallback),
+		rest.ActionRoute(http.MethodPost, "/v1/central/move", fsm.RoleOperator, "Make another voter the central node", moveCentral, rest.WithOptionalBody),
+	}
+}
+
+func (h *handlers) authorityRoutes() []rest.Route {
+	return []rest.Route{
+		rest.ReadRoute("/v1/ca", fsm.RoleViewer, "Show the cluster's CA, the nodes' certificates, and the progress of a CA replacement", showAuthority, rest.WithTables(fsm.InAuthority|fsm.InCluster|fsm.InNodes)),
+		rest.WriteRoute(http.MethodPost, "/v1/ca/rotate", fsm.KindReplaceCA, "Replace the CA in three phases, without interruption", h.rotateAuthority),
+	}
+}
+
+func showCluster(c *rest.Call) (api.Cluster, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Cluster{}, err
+	}
+	return clusterOf(v)
+}
+
+func clusterOf(v fsm.View) (api.Cluster, error) {
+	row := v.Cluster()
+	if row == nil {
+		return api.Cluster{}, fsm.ErrNoState
+	}
+	out := api.Cluster{
+		Row: rest.RowOf(row.Meta), ID: row.UUID, Name: row.Name, Born: row.Born.Time(),
+		FeatureLevel: row.FeatureLevel, Fingerprints: make([]string, 0, len(row.Roots)), Authorities: make([]string, 0, len(row.Roots)),
+	}
+	for _, der := range row.Roots {
+		sum := sha256.Sum256(der)
+		out.Fingerprints = append(out.Fingerprints, hex.EncodeToString(sum[:]))
+		out.Authorities = append(out.Authorities, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
+	}
+	return out, nil
+}
+
+func renameCluster(c *rest.Call, in api.Rename) (api.Cluster, error) {
+	if _, err := c.Propose(&fsm.RenameCluster{Name: in.Name}); err != nil {
+		return api.Cluster{}, err
+	}
+	return clusterOf(c.View)
+}
+
+func showCentral(c *rest.Call) (api.Central, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Central{}, err
+	}
+	return centralOf(c, v), nil
+}
+
+func centralOf(c *rest.Call, v fsm.View) api.Central {
+	r := c.Backend().Raft()
+	out := api.Central{Term: r.Term, Quorum: r.Quorum}
+	if r.Leader != "" {
+		ref := rest.RefOf(v, r.Leader)
+		out.Node = &ref
+	}
+	return out
+}
+
+func moveCentral(c *rest.Call, in api.CentralMove) (api.Central, error) {
+	b := c.Backend()
+	before := b.Raft().Leader
+	to := peer.ID("")
+	if in.To != "" {
+		n, err := rest.FindNode(b.View(), in.To)
+		if err != nil {
+			return api.Central{}, err
+		}
+		to = n.ID
+	}
+	for try := 1; ; try++ {
+		if err := moveProblem(b.MoveCentral(c.ContextWithCredential(), to)); err != nil {
+			return api.Central{}, err
+		}
+		if awaitLeader(c, before, to) {
+			break
+		}
+		if try == moveTries { // Each try can fail because a third node wins the election.
+			return api.Central{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the chosen node did not become the central node", "see usher central show, and try again")
+		}
+	}
+	c.SetView(b.View())
+	return centralOf(c, c.View), nil
+}
+
+// moveProblem reports why the central role could not move as a conflict, unless err already has a
+// more specific code.
+func moveProblem(err error) error {
+	var refused *fsm.Error
+	var p *api.Problem
+	if err == nil || errors.As(err, &refused) || errors.As(err, &p) || errors.Is(err, consensus.ErrNoQuorum) ||
+		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		return err
+	}
+	return rest.NewProblem(http.StatusConflict, api.CodeConflict, err.Error(), "see usher central show, and try again")
+}
+
+const moveTries = 3
+
+// awaitLeader waits until this node sees the node to as the leader or, if to is empty, any node other than before. It returns false
+// on timeout.
+func awaitLeader(c *rest.Call, before, to peer.ID) bool {
+	ctx, cancel := context.WithTimeout(c.BoundedContext(), rest.CatchUpTimeout/moveTries)
+	defer cancel()
+	t := time.NewTicker(10 * time.Millisecond)
+	defer t.Stop()
+	for {
+		now := c.Backend().Raft().Leader
+		if now != "" && (now == to || to == "" && now != before) {
+			return true
+		}
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func showAuthority(c *rest.Call) (api.Authority, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Authority{}, err
+	}
+	return authorityOf(v)
+}
+
+func (h *handlers) rotateAuthority(c *rest.Call, _ api.Nothing) (api.Authority, error) {
+	if err := checkRotation(h.Overview.State(c.Backend().View())); err != nil {
+		return api.Authority{}, err
+	}
+	started, err := c.Propose(&fsm.ReplaceCA{})
+	if err != nil {
+		return api.Authority{}, err
+	}
+	// Below feature level 10, the command leaves join tokens valid. These proposals must not carry the request's
+	// Idempotency-Key, which would make them repeats of that command.
+	for _, t := range c.View.JoinTokens() {
+		if t.Revoked != 0 || t.Created > started.Revision {
+			continue
+		}
+		p := fsm.Proposal{Known: c.View.Revision(), Actor: c.Caller.Actor(c.Self()), Command: &fsm.RevokeJoinToken{ID: t.ID}}
+		if _, err := c.AwaitApplied(c.Backend().Apply(c.ContextWithCredential(), p)); err != nil {
+			return api.Authority{}, fmt.Errorf("the replacement has begun, but join token %s could not be revoked: %w", t.ID, err)
+		}
+	}
+	return authorityOf(c.View)
+}
+
+// checkRotation refuses to begin a replacement of the CA that would wait for nodes which are known to be down.
+func checkRotation(s overview.State) error {
+	if row := s.View.Authority(); row != nil && row.Phase != fsm.CADone || !s.Raft.Quorum {
+		return nil // The proposal will fail with a more relevant error.
+	}
+	var down []string
+	for _, n := range s.Nodes() {
+		if n.Status == peer.StatusFailed || n.Status == peer.StatusLeft {
+			down = append(down, n.Name)
+		}
+	}
+	if len(down) == 0 {
+		return nil
+	}
+	return rest.NewProblem(http.StatusConflict, api.Code(fsm.CodeState),
+		"the certificate authority cannot be replaced while nodes are down: "+rest.Truncate(strings.Join(down, ", "), 256),
+		"start them, or remove those that are lost with usher node remove")
+}
+
+func authorityOf(v fsm.View) (api.Authority, error) {
+	cluster := v.Cluster()
+	if cluster == nil {
+		return api.Authority{}, fsm.ErrNoState
+	}
+	out := api.Authority{Phase: string(fsm.CADone), Waits: []api.Ref{}, Roots: []api.Root{}, Members: []api.Certificate{}}
+	if row := v.Authority(); row != nil {
+		out.Row, out.Phase, out.Since = rest.RowOf(row.Meta), string(row.Phase), row.Since.Time()
+	}
+	for i, der := range cluster.Roots {
+		sum := sha256.Sum256(der)
+		root := api.Root{Fingerprint: hex.EncodeToString(sum[:]), Signs: i == 0}
+		if cert, err := x509.ParseCertificate(der); err == nil { // A damaged certificate is shown without dates.
+			root.From, root.Until = cert.NotBefore, cert.NotAfter
+		}
+		out.Roots = append(out.Roots, root)
+	}
+	for _, n := range v.CAWaits() {
+		out.Waits = append(out.Waits, api.Ref{ID: n.ID, Name: n.Name})
+	}
+	for _, n := range v.Nodes() {
+		if cr := v.Credential(n.ID); cr != nil {
+			out.Members = append(out.Members, api.Certificate{
+				Node: api.Ref{ID: n.ID, Name: n.Name}, Issuer: hex.EncodeToString(cr.Issuer), From: cr.From.Time(), Until: cr.Until.Time(),
+			})
+		} else {
+			out.Unknown = append(out.Unknown, api.Ref{ID: n.ID, Name: n.Name})
+		}
+	}
+	slices.SortFunc(out.Members, func(a, b api.Certificate) int { return a.Until.Compare(b.Until) })
+	return out, nil
+}

@@ -1,0 +1,128 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func (h *handlers) listEngines(c *rest.Call) (api.List[api.Engine], error) {
+	q, err := c.ParseFind()
+	if err != nil {
+		return api.List[api.Engine]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.Engine]{}, err
+	}
+	var all []api.Engine
+	for _, n := range h.Overview.State(v).Nodes() {
+		all = append(all, n.Engines...)
+	}
+	slices.SortFunc(all, func(a, b api.Engine) int { return cmp.Compare(engineKey(a), engineKey(b)) })
+	return rest.Find(q, all, engineFinder(), func(e api.Engine) api.Engine { return e })
+}
+
+// healthUnknown is the list state of an engine whose health has not been reported.
+const healthUnknown = "unknown"
+
+func engineFinder() rest.Finder[api.Engine] {
+	return rest.Finder[api.Engine]{
+		Key: engineKey,
+		Text: func(e api.Engine) string {
+			return strings.Join(append([]string{e.Name, e.Node.Name, string(e.ID)}, e.Documents...), "\n")
+		},
+		Known:  []string{string(peer.Healthy), string(peer.Unhealthy), string(peer.Dead), healthUnknown},
+		States: func(e api.Engine, in func(string)) { in(cmp.Or(string(e.Health), healthUnknown)) },
+		Columns: map[string]func(api.Engine) string{
+			"name":     func(e api.Engine) string { return e.Name },
+			"node":     func(e api.Engine) string { return e.Node.Name },
+			"health":   func(e api.Engine) string { return string(e.Health) },
+			"sessions": func(e api.Engine) string { return rest.NumberKey(int64(e.Sessions)) },
+		},
+	}
+}
+
+// engineKey sorts engines by the names of their nodes.
+func engineKey(e api.Engine) string { return e.Node.Name + "\x00" + e.Name }
+
+// showEngine queries the engine's own agent for the details that gossip does not carry. If that agent does not respond, they are
+// omitted.
+func (h *handlers) showEngine(c *rest.Call) (api.Engine, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Engine{}, err
+	}
+	n, err := findNodeInScope(c, v, c.Request.PathValue("node"))
+	if err != nil {
+		return api.Engine{}, err
+	}
+	s := h.Overview.State(v)
+	if n.ID != s.Self && s.Alive(n.ID) {
+		ctx, cancel := context.WithTimeout(c.BoundedContext(), rest.PeerTimeout)
+		defer cancel()
+		if local, err := c.Peers().Local(ctx, n.ID); err == nil {
+			s.Self, s.Local = n.ID, local
+		}
+	}
+	for _, e := range c.Caller.Scope.FilterNode(v, s.Node(n)).Engines {
+		if e.Name == c.Request.PathValue("engine") {
+			e.Runs = runsOn(c, v, n.ID, e.Name)
+			return e, nil
+		}
+	}
+	return api.Engine{}, rest.NotFound("node %s has no engine %q", n.Name, rest.Truncate(c.Request.PathValue("engine"), 64))
+}
+
+func (h *handlers) drainEngine(c *rest.Call, in api.StateChange) (api.Engine, error) {
+	if in.Deadline != 0 || in.Then != "" {
+		return api.Engine{}, rest.Invalid("the fields deadline and then apply only to nodes; an engine drains until it is activated", "leave them out")
+	}
+	return h.setEngine(c, &fsm.SetEngine{State: peer.StateDraining, Reason: in.Reason})
+}
+
+func (h *handlers) activateEngine(c *rest.Call, in api.StateChange) (api.Engine, error) {
+	return h.setEngine(c, &fsm.SetEngine{State: peer.StateActive, Reason: in.Reason})
+}
+
+func (h *handlers) updateEngine(c *rest.Call, in api.EngineUpdate) (api.Engine, error) {
+	if in.Weight == nil {
+		return api.Engine{}, rest.Invalid("there is nothing to change", "specify weight")
+	}
+	if *in.Weight < 1 { // The command treats 0 as "unchanged".
+		return api.Engine{}, rest.Invalid("the weight of an engine must be from 1 to 1000", "")
+	}
+	return h.setEngine(c, &fsm.SetEngine{Weight: *in.Weight})
+}
+
+// setEngine proposes a change to the engine in the request path.
+func (h *handlers) setEngine(c *rest.Call, cmd *fsm.SetEngine) (api.Engine, error) {
+	v := c.Backend().View()
+	n, err := rest.FindNode(v, c.Request.PathValue("node"))
+	if c.Caller.Scope != nil && (err != nil || !c.Caller.Scope.IncludesNode(n.Tags)) {
+		err = rest.UnknownNode(c.Request.PathValue("node"))
+	}
+	if err != nil {
+		return api.Engine{}, err
+	}
+	cmd.ID, cmd.If = peer.MakeEngineID(n.ID, c.Request.PathValue("engine")), c.Condition.Match
+	if old := v.EngineWish(cmd.ID); cmd.Reason == "" && cmd.State == peer.StateDraining && old.State == cmd.State {
+		cmd.Reason = old.Reason
+	}
+	if _, err := c.Propose(cmd); err != nil {
+		return api.Engine{}, err
+	}
+	shown := c.Caller.Scope.FilterNode(c.View, api.Node{Engines: h.Overview.State(c.View).Node(n).Engines})
+	for _, e := range shown.Engines {
+		if e.ID == cmd.ID {
+			return e, nil
+		}
+	}
+	return api.Engine{}, rest.NotFound("node %s no longer has the engine", n.Name)
+}

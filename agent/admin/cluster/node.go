@@ -1,0 +1,241 @@
+package cluster
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func (h *handlers) nodeRoutes() []rest.Route {
+	return []rest.Route{
+		rest.ReadRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback, rest.WithFind("name", "state", "sessions", "cpu", "memory"),
+			rest.WithQuery("day", "include the peak number of sessions for every ten minutes of the last 24 hours")),
+		rest.ReadRoute("/v1/nodes/{id}", fsm.RoleViewer, "Show a node, by name, ID or ID prefix", h.showNode, rest.WithScope, rest.WithFallback,
+			rest.WithQuery("count", "query the node for its current number of sessions")),
+		rest.WriteRoute(http.MethodPatch, "/v1/nodes/{id}", fsm.KindUpdateNode, "Change a node's weight, priority, tags or public name", h.updateNode, rest.WithCondition),
+		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/drain", fsm.KindSetNodeState, "Drain a node: it keeps its sessions and gets no new ones", h.drainNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/activate", fsm.KindSetNodeState, "Activate a node: it gets new sessions", h.activateNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/standby", fsm.KindSetNodeState, "Put a node on standby: it gets no sessions until it is activated", h.standbyNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodDelete, "/v1/nodes/{id}", fsm.KindRemoveNode, "Remove a node from the cluster permanently", removeNode,
+			rest.WithQuery("force", "remove the node even if the remaining voters have no quorum")),
+		rest.ReadRoute("/v1/engines", fsm.RoleViewer, "List the engines of all nodes", h.listEngines, rest.WithFallback, rest.WithFind("name", "node", "health", "sessions")),
+		rest.ReadRoute("/v1/engines/{node}/{engine}", fsm.RoleViewer, "Show an engine, with details from its own agent", h.showEngine, rest.WithScope, rest.WithFallback),
+		rest.WriteRoute(http.MethodPatch, "/v1/engines/{node}/{engine}", fsm.KindSetEngine, "Change an engine's weight relative to the other engines on its node", h.updateEngine, rest.WithScope, rest.WithCondition),
+		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/drain", fsm.KindSetEngine, "Drain one engine of a node: it keeps its sessions and gets no new ones", h.drainEngine, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/activate", fsm.KindSetEngine, "Activate a drained engine: it gets new sessions", h.activateEngine, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+	}
+}
+
+func (h *handlers) listNodes(c *rest.Call) (api.List[api.Node], error) {
+	q, err := c.ParseFind()
+	if err != nil {
+		return api.List[api.Node]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.Node]{}, err
+	}
+	day, err := c.BoolParam("day")
+	if err != nil {
+		return api.List[api.Node]{}, err
+	}
+	s := h.Overview.State(v)
+	all := s.Nodes()
+	if c.Caller.Scope != nil { // FilterNode modifies the nodes, so build a private list.
+		all = overview.BuildNodes(s)
+	}
+	inside := rest.InScope(c.Caller.Scope, all, func(n api.Node) bool { return c.Caller.Scope.IncludesNode(n.Tags) })
+	return rest.Find(q, inside, nodeFinder(), func(n api.Node) api.Node {
+		if day {
+			n.DaySessions = h.Statistics.Nodes.Of(n.ID, c.Now())
+		}
+		return c.Caller.Scope.FilterNode(v, n)
+	})
+}
+
+// stateAway is the list state of an unreachable node. It applies in addition to the state that an operator has set.
+const stateAway = "away"
+
+func nodeFinder() rest.Finder[api.Node] {
+	return rest.Finder[api.Node]{
+		Key: func(n api.Node) string { return n.Name },
+		Text: func(n api.Node) string {
+			return strings.Join(append([]string{n.Name, string(n.ID), n.ClusterAddr, n.Door, n.PublicName, n.Version, n.StateReason}, n.Tags...), "\n")
+		},
+		Known: []string{string(peer.StateActive), string(peer.StateDraining), string(peer.StateStandby), stateAway},
+		States: func(n api.Node, in func(string)) {
+			in(string(n.State))
+			if n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect {
+				in(stateAway)
+			}
+		},
+		Columns: map[string]func(api.Node) string{
+			"name":     func(n api.Node) string { return n.Name },
+			"state":    func(n api.Node) string { return string(n.State) },
+			"sessions": func(n api.Node) string { return rest.NumberKey(int64(n.Load.Sessions)) },
+			"cpu":      func(n api.Node) string { return rest.NumberKey(int64(n.Load.CPUPermille)) },
+			"memory": func(n api.Node) string { // the fraction in use
+				return rest.NumberKey(int64(float64(n.Load.MemTotalBytes-n.Load.MemFreeBytes) / float64(max(n.Load.MemTotalBytes, 1)) * 1e6))
+			},
+		},
+	}
+}
+
+func (h *handlers) showNode(c *rest.Call) (api.Node, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Node{}, err
+	}
+	n, err := nodeInScope(c, v)
+	if err != nil {
+		return api.Node{}, err
+	}
+	count, err := c.BoolParam("count")
+	if err != nil {
+		return api.Node{}, err
+	}
+	out := c.Caller.Scope.FilterNode(v, h.Overview.State(v).Node(n))
+	out.Runs = runsOn(c, v, n.ID, "")
+	if count {
+		out.Count = sessionCount(c, n.ID)
+	}
+	return out, nil
+}
+
+// nodeInScope returns the node in the request path. A node outside the caller's scope is reported as not found.
+func nodeInScope(c *rest.Call, v fsm.View) (*fsm.Node, error) {
+	return findNodeInScope(c, v, c.Request.PathValue("id"))
+}
+
+// findNodeInScope is rest.FindNode, except that a node outside the caller's scope is unknown.
+func findNodeInScope(c *rest.Call, v fsm.View, name string) (*fsm.Node, error) {
+	n, err := rest.FindNode(v, name)
+	if c.Caller.Scope != nil && (err != nil || !c.Caller.Scope.IncludesNode(n.Tags)) {
+		return nil, rest.UnknownNode(name)
+	}
+	return n, err
+}
+
+// sessionCount queries a node for its current number of sessions. It returns nil if the node does not respond.
+func sessionCount(c *rest.Call, id peer.ID) *api.Count {
+	if id == c.Self() {
+		own := c.Backend().Count()
+		return &own
+	}
+	ctx, cancel := context.WithTimeout(c.BoundedContext(), rest.PeerTimeout)
+	defer cancel()
+	local, err := c.Peers().Local(ctx, id)
+	if err != nil {
+		return nil
+	}
+	return local.Count
+}
+
+func (h *handlers) updateNode(c *rest.Call, in api.NodeUpdate) (api.Node, error) {
+	n, err := rest.FindNode(c.Backend().View(), c.Request.PathValue("id"))
+	if err != nil {
+		return api.Node{}, err
+	}
+	if in == (api.NodeUpdate{}) {
+		return api.Node{}, rest.Invalid("there is nothing to change", "specify weight, priority, tags or public_name")
+	}
+	return h.changeNode(c, n.ID, &fsm.UpdateNode{
+		ID: n.ID, If: c.Condition.Match, Weight: in.Weight, Priority: in.Priority, Tags: in.Tags, PublicName: in.PublicName,
+	})
+}
+
+func (h *handlers) changeNode(c *rest.Call, id peer.ID, cmd fsm.Command) (api.Node, error) {
+	if _, err := c.Propose(cmd); err != nil {
+		return api.Node{}, err
+	}
+	n, err := rest.FindNode(c.View, string(id)) // The node may have been removed in the meantime.
+	if err != nil {
+		return api.Node{}, err
+	}
+	return c.Caller.Scope.FilterNode(c.View, h.Overview.State(c.View).Node(n)), nil
+}
+
+// maxDrain is the longest deadline of a drain.
+const maxDrain = 30 * 24 * time.Hour
+
+func (h *handlers) drainNode(c *rest.Call, in api.StateChange) (api.Node, error) {
+	return h.setNodeState(c, peer.StateDraining, in)
+}
+
+func (h *handlers) activateNode(c *rest.Call, in api.StateChange) (api.Node, error) {
+	return h.setNodeState(c, peer.StateActive, in)
+}
+
+func (h *handlers) standbyNode(c *rest.Call, in api.StateChange) (api.Node, error) {
+	return h.setNodeState(c, peer.StateStandby, in)
+}
+
+func (h *handlers) setNodeState(c *rest.Call, to peer.State, in api.StateChange) (api.Node, error) {
+	n, err := nodeInScope(c, c.Backend().View())
+	if err != nil {
+		return api.Node{}, err
+	}
+	cmd := &fsm.SetNodeState{ID: n.ID, If: c.Condition.Match, State: to, Reason: in.Reason}
+	if in.Reason == "" && to == peer.StateDraining && n.State == to && !n.Waits() {
+		cmd.Reason = n.StateReason // Operators often repeat a drain just to wait for it, so keep the reason.
+	}
+	switch {
+	case in.Deadline < 0, in.Deadline != 0 && to != peer.StateDraining:
+		return api.Node{}, rest.Invalid("a deadline applies only to a drain, and must be in the future", "leave deadline out, or give a duration such as 30m")
+	case in.Deadline > api.Duration(maxDrain):
+		return api.Node{}, rest.Invalid("the deadline is more than 30 days away", "for a longer period, put the node on standby")
+	case in.Deadline > 0:
+		cmd.Until = fsm.StampOf(c.Now().Add(in.Deadline.D()))
+	}
+	switch {
+	case in.Then == "":
+		return h.changeNode(c, n.ID, cmd)
+	case to != peer.StateDraining || in.Then != peer.StateStandby:
+		return api.Node{}, rest.Invalid("only a drain can be followed by another state, and only by standby", `omit the field then, or set it to "standby" in a drain`)
+	}
+	return h.changeNode(c, n.ID, &fsm.DrainNode{ID: n.ID, If: cmd.If, Until: cmd.Until, Reason: cmd.Reason, Then: in.Then})
+}
+
+func removeNode(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	force, err := c.BoolParam("force")
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	n, err := rest.FindNode(c.Backend().View(), c.Request.PathValue("id"))
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	p, err := c.Proposal(&fsm.RemoveNode{ID: n.ID})
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	r, err := c.Backend().RemoveNode(c.ContextWithCredential(), p, force)
+	if n.ID == c.Self() && err == nil && r.Err() == nil {
+		return api.Nothing{}, nil // A removed node gets no more updates, so it cannot wait for its own removal.
+	}
+	_, err = c.AwaitApplied(r, err)
+	return api.Nothing{}, err
+}
+
+// runsOn returns the IDs of the runs in progress on a node, or on one of its engines. A drain waits for all of them, so those
+// outside the caller's scope are listed without their names.
+func runsOn(c *rest.Call, v fsm.View, node peer.ID, engine string) []string {
+	var out []string
+	for _, o := range v.RunsOn(node) {
+		switch {
+		case engine != "" && o.Engine != engine:
+		case c.Caller.Scope.IncludesTask(v, v.Task(o.Task)):
+			out = append(out, o.ID().String())
+		default:
+			out = append(out, api.HiddenRun)
+		}
+	}
+	return out
+}

@@ -1,0 +1,271 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func (h *handlers) settingRoutes() []rest.Route {
+	return []rest.Route{
+		rest.ReadRoute("/v1/settings", fsm.RoleViewer, "List all settings with their current values", listSettings, rest.WithTables(fsm.InSettings), rest.WithFind("key", "changed")),
+		rest.ReadRoute("/v1/settings/{key}", fsm.RoleViewer, "Show a setting", showSetting, rest.WithTables(fsm.InSettings)),
+		rest.WriteRoute(http.MethodPut, "/v1/settings/{key}", fsm.KindSetSetting, "Change a setting", h.setSetting, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, "/v1/settings/{key}", fsm.KindUnsetSetting, "Reset a setting to its default", unsetSetting, rest.WithCondition),
+		rest.ReadRoute("/v1/settings/{key}/history", fsm.RoleViewer, "List the changes to a setting, newest first", settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
+		rest.ReadRoute("/v1/settings-history", fsm.RoleViewer, "List the changes to all settings, newest first", settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
+		rest.ReadRoute("/v1/settings/export", fsm.RoleViewer, "Export the settings that have been set, in the import format", exportSettings, rest.WithTables(fsm.InSettings),
+			rest.WithQuery("all", "include settings that have their default values")),
+		rest.WriteRoute(http.MethodPost, "/v1/settings/import", fsm.KindImportSettings, "Change several settings atomically", h.importSettings),
+	}
+}
+
+func listSettings(c *rest.Call) (api.List[api.Setting], error) {
+	q, err := c.ParseFind()
+	if err != nil {
+		return api.List[api.Setting]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.Setting]{}, err
+	}
+	var all []api.Setting
+	for _, s := range fsm.Schema() {
+		all = append(all, settingOf(v, s))
+	}
+	return rest.Find(q, all, settingFinder(), func(s api.Setting) api.Setting { return s })
+}
+
+func settingFinder() rest.Finder[api.Setting] {
+	return rest.Finder[api.Setting]{
+		Key: func(s api.Setting) string { return s.Key },
+		Text: func(s api.Setting) string {
+			if s.Type == string(fsm.TypePicture) { // An encoded image would match almost any search.
+				return s.Key + "\n" + s.Help
+			}
+			return s.Key + "\n" + s.Value + "\n" + s.Help
+		},
+		Known: []string{"changed"},
+		States: func(s api.Setting, in func(string)) {
+			if s.Source != api.SourceDefault {
+				in("changed")
+			}
+			group, _, _ := strings.Cut(s.Key, ".")
+			in(group)
+		},
+		Columns: map[string]func(api.Setting) string{
+			"key":     func(s api.Setting) string { return s.Key },
+			"changed": func(s api.Setting) string { return rest.TimeKey(s.At) },
+		},
+	}
+}
+
+// requestedSetting returns the schema of the setting in the request path.
+func requestedSetting(c *rest.Call) (fsm.Spec, error) {
+	key := c.Request.PathValue("key")
+	if s, ok := fsm.SchemaOf(key); ok {
+		return s, nil
+	}
+	_, err := fsm.Canonical(key, "") // its error suggests the right key
+	return fsm.Spec{}, err
+}
+
+func showSetting(c *rest.Call) (api.Setting, error) {
+	spec, err := requestedSetting(c)
+	if err != nil {
+		return api.Setting{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.Setting{}, err
+	}
+	return settingOf(v, spec), nil
+}
+
+// checkSetting runs the state machine's validation of a value, and then the checks that only the agent can make.
+func (h *handlers) checkSetting(c *rest.Call, key, value string) error {
+	canon, err := fsm.Canonical(key, value)
+	if err != nil {
+		return err
+	}
+	if err := h.ValidateSetting(key, canon); err != nil {
+		return rest.Invalid(err.Error(), "")
+	}
+	if key == grant.SettingRoles {
+		if _, err := grant.Operators(canon); err != nil {
+			return rest.Invalid(err.Error(), "")
+		}
+	}
+	if key == fsm.SettingClosed && strings.Trim(canon, "abcdefghijklmnopqrstuvwxyz0123456789-.*?,") != "" {
+		return rest.Invalid(fmt.Sprintf("setting %s: %.64q is not a list of engine name patterns", key, canon), "use a-z, 0-9, '-', '.', * and ?")
+	}
+	return c.CheckNoLockout(key, canon)
+}
+
+func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, error) {
+	spec, err := requestedSetting(c)
+	if err != nil {
+		return api.Setting{}, err
+	}
+	if spec.Type == fsm.TypeSecret {
+		return h.sealSetting(c, spec, in.Value)
+	}
+	if err := h.checkSetting(c, spec.Key, in.Value); err != nil {
+		return api.Setting{}, err
+	}
+	if _, err := c.Propose(&fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
+		return api.Setting{}, err
+	}
+	out := settingOf(c.View, spec)
+	if why := grant.NobodyGranted(c.View, nil); why != "" && spec.Key == access.SettingAccess {
+		out.Warnings = []string{why + "; " + access.GrantAdvice(c.View, nil)}
+	}
+	return out, nil
+}
+
+// sealSetting encrypts and stores a secret setting. Afterward, only the agents can read it.
+func (h *handlers) sealSetting(c *rest.Call, spec fsm.Spec, value string) (api.Setting, error) {
+	if strings.TrimSpace(value) == fsm.SealedValue {
+		return api.Setting{}, rest.Invalid(fmt.Sprintf("setting %s: %s is only the placeholder that usher shows for a secret", spec.Key, fsm.SealedValue), "give the secret itself")
+	}
+	if len(value) == 0 || len(value) > fsm.MaxSecretBytes {
+		return api.Setting{}, rest.Invalid(fmt.Sprintf("setting %s: the value must be %s", spec.Key, spec.Range()), "")
+	}
+	if err := h.ValidateSetting(spec.Key, value); err != nil {
+		return api.Setting{}, rest.Invalid(err.Error(), "")
+	}
+	keyID, sealed, err := h.Seal(fsm.SettingSecret(spec.Key), []byte(value))
+	if err != nil {
+		return api.Setting{}, err
+	}
+	if _, err := c.Propose(&fsm.SealSetting{Key: spec.Key, KeyID: keyID, Sealed: sealed, If: c.Condition.Match}); err != nil {
+		return api.Setting{}, err
+	}
+	return settingOf(c.View, spec), nil
+}
+
+func unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error) {
+	spec, err := requestedSetting(c)
+	if err != nil {
+		return api.Setting{}, err
+	}
+	if _, err := c.Propose(&fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
+		return api.Setting{}, err
+	}
+	return settingOf(c.View, spec), nil
+}
+
+func exportSettings(c *rest.Call) (api.Settings, error) {
+	all, err := c.BoolParam("all")
+	if err != nil {
+		return api.Settings{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.Settings{}, err
+	}
+	return exported(v, all), nil
+}
+
+func exported(v fsm.View, all bool) api.Settings {
+	out := api.Settings{Settings: map[string]string{}}
+	for _, s := range fsm.Schema() {
+		if s.Type != fsm.TypeSecret && !fsm.IsState(s.Key) && (all || v.SettingRow(s.Key) != nil) {
+			out.Settings[s.Key] = v.Text(s.Key)
+		}
+	}
+	return out
+}
+
+func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, error) {
+	if len(in.Settings) == 0 && !in.Reset {
+		return api.Settings{}, rest.Invalid("the request contains no settings", `give them as {"settings": {"KEY": "VALUE"}}`)
+	}
+	values, warnings := map[string]string{}, []string(nil)
+	for _, key := range slices.Sorted(maps.Keys(in.Settings)) {
+		if fsm.IsState(key) { // Exports from older versions contain such keys.
+			warnings = append(warnings, key+" is not imported, because it is runtime state rather than configuration: change it with usher setting set")
+			continue
+		}
+		if err := h.checkSetting(c, key, in.Settings[key]); err != nil {
+			return api.Settings{}, err
+		}
+		values[key] = in.Settings[key]
+	}
+	if in.Reset {
+		v, err := c.Read()
+		if err != nil {
+			return api.Settings{}, err
+		}
+		for _, row := range v.SettingRows() {
+			if _, named := values[row.Key]; !named && survivesReset(row, c.Request.Header.Get(api.HeaderWiden) != "") {
+				values[row.Key] = row.Value
+				warnings = append(warnings, fmt.Sprintf("%s is not reset, and stays %q: usher setting unset %[1]s resets it", row.Key, row.Value))
+			}
+		}
+	}
+	if _, err := c.Propose(&fsm.ImportSettings{Pairs: rest.PairsOf(values), Reset: in.Reset}); err != nil {
+		return api.Settings{}, err
+	}
+	out := exported(c.View, false)
+	out.Warnings = warnings
+	return out, nil
+}
+
+// survivesReset reports whether an import with Reset keeps a setting that it does not name. canAsk means that the client
+// knows how to consent to a change that widens access.
+func survivesReset(row *fsm.Setting, canAsk bool) bool {
+	switch row.Key {
+	case access.SettingAccess: // The first grant set this value, and an import does not include grants.
+		return row.Value == fsm.AccessGranted
+	case "door.identity_headers", "door.websocket_origins":
+		// usher init sets these more strictly than their defaults, so otherwise most resets by older clients would be refused.
+		return !canAsk && row.Value != "*"
+	}
+	return fsm.IsState(row.Key)
+}
+
+// settingHistory lists the audit rows about one setting, or about all settings.
+func settingHistory(c *rest.Call) (api.List[api.Audit], error) {
+	key := ""
+	if c.Request.PathValue("key") != "" {
+		spec, err := requestedSetting(c)
+		if err != nil {
+			return api.List[api.Audit]{}, err
+		}
+		key = spec.Key
+	}
+	return auditPage(c, func(fsm.View) auditMatcher { return func(a *fsm.Audit) bool { return touchesSetting(a, key) } })
+}
+
+// touchesSetting reports whether an audit row concerns a setting, or any setting if key is "". An import whose list of keys was
+// truncated always matches, because it may have included the key.
+func touchesSetting(a *fsm.Audit, key string) bool {
+	switch a.Action {
+	case fsm.KindSetSetting.String(), fsm.KindUnsetSetting.String(), fsm.KindSealSetting.String():
+		return key == "" || a.Target == key
+	case fsm.KindImportSettings.String():
+		_, keys, _ := strings.Cut(a.Detail, ": ")
+		return key == "" || strings.HasSuffix(keys, "…") || slices.Contains(strings.Split(keys, ","), key)
+	}
+	return false
+}
+
+func settingOf(v fsm.View, spec fsm.Spec) api.Setting {
+	s := api.Setting{
+		Key: spec.Key, Value: v.Text(spec.Key), Source: api.SourceDefault, Default: spec.Default,
+		Type: string(spec.Type), Accepts: spec.Range(), Values: spec.Values, Help: spec.Help,
+	}
+	if row := v.SettingRow(spec.Key); row != nil {
+		s.Row, s.Source, s.By, s.At = rest.RowOf(row.Meta), api.SourceCluster, row.By, row.At.Time()
+	}
+	return s
+}

@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/ushercluster/usher/agent/admin/fanout"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func (h *handlers) snapshotRoutes() []rest.Route {
+	return []rest.Route{
+		rest.RawRoute(http.MethodGet, "/v1/snapshot", fsm.RoleAdmin, "Download the whole state with its secrets, encrypted to the recovery key", serveSnapshot,
+			rest.WithQuery("stale", "use this node's local state, even if it may be out of date")),
+		rest.ReadRoute("/v1/snapshots", fsm.RoleViewer, "List the snapshots that nodes have saved automatically, newest first", h.listSnapshots, rest.WithFallback, fanout.WithSoon,
+			rest.WithQuery("limit", "maximum number of items, 1 to 1000; all by default")),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/snapshots", "List the snapshots that this node has saved", h.internalSnapshots),
+	}
+}
+
+const snapshotType = "application/vnd.usher.snapshot"
+
+// serveSnapshot streams the state. Its length is not known in advance; the file's checksum shows
+// whether it is complete.
+func serveSnapshot(c *rest.Call) {
+	if _, err := c.Read(); err != nil {
+		c.Fail(err)
+		return
+	}
+	c.SetHeaders(snapshotType)
+	out := &rest.StreamWriter{C: c}
+	if err := c.Backend().Snapshot(out, !c.Stale); err != nil {
+		if !out.Started {
+			c.Fail(err)
+			return
+		}
+		c.Log().Warn().Err(err).Msg("a snapshot was not sent completely")
+		panic(http.ErrAbortHandler) // the status has been sent already
+	}
+}
+
+// listSnapshots collects the lists of saved snapshots from all nodes that store the Raft log.
+func (h *handlers) listSnapshots(c *rest.Call) (api.List[api.SavedSnapshot], error) {
+	limit, err := c.LimitOr(math.MaxInt / 2)
+	if err != nil {
+		return api.List[api.SavedSnapshot]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.SavedSnapshot]{}, err
+	}
+	var servers []api.Ref
+	for _, n := range v.Nodes() {
+		if n.Class == peer.ClassServer {
+			servers = append(servers, api.Ref{ID: n.ID, Name: n.Name})
+		}
+	}
+	return h.snapshots.Get(c, func(c *rest.Call, partial *fanout.Progress[api.SavedSnapshot]) api.List[api.SavedSnapshot] {
+		var mu sync.Mutex
+		var failures []string
+		query := func(ctx context.Context, n api.Ref) ([]api.SavedSnapshot, error) {
+			part, err := h.snapshotsOn(c, ctx, n.ID)
+			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInternal {
+				mu.Lock()
+				defer mu.Unlock()
+				failures = append(failures, n.Name+": "+p.Detail)
+			}
+			part.Items = slices.Clone(part.Items)
+			for i := range part.Items {
+				part.Items[i].Node = n
+			}
+			return part.Items, err
+		}
+		out := fanout.Collect(c, servers, partial, query, fanout.TopOfParts(limit, func(a, b *api.SavedSnapshot) int {
+			return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.Node.Name, b.Node.Name))
+		}))
+		slices.Sort(failures)
+		out.Failures = failures
+		return out
+	})
+}
+
+func (h *handlers) snapshotsOn(c *rest.Call, ctx context.Context, id peer.ID) (api.List[api.SavedSnapshot], error) {
+	if id == c.Self() {
+		return h.internalSnapshots(c, api.Nothing{})
+	}
+	return c.Peers().SavedSnapshots(ctx, id)
+}
+
+func (h *handlers) internalSnapshots(c *rest.Call, _ api.Nothing) (api.List[api.SavedSnapshot], error) {
+	all, err := h.SavedSnapshots()
+	if err != nil {
+		return api.List[api.SavedSnapshot]{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal, "cannot read the snapshot directory: "+err.Error(), "")
+	}
+	return api.List[api.SavedSnapshot]{Items: rest.NonNil(all)}, nil
+}

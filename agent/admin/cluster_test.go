@@ -1,0 +1,429 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// With ?count, and only then, a node reports its exact number of sessions, regardless of which node receives the request.
+func TestNodeCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		defer r.close()
+		ctx := context.Background()
+		for _, id := range []string{"a", "b", "c"} { // its load report says two
+			r.node[n2].b.sessions = append(r.node[n2].b.sessions, testSession(id, n2))
+		}
+		for _, asked := range []peer.ID{n1, n2} {
+			c := r.client(asked, r.tok.Admin)
+			if n, err := c.Node(ctx, "beta"); err != nil || n.Count != nil {
+				t.Errorf("%s, not asked to count: %+v, %v", asked, n.Count, err)
+			}
+			for name, opts := range map[string][]api.Option{"linearizable": {api.Counted()}, "stale": {api.Counted(), api.Stale()}} {
+				n, err := c.Node(ctx, "beta", opts...)
+				if err != nil || n.Count == nil || n.Count.Sessions != 3 || n.Count.Revision != r.node[n2].b.View().Revision() {
+					t.Errorf("%s %s: %+v, %v", asked, name, n.Count, err)
+				}
+			}
+			c.Close()
+		}
+		r.net.Cut(r.node[n1].host, r.node[n2].host)
+		c := r.client(n1, r.tok.Admin)
+		defer c.Close()
+		began := time.Now()
+		if n, err := c.Node(ctx, "beta", api.Counted(), api.Stale()); err != nil || n.Count != nil {
+			t.Errorf("of a node that does not answer: %+v, %v", n.Count, err)
+		}
+		if took := time.Since(began); took > rest.PeerTimeout+100*time.Millisecond {
+			t.Errorf("took %v", took)
+		}
+		r.net.HealAll()
+	})
+}
+
+func TestNodesAndCentral(t *testing.T) { synctest.Test(t, testNodesAndCentral) }
+
+func testNodesAndCentral(t *testing.T) {
+	r := newTestCluster(t)
+	ctx := context.Background()
+	c := r.client(n2, r.tok.Admin)
+	n, err := c.Drain(ctx, "beta", api.StateChange{Deadline: api.Duration(10 * time.Minute), Reason: "new disks"})
+	if err != nil || n.State != peer.StateDraining || n.StateReason != "new disks" || n.StateUntil != r.tr.Now().Add(10*time.Minute) {
+		t.Fatalf("%+v, %v", n, err)
+	}
+	if n, err = c.Activate(ctx, string(n2[:6]), api.StateChange{}); err == nil {
+		t.Errorf("an ambiguous ID was taken for %s", n.Name)
+	}
+	if n, err = c.Activate(ctx, string(n2), api.StateChange{}); err != nil || n.State != peer.StateActive || !n.StateUntil.IsZero() {
+		t.Errorf("%+v, %v", n, err)
+	}
+	central, err := c.MoveCentral(ctx, "beta")
+	if err != nil || central.Node == nil || central.Node.ID != n2 {
+		t.Errorf("%+v, %v", central, err)
+	}
+	if err := c.RemoveNode(ctx, "beta", true); err != nil {
+		t.Errorf("forced: %v", err)
+	}
+	if got := r.node[n2].b.removed; len(got) != 1 || !got[0] {
+		t.Errorf("force was not handed on: %v", got)
+	}
+	_, err = c.Node(ctx, string(n2))
+	var p *api.Problem
+	if !errors.As(err, &p) || p.Code != api.CodeRemoved {
+		t.Errorf("a removed node: %v", err)
+	}
+}
+
+// TestNodeRemovesItself checks that the node responds immediately. Its own state never shows the removal, because the other nodes
+// stop replicating to it.
+func TestNodeRemovesItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		defer r.close()
+		b := r.node[n2].b
+		old := b.View().WithNewer(make(chan struct{}))
+		b.behind.Store(&old)
+		got := r.do(context.Background(), n2, rest.OriginTCP, request{method: "DELETE", path: "/v1/nodes/" + string(n2) + "?force=true", token: r.tok.Admin})
+		if got.status >= 300 {
+			t.Errorf("%d %s", got.status, got.body)
+		}
+		if row := r.tr.FSM.View().Node(n2); row != nil {
+			t.Errorf("it is still there: %+v", row)
+		}
+		b.behind.Store(nil)
+	})
+}
+
+func TestEngineAsksItsAgent(t *testing.T) { synctest.Test(t, testEngineAsksItsAgent) }
+
+func testEngineAsksItsAgent(t *testing.T) {
+	r := newTestCluster(t)
+	ctx := context.Background()
+	c := r.client(n1, r.tok.Viewer)
+	e, err := c.Engine(ctx, peer.MakeEngineID(n2, "builtin"))
+	if err != nil || e.URL != "http://127.0.0.1:8787" || e.Node.Name != "beta" || e.ReportAge != 0 {
+		t.Errorf("%+v, %v", e, err)
+	}
+	r.node[n2].stop() // Without the agent, only gossip data is available.
+	r.node[n2].served.Wait()
+	if e, err = c.Engine(ctx, peer.MakeEngineID(n2, "builtin")); err != nil || e.URL != "" || e.Sessions != 2 || e.ReportAge.D() != time.Second {
+		t.Errorf("without its agent: %+v, %v", e, err)
+	}
+}
+
+func TestDoctorAnswers(t *testing.T) { synctest.Test(t, testDoctorAnswers) }
+
+func testDoctorAnswers(t *testing.T) {
+	r := newTestCluster(t)
+	got, err := r.client(n1, r.tok.Operator).Doctor(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []api.Line{{Check: "clock", Verdict: api.VerdictFailed, Seen: "an hour off", Next: "set it"}}
+	if diff := cmp.Diff(want, got.Checks); diff != "" || got.Node.ID != n1 || got.At.IsZero() {
+		t.Errorf("%+v\n%s", got, diff)
+	}
+}
+
+func TestDebugPages(t *testing.T) { synctest.Test(t, testDebugPages) }
+
+func testDebugPages(t *testing.T) {
+	r := newTestCluster(t)
+	c := r.local(n1)
+	for page, want := range map[string]string{
+		api.DebugConfig: "data_dir: /var/lib/usher\n", api.DebugMachine: `{"os":"linux"}`, api.DebugLogs: "{\"message\":\"x\"}\n{}\n",
+	} {
+		if got, err := c.Debug(t.Context(), page); err != nil || string(got) != want {
+			t.Errorf("%s: %q, want %q (%v)", page, got, want, err)
+		}
+	}
+	for page, want := range map[string]string{api.DebugGoroutines: "TestDebugPages", api.DebugHeap: "# runtime.MemStats"} {
+		if got, err := c.Debug(t.Context(), page); err != nil || !strings.Contains(string(got), want) {
+			t.Errorf("%s lacks %q (%v)", page, want, err)
+		}
+	}
+	if got, err := c.Metrics(t.Context()); err != nil || string(got) != "usher_up 1\n" {
+		t.Errorf("metrics: %q (%v)", got, err)
+	}
+	var p *api.Problem
+	if _, err := c.Debug(t.Context(), "nothing"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
+		t.Errorf("a page that is not there: %v", err)
+	}
+}
+
+// TestCPUProfile runs in real time, because the profiler blocks in the runtime and would stop a fake clock.
+func TestCPUProfile(t *testing.T) {
+	r := newTestCluster(t)
+	c := r.local(n1)
+	began := time.Now()
+	b, err := c.CPUProfile(t.Context(), time.Second)
+	if err != nil || len(b) < 64 || b[0] != 0x1f || b[1] != 0x8b { // pprof files start with the gzip magic number.
+		t.Fatalf("%d bytes, %v", len(b), err)
+	}
+	if took := time.Since(began); took < time.Second {
+		t.Errorf("measured for %v", took)
+	}
+	for _, seconds := range []string{"0", "61", "x"} {
+		if got := r.do(t.Context(), n1, rest.OriginSocket, request{method: http.MethodGet, path: "/v1/debug/cpu?seconds=" + seconds}); got.status != http.StatusBadRequest {
+			t.Errorf("seconds=%s: %d", seconds, got.status)
+		}
+	}
+}
+
+// Over TCP, only callers on the same machine may read the debug pages.
+func TestDebugIsForThisMachine(t *testing.T) { synctest.Test(t, testDebugIsForThisMachine) }
+
+func testDebugIsForThisMachine(t *testing.T) {
+	r := newTestCluster(t)
+	var p *api.Problem
+	if _, err := r.client(n1, r.tok.Admin).Debug(t.Context(), api.DebugConfig); !errors.As(err, &p) || p.Code != api.CodeDenied {
+		t.Errorf("an administrator elsewhere: %v", err)
+	}
+	for token, want := range map[string]int{r.tok.Admin: http.StatusOK, r.tok.Operator: http.StatusForbidden, "": http.StatusUnauthorized} {
+		got := r.loopback(n1, request{method: http.MethodGet, path: "/v1/debug/config", token: token})
+		if got.status != want {
+			t.Errorf("on loopback: %d %s, want %d", got.status, got.body, want)
+		}
+	}
+}
+
+// During a rolling upgrade the state does not revoke join tokens, so the API has to.
+func TestRotationRevokesJoinTokensAtLevel9(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		seeded := r.tr.FSM.View()
+		first := *seeded.Node(n1)
+		first.FeatureLevel = 9
+		r.tr.FSM = fsm.New(fsm.Options{})
+		r.tr.Must(t, &fsm.InitCluster{UUID: "u", Name: "c", Root: []byte("ca"), Node: first, Token: *seeded.Token(statetest.TokenID(r.tok.Admin)), DataKey: fsm.DataKey{ID: 1}})
+		c := r.client(n1, r.tok.Admin)
+		if _, err := c.CreateJoinToken(t.Context(), api.JoinTokenSpec{}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.RotateCA(t.Context(), api.Idempotent("rotate")); err != nil {
+			t.Fatal(err)
+		}
+		v := r.tr.FSM.View()
+		if level := v.Cluster().FeatureLevel; level != 9 || v.Authority().Phase != fsm.CAAsked {
+			t.Fatalf("level %d, phase %s", level, v.Authority().Phase)
+		}
+		for _, token := range v.JoinTokens() {
+			if token.Revoked == 0 {
+				t.Errorf("join token %s is not revoked", token.ID)
+			}
+		}
+	})
+}
+
+// TestPauseIsNotConfiguration checks that exports lack the pause, and that imports neither start nor end one.
+func TestPauseIsNotConfiguration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		ctx, c := t.Context(), r.client(n1, r.tok.Admin)
+		for _, pause := range []string{"", "we move"} {
+			for _, in := range []api.Settings{
+				{Reset: true}, {Settings: map[string]string{"scheduler.pause": "other"}}, {Reset: true, Settings: map[string]string{"scheduler.pause": ""}},
+			} {
+				r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: pause})
+				out, err := c.ImportSettings(ctx, in)
+				if err != nil {
+					t.Fatal(err)
+				}
+				s, err := c.Setting(ctx, "scheduler.pause")
+				if err != nil || s.Value != pause || len(out.Warnings) == 0 && pause != "" {
+					t.Errorf("after importing %+v the pause is %q, want %q; %q, %v", in, s.Value, pause, out.Warnings, err)
+				}
+			}
+		}
+		for _, all := range []bool{false, true} {
+			out, err := c.ExportSettings(ctx, all)
+			if _, has := out.Settings["scheduler.pause"]; has || err != nil {
+				t.Errorf("the export has the pause: %v, %v", has, err)
+			}
+		}
+	})
+}
+
+func TestPlaceholderIsNoSecret(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		_, err := r.client(n1, r.tok.Admin).SetSetting(t.Context(), "user.jwt_secret", fsm.SealedValue+"\n")
+		if err == nil || !strings.Contains(err.Error(), "only the placeholder") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestUnreadableSnapshotDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t, func(_ peer.ID, c *Config) {
+			c.SavedSnapshots = func() ([]api.SavedSnapshot, error) {
+				return nil, &fs.PathError{Op: "open", Path: "/backup", Err: fs.ErrPermission}
+			}
+		})
+		l, err := r.client(n1, r.tok.Viewer).SavedSnapshots(t.Context())
+		if err != nil || len(l.Failures) < 2 || len(l.Failures) != len(l.Missing) || l.Failures[1] != "beta: cannot read the snapshot directory: open /backup: permission denied" {
+			t.Errorf("%q, %v, %v", l.Failures, l.Missing, err)
+		}
+	})
+}
+
+// TestGrantsThatNeverMatch checks the warning in the response to a new grant.
+func TestGrantsThatNeverMatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		for _, c := range []struct {
+			patterns, document, path string
+			never                    bool
+		}{
+			{"", "sales", "", true}, {"", "*", "", false}, {"/doc/{document}", "a/b", "", true}, {"/doc/{document}...", "a/b", "", false}, {"?d={document}", "a/b", "", false},
+			{"", "", "/reports/*", true}, {"", "", "/wikis/*", true}, {"", "", "/wi", true}, {"", "", "/wiki/reports/*", false}, {"", "", "/wiki", false}, {"", "", "/*", false},
+		} {
+			r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
+				Name: "wiki", Hosts: []string{"bi.example/wiki/"}, Engines: []string{"wiki"}, Settings: []fsm.Pair{{Key: "door.document_patterns", Value: c.patterns}, {Key: "sign_in.access", Value: "granted"}},
+			}})
+			spec := api.GrantSpec{Application: "wiki", Document: c.document, Path: c.path, To: []string{"anyone"}}
+			g, err := r.client(n1, r.tok.Admin).PutGrant(t.Context(), "one", spec, api.Widen(api.WidenAllow))
+			if err != nil || strings.Contains(strings.Join(g.Warnings, " "), "can never match") != c.never {
+				t.Errorf("%+v: %q, %v", c, g.Warnings, err)
+			}
+		}
+	})
+}
+
+// TestEnginesThatCannotBeClosed checks that the API requires consent if it cannot store the closed engines, as during an upgrade.
+func TestEnginesThatCannotBeClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		r.tr.Must(t, &fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Repeat("x", 2048)})
+		r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "hr", Hosts: []string{"hr.example"}, Engines: []string{"built*"}, Maintenance: "Closed"}})
+		err := r.client(n1, r.tok.Admin).RemoveApplication(t.Context(), "hr")
+		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeWidensAccess || !strings.Contains(p.Detail, "engine builtin moves from application hr to default") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+// TestResetByAnOlderClient checks that an older client's import with Reset succeeds on a new cluster, and keeps the limits that
+// usher init has set.
+func TestResetByAnOlderClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		r.tr.Must(t, &fsm.ImportSettings{Pairs: []fsm.Pair{{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}, {Key: "log.level", Value: "warn"}}})
+		c := r.client(n1, r.tok.Admin)
+		if out, err := c.ImportSettings(t.Context(), api.Settings{Reset: true}); err != nil || len(out.Settings) != 2 || len(out.Warnings) != 2 {
+			t.Errorf("got %+v, %v", out, err)
+		}
+		if out, err := c.ImportSettings(t.Context(), api.Settings{Reset: true}, api.Widen(api.WidenAllow)); err != nil || len(out.Settings) != 0 {
+			t.Errorf("with consent: got %+v, %v", out, err)
+		}
+	})
+}
+
+// olderNode makes beta respond like the first release, which does not search, sort or count, and lacks the newer routes.
+func (r *testCluster) olderNode(sessions ...api.Session) {
+	r.t.Helper()
+	host := r.net.Host("older", "10.0.0.9")
+	ln, err := host.Listen(r.t.Context(), "tcp", ":14747")
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if q.URL.Path == "/v1/internal/sessions" {
+			w.Header().Set("Content-Type", "application/json")
+			_ = json.NewEncoder(w).Encode(api.List[api.Session]{Items: sessions})
+			return
+		}
+		w.Header().Set("Content-Type", api.ProblemType)
+		w.WriteHeader(http.StatusNotFound)
+		_ = json.NewEncoder(w).Encode(api.Problem{Status: http.StatusNotFound, Code: api.CodeNotFound, Detail: "there is nothing at " + q.URL.Path})
+	})}
+	r.t.Cleanup(func() { _ = srv.Close() })
+	go func() { _ = srv.Serve(ln) }()
+	r.node[n2].host = host
+}
+
+func TestOlderNode(t *testing.T) { synctest.Test(t, testOlderNode) }
+
+func testOlderNode(t *testing.T) {
+	r := newTestCluster(t)
+	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
+	r.olderNode(testSession("s2", n2, "sales"))
+	c := r.client(n1, r.tok.Operator)
+	for _, tt := range []struct {
+		opts          []api.Option
+		want, missing string
+	}{
+		{nil, "s1 s2", ""},
+		{[]api.Option{api.InState("alpha")}, "s1", ""},
+		{[]api.Option{api.InState("beta")}, "s2", ""},
+		{[]api.Option{api.Search("sales")}, "s1", "beta"},
+	} {
+		l, err := c.Sessions(t.Context(), api.SessionFilter{}, tt.opts...)
+		if err != nil {
+			t.Errorf("%s: %v", tt.want, err)
+			continue
+		}
+		var got, missing []string
+		for _, s := range l.Items {
+			got = append(got, s.ID)
+		}
+		for _, n := range l.Missing {
+			missing = append(missing, n.Name)
+		}
+		if strings.Join(got, " ") != tt.want || strings.Join(missing, " ") != tt.missing {
+			t.Errorf("%v without %v, want %s without %q", got, missing, tt.want, tt.missing)
+		}
+		if l.Totals != nil && tt.missing == "" {
+			t.Errorf("%s: it counts %+v, and not what beta has", tt.want, l.Totals)
+		}
+	}
+	_, err1 := c.NodeLog(t.Context(), "beta", api.LogFilter{})
+	_, err2 := c.DoctorOf(t.Context(), "beta")
+	_, err3 := c.Figures(t.Context(), api.FiguresFilter{Node: "beta"})
+	for _, err := range []error{err1, err2, err3} {
+		if err == nil || !strings.Contains(err.Error(), "runs an older usher") {
+			t.Errorf("%v", err)
+		}
+	}
+}
+
+// TestLimitedTokensAndNewQuestions checks that a scoped token can preview only tasks that it may create, and sees only in-scope
+// documents on an engine.
+func TestLimitedTokensAndNewQuestions(t *testing.T) {
+	synctest.Test(t, testLimitedTokensAndNewQuestions)
+}
+
+func testLimitedTokensAndNewQuestions(t *testing.T) {
+	r := newTestCluster(t, func(_ peer.ID, c *Config) {
+		c.TaskPlaces = func(fsm.View, *fsm.Task) []fsm.Place { return []fsm.Place{{Node: n2, Engine: "a"}} }
+	})
+	r.tr.Must(t, &fsm.UpdateNode{ID: n2, Tags: &[]string{"dmz"}})
+	limited := r.token(fsm.RoleOperator, []string{"hr*"}, []string{"dmz"})
+	for body, want := range map[string]int{
+		`{"document": "sales", "tag": "dmz", "every": "1h"}`: 403, `{"document": "hr", "every": "1h"}`: 403, `{"document": "hr", "tag": "dmz", "every": "1h"}`: 200,
+	} {
+		if got := r.do(t.Context(), n1, rest.OriginTCP, request{method: "POST", path: "/v1/tasks/preview", token: limited, body: body}); got.status != want {
+			t.Errorf("preview of %s: %d %s", body, got.status, got.body)
+		}
+	}
+	got := r.do(t.Context(), n1, rest.OriginTCP, request{method: "POST", path: "/v1/engines/beta/builtin/drain", token: limited})
+	if got.status != 200 || strings.Contains(string(got.body), "sales") {
+		t.Errorf("a drained engine: %d %s", got.status, got.body)
+	}
+}

@@ -1,0 +1,384 @@
+// Package files serves the routes for libraries and their files.
+package files
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
+type Deps struct {
+	Files Files
+}
+
+type handlers struct {
+	Deps
+}
+
+// Routes returns the routes of this package.
+func Routes(d Deps) []rest.Route {
+	h := &handlers{Deps: d}
+	return h.libraryRoutes()
+}
+
+// Files gives access to this node's library replicas.
+type Files interface {
+	Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error)
+	Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
+	Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit library.Commit, report func(library.Progress)) (library.Published, error)
+	Confirm(library string, putBack bool) error
+	Status(library uint64) (library.Status, error)
+	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
+	SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside
+}
+
+func (h *handlers) libraryRoutes() []rest.Route {
+	const tables = fsm.InLibraries | fsm.InFiles | fsm.InNodes
+	const one = "/v1/libraries/{name}"
+	few := rest.WithQuery("carriers", "maximum number of replicas to show per library, preferring the responding node and replicas that are behind; all by default")
+	return []rest.Route{
+		rest.ReadRoute("/v1/libraries", fsm.RoleViewer, "List the libraries", listLibraries, rest.WithFallback, rest.WithTables(tables), rest.WithPages, few),
+		rest.ReadRoute(one, fsm.RoleViewer, "Show a library and the state of its replicas", showLibrary, rest.WithFallback, rest.WithTables(tables), few),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutLibrary, "Create or update a library", putLibrary, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveLibrary, "Remove a library; its files stay in the folders", removeLibrary, rest.WithCondition),
+		rest.WriteRoute(http.MethodPost, one+"/clean", fsm.KindCleanFiles, "Delete old versions of files", cleanLibrary),
+		rest.ActionRoute(http.MethodPost, one+"/confirm", fsm.RoleAdmin, "Confirm that this node may take over a folder, or that files missing from it may be deleted", h.confirmFolder, rest.WithOptionalBody),
+		rest.ReadRoute(one+"/folder", fsm.RoleOperator, "Show the missing and set-aside files of this node's replica", h.showFolder, rest.WithFallback),
+		rest.ReadRoute(one+"/files", fsm.RoleViewer, "List the files of a library", listFiles, rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages,
+			rest.WithQuery("prefix", "only files whose paths have this prefix"), rest.WithQuery("deleted", "include deleted files"),
+			rest.WithQuery("past", "include old versions, each listed after the version that replaced it")),
+		rest.ReadRoute(one+"/browse", fsm.RoleViewer, "List the files and subfolders in a folder of a library", browseLibrary, rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithFind("name", "size", "published"),
+			rest.WithQuery("folder", "path of the folder; a search also covers all subfolders"), rest.WithQuery("deleted", "include deleted files")),
+		rest.ReadRoute(one+"/missing", fsm.RoleViewer, "List the file versions whose content is on no reachable node", h.listMissingFiles, rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages,
+			rest.WithQuery("past", "include old versions")),
+		rest.ReadRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first", h.showFile, rest.WithScope, rest.WithFallback, rest.WithTables(tables)),
+		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file", h.serveFile, rest.WithQuery("revision", "revision of an old version to download instead of the current one")),
+		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body", h.putFile, rest.WithCondition),
+		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while", h.deleteFile, rest.WithCondition),
+		fileRoute(http.MethodPost, one+"/uploads", "Upload content for a later change", h.uploadFile),
+		fileRoute(http.MethodPost, one+"/changes", "Change several files atomically", h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines")),
+	}
+}
+
+// fileRoute returns a route that transfers files. Its bodies have no size limit, and it does not time out while data is flowing.
+func fileRoute(method, pattern, summary string, handle func(*rest.Call), as ...rest.Option) rest.Route {
+	r := rest.RawRoute(method, pattern, fsm.RoleAuthor, summary, handle, append(as, rest.WithScope)...)
+	if method != http.MethodGet {
+		r.Kind = fsm.KindPublishFiles
+	}
+	return r
+}
+
+func listLibraries(c *rest.Call) (api.List[api.Library], error) {
+	w, err := c.ParsePage()
+	if err != nil {
+		return api.List[api.Library]{}, err
+	}
+	limit, err := c.IntParam("carriers", fsm.MaxNodes)
+	if err != nil {
+		return api.List[api.Library]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.Library]{}, err
+	}
+	alive := aliveNodes(c)
+	return rest.ListOf(w, v.Libraries(), func(l *fsm.Library) string { return l.Name }, func(l *fsm.Library) api.Library {
+		return limitReplicas(libraryOf(v, l, alive), int(limit), c.Self())
+	}), nil
+}
+
+func showLibrary(c *rest.Call) (api.Library, error) {
+	limit, err := c.IntParam("carriers", fsm.MaxNodes)
+	if err != nil {
+		return api.Library{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.Library{}, err
+	}
+	row, err := libraryIn(v, c.Request.PathValue("name"))
+	if err != nil {
+		return api.Library{}, err
+	}
+	return limitReplicas(libraryOf(v, row, aliveNodes(c)), int(limit), c.Self()), nil
+}
+
+func libraryIn(v fsm.View, name string) (*fsm.Library, error) {
+	if row := v.Library(name); row != nil {
+		return row, nil
+	}
+	p := rest.NotFound("there is no library %q", rest.Truncate(name, 64))
+	p.Next = "run usher library list to see the names"
+	return nil, p
+}
+
+// requestedLibrary returns the library in the request path. If the local state lacks it, as can happen just after a start, it tries a
+// linearizable read.
+func requestedLibrary(c *rest.Call) (*fsm.Library, error) {
+	name := c.Request.PathValue("name")
+	if row := c.Backend().View().Library(name); row != nil {
+		return row, nil
+	}
+	v, err := c.Read()
+	if err != nil {
+		return nil, err
+	}
+	return libraryIn(v, name)
+}
+
+// aliveNodes returns the set of nodes that gossip considers alive or suspect.
+func aliveNodes(c *rest.Call) map[peer.ID]bool {
+	out := map[peer.ID]bool{c.Self(): true}
+	for _, p := range c.Backend().Peers() {
+		out[p.ID] = out[p.ID] || p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+	}
+	return out
+}
+
+func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
+	out := api.Library{
+		Row: rest.RowOf(l.Meta), Name: l.Name, Mode: l.Mode, Copies: l.Copies, Least: l.Least, Quota: l.Quota, Tags: rest.NonNil(l.Nodes), Ignore: rest.NonNil(l.Ignore),
+		Files: l.Files, Bytes: l.Bytes, Latest: l.Latest, Restored: l.Restored, By: l.By, At: l.At.Time(), Carriers: []api.Carrier{},
+	}
+	reported := map[peer.ID]bool{}
+	for _, c := range v.Carriers(l.ID()) {
+		reported[c.Node] = true
+		// A node reports missing files immediately, but confirms that it is complete only occasionally.
+		n := api.Carrier{Node: rest.RefOf(v, c.Node), Folder: c.Folder, Complete: c.Missing == 0 && c.Stopped() == "", Missing: c.Missing, Problem: c.Stopped(), At: c.At.Time()}
+		var texts []string
+		for _, w := range c.Warnings() {
+			texts = append(texts, w.Text)
+		}
+		n.Warning = strings.Join(texts, "; ")
+		if !alive[c.Node] && c.Complete < l.Latest {
+			n.Complete, n.Problem = false, cmp.Or(n.Problem, "the node is unreachable and lacks the latest changes")
+		}
+		out.Carriers = append(out.Carriers, n)
+	}
+	for _, n := range v.Nodes() {
+		if library.Carries(l, n, false) && !reported[n.ID] {
+			soon := api.Carrier{Node: api.Ref{ID: n.ID, Name: n.Name}}
+			if !alive[n.ID] {
+				soon.Problem = "the node is unreachable"
+			}
+			out.Carriers = append(out.Carriers, soon)
+		}
+	}
+	slices.SortFunc(out.Carriers, byReplicaName)
+	for i := range out.Carriers {
+		if out.Carriers[i].Complete {
+			out.Whole++
+		} else {
+			out.Behind++
+		}
+	}
+	return out
+}
+
+func byReplicaName(a, b api.Carrier) int { return rest.ByName(a.Node, b.Node) }
+
+// limitReplicas limits the number of replicas in l. It prefers this node, and then replicas that are behind. A limit of 0 keeps
+// all.
+func limitReplicas(l api.Library, limit int, self peer.ID) api.Library {
+	if limit == 0 || len(l.Carriers) <= limit {
+		return l
+	}
+	var own, behind, whole []api.Carrier
+	for _, c := range l.Carriers {
+		switch {
+		case c.Node.ID == self:
+			own = append(own, c)
+		case !c.Complete && len(behind) < limit:
+			behind = append(behind, c)
+		case c.Complete && len(whole) < limit:
+			whole = append(whole, c)
+		}
+	}
+	l.Carriers = slices.Concat(own, behind, whole)[:limit]
+	slices.SortFunc(l.Carriers, byReplicaName)
+	return l
+}
+
+func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
+	name := c.Request.PathValue("name")
+	cmd := &fsm.PutLibrary{Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore, If: c.Condition.Match}
+	if in.Copies != nil {
+		cmd.Copies = *in.Copies
+	}
+	if in.Least != nil {
+		cmd.Least = *in.Least
+	}
+	if _, err := c.Propose(cmd); err != nil {
+		return api.Library{}, err
+	}
+	row, err := libraryIn(c.View, name)
+	if err != nil {
+		return api.Library{}, err
+	}
+	return libraryOf(c.View, row, aliveNodes(c)), nil
+}
+
+func removeLibrary(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	name := c.Request.PathValue("name")
+	for _, t := range v.Tasks() {
+		files := v.TaskFiles(t.Name)
+		if v.Library(name) != nil && files != nil && slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
+			return api.Nothing{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name), "remove the task first, or change its --writes")
+		}
+	}
+	_, err = c.Propose(&fsm.RemoveLibrary{Name: name, If: c.Condition.Match})
+	return api.Nothing{}, err
+}
+
+// cleanSize is how many files one command cleans.
+const cleanSize = 500
+
+func cleanLibrary(c *rest.Call, in api.CleanSpec) (api.Cleaned, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Cleaned{}, err
+	}
+	row, err := libraryIn(v, c.Request.PathValue("name"))
+	if err != nil {
+		return api.Cleaned{}, err
+	}
+	if in.Older < 0 {
+		return api.Cleaned{}, rest.Invalid("the field older must not be negative", "")
+	}
+	before := fsm.StampOf(c.Now().Add(-time.Duration(in.Older)))
+	var out api.Cleaned
+	var paths []string
+	send := func() error {
+		if len(paths) == 0 || in.Dry {
+			return nil
+		}
+		c.RestartTimeout()
+		_, err := c.Propose(&fsm.CleanFiles{Library: row.Name, Paths: paths, Before: before})
+		paths = nil
+		return err
+	}
+	size := 0
+	for f := range v.FilesBelow(row.ID(), "", "") {
+		all := f.Versions()
+		gone := all[len(fsm.CleanVersions(all, before)):]
+		if len(gone) == 0 {
+			continue
+		}
+		for _, past := range gone {
+			out.Versions++
+			out.Bytes += past.Size
+		}
+		paths, size = append(paths, f.Path), size+len(f.Path)+3
+		if len(paths) == cleanSize || size > fsm.MaxCommandBytes/2 {
+			if err := send(); err != nil {
+				return out, err
+			}
+			size = 0
+		}
+	}
+	return out, send()
+}
+
+func (h *handlers) confirmFolder(c *rest.Call, in api.ConfirmSpec) (api.Nothing, error) {
+	row, err := requestedLibrary(c)
+	if err != nil {
+		return api.Nothing{}, err
+	}
+	return api.Nothing{}, filesProblem(c, row, h.Files.Confirm(row.Name, in.PutBack))
+}
+
+func (h *handlers) showFolder(c *rest.Call) (api.LibraryFolder, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.LibraryFolder{}, err
+	}
+	row, err := libraryIn(v, c.Request.PathValue("name"))
+	if err != nil {
+		return api.LibraryFolder{}, err
+	}
+	s, err := h.Files.Status(row.ID())
+	if err != nil {
+		return api.LibraryFolder{}, filesProblem(c, row, err)
+	}
+	out := api.LibraryFolder{Folder: s.Folder, Missing: rest.NonNil(s.Missing), Aside: []api.AsideFile{}, Problem: s.Problem, Free: s.Free, Refused: []api.RefusedFile{}, Gone: s.Gone}
+	for _, a := range s.Aside {
+		out.Aside = append(out.Aside, api.AsideFile{Path: a.Path, Kept: a.Kept, At: a.At, Size: a.Size})
+	}
+	for _, f := range s.Refused {
+		out.Refused = append(out.Refused, api.RefusedFile(f))
+	}
+	return out, nil
+}
+
+// Warnings returns the warnings about libraries and their replicas.
+func Warnings(s overview.State) []api.Warning {
+	var out []api.Warning
+	for _, l := range s.View.Libraries() {
+		about := api.WarningObject{Kind: "library", Name: l.Name}
+		if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
+			w := overview.NewWarning(api.WarnLibraryQuota, about, fmt.Sprintf("library %s uses %d%% of its quota", l.Name, used),
+				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE")
+			if used >= api.QuotaUrgent { // Writes to the library will soon fail.
+				w.Severity = api.SeverityCritical
+			}
+			out = append(out, w)
+		}
+		if l.Files > 0 && !hasCompleteReplica(s, l) {
+			out = append(out, overview.NewWarning(api.WarnLibraryMissing, about, "no reachable replica of library "+l.Name+" has all files",
+				"usher library status "+l.Name+" shows what is missing"))
+		}
+		for _, c := range s.View.Carriers(l.ID()) {
+			out = append(out, replicaWarnings(s, l, c)...)
+		}
+	}
+	return out
+}
+
+// replicaWarnings returns the warnings that one node has reported about its replica of a library.
+func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []api.Warning) {
+	all, node := c.Warnings(), rest.RefOf(s.View, c.Node).Name
+	if why := c.Stopped(); why != "" && c.Node != s.Self && s.Alive(c.Node) { // The affected node shows its own notice.
+		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the replica is not being updated: " + why})
+	}
+	for _, reported := range all {
+		next := "run usher library status " + l.Name + " on " + node
+		if reported.Code == api.WarnLibrarySetAside {
+			next += ", copy what you need, and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
+		}
+		w := overview.NewWarning(reported.Code, api.WarningObject{Kind: "library", Name: l.Name}, fmt.Sprintf("library %s on node %s: %s", l.Name, node, reported.Text), next)
+		w.ID += "/" + node
+		out = append(out, w)
+	}
+	return out
+}
+
+// hasCompleteReplica reports whether a reachable node has all files of a library.
+func hasCompleteReplica(s overview.State, l *fsm.Library) bool {
+	for _, c := range s.View.Carriers(l.ID()) {
+		if c.Missing == 0 && s.Alive(c.Node) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,171 @@
+package overview
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// BuildNodes builds a new list of all members, sorted by name. Unlike State.Nodes, the result may be modified.
+func BuildNodes(s State) []api.Node {
+	rows := slices.Clone(s.members())
+	slices.SortFunc(rows, func(a, b *fsm.Node) int { return strings.Compare(a.Name, b.Name) })
+	out, rules := make([]api.Node, len(rows)), engineRulesIn(s.View)
+	for i, r := range rows {
+		out[i] = nodeOf(&s, r, rules)
+	}
+	return out
+}
+
+// Node returns the API representation of one node.
+func (s State) Node(n *fsm.Node) api.Node { return nodeOf(&s, n, engineRulesIn(s.View)) }
+
+func nodeOf(s *State, n *fsm.Node, rules engineRules) api.Node {
+	out := api.Node{
+		Row: rest.RowOf(n.Meta), ID: n.ID, Name: n.Name, Class: n.Class, ClusterAddr: n.Addr, Door: n.Door,
+		PublicName: n.PublicName, Version: n.Version, Boot: n.Boot, Joined: n.Joined.Time(),
+		State: n.State, StateUntil: n.StateUntil.Time(), StateReason: n.StateReason,
+		Weight: n.Weight, Priority: n.Priority, Tags: rest.NonNil(n.Tags), Programs: n.Programs,
+		Status: s.nodeStatus(n), Central: n.ID == s.Raft.Leader, Voter: slices.Contains(s.Raft.Voters, n.ID), Self: n.ID == s.Self,
+	}
+	if n.State == peer.StateDraining {
+		if d := s.View.Drain(n.ID); d != nil {
+			out.StateThen = d.Then
+		}
+	}
+	if p := s.Peers[n.ID]; p != nil {
+		out.Since = p.Since
+		if p.Version != "" {
+			out.Version = p.Version
+		}
+		if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // The report of a lost node is obsolete.
+			out.Load = api.NodeLoad{CPUPermille: p.Load.CPUPermille, MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes}
+		}
+		if !p.Load.Received.IsZero() {
+			out.Load.ReportAge = ageOfReport(s.Now.Time().Sub(p.Load.Received))
+		}
+	}
+	out.Engines = enginesOf(s, n, rules)
+	for _, e := range out.Engines {
+		out.Load.Sessions += e.Sessions
+		out.Load.InFlight += e.InFlight
+	}
+	return out
+}
+
+// SessionNodes returns the nodes that may have sessions. It omits nodes that have failed or left, except without a quorum, when
+// this node may be the one that is cut off.
+func (s State) SessionNodes() []peer.ID {
+	var out []peer.ID
+	for _, n := range s.members() {
+		p := s.Peers[n.ID]
+		gone := p != nil && (p.Status == peer.StatusFailed || p.Status == peer.StatusLeft)
+		if n.ID == s.Self || !gone || !s.Raft.Quorum {
+			out = append(out, n.ID)
+		}
+	}
+	return out
+}
+
+// engineRules holds the stored configuration of engines. It is read from the state once and used for all nodes.
+type engineRules struct {
+	applications []*fsm.Application
+	wishes       fsm.EngineWishes
+}
+
+func engineRulesIn(v fsm.View) engineRules { return engineRules{v.Applications(), v.EngineWishes()} }
+
+// enginesOf returns a node's engines, sorted by name: those stored in the state and those in its load report. For the local node it
+// uses the agent's own data instead of the report.
+func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
+	out := make([]api.Engine, 0, len(n.Engines))
+	get := func(name string) *api.Engine {
+		at, known := slices.BinarySearchFunc(out, name, func(e api.Engine, name string) int { return strings.Compare(e.Name, name) })
+		if !known {
+			out = slices.Insert(out, at, api.Engine{
+				ID: peer.MakeEngineID(n.ID, name), Name: name, Node: api.Ref{ID: n.ID, Name: n.Name}, NodeState: n.State, Documents: []string{},
+			})
+		}
+		return &out[at]
+	}
+	for _, name := range n.Engines {
+		get(name)
+	}
+	p := s.Peers.Of(n.ID)
+	if n.ID == s.Self {
+		for _, l := range s.Local.Engines {
+			e := get(l.Name)
+			fromLocal(e, l)
+			reported, _ := p.Load.Engine(l.Name)
+			e.Usage = api.UsageOf(reported.Usage)
+		}
+	} else if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft { // The report of a lost node is obsolete.
+		for _, l := range p.Load.Engines {
+			fromReport(get(l.Name), l, s.Now.Time().Sub(p.Load.Received))
+		}
+	}
+	for i := range out {
+		e := &out[i]
+		e.Documents = fsm.OwnerOf(rules.applications, e.Name).DocumentKeys(e.Documents)
+		wish := rules.wishes.Of(e.ID)
+		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rest.RowOf(wish.Meta)
+	}
+	return out
+}
+
+func fromLocal(e *api.Engine, l rpc.LocalEngine) {
+	e.Health, e.Sessions, e.InFlight, e.LoadPermille, e.Documents = l.Health, l.Sessions, l.InFlight, l.LoadPermille, rest.NonNil(l.Documents)
+	e.URL, e.Since, e.Error = l.URL, l.Since, l.Error
+}
+
+func fromReport(e *api.Engine, l peer.EngineLoad, age time.Duration) {
+	e.Health, e.Sessions, e.InFlight, e.Documents = l.Health, l.Sessions, l.InFlight, rest.NonNil(l.Documents)
+	if l.Permille >= 0 {
+		permille := l.Permille
+		e.LoadPermille = &permille
+	}
+	e.ReportAge, e.Usage = ageOfReport(age), api.UsageOf(l.Usage)
+}
+
+// ageOfReport rounds the age of a load report. The result is at least a millisecond, because zero means that there is no report.
+func ageOfReport(d time.Duration) api.Duration {
+	return api.Duration(max(time.Millisecond, d.Round(time.Millisecond)))
+}
+
+// documentsOf returns the documents that engines have loaded or tasks reload, sorted by key.
+func documentsOf(s State) []*api.Document {
+	loaded, names, nodes := map[string][]peer.EngineID{}, document.NamesIn(s.View), s.Nodes()
+	for i := range nodes {
+		if n := &nodes[i]; n.Status != peer.StatusFailed && n.Status != peer.StatusLeft {
+			for _, e := range n.Engines {
+				for _, name := range e.Documents {
+					if key := names.Key(name); !slices.Contains(loaded[key], e.ID) {
+						loaded[key] = append(loaded[key], e.ID)
+					}
+				}
+			}
+		}
+	}
+	out := slices.Clone(s.deps.Tasks.Documents(s.View))
+	for i, d := range out {
+		if engines := loaded[d.Key]; engines != nil {
+			out[i] = &api.Document{Key: d.Key, Engines: engines, Tasks: d.Tasks}
+			delete(loaded, d.Key)
+		}
+	}
+	for key, engines := range loaded {
+		out = append(out, &api.Document{Key: key, Engines: engines, Tasks: []string{}})
+	}
+	slices.SortFunc(out, ByDocumentKey)
+	return out
+}
+
+// ByDocumentKey compares documents by key.
+func ByDocumentKey(a, b *api.Document) int { return strings.Compare(a.Key, b.Key) }

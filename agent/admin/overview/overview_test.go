@@ -1,0 +1,207 @@
+package overview
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// withLists completes a state that a test has built from a literal.
+func withLists(s State) State {
+	s.deps = &Deps{
+		Statistics: stats.NewKeeper(stats.Config{Self: statetest.N1}), Tasks: plainTasks{},
+		LicenseWarnings: func(fsm.View, time.Time) []string { return nil },
+	}
+	s.clusterLists = newClusterLists(s)
+	return s
+}
+
+type plainTasks struct{ TaskIndex }
+
+func (plainTasks) Count(v fsm.View) (all, paused int) { return len(v.Tasks()), 0 }
+
+func TestNoStandbyText(t *testing.T) {
+	engines := []api.Engine{{Name: "builtin"}}
+	failed := api.Node{Name: "a", State: peer.StateActive, Status: peer.StatusFailed, Engines: engines}
+	spare := func(s peer.Status) api.Node {
+		return api.Node{Name: "b", State: peer.StateStandby, Status: s, Engines: engines}
+	}
+	witness, standby := failed, failed
+	witness.Engines, standby.State = nil, peer.StateStandby
+	for _, c := range []struct {
+		name   string
+		failed api.Node
+		others []api.Node
+		want   bool
+	}{
+		{"nobody was meant to", failed, nil, false},
+		{"somebody will", failed, []api.Node{spare(peer.StatusFailed), spare(peer.StatusAlive)}, false},
+		{"who should is away", failed, []api.Node{spare(peer.StatusFailed)}, true},
+		{"a witness", witness, []api.Node{spare(peer.StatusFailed)}, false},
+		{"it took no sessions", standby, []api.Node{spare(peer.StatusFailed)}, false},
+	} {
+		if got := noStandbyText(c.failed, append(c.others, c.failed)); (got != "") != c.want {
+			t.Errorf("%s: %q", c.name, got)
+		}
+	}
+}
+
+// A node that starts without a quorum does not know the tasks, and does not report that there are none.
+func TestTasksUnknownWithoutState(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	live := tr.FSM.View()
+	var b bytes.Buffer
+	if err := live.WriteCache(&b); err != nil {
+		t.Fatal(err)
+	}
+	remembered, err := fsm.ReadCache(&b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := statusOf(withLists(State{View: live})).Counts; n.TasksUnknown || n.Tasks == 0 {
+		t.Errorf("live: %+v", n)
+	}
+	if n := statusOf(withLists(State{View: remembered})).Counts; !n.TasksUnknown {
+		t.Errorf("remembered: %+v", n)
+	}
+}
+
+// While a third node is catching up, the warning about two voters does not advise adding another.
+func TestTwoVotersAndAThirdServer(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	s := State{View: tr.FSM.View(), Self: statetest.N1, Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: peer.StatusAlive}, statetest.N3: {ID: statetest.N3, Status: peer.StatusAlive}}}
+	s.Raft = rest.RaftStatus{Quorum: true, Voters: []peer.ID{statetest.N1, statetest.N2}, Nonvoters: []peer.ID{statetest.N3}}
+	if w := withLists(s).warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "until gamma has caught up") {
+		t.Errorf("%q", w)
+	}
+	s.Peers[statetest.N3] = &peer.Peer{ID: statetest.N3, Status: peer.StatusFailed}
+	if w := withLists(s).warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "add a third") {
+		t.Errorf("%q", w)
+	}
+}
+
+// A central node that accepts no connections still sends heartbeats. The warning must not advise removing it.
+func TestCentralNodeThatDoesNotAnswer(t *testing.T) {
+	s := State{Raft: rest.RaftStatus{Quorum: true}}
+	for status, code := range map[peer.Status]string{peer.StatusSuspect: api.WarnNodeSilent, peer.StatusFailed: api.WarnNodeFailed} {
+		w := s.nodeWarnings([]api.Node{{Name: "N1", Central: true, Status: status, ClusterAddr: "10.0.0.1:14747"}})
+		if len(w) != 1 || w[0].Code != code || !strings.Contains(w[0].Text, "does not respond at 10.0.0.1:14747") || strings.Contains(w[0].Next, "remove") {
+			t.Errorf("%s: %q", status, w)
+		}
+	}
+}
+
+func TestStatusNamesWhoHoldsUpTheCA(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	tr.Must(t, &fsm.ReplaceCA{})
+	tr.Must(t, &fsm.PutAuthority{Phase: fsm.CATrust, Roots: [][]byte{[]byte("old"), []byte("new")}})
+	s := State{View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Quorum: true}, Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: peer.StatusAlive}, statetest.N3: {ID: statetest.N3, Status: peer.StatusFailed}}}
+	if w := fmt.Sprint(withLists(s).warnings()); strings.Count(w, "certificate authority") != 1 || !strings.Contains(w, "is waiting for node gamma") {
+		t.Errorf("%s", w)
+	}
+}
+
+// A lost node has nothing loaded, whatever its last report said.
+func TestEnginesOfLostNodes(t *testing.T) {
+	load := peer.Load{Engines: []peer.EngineLoad{{Name: "r", Health: peer.Healthy, Sessions: 3, InFlight: 1, Permille: -1}}}
+	for status, want := range map[peer.Status]api.Engine{
+		peer.StatusAlive:   {Health: peer.Healthy, Sessions: 3, InFlight: 1},
+		peer.StatusSuspect: {Health: peer.Healthy, Sessions: 3, InFlight: 1},
+		peer.StatusFailed:  {},
+		peer.StatusLeft:    {},
+	} {
+		s := State{View: fsm.New(fsm.Options{}).View(), Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: status, Load: load}}, Self: statetest.N1}
+		got := enginesOf(&s, &fsm.Node{ID: statetest.N2, Name: "beta", Engines: []string{"r"}}, engineRules{})
+		if len(got) != 1 || got[0].Health != want.Health || got[0].Sessions != want.Sessions || got[0].InFlight != want.InFlight {
+			t.Errorf("%s: %+v", status, got)
+		}
+	}
+}
+
+// TestFailedNodesAreNotAsked also checks the exception: a node that is cut off sees all others as failed, and queries them anyway.
+func TestFailedNodesAreNotAsked(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	for _, quorum := range []bool{true, false} {
+		s := State{View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Quorum: quorum}, Peers: PeersByID{statetest.N2: {Status: peer.StatusFailed}}}
+		if got := withLists(s).SessionNodes(); slices.Contains(got, statetest.N2) == quorum || !slices.Contains(got, statetest.N1) || !slices.Contains(got, statetest.N3) {
+			t.Errorf("with a majority: %v; asked are %v", quorum, got)
+		}
+	}
+}
+
+func TestNodesByCPU(t *testing.T) {
+	nodes := slices.Repeat([]api.Node{{Status: peer.StatusAlive, Load: api.NodeLoad{CPUPermille: 199}}}, api.ManyNodes)
+	nodes[0].Load.CPUPermille, nodes[1].Status = 1000, peer.StatusFailed
+	if got := nodesByCPU(nodes); !slices.Equal(got, []int{0, 48, 0, 0, 0, 0, 0, 0, 0, 1}) {
+		t.Errorf("of many nodes: %v", got)
+	}
+	if got := nodesByCPU(nodes[1:]); got != nil {
+		t.Errorf("of few nodes: %v", got)
+	}
+}
+
+// TestNewUsersRefused expects one warning if all doors refuse new sessions, and otherwise one for each refusing door.
+func TestNewUsersRefused(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	view := tr.FSM.View()
+	for _, c := range []struct {
+		name     string
+		refuses  map[peer.ID]string
+		away     peer.ID
+		admitted bool
+		want     []string // IDs of the warnings
+	}{
+		{"all let them in", nil, "", true, nil},
+		{"one does not", map[peer.ID]string{statetest.N2: "the door's certificate ended"}, "", true, []string{"new_users_refused/beta"}},
+		{"this one does not", map[peer.ID]string{statetest.N1: "x"}, "", true, []string{"new_users_refused/alpha"}},
+		{"none does", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained", statetest.N3: "drained"}, "", false, []string{"new_users_refused"}},
+		{"none does, for several reasons", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained", statetest.N3: "ended"}, "", false, []string{"new_users_refused/alpha", "new_users_refused/beta", "new_users_refused/gamma"}},
+		{"who is away does not count", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained"}, statetest.N3, false, []string{"new_users_refused"}},
+	} {
+		s := State{View: view, Self: statetest.N1, Raft: rest.RaftStatus{Quorum: true}, Peers: PeersByID{}}
+		for _, id := range []peer.ID{statetest.N2, statetest.N3} {
+			s.Peers[id] = &peer.Peer{ID: id, Status: peer.StatusAlive, Load: peer.Load{Refuses: c.refuses[id]}}
+		}
+		if c.away != "" {
+			s.Peers[c.away] = &peer.Peer{ID: c.away, Status: peer.StatusFailed}
+		}
+		s.Local.Refuses = c.refuses[statetest.N1]
+		s = withLists(s)
+		var got []string
+		for _, w := range s.newUserWarnings() {
+			got = append(got, w.ID)
+			if w.Severity != api.SeverityCritical {
+				t.Errorf("%s: %s is %s", c.name, w.ID, w.Severity)
+			}
+		}
+		if !slices.Equal(got, c.want) || s.newUsers().Admitted != c.admitted {
+			t.Errorf("%s: %v, admitted %v", c.name, got, s.newUsers().Admitted)
+		}
+	}
+}
+
+func TestNodeWarningsSayWhatToDo(t *testing.T) {
+	got := State{}.nodeWarnings([]api.Node{
+		{Name: "N1", Status: peer.StatusFailed},
+		{Name: "N2", Status: peer.StatusAlive, Engines: []api.Engine{{Name: "shiny", Health: peer.Dead}}},
+	})
+	want := []string{"node N1 has failed; start it; if it is permanently lost: usher node remove N1", "engine shiny on node N2 is dead; usher node show N2 shows the result of the last health probe"}
+	if len(got) != len(want) || got[0].String() != want[0] || got[1].String() != want[1] {
+		t.Errorf("%v", got)
+	}
+}

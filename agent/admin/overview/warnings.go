@@ -1,0 +1,413 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TimeFormat is the layout of times in warnings.
+const TimeFormat = "2006-01-02 15:04Z"
+
+func (h *Service) listWarnings(c *rest.Call) (api.List[api.Warning], error) {
+	w, err := c.ParsePage()
+	if err != nil {
+		return api.List[api.Warning]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.Warning]{}, err
+	}
+	all := warnings(c, h.State(v))
+	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
+	return rest.ListOf(w, all, func(w api.Warning) string { return w.ID }, func(w api.Warning) api.Warning { return w }), nil
+}
+
+// warnings returns the warnings about the cluster and about the caller, and marks those that are silenced.
+func warnings(c *rest.Call, s State) []api.Warning {
+	all := slices.Concat(s.warnings(), callerWarnings(c)) // Copy the list, which other requests share.
+	for i := range all {
+		if by := s.View.Silence(all[i].ID, s.Now); by != nil {
+			all[i].Silenced = &api.Silence{By: by.By, At: by.At.Time(), Until: by.Until.Time(), Reason: by.Reason}
+		}
+	}
+	return all
+}
+
+func (h *Service) warningIn(c *rest.Call, v fsm.View, id string) (api.Warning, bool) {
+	all := warnings(c, h.State(v))
+	if i := slices.IndexFunc(all, func(w api.Warning) bool { return w.ID == id }); i >= 0 {
+		return all[i], true
+	}
+	return api.Warning{}, false
+}
+
+func noWarning(id string) error {
+	return rest.NewProblem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", rest.Truncate(id, 128)), "run usher warning list to see the current warnings")
+}
+
+// acknowledgeWarning accepts only warnings about past events. Other warnings should stay visible until their cause is fixed.
+func (h *Service) acknowledgeWarning(c *rest.Call, in api.AcknowledgeWarning) (api.Warning, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Warning{}, err
+	}
+	w, ok := h.warningIn(c, v, in.ID)
+	switch {
+	case !ok:
+		return api.Warning{}, noWarning(in.ID)
+	case !w.Event:
+		return api.Warning{}, rest.NewProblem(409, api.CodeConflict, fmt.Sprintf("the warning %s cannot be acknowledged, because it ends automatically when its cause is fixed: %s", w.ID, w.Text), cmp.Or(w.Next, "use usher warning silence to hide it until then"))
+	}
+	if in.Note == "" && w.Acknowledged != nil {
+		in.Note = w.Acknowledged.Note // Acknowledging again without a note keeps the earlier note.
+	}
+	if _, err := c.Propose(&fsm.Acknowledge{Warning: in.ID, Note: in.Note}); err != nil {
+		return api.Warning{}, err
+	}
+	w, _ = h.warningIn(c, c.View, in.ID)
+	return w, nil
+}
+
+// callerWarnings returns a warning if the caller's token expires soon.
+func callerWarnings(c *rest.Call) []api.Warning {
+	if left := c.Caller.Expires.Sub(c.Now()); c.Caller.Kind != fsm.ActorToken || c.Caller.Expires.IsZero() || left >= api.ExpirySoon {
+		return nil
+	}
+	text := fmt.Sprintf("your token %s expires %s", c.Caller.Name, c.Caller.Expires.UTC().Format(TimeFormat))
+	return []api.Warning{NewWarning(api.WarnTokenEnds, api.WarningObject{Kind: "token", Name: c.Caller.Name}, text, "usher token rotate "+c.Caller.ID)}
+}
+
+// critical lists the codes of warnings about conditions that lock users out, prevent all changes, or endanger data.
+var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted, api.WarnNoEngine}
+
+// NewWarning builds a warning and derives its ID and severity. next is the advice, and may be empty.
+func NewWarning(code string, about api.WarningObject, text, next string) api.Warning {
+	w := api.Warning{ID: code, Code: code, Severity: api.SeverityWarning, Object: about, Text: text, Next: next}
+	if about.Name != "" {
+		w.ID += "/" + about.Name
+	}
+	if slices.Contains(critical, code) {
+		w.Severity = api.SeverityCritical
+	}
+	return w
+}
+
+// collectWarnings returns the warnings about the cluster, most urgent first.
+func (s State) collectWarnings() []api.Warning {
+	nodes := s.Nodes()
+	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes))
+	for _, of := range s.deps.Warnings {
+		out = append(out, of(s)...)
+	}
+	out = append(out, versionWarnings(nodes)...)
+	for _, n := range s.View.CAWaits() {
+		if !s.Alive(n.ID) {
+			out = append(out, NewWarning(api.WarnCAWaits, nodeObject(n.Name), "the replacement of the certificate authority is waiting for node "+n.Name, "start it or remove it"))
+		}
+	}
+	for i, text := range s.deps.LicenseWarnings(s.View, s.Now.Time()) {
+		out = append(out, numbered(NewWarning(api.WarnLicense, api.WarningObject{Kind: "license"}, text, ""), i))
+	}
+	if t := s.View.AlarmTest(s.Now); t != nil {
+		out = append(out, ClusterWarning(api.WarnTest, "", "this is a test alarm that lasts until %s: everyone who receives alarms should be notified", t.Until.Time().Format(TimeFormat))...)
+	}
+	self := nodeObject(rest.RefOf(s.View, s.Self).Name)
+	for _, d := range s.Local.Differing {
+		name := rest.RefOf(s.View, d).Name
+		out = append(out, NewWarning(api.WarnStatesDiffer, api.WarningObject{Kind: "node", Name: self.Name + "/" + name},
+			fmt.Sprintf("the nodes %s and %s have different states, which should never happen", self.Name, name), "see \"Nodes have different states\" in the runbook"))
+	}
+	for i, text := range s.Local.Warnings {
+		out = append(out, numbered(NewWarning(api.WarnNotice, self, text, ""), i))
+	}
+	return out
+}
+
+// numbered gives distinct IDs to warnings that have the same code and object.
+func numbered(w api.Warning, i int) api.Warning {
+	if i > 0 {
+		w.ID = fmt.Sprintf("%s/%d", w.ID, i+1)
+	}
+	return w
+}
+
+func nodeObject(name string) api.WarningObject { return api.WarningObject{Kind: "node", Name: name} }
+
+// ClusterWarning returns a list with one warning about the whole cluster. next is the advice, and may be empty.
+func ClusterWarning(code, next, format string, args ...any) []api.Warning {
+	return []api.Warning{NewWarning(code, api.WarningObject{Kind: "cluster"}, fmt.Sprintf(format, args...), next)}
+}
+
+// newUsersOf reports which doors would currently refuse to open a new session.
+func newUsersOf(s State) api.NewUsers {
+	out := api.NewUsers{Refused: []api.Refusal{}}
+	doors := 0
+	for _, n := range s.members() {
+		p := s.Peers.Of(n.ID)
+		why := p.Load.Refuses
+		if n.ID == s.Self {
+			why = s.Local.Refuses
+		} else if p.Status != peer.StatusAlive {
+			continue
+		}
+		doors++
+		if why != "" {
+			out.Refused = append(out.Refused, api.Refusal{Node: rest.RefOf(s.View, n.ID), Reason: why})
+		}
+	}
+	out.Admitted = doors > len(out.Refused)
+	return out
+}
+
+const newUsersAdvice = `see "New users are refused" in the runbook`
+
+// newUserWarnings returns one warning if all doors refuse new sessions for the same reason, and otherwise one for each refusing
+// door.
+func (s State) newUserWarnings() []api.Warning {
+	all := s.newUsers()
+	if len(all.Refused) == 0 {
+		return nil
+	}
+	first := all.Refused[0].Reason
+	if !all.Admitted && !slices.ContainsFunc(all.Refused, func(r api.Refusal) bool { return r.Reason != first }) {
+		return ClusterWarning(api.WarnNewUsersRefused, newUsersAdvice, "new users are refused: %s", first)
+	}
+	var out []api.Warning
+	for _, r := range all.Refused {
+		out = append(out, NewWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name), fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice))
+	}
+	return out
+}
+
+func (s State) quorumWarnings() []api.Warning {
+	var out []api.Warning
+	if s.View.Cluster() == nil {
+		out = ClusterWarning(api.WarnNoState, "", "this node has no cluster state yet")
+	}
+	switch reachable, voters := s.reachableVoters(), len(s.Raft.Voters); {
+	case s.starting():
+		return append(out, ClusterWarning(api.WarnNoQuorum, "", "this node is starting and has no contact with a central node yet")...)
+	case !s.Raft.Quorum:
+		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters), "no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
+	case voters > 1 && reachable <= voters/2+1 && reachable < voters:
+		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "", "%d of %d voters reachable: if one more fails, the cluster loses its quorum", reachable, voters)...)
+	case voters == 2 && s.reachableNonvoter() != "":
+		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "", "the cluster has only two voters, so it cannot survive a failure until %s has caught up", rest.RefOf(s.View, s.reachableNonvoter()).Name)...)
+	case voters == 2:
+		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "add a third node, if necessary with --engine none", "a cluster with two voters cannot survive a failure")...)
+	}
+	return out
+}
+
+func noQuorumAdvice(reachable, voters int) string {
+	switch {
+	case reachable > voters/2:
+		return "this node has no contact with a central node: if this persists, run usher doctor on another node to check that it " +
+			"can reach this one"
+	case reachable <= 1:
+		return "start the other voters; if their addresses have changed, restart this agent with --join and one of the new addresses"
+	}
+	return ""
+}
+
+func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
+	var out []api.Warning
+	for _, n := range nodes {
+		switch unreachable := slices.Contains(s.unreachable, n.ID); {
+		case n.Central && s.Raft.Quorum && (unreachable || n.Status == peer.StatusFailed || n.Status == peer.StatusSuspect):
+			code := api.WarnNodeSilent
+			if unreachable || n.Status == peer.StatusFailed {
+				code = api.WarnNodeFailed
+			}
+			out = append(out, NewWarning(code, nodeObject(n.Name), "the central node "+n.Name+" is running, but does not respond at "+n.ClusterAddr,
+				"check its firewall and its address, or run usher central move on "+n.Name))
+		case n.Status == peer.StatusFailed:
+			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes), "start it; if it is permanently lost: usher node remove "+n.Name))
+		case n.Status != peer.StatusLeft && unreachable:
+			// Use the code for a failed node, so that the warning's ID stays the same while the gossip status flaps.
+			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "the central node cannot reach node "+n.Name+" at "+n.ClusterAddr,
+				"check its agent and its firewall; if its address has changed, restart its agent"))
+		case n.Status == peer.StatusSuspect:
+			out = append(out, NewWarning(api.WarnNodeSilent, nodeObject(n.Name), "node "+n.Name+" has not responded recently", ""))
+		}
+		if ends := s.Peers.Of(n.ID).Load.CertificateEnds; !ends.IsZero() && n.Status == peer.StatusAlive {
+			out = append(out, NewWarning(api.WarnCertificateEnds, nodeObject(n.Name), "a door certificate on node "+n.Name+" is valid only until "+ends.UTC().Format(TimeFormat),
+				"replace its files, which the agent then reads without a restart"))
+		}
+		if n.Status == peer.StatusAlive {
+			out = append(out, engineWarnings(n, s.Peers.Of(n.ID).Load)...)
+		}
+	}
+	return out
+}
+
+func engineWarnings(n api.Node, load peer.Load) []api.Warning {
+	var out []api.Warning
+	for _, e := range n.Engines {
+		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
+		switch reported, _ := load.Engine(e.Name); {
+		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
+			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
+				"usher node show "+n.Name+" shows the result of the last health probe"))
+		case reported.Usage.Lasting:
+			cause, next := saturationText(reported.Usage.Signal)
+			out = append(out, NewWarning(api.WarnEngineSaturated, object, fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))
+		}
+	}
+	return out
+}
+
+func saturationText(signal peer.Signal) (cause, next string) {
+	next = "find out what keeps it busy, or add engines"
+	switch signal {
+	case peer.SignalMemory:
+		return "its machine has less free memory than placement.memory_reserve", "free some memory, add nodes, or lower that setting"
+	case peer.SignalProbe:
+		return "it does not respond to health probes in time", next
+	case peer.SignalProcess:
+		return "its process uses all the CPU time available to it", next
+	}
+	return "it reports full load", next
+}
+
+func versionWarnings(nodes []api.Node) []api.Warning {
+	var versions []string
+	for _, n := range nodes {
+		if n.Status == peer.StatusAlive && n.Version != "" {
+			versions = append(versions, n.Version)
+		}
+	}
+	slices.Sort(versions)
+	if versions = slices.Compact(versions); len(versions) < 2 {
+		return nil
+	}
+	return ClusterWarning(api.WarnVersionsDiffer, "", "the nodes run different versions of usher: %v", versions)
+}
+
+// noStandbyText returns a remark for the warning about a failed active node if there are standby nodes but none of them is alive.
+// Otherwise it returns "".
+func noStandbyText(n api.Node, nodes []api.Node) string {
+	spares := 0
+	for _, other := range nodes {
+		if other.State == peer.StateStandby {
+			if other.Status == peer.StatusAlive {
+				return ""
+			}
+			spares++
+		}
+	}
+	if spares == 0 || n.State != peer.StateActive || len(n.Engines) == 0 {
+		return ""
+	}
+	return ", and no standby node is available to replace it"
+}
+
+// localWarnings lists the codes of warnings that only one node can see. The leader cannot tell when they are resolved.
+var localWarnings = []string{api.WarnNotice, api.WarnStatesDiffer, api.WarnTokenEnds}
+
+func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warning, error) {
+	cmd := &fsm.SilenceWarning{Warning: in.ID, Reason: in.Reason, End: in.End}
+	v, err := c.Read()
+	if err != nil {
+		return api.Warning{}, err
+	}
+	w, ok := h.warningIn(c, v, in.ID)
+	switch {
+	case in.End && v.Silence(in.ID, fsm.StampOf(c.Now())) != nil: // A silence can be ended after its warning has disappeared.
+	case !ok:
+		return api.Warning{}, noWarning(in.ID)
+	case in.For < 0:
+		return api.Warning{}, rest.Invalid("the duration of a silence must not be negative", "")
+	case in.For > 0:
+		cmd.Until = fsm.StampOf(c.Now().Add(in.For.D()))
+	case !in.End && slices.Contains(localWarnings, w.Code):
+		return api.Warning{}, rest.Invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text, "specify how long to silence it, such as 24h")
+	}
+	if _, err := c.Propose(cmd); err != nil {
+		return api.Warning{}, err
+	}
+	if after, ok := h.warningIn(c, c.View, in.ID); ok {
+		return after, nil
+	}
+	return api.Warning{ID: in.ID}, nil // The warning has disappeared in the meantime.
+}
+
+// testAlarmDuration is the default duration of a test alarm. It is long enough for Prometheus to scrape the node and for the alert to be
+// delivered.
+const testAlarmDuration = 10 * time.Minute
+
+func testAlarm(c *rest.Call, in api.TestAlarm) (api.AlarmTest, error) {
+	cmd := &fsm.TestAlarm{}
+	if !in.End {
+		if in.For < 0 {
+			return api.AlarmTest{}, rest.Invalid("the duration of a test must not be negative", "")
+		}
+		cmd.Until = fsm.StampOf(c.Now().Add(cmp.Or(in.For.D(), testAlarmDuration)))
+	}
+	if _, err := c.Propose(cmd); err != nil {
+		return api.AlarmTest{}, err
+	}
+	return api.AlarmTest{Node: rest.RefOf(c.View, c.Self()), Until: cmd.Until.Time(), MetricsRead: c.LastScrape()}, nil
+}
+
+// Timing of EndSilences.
+const (
+	silencesEvery = 10 * time.Second
+	silenceGrace  = time.Minute // allows for warnings that flap
+)
+
+// EndSilences removes open-ended silences once their warnings have been absent for a minute, so that the warnings are shown if they
+// recur. It runs on the leader until ctx ends.
+func (h *Service) EndSilences(ctx context.Context, propose func(context.Context, fsm.Command) (fsm.Result, error)) error {
+	gone := map[string]time.Time{} // when each silenced warning disappeared
+	t := time.NewTicker(silencesEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return nil
+		}
+		for _, cmd := range h.silencesOver(gone) {
+			if _, err := propose(ctx, cmd); err != nil && ctx.Err() == nil {
+				h.Log.Warn().Err(err).Msg("cannot end the silence of a resolved warning; will retry")
+			}
+		}
+	}
+}
+
+// silencesOver updates gone and returns the commands that end the silences of resolved warnings.
+func (h *Service) silencesOver(gone map[string]time.Time) []fsm.Command {
+	v := h.Backend.View()
+	open := slices.DeleteFunc(v.Silences(), func(row *fsm.Silence) bool { return row.Until != 0 })
+	if len(open) == 0 {
+		clear(gone)
+		return nil
+	}
+	stands := map[string]bool{}
+	for _, w := range h.State(v).warnings() {
+		stands[w.ID] = true
+	}
+	var out []fsm.Command
+	now := h.Now()
+	for _, row := range open {
+		since, ok := gone[row.Warning]
+		switch {
+		case stands[row.Warning]:
+			delete(gone, row.Warning)
+		case !ok:
+			gone[row.Warning] = now
+		case now.Sub(since) >= silenceGrace:
+			out = append(out, &fsm.SilenceWarning{Warning: row.Warning, End: true, If: fsm.Match(row.Modified)})
+		}
+	}
+	return out
+}

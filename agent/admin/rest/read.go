@@ -1,0 +1,303 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/user"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Read returns the state to build the response from. With ?index, it first waits for a newer revision. The read is linearizable
+// unless ?stale is set. If no quorum responds in time and the route allows it, it falls back to the local state and marks the
+// response as stale.
+func (c *Call) Read() (fsm.View, error) {
+	if err := c.waitForIndex(); err != nil {
+		return fsm.View{}, err
+	}
+	stale, err := c.BoolParam("stale")
+	if err != nil {
+		return fsm.View{}, err
+	}
+	if stale || c.Route.Fallback && c.isLeaderless() {
+		return c.readLocal()
+	}
+	ctx, cancel := c.readContext()
+	defer cancel()
+	v, err := c.s.cfg.Backend.Read(ctx)
+	if err != nil {
+		if c.Route.Fallback && c.Ctx.Err() == nil && !errors.Is(err, consensus.ErrClosed) {
+			return c.readLocal()
+		}
+		return fsm.View{}, err
+	}
+	return c.authorizeView(v)
+}
+
+// isLeaderless reports whether this node has had no leader for a while, or never had one. Reads then fall back without waiting for
+// a leader, because the machine may be so busy that the response is slow anyway.
+func (c *Call) isLeaderless() bool {
+	raft := c.s.cfg.Backend.Raft()
+	return raft.Leader == "" && (raft.LastContact < 0 || raft.LastContact > leaderlessAfter)
+}
+
+// readContext returns a context with a short timeout if the route can fall back to a stale read. Other reads have their own
+// timeout, which is well below callTimeout.
+func (c *Call) readContext() (context.Context, context.CancelFunc) {
+	if c.Route.Fallback {
+		return context.WithTimeout(c.Ctx, FallbackAfter)
+	}
+	return c.Ctx, func() {}
+}
+
+// CanonicalUser normalizes a user name in the same way as the doors.
+func CanonicalUser(v fsm.View, name string) string {
+	return user.Canonical(name, v.Bool("user.ignore_case"))
+}
+
+// DocumentKey normalizes a document name to the key under which the cluster knows it.
+func DocumentKey(v fsm.View, name string) string { return document.NamesIn(v).Key(name) }
+
+// readLocal returns this node's own state, marked as stale.
+func (c *Call) readLocal() (fsm.View, error) {
+	v := c.s.cfg.Backend.View()
+	c.Stale, c.Age = true, c.viewAge(v)
+	return c.authorizeView(v)
+}
+
+// viewAge returns the maximum age of a view: the time since this node last knew that it was up to date or, if it never did, the
+// time since the view's last command.
+func (c *Call) viewAge(v fsm.View) time.Duration {
+	if contact := c.s.cfg.Backend.Raft().LastContact; contact >= 0 && !v.Cached() {
+		return contact
+	}
+	if v.At().IsZero() {
+		return 0
+	}
+	return max(0, c.Now().Sub(v.At()))
+}
+
+// authorizeView checks the caller's token again, against the state that the response will be based on. This node may have just
+// learned that the token was revoked.
+func (c *Call) authorizeView(v fsm.View) (fsm.View, error) {
+	if v.Revision() != c.authRevision || v.Cached() {
+		if err := c.Caller.CheckStillValid(v, c.Now()); err != nil {
+			return fsm.View{}, err
+		}
+	}
+	c.SetView(v)
+	return v, nil
+}
+
+const (
+	defaultWait = 30 * time.Second
+	maxWait     = 60 * time.Second
+)
+
+// waitForIndex blocks until the route's data is newer than ?index, or ?wait is over.
+func (c *Call) waitForIndex() error {
+	after, wait, err := c.parseIndex()
+	if err != nil || wait == 0 || c.indexDone {
+		return err
+	}
+	news, err := c.waitForChange(after, wait)
+	c.indexDone, c.authRevision = true, 0 // a token may have expired meanwhile
+	if !c.networkAllowed() {
+		panic(http.ErrAbortHandler) // as guardTCP does
+	}
+	if err != nil || !news {
+		return err
+	}
+	select {
+	case c.s.responseSlots <- struct{}{}:
+		c.holdsResponseSlot = true
+		return nil
+	case <-c.Ctx.Done():
+		return c.Ctx.Err()
+	}
+}
+
+// releaseResponseSlot frees this request's slot, so that another woken request can build its response.
+func (c *Call) releaseResponseSlot() {
+	if c.holdsResponseSlot {
+		c.holdsResponseSlot = false
+		<-c.s.responseSlots
+	}
+}
+
+// parseIndex reads ?index and ?wait; wait is 0 without them.
+func (c *Call) parseIndex() (after uint64, wait time.Duration, err error) {
+	q := c.Query()
+	if !q.Has("index") {
+		if q.Has("wait") {
+			return 0, 0, InvalidParameter("wait", q.Get("wait"), "wait requires the parameter index, set to the revision that you have")
+		}
+		return 0, 0, nil
+	}
+	after, err = strconv.ParseUint(q.Get("index"), 10, 64)
+	if err != nil {
+		return 0, 0, InvalidParameter("index", q.Get("index"), "use a revision, as in "+api.HeaderIndex)
+	}
+	wait = defaultWait
+	if q.Has("wait") {
+		if wait, err = time.ParseDuration(q.Get("wait")); err != nil || wait < 0 {
+			return 0, 0, InvalidParameter("wait", q.Get("wait"), "use a duration up to 60s")
+		}
+	}
+	return after, min(wait, maxWait), nil
+}
+
+// signInTables is the set of tables that determine a signed-in user's permissions.
+const signInTables = fsm.InSignIns | fsm.InSettings
+
+// waitForChange waits for a change to the route's data. It fails early if a signed-in user loses access.
+func (c *Call) waitForChange(after uint64, wait time.Duration) (news bool, err error) {
+	if c.Caller.Kind != fsm.ActorUser {
+		return c.waitForTables(c.Route.tables, after, wait)
+	}
+	end := time.Now().Add(wait)
+	for seen := after; ; {
+		changed, err := c.waitForTables(c.Route.tables|signInTables, seen, time.Until(end))
+		v := c.s.cfg.Backend.View()
+		if err != nil || !changed || v.LastChange(c.Route.tables) > after {
+			return changed, err
+		}
+		if err := c.Caller.CheckStillValid(v, c.Now()); err != nil {
+			return false, err
+		}
+		seen = v.Revision()
+	}
+}
+
+// waitForTables returns true as soon as one of the tables has changed after the given revision, or false when d has elapsed. It
+// fails if the client disconnects or the server stops. Without tables, it just waits for d.
+func (c *Call) waitForTables(tables fsm.Tables, after uint64, d time.Duration) (news bool, err error) {
+	c.s.stats.parked.Inc()
+	defer c.s.stats.parked.Dec()
+	end := time.NewTimer(d)
+	defer end.Stop()
+	for {
+		changed, leave := c.s.changes.watch(tables)
+		if news = c.s.cfg.Backend.View().LastChange(tables) > after; !news {
+			select {
+			case <-changed:
+				leave()
+				continue
+			case <-end.C:
+			case <-c.Stopping():
+				err = stoppingProblem()
+			case <-c.Ctx.Done():
+				err = c.Ctx.Err()
+			}
+		}
+		leave()
+		return news, err
+	}
+}
+
+// WaitForRevision waits until this node's state has reached a revision. It fails if ctx ends or the
+// server stops.
+func (c *Call) WaitForRevision(ctx context.Context, rev uint64) (fsm.View, error) {
+	for {
+		v := c.s.cfg.Backend.View()
+		if v.Revision() >= rev {
+			return v, nil
+		}
+		select {
+		case <-v.Newer():
+		case <-c.Stopping():
+			return fsm.View{}, stoppingProblem()
+		case <-ctx.Done():
+			return fsm.View{}, ctx.Err()
+		}
+	}
+}
+
+func stoppingProblem() *api.Problem {
+	p := NewProblem(http.StatusServiceUnavailable, api.CodeClosing, "the agent is stopping", "use another node, or try again later")
+	p.RetryAfter = 1
+	return p
+}
+
+// changeWatcher wakes only the requests whose tables have changed. Waking thousands of requests for every write would cost more
+// than the write itself. For each set of tables, one goroutine checks every new state until a table changes or no request is
+// waiting.
+type changeWatcher struct {
+	view   func() fsm.View
+	mu     sync.Mutex
+	groups map[fsm.Tables]*watcherGroup
+}
+
+// watcherGroup represents the requests that wait for the next change to the same tables.
+type watcherGroup struct {
+	changed   chan struct{}
+	size      int
+	abandoned chan struct{} // closed when no request waits any more
+	done      chan struct{} // closed when the goroutine has ended
+}
+
+// watch returns a channel that is closed at the next change of one of the tables; without tables it
+// never is. The caller must call leave.
+func (n *changeWatcher) watch(tables fsm.Tables) (changed <-chan struct{}, leave func()) {
+	if tables == 0 {
+		return nil, func() {}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	a := n.groups[tables]
+	if a == nil {
+		a = &watcherGroup{changed: make(chan struct{}), abandoned: make(chan struct{}), done: make(chan struct{})}
+		n.groups[tables] = a
+		seen := n.view().LastChange(tables)
+		go n.waitForChange(tables, seen, a)
+	}
+	a.size++
+	return a.changed, func() { n.unwatch(tables, a) }
+}
+
+func (n *changeWatcher) unwatch(tables fsm.Tables, a *watcherGroup) {
+	n.mu.Lock()
+	a.size--
+	last := a.size == 0
+	if last {
+		n.forget(tables, a)
+		close(a.abandoned)
+	}
+	n.mu.Unlock()
+	if last {
+		<-a.done
+	}
+}
+
+// forget makes the next request start a new group. The caller holds n.mu.
+func (n *changeWatcher) forget(tables fsm.Tables, a *watcherGroup) {
+	if n.groups[tables] == a {
+		delete(n.groups, tables)
+	}
+}
+
+func (n *changeWatcher) waitForChange(tables fsm.Tables, seen uint64, a *watcherGroup) {
+	defer close(a.done)
+	for {
+		v := n.view()
+		if v.LastChange(tables) > seen {
+			break
+		}
+		select {
+		case <-v.Newer():
+		case <-a.abandoned:
+			return
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.forget(tables, a)
+	close(a.changed)
+}

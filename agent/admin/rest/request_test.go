@@ -1,0 +1,188 @@
+package rest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf16"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func TestAgentsMaySendUnknownFields(t *testing.T) {
+	var in rpc.DialBackRequest
+	if err := DecodeJSON([]byte(`{"addr": "a:1", "nonce": "AQ==", "newer_field": {"a": [1]}}`), &in, false); err != nil || in.Addr != "a:1" || len(in.Nonce) != 1 {
+		t.Errorf("%+v, %v", in, err)
+	}
+	if err := DecodeJSON([]byte(`{"Addr": "b:1"}`), &in, false); err == nil {
+		t.Error("a field in another spelling is taken for ours")
+	}
+}
+
+func TestSuggest(t *testing.T) {
+	known := []string{"every", "cron", "zone"}
+	got := []string{suggest("evry", known), suggest("ZONE", known), suggest("qqqqqq", known), suggest("x", nil), suggest(strings.Repeat("a", 100), known)}
+	want := []string{"did you mean every?", "did you mean zone?", "valid names are: every, cron, zone", "leave it out", "valid names are: every, cron, zone"}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestUTF8Body(t *testing.T) {
+	const body = `{"user": "J\u00f6rg \ud83d\ude00 \\ud83d 😀 ö"}`
+	var little strings.Builder
+	for _, u := range utf16.Encode([]rune("\uFEFF" + body)) {
+		little.Write([]byte{byte(u), byte(u >> 8)})
+	}
+	for name, in := range map[string]string{"plain": body, "with a mark": "\uFEFF" + body, "UTF-16": little.String()} {
+		if got, err := utf8Body([]byte(in)); err != nil || string(got) != body {
+			t.Errorf("%s: %q, %v", name, got, err)
+		}
+	}
+	for in, want := range map[string]string{
+		"{\n\"user\": \"J\xf6rg\"}":    "line 2 of the body is not UTF-8",
+		`{"user": "\ud83d"}`:           `\ud83d, which is half of a surrogate pair`,
+		`{"user": "\ud83d\u0041"}`:     `\ud83d, which is half`,
+		`{"user": "\uDE00\uD83D"}`:     `\uDE00, which is half`,
+		`{"user": "\\\ud83dabcdefgh"}`: `\ud83d, which is half`,
+	} {
+		if got, err := utf8Body([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %q, %v", in, got, err)
+		}
+	}
+}
+
+func TestATimeOfAnotherForm(t *testing.T) {
+	var into api.TaskSpec
+	err := DecodeJSON([]byte(`{"document": "a", "start": "31.01.2030"}`), &into, true)
+	if got := fmt.Sprint(err); !strings.Contains(got, "31.01.2030 is not a time") || strings.Contains(got, "2006") {
+		t.Error(got)
+	}
+}
+
+// Every page size yields the same rows in the same order, each exactly once, even if many rows have equal values in the sort
+// column.
+func TestFindInPages(t *testing.T) {
+	rows := make([]int, 50)
+	for i := range rows {
+		rows[i] = i - 25
+	}
+	f := Finder[int]{
+		Key:    func(i int) string { return NumberKey(int64(i)) },
+		Text:   func(i int) string { return fmt.Sprintf("Row %d", i) },
+		States: func(i int, in func(string)) { in([]string{"even", "odd"}[i&1]) },
+		Columns: map[string]func(int) string{
+			"third": func(i int) string { return NumberKey(int64(i / 3)) },
+			"text":  func(i int) string { return strings.Repeat("a", (i+25)%4) },
+		},
+	}
+	for _, q := range []FindRequest{
+		{}, {Column: "third"}, {Column: "third", descending: true}, {Column: "text"}, {Column: "text", descending: true}, {State: "odd", Column: "text"}, {Words: []string{"row", "2"}},
+	} {
+		q.Limit = 1000
+		whole, err := Find(q, rows, f, func(i int) int { return i })
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := whole.Totals.Rows; n != len(whole.Items) || whole.Totals.All != whole.Totals.States["odd"]+whole.Totals.States["even"] || n == 0 {
+			t.Errorf("%+v: %d rows, %+v", q, len(whole.Items), whole.Totals)
+		}
+		if q.Column == "text" {
+			lengths := func(a, b int) int { return (a+25)%4 - (b+25)%4 }
+			if q.descending {
+				lengths = func(a, b int) int { return (b+25)%4 - (a+25)%4 }
+			}
+			if !slices.IsSortedFunc(whole.Items, lengths) {
+				t.Errorf("%+v: %v", q, whole.Items)
+			}
+		}
+		for _, limit := range []int{1, 7} {
+			var got []int
+			w := q
+			for w.Limit = limit; ; {
+				page, err := Find(w, rows, f, func(i int) int { return i })
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got = append(got, page.Items...); page.Next == "" {
+					break
+				}
+				last := page.Items[len(page.Items)-1]
+				w.After = SortKey(w, f, last)
+			}
+			if !slices.Equal(got, whole.Items) {
+				t.Errorf("%+v in pages of %d: %v, not %v", q, limit, got, whole.Items)
+			}
+		}
+	}
+}
+
+// TestFirstOf compares the result with sorting all rows and truncating them.
+func TestFirstOf(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 500 {
+		f := TopN[int]{Limit: 1 + random.IntN(8), Compare: func(a, b int) int { return a - b }}
+		var all []int
+		for range random.IntN(60) {
+			all = append(all, random.IntN(40))
+			f.Add(all[len(all)-1])
+		}
+		if want := slices.Sorted(slices.Values(all))[:min(len(all), f.Limit)]; !slices.Equal(f.Sorted(), want) {
+			t.Fatalf("the first %d of %v are %v", f.Limit, all, f.Sorted())
+		}
+	}
+}
+
+// TestChangedTables applies a command of each kind and checks which tables are reported.
+func TestChangedTables(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	weight := 7
+	due := fsm.StampOf(statetest.Epoch().Add(time.Hour))
+	id := fsm.OccurrenceID{Task: "sales", Due: due}
+	join := tr.FSM.View().JoinTokens()[0].ID
+	cases := []struct {
+		name string
+		cmd  func() fsm.Command
+		want []string
+	}{
+		{"rename", func() fsm.Command { return &fsm.RenameCluster{Name: "b"} }, []string{"cluster"}},
+		{"set", func() fsm.Command { return &fsm.SetSetting{Key: "log.level", Value: "warn"} }, []string{"settings"}},
+		{"set again", func() fsm.Command { return &fsm.SetSetting{Key: "log.level", Value: "debug"} }, []string{"settings"}},
+		{"unset", func() fsm.Command { return &fsm.UnsetSetting{Key: "log.level"} }, []string{"settings"}},
+		{"update node", func() fsm.Command { return &fsm.UpdateNode{ID: statetest.N1, Weight: &weight} }, []string{"nodes"}},
+		{"node state", func() fsm.Command { return &fsm.SetNodeState{ID: statetest.N1, State: peer.StateDraining} }, []string{"nodes"}},
+		{"revoke join token", func() fsm.Command { return &fsm.RevokeJoinToken{ID: join} }, []string{"join_tokens"}},
+		{"skip", func() fsm.Command {
+			tr.Advance(due.Time().Sub(tr.Now()) + time.Second)
+			return &fsm.SkipOccurrence{OccurrenceID: id, State: fsm.OccurrenceMissed}
+		}, []string{"occurrences"}},
+		{"run", func() fsm.Command { return &fsm.RequestRun{Task: "sales"} }, []string{"occurrences"}},
+		{"pause", func() fsm.Command { return &fsm.PauseTask{Name: "sales", Paused: true} }, []string{"tasks"}},
+		{"remove task", func() fsm.Command { return &fsm.RemoveTask{Name: "sales"} }, []string{"tasks", "occurrences"}},
+		{"remove node", func() fsm.Command { return &fsm.RemoveNode{ID: statetest.N3} }, []string{"nodes"}},
+	}
+	for _, c := range cases {
+		old := tr.FSM.View()
+		tr.Must(t, c.cmd())
+		if diff := cmp.Diff(c.want, changedTables(old.Revision(), tr.FSM.View())); diff != "" {
+			t.Errorf("%s:\n%s", c.name, diff)
+		}
+	}
+	old := tr.FSM.View()
+	if _, err := tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.RenameCluster{Name: "c"}}); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff([]string{"cluster", "audit"}, changedTables(old.Revision(), tr.FSM.View())); diff != "" {
+		t.Error(diff)
+	}
+}

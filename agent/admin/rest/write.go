@@ -1,0 +1,284 @@
+package rest
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Precondition is the request's If-Match or If-None-Match.
+type Precondition struct {
+	Given bool
+	Match fsm.Match
+}
+
+// checkCondition reads the precondition. Routes that cannot check one refuse it: ignoring it could
+// overwrite somebody's update (RFC 9110, 13.1).
+func (c *Call) checkCondition() error {
+	match, none := c.Request.Header.Values("If-Match"), c.Request.Header.Values("If-None-Match")
+	if len(match)+len(none) == 0 || c.Request.Method == http.MethodGet || c.Request.Method == http.MethodHead {
+		return nil
+	}
+	switch {
+	case !c.Route.conditional:
+		return Malformed("this request takes neither If-Match nor If-None-Match", "leave it out")
+	case len(match)+len(none) > 1:
+		return Malformed("give one of If-Match and If-None-Match, once", "")
+	case len(none) == 1 && none[0] == "*":
+		c.Condition = Precondition{true, fsm.Absent}
+		return nil
+	case len(none) == 1:
+		return Malformed("If-None-Match accepts only * for this request", "")
+	case match[0] == "*":
+		return c.requireRow()
+	}
+	text, ok := strings.CutPrefix(match[0], `"`)
+	text, closed := strings.CutSuffix(text, `"`)
+	rev, err := strconv.ParseUint(text, 10, 64)
+	if !ok || !closed || err != nil || rev == 0 || fsm.Match(rev) == fsm.Absent {
+		return Malformed(fmt.Sprintf("If-Match: %s is not a valid etag", Truncate(match[0], 64)), `use the resource's etag in quotes, as in If-Match: "812"`)
+	}
+	c.Condition = Precondition{true, fsm.Match(rev)}
+	return nil
+}
+
+// requireRow implements If-Match: *. For a PUT, which would otherwise create the row, it requires an existing row and pins its
+// current revision. All other methods need an existing row anyway.
+func (c *Call) requireRow() error {
+	if c.Request.Method != http.MethodPut {
+		return nil
+	}
+	v, found := c.s.cfg.Backend.View(), fsm.Meta{}
+	switch name := c.Request.PathValue("name"); c.Route.Kind {
+	case fsm.KindSetSetting:
+		if row := v.SettingRow(c.Request.PathValue("key")); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutRule:
+		if row := v.Rule(name); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutTask:
+		if row := v.Task(name); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindSealTaskSecret:
+		if row := v.Secret(fsm.TaskSecret(name)); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindApplyLicense:
+		_, found = LastLicenseChange(v)
+	}
+	if found.Modified == 0 {
+		return NewProblem(http.StatusPreconditionFailed, api.CodePrecondition, "the resource does not exist", "leave If-Match out to create it")
+	}
+	c.Condition = Precondition{true, fsm.Match(found.Modified)}
+	return nil
+}
+
+// unchanged reports whether a GET's If-None-Match header matches the etag (RFC 9110, 13.1.2). An etag covers only the stored row,
+// so the result is false for responses that include other data.
+func (c *Call) unchanged(out api.Answer, etag string) bool {
+	_, whole := out.(interface{ OnlyRow() })
+	if !whole || c.Request.Method != http.MethodGet && c.Request.Method != http.MethodHead {
+		return false
+	}
+	for _, list := range c.Request.Header.Values("If-None-Match") {
+		for e := range strings.SplitSeq(list, ",") {
+			if e = strings.TrimPrefix(strings.TrimSpace(e), "W/"); e == etag || e == "*" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Proposal checks the caller's permission and wraps a command in a proposal. An Idempotency-Key determines the proposal's ID.
+func (c *Call) Proposal(cmd fsm.Command) (fsm.Proposal, error) {
+	v := c.s.cfg.Backend.View()
+	p := fsm.Proposal{Known: v.Revision(), Actor: c.Caller.Actor(c.Self()), Command: cmd}
+	if refused := checkPermission(v, c.Caller, cmd); refused != nil {
+		return p, refused
+	}
+	key := c.Request.Header.Get(api.HeaderIdempotency)
+	if key == "" && len(c.Request.Header.Values(api.HeaderIdempotency)) == 0 {
+		return p, nil
+	}
+	if !printable(key) || len(key) > 128 {
+		return p, Malformed(api.HeaderIdempotency+" is malformed", "use 1 to 128 printable ASCII characters")
+	}
+	sum := sha256.Sum256([]byte(p.Actor.String() + "\x00" + key))
+	copy(p.ID[:], sum[:])
+	if cluster := v.Cluster(); cluster != nil && cluster.FeatureLevel >= fsm.LevelKeys {
+		p.Known |= fsm.WithKey
+	}
+	return p, nil
+}
+
+func printable(s string) bool {
+	for _, b := range []byte(s) {
+		if b < 0x21 || b > 0x7e {
+			return false
+		}
+	}
+	return s != ""
+}
+
+// Propose applies a command for the caller, and returns when this node's state has it.
+func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
+	p, err := c.Proposal(cmd)
+	if err == nil {
+		err = c.guardAccess(cmd)
+	}
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	r, err := c.s.cfg.Backend.Apply(c.ContextWithCredential(), p)
+	return c.AwaitApplied(r, err)
+}
+
+// ContextWithCredential returns a context that carries the caller's token or sign-in cookie to the leader.
+func (c *Call) ContextWithCredential() context.Context {
+	return rpc.WithCredential(c.BoundedContext(), c.Caller.Secret)
+}
+
+// AwaitApplied takes the outcome of a proposal, waits until the local state has it, and makes that state the call's view.
+func (c *Call) AwaitApplied(r fsm.Result, err error) (fsm.Result, error) {
+	if err == nil {
+		err = r.Err()
+	}
+	if err != nil {
+		return r, err
+	}
+	v := c.s.cfg.Backend.View()
+	if v.Revision() < r.Revision {
+		ctx, cancel := context.WithTimeout(c.BoundedContext(), CatchUpTimeout)
+		defer cancel()
+		v, err = c.WaitForRevision(ctx, r.Revision)
+	}
+	if err != nil {
+		p := NewProblem(http.StatusServiceUnavailable, api.CodeBehind,
+			fmt.Sprintf("the change was applied at revision %d, which this node has not reached yet", r.Revision), "read the result later; do not repeat the change")
+		p.RetryAfter, p.MaybeDone = 1, true
+		return r, p
+	}
+	c.SetView(v)
+	return r, nil
+}
+
+// LastLicenseChange returns the latest license row as the precondition for the next change. It returns fsm.Absent if there has
+// never been a license.
+func LastLicenseChange(v fsm.View) (fsm.Match, fsm.Meta) {
+	if all := v.Licenses(); len(all) > 0 {
+		last := all[len(all)-1].Meta
+		return fsm.Match(last.Modified), last
+	}
+	return fsm.Absent, fsm.Meta{}
+}
+
+// accessKinds lists the commands that guardAccess checks. The OpenAPI document uses it.
+var accessKinds = []fsm.Kind{
+	fsm.KindSetSetting, fsm.KindUnsetSetting, fsm.KindImportSettings, fsm.KindPutApplication, fsm.KindRemoveApplication,
+	fsm.KindPutGrant, fsm.KindRemoveGrant, fsm.KindPutRule, fsm.KindRemoveRule, fsm.KindRemoveUser,
+}
+
+// accessChange returns the settings and the application that a command names. ok is false if it cannot widen access.
+func accessChange(cmd fsm.Command) (settings []string, application string, ok bool) {
+	switch cmd := cmd.(type) {
+	case *fsm.SetSetting:
+		return []string{cmd.Key}, "", grant.Restricts(cmd.Key)
+	case *fsm.UnsetSetting:
+		return []string{cmd.Key}, "", grant.Restricts(cmd.Key)
+	case *fsm.ImportSettings:
+		return keysOfPairs(cmd.Pairs), "", cmd.Reset || slices.ContainsFunc(keysOfPairs(cmd.Pairs), grant.Restricts)
+	case *fsm.PutApplication:
+		return keysOfPairs(cmd.Application.Settings), cmd.Application.Name, true
+	case *fsm.RemoveApplication:
+		return nil, cmd.Name, true
+	case *fsm.PutGrant, *fsm.RemoveGrant, *fsm.PutRule, *fsm.RemoveRule, *fsm.RemoveUser:
+		return nil, "", true
+	}
+	return nil, "", false
+}
+
+func keysOfPairs(pairs []fsm.Pair) []string { return slices.Collect(maps.Keys(MapOf(pairs))) }
+
+// guardAccess runs before a command is proposed. It closes the protected engines that an application is about to lose, and
+// returns a problem if the command would still widen access without the caller's consent: see api.HeaderWiden.
+func (c *Call) guardAccess(cmd fsm.Command) error {
+	named, application, ok := accessChange(cmd)
+	if !ok {
+		return nil
+	}
+	consent := c.Request.Header.Get(api.HeaderWiden)
+	if consent != "" && consent != api.WidenAllow && consent != api.WidenNever {
+		return Malformed(api.HeaderWiden+" is malformed", "use "+api.WidenAllow+" or "+api.WidenNever)
+	}
+	before, err := c.Read()
+	if err != nil {
+		return err
+	}
+	after, rejection := before.Preview(cmd)
+	if rejection != nil {
+		return nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
+	}
+	if put, ok := cmd.(*fsm.PutApplication); ok && put.If != 0 && put.If != fsm.Absent {
+		// The caller has read this version of the application, so it omits settings on purpose.
+		named = append(named, keysOfPairs(before.Application(application).Settings)...)
+	}
+	var closing fsm.Command
+	if patterns := grant.PatternsToClose(before, after, application); len(patterns) > 0 {
+		patterns = append(patterns, before.List(fsm.SettingClosed)...)
+		slices.Sort(patterns)
+		set := &fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Join(slices.Compact(patterns), ","), If: fsm.Absent}
+		if row := before.SettingRow(fsm.SettingClosed); row != nil {
+			set.If = fsm.Match(row.Modified)
+		}
+		// During an upgrade the cluster may not know the setting yet. The caller must then consent to the wider access instead.
+		if closed, err := before.Preview(set, cmd); err == nil {
+			after, closing = closed, set
+		}
+	}
+	if err := refuseWidening(grant.Widened(before, after), named, consent); err != nil || closing == nil {
+		return err
+	}
+	// Close the engines first, so that they are never exposed. This has no effect while the application still has the same
+	// patterns.
+	_, err = c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), fsm.Proposal{Known: before.Revision(), Actor: c.Caller.Actor(c.Self()), Command: closing}))
+	return err
+}
+
+// refuseWidening returns nil if the caller has consented to all widenings. named are the settings that the request names.
+func refuseWidening(all []api.Widening, named []string, consent string) error {
+	const limit = 20 // clients limit the size of a problem
+	var sideEffects, purposes []api.Widening
+	for _, w := range all {
+		if w.Named = w.Named || slices.Contains(named, w.Setting); w.Named {
+			purposes = append(purposes, w)
+		} else {
+			sideEffects = append(sideEffects, w)
+		}
+	}
+	if len(all) == 0 || consent == api.WidenAllow || consent == "" && len(sideEffects) == 0 {
+		return nil
+	}
+	shown := slices.Concat(sideEffects, purposes)[:min(len(all), limit)]
+	texts := make([]string, len(shown))
+	for i, w := range shown {
+		texts[i] = w.Text
+	}
+	p := NewProblem(http.StatusConflict, api.CodeWidensAccess, "this change widens access: "+strings.Join(texts, "; "),
+		"nothing was changed; if you want this, repeat the request with the header "+api.HeaderWiden+": "+api.WidenAllow)
+	p.Widens = &shown
+	return p
+}

@@ -1,0 +1,140 @@
+package sessions
+
+import (
+	"net/http"
+
+	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/assertion"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func (h *handlers) applicationRoutes() []rest.Route {
+	const tables = fsm.InApplications | fsm.InNodes | fsm.InSettings
+	const one = "/v1/applications/{name}"
+	return []rest.Route{
+		rest.ReadRoute("/v1/applications", fsm.RoleViewer, "List the applications, except the default one", listApplications, rest.WithTables(tables), rest.WithPages),
+		rest.ReadRoute(one, fsm.RoleViewer, "Show an application", h.showApplication, rest.WithTables(tables)),
+		rest.ReadRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser, rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the default application, but protected engines are closed", removeApplication, rest.WithCondition),
+	}
+}
+
+func listApplications(c *rest.Call) (api.List[api.Application], error) {
+	w, err := c.ParsePage()
+	if err != nil {
+		return api.List[api.Application]{}, err
+	}
+	v, err := c.Read()
+	if err != nil {
+		return api.List[api.Application]{}, err
+	}
+	return rest.ListOf(w, v.Applications(), func(a *fsm.Application) string { return a.Name }, func(a *fsm.Application) api.Application { return applicationOf(v, a) }), nil
+}
+
+func (h *handlers) showApplication(c *rest.Call) (api.Application, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.Application{}, err
+	}
+	return h.application(v, c.Request.PathValue("name"))
+}
+
+// application returns an application together with the problems that prevent users from reaching it.
+func (h *handlers) application(v fsm.View, name string) (api.Application, error) {
+	a, err := applicationIn(v, name)
+	if err == nil {
+		row := v.Application(name)
+		a.HostProblems = h.HostProblems(v, row)
+		if why := grant.NobodyGranted(v, row); why != "" {
+			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
+		}
+	}
+	return a, err
+}
+
+func showAssertedUser(c *rest.Call) (api.AssertedUser, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.AssertedUser{}, err
+	}
+	name := c.Request.PathValue("name")
+	if name != fsm.DefaultApplication {
+		if _, err := applicationIn(v, name); err != nil {
+			return api.AssertedUser{}, err
+		}
+	}
+	out := api.AssertedUser{Application: name, User: rest.CanonicalUser(v, c.Param("name"))}
+	identity, err := assertion.In(v.For(v.Application(name)), name)
+	switch out.Headers, out.Name = identity.Headers, identity.Name(out.User); {
+	case err != nil:
+		out.Problem = err.Error()
+	case len(identity.Headers) == 0:
+		out.Problem = "engine.identity is none"
+	case out.User == "":
+		out.Problem = "no user was specified"
+	case out.Name == "":
+		out.Problem = "the name has no domain, but engine.identity_name requires one"
+	}
+	return out, nil
+}
+
+func applicationIn(v fsm.View, name string) (api.Application, error) {
+	if row := v.Application(name); row != nil {
+		return applicationOf(v, row), nil
+	}
+	p := rest.NotFound("there is no application %q", rest.Truncate(name, 64))
+	p.Next = "run usher application list to see the names"
+	if name == fsm.DefaultApplication {
+		p.Next = "the default application gets all hosts and engines that no other one claims, and uses the cluster's settings: " +
+			"usher setting list"
+	}
+	return api.Application{}, p
+}
+
+func applicationOf(v fsm.View, a *fsm.Application) api.Application {
+	out := api.Application{
+		Row: rest.RowOf(a.Meta), Name: a.Name, By: a.By, At: a.At.Time(), EngineIDs: []peer.EngineID{},
+		ApplicationSpec: api.ApplicationSpec{
+			Hosts: a.Hosts, Engines: a.Engines, Maintenance: a.Maintenance, Seats: a.Seats,
+			RequestHeaders: rest.MapOf(a.Request), AnswerHeaders: rest.MapOf(a.Answer), Settings: rest.MapOf(a.Settings),
+		},
+	}
+	all := v.Owners()
+	for _, n := range v.Nodes() {
+		for _, engine := range n.Engines {
+			if owner := fsm.OwnerOf(all, engine); owner != nil && owner.Name == a.Name {
+				out.EngineIDs = append(out.EngineIDs, peer.MakeEngineID(n.ID, engine))
+			}
+		}
+	}
+	return out
+}
+
+func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {
+	name := c.Request.PathValue("name")
+	row := fsm.Application{
+		Name: name, Hosts: in.Hosts, Engines: in.Engines, Maintenance: in.Maintenance, Seats: in.Seats,
+		Request: rest.PairsOf(in.RequestHeaders), Answer: rest.PairsOf(in.AnswerHeaders), Settings: rest.PairsOf(in.Settings),
+	}
+	if err := h.ValidateApplication(&row); err != nil {
+		return api.Application{}, rest.Invalid(err.Error(), "")
+	}
+	if _, err := c.Propose(&fsm.PutApplication{Application: row, If: c.Condition.Match}); err != nil {
+		return api.Application{}, err
+	}
+	out, err := h.application(c.View, name)
+	if why := access.ClosedEngines(c.View); why != "" {
+		out.HostProblems = append(out.HostProblems, why+"; "+access.ClosedAdvice)
+	}
+	return out, err
+}
+
+func removeApplication(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	_, err := c.Propose(&fsm.RemoveApplication{Name: c.Request.PathValue("name"), If: c.Condition.Match})
+	return api.Nothing{}, err
+}

@@ -1,0 +1,46 @@
+package sessions
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TestBound checks that a bound exists only after more rows than needed have arrived, and that it always implies a next page.
+func TestBound(t *testing.T) {
+	a := newSessionResults(nil, 3)
+	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {
+		var rows []rest.Keyed[*api.Session]
+		for _, key := range strings.Split(step.answer, "") {
+			rows = append(rows, rest.Keyed[*api.Session]{Key: key, Row: &api.Session{ID: key}})
+		}
+		a.add(sessionQuery{}, api.Ref{ID: peer.ID(step.answer)}, api.List[api.Session]{Totals: &api.Totals{}}, rows, nil)
+		if got := a.bound(); got != step.bound || (a.first(2).Next != "") != (got != "") {
+			t.Errorf("after %s: bound %q, want %q; next %q", step.answer, got, step.bound, a.first(2).Next)
+		}
+	}
+}
+
+func TestRouteWithFewEngines(t *testing.T) {
+	for _, c := range []struct {
+		verdicts   string // one letter per engine; c marks the chosen one
+		most, more int
+		want       string
+	}{{"cab", 3, 0, "cab"}, {"cabd", 2, 2, "ca"}, {"abdc", 2, 2, "ac"}, {"abd", 1, 2, "a"}} {
+		var r api.Route
+		for _, name := range strings.Split(c.verdicts, "") {
+			r.Engines = append(r.Engines, api.RouteEngine{Rule: name, Verdict: map[string]string{"c": api.RouteChosen}[name]})
+		}
+		limitEngines(&r, c.most)
+		got := ""
+		for _, e := range r.Engines {
+			got += e.Rule
+		}
+		if got != c.want || r.MoreEngines != c.more {
+			t.Errorf("%d of %s: %s and %d more", c.most, c.verdicts, got, r.MoreEngines)
+		}
+	}
+}

@@ -1,0 +1,169 @@
+// Package signin signs browsers and terminals in to the admin API. A browser signs in with an API token, a one-time link or a
+// company account, and gets an encrypted cookie. A terminal gets a token from a browser.
+package signin
+
+import (
+	"io"
+	"mime"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
+type Deps struct {
+	ConsoleURL    string
+	FirstLink     FirstLink
+	ConsoleSealer Sealer
+	UserSealer    *pass.Sealer
+	Rand          io.Reader
+}
+
+// Service issues and checks sign-ins. It is safe for concurrent use.
+type Service struct {
+	Deps
+	links signInLinks
+}
+
+// New returns a Service that accepts d.FirstLink.
+func New(d Deps) *Service {
+	h := &Service{Deps: d}
+	h.links.addFirst(d.FirstLink)
+	return h
+}
+
+// Routes returns the routes for signing in and out. The open ones either carry their own credentials (a token or a link's
+// code), only name the provider, or only end the caller's own sign-in. The server blocks requests from pages of other sites.
+func (h *Service) Routes() []rest.Route {
+	finish, _, _ := strings.Cut(pass.ConsoleAnswerPath, "?")
+	return []rest.Route{
+		rest.ReadRoute("/v1/sign-in", "", "Show the identity provider that browsers can use instead of a token", signInOffer, rest.WithoutAuth),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in", "", "Sign in a browser with a token; the cookie expires after 8 hours, or 30 minutes of inactivity", h.signIn, rest.WithoutAuth),
+		rest.ActionRoute(http.MethodDelete, "/v1/sign-in", "", "Sign out this browser, or this terminal", h.signOut, rest.WithoutAuth),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in/terminal", fsm.RoleViewer, "Give a terminal the permissions of the browser's user for 8 hours: see usher login", h.grantTerminal),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links", fsm.RoleViewer, "Create a one-time link that signs a browser in as the caller; it is valid for two minutes on this node", h.makeSignInLink, rest.WithScope, rest.WithCreated),
+		rest.ReadRoute("/v1/sign-in/links/{code}", "", "Show the identity that a sign-in link gives", h.showSignInLink, rest.WithoutAuth),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links/{code}", "", "Sign in a browser with a link, which then becomes invalid", h.useSignInLink, rest.WithoutAuth),
+		rest.WebPageRoute(signInPath, h.beginUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
+		rest.WebPageRoute(finish, h.finishUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
+	}
+}
+
+func (h *Service) signIn(c *rest.Call, in api.SignIn) (api.Whoami, error) {
+	if c.Origin != rest.OriginTCP {
+		return api.Whoami{}, rest.Invalid("signing in is only possible over TCP", "requests on the socket need no sign-in")
+	}
+	v, now := c.Backend().View(), c.Now()
+	who, why := c.CheckAPIToken(v, in.Token)
+	if why != "" {
+		return api.Whoami{}, c.RejectCredential(why)
+	}
+	row := v.Token(who.ID)
+	p := &tokenCookie{cookieTimes: cookieTimes{now, now}, signedOut: row.SignedOut, TokenProof: rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)}}
+	text, err := h.sealTokenCookie(p)
+	if err != nil {
+		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
+	}
+	c.Caller = who
+	out, err := rest.Whoami(c)
+	if err == nil {
+		setCookie(c, text)
+	}
+	return out, err
+}
+
+// signOut clears the sign-in cookie. For a user of the identity provider, it also revokes the sign-in, so that copies of the cookie
+// or token stop working.
+func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	if c.Origin != rest.OriginTCP {
+		return api.Nothing{}, nil
+	}
+	text, given := rest.Bearer(c.Request.Header)
+	if !given {
+		text = cookieValue(c)
+	}
+	setCookie(c, "")
+	// This includes a user who has lost their role, because they may get it back.
+	who, _, _ := h.Check(c.Backend().View(), text, c.Now())
+	if user, ok := who.SignIn.(*userCookie); ok {
+		return api.Nothing{}, revokeSignIn(c, user)
+	}
+	return api.Nothing{}, nil
+}
+
+// revokeSignIn revokes one sign-in of a user. This node proposes the command in its own name.
+func revokeSignIn(c *rest.Call, p *userCookie) error {
+	b := c.Backend()
+	cmd := &fsm.EndPass{Node: b.ID(), User: p.Name, Pass: p.id}
+	_, err := b.Apply(c.BoundedContext(), fsm.Proposal{Known: b.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(b.ID()), Via: b.ID()}, Command: cmd})
+	return err
+}
+
+// Authenticate implements rest.SignIns.
+func (h *Service) Authenticate(c *rest.Call, v fsm.View) (who rest.Caller, found bool, err error) {
+	text := cookieValue(c)
+	if text == "" {
+		return rest.Caller{}, false, nil
+	}
+	text, isLocal := strings.CutPrefix(text, localCookiePrefix)
+	if !isLocal {
+		who, err = h.authenticateCookie(c, v, text)
+		return who, true, err
+	}
+	who, ok := h.openLocalCookie(text, c.Now())
+	if !ok {
+		return rest.Caller{}, true, c.RejectCredential(notSignedIn)
+	}
+	return who, true, checkBrowserBody(c)
+}
+
+// Check implements rest.SignIns.
+func (h *Service) Check(v fsm.View, text string, now time.Time) (who rest.Caller, why string, found bool) {
+	switch {
+	case strings.HasPrefix(text, tokenCookiePrefix):
+		who, why = h.openTokenCookie(v, text, now)
+	case strings.HasPrefix(text, userCookiePrefix):
+		who, why = h.openUserCookie(v, text, now)
+	case strings.HasPrefix(text, api.LoginPrefix):
+		who, why = h.openTerminalToken(v, text, now)
+	default:
+		return rest.Caller{}, "", false
+	}
+	return who, why, true
+}
+
+// authenticateCookie identifies the user of a signed-in browser and renews the cookie. Requests that wait for changes do not renew
+// it, because pages send them without user activity.
+func (h *Service) authenticateCookie(c *rest.Call, v fsm.View, text string) (rest.Caller, error) {
+	now := c.Now()
+	if !strings.HasPrefix(text, tokenCookiePrefix) && !strings.HasPrefix(text, userCookiePrefix) {
+		return rest.Caller{}, c.RejectCredential(notSignedIn)
+	}
+	who, why, _ := h.Check(v, text, now)
+	if why != "" {
+		return rest.Caller{}, c.RejectCredential(why)
+	}
+	if err := checkBrowserBody(c); err != nil {
+		return rest.Caller{}, err
+	}
+	if !c.Route.Streams && !c.Query().Has("index") {
+		if text, err := h.renewCookie(who.SignIn, now); err == nil && text != "" { // On an error, the browser keeps the old cookie.
+			setCookie(c, text)
+		}
+	}
+	return who, nil
+}
+
+// checkBrowserBody requires a JSON content type for writes, which an HTML form cannot send. Together with
+// http.CrossOriginProtection, this prevents cross-site request forgery.
+func checkBrowserBody(c *rest.Call) error {
+	if mt, _, err := mime.ParseMediaType(c.Request.Header.Get("Content-Type")); c.Request.Method != http.MethodGet && c.Request.Method != http.MethodHead && (err != nil || mt != "application/json") {
+		return rest.NewProblem(http.StatusUnsupportedMediaType, api.CodeMediaType, "a browser's request must be JSON", "send Content-Type: application/json, even without a body")
+	}
+	return nil
+}

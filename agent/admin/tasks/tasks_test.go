@@ -1,0 +1,139 @@
+package tasks
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func TestRowsOfTasksLastUntilTheyChange(t *testing.T) {
+	a, b, c, d := &fsm.Task{Name: "a"}, &fsm.Task{Name: "b", Document: "Old"}, &fsm.Task{Name: "c"}, &fsm.Task{Name: "d"}
+	old := renewRows(nil, []*fsm.Task{a, b, c, d})
+	if got := old[1].text(); got != "b\nold" {
+		t.Fatalf("b is found by %q", got)
+	}
+	tasks := []*fsm.Task{{Name: "0"}, a, {Name: "b", Document: "New"}, d, {Name: "e"}}
+	rows := renewRows(old, tasks)
+	for i, r := range rows {
+		if r.Task != tasks[i] {
+			t.Errorf("row %d is of %s", i, r.Name)
+		}
+	}
+	if rows[1] != old[0] || rows[3] != old[3] {
+		t.Error("tasks that have not changed have new rows")
+	}
+	if got := rows[2].text(); got != "b\nnew" {
+		t.Errorf("b has changed, and is found by %q", got)
+	}
+}
+
+func TestNextTimeOfARowIsRenewed(t *testing.T) {
+	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	end, asked := noon.Add(2*time.Hour), 0
+	hourly := func(_ *fsm.Task, after time.Time, _ int) []time.Time {
+		asked++
+		if next := after.Truncate(time.Hour).Add(time.Hour); !next.After(end) {
+			return []time.Time{next}
+		}
+		return nil
+	}
+	r := &taskRow{Task: new(fsm.Task)}
+	for _, c := range []struct {
+		name  string
+		now   time.Duration
+		want  string
+		asked int
+	}{
+		{"at first", time.Minute, rest.TimeKey(noon.Add(time.Hour)), 1},
+		{"before it is due", 59 * time.Minute, rest.TimeKey(noon.Add(time.Hour)), 1},
+		{"when it is due", time.Hour, rest.TimeKey(end), 2},
+		{"after its last time", 3 * time.Hour, rest.LastKey, 3},
+		{"later", 4 * time.Hour, rest.LastKey, 3},
+		{"the clock was set back", time.Minute, rest.TimeKey(noon.Add(time.Hour)), 4},
+	} {
+		if got := r.nextKey(noon.Add(c.now), hourly); got != c.want || asked != c.asked {
+			t.Errorf("%s: %x after %d questions, want %x after %d", c.name, got, asked, c.want, c.asked)
+		}
+	}
+}
+
+func TestDocumentsFollowTheirTasks(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	var rows Index
+	put := func(name, document string, timeout time.Duration) fsm.Command {
+		return &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Attempts: 1, Timeout: timeout, Every: time.Hour, CatchUp: time.Hour}}
+	}
+	for _, c := range []struct {
+		name   string
+		change fsm.Command
+		want   string
+	}{
+		{"a task", put("a", "Bills", time.Hour), "Bills[a]"},
+		{"another one", put("b", "bills", time.Hour), "Bills[a] bills[b]"},
+		{"what does not matter here", put("b", "bills", time.Minute), "Bills[a] bills[b]"},
+		{"one spelling", &fsm.SetSetting{Key: "document.ignore_case", Value: "true"}, "bills[a b]"},
+		{"another document", put("a", "costs", time.Hour), "bills[b] costs[a]"},
+	} {
+		tr.Must(t, c.change)
+		var got []string
+		for _, d := range rows.Documents(tr.FSM.View()) {
+			got = append(got, fmt.Sprint(d.Key, d.Tasks))
+		}
+		if strings.Join(got, " ") != c.want+" sales[sales]" { // The task sales comes from the seed.
+			t.Errorf("%s: %v, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+// If there are too many runs for the chart, it keeps the failed and the longest ones.
+func TestFewOfManyRuns(t *testing.T) {
+	few := rest.TopN[dayRun]{Limit: maxDayRuns, Compare: dayRun.before}
+	for i := range 5000 {
+		few.Add(dayRun{Occurrence: &fsm.Occurrence{}, began: fsm.Stamp(i), until: fsm.Stamp(i + i*7919%5000), failed: i%500 == 3})
+	}
+	runs := few.Sorted()
+	failed, shortest := 0, fsm.Stamp(5000)
+	for _, r := range runs {
+		if r.failed {
+			failed++
+		} else {
+			shortest = min(shortest, r.until-r.began)
+		}
+	}
+	if len(runs) != maxDayRuns || failed != 10 || shortest < 5000-maxDayRuns {
+		t.Errorf("%d runs, %d failed, the shortest took %d", len(runs), failed, shortest)
+	}
+	if !runs[0].failed {
+		t.Error("one that failed comes first")
+	}
+}
+
+func TestUnmetRequirement(t *testing.T) {
+	nodes := []api.Node{
+		{Name: "alpha", Tags: []string{"big"}, Engines: []api.Engine{{Name: "bi"}}},
+		{Name: "beta", Engines: []api.Engine{{Name: "shiny"}}, Programs: []string{"copy"}},
+	}
+	for _, c := range []struct{ engine, program, tag, want string }{
+		{"", "", "", ""},
+		{"bi", "", "", ""},
+		{"", "", "big", ""},
+		{"bi", "", "big", ""},
+		{"", "copy", "", ""},
+		{"bj", "", "", "no node has an engine bj"},
+		{"", "move", "", "no node offers a program move"},
+		{"", "", "small", "no node has the tag small"},
+		{"shiny", "", "big", "no node with the tag big has an engine shiny"},
+		{"", "copy", "big", "no node with the tag big offers a program copy"},
+	} {
+		if got := unmetRequirement(&fsm.Task{Engine: c.engine, Program: c.program, Tag: c.tag}, nodes); got != c.want {
+			t.Errorf("engine %q, program %q, tag %q: %q, want %q", c.engine, c.program, c.tag, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package tasks
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Warnings returns the warnings about tasks that cannot run, have failed or are paused.
+func (a *Index) Warnings(s overview.State) []api.Warning {
+	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "task", Name: name} }
+	var out []api.Warning
+	lacks := map[[3]string]string{} // Cache the results, because thousands of tasks have the same requirements.
+	for _, t := range a.of(s.View) {
+		if !t.needs {
+			continue
+		}
+		needs := [...]string{t.Tag, t.Program, t.Engine}
+		lack, known := lacks[needs]
+		if !known {
+			lack = unmetRequirement(t.Task, s.Nodes())
+			lacks[needs] = lack
+		}
+		if lack != "" {
+			out = append(out, overview.NewWarning(api.WarnTaskImpossible, object(t.Name), fmt.Sprintf("task %s cannot run: %s", t.Name, lack), ""))
+		}
+	}
+	for _, o := range s.View.FailedRuns() {
+		w := overview.NewWarning(api.WarnTaskFailed, object(o.Task), fmt.Sprintf("the last run of task %s, due %s, %s%s", o.Task, o.Due.Time().Format(overview.TimeFormat), failedText(o.State), reasonText(o.Error)), failureCommand(s.View, o))
+		w.Since, w.Event, w.Reason = o.Ended.Time(), true, firstLine(o.Error)
+		if o.State != fsm.OccurrenceFailed {
+			w.Reason = "its run " + failedText(o.State) + reasonText(o.Error)
+		}
+		if a := s.View.Acknowledged(w.ID, o.Ended); a != nil {
+			w.Acknowledged = &api.Acknowledgement{By: a.By, At: a.At.Time(), Note: a.Note}
+		}
+		out = append(out, w)
+	}
+	if why := s.View.Text("scheduler.pause"); why != "" {
+		out = append(out, overview.ClusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them", "all scheduled runs are paused: %s", why)...)
+	}
+	return append(out, a.heldTasksWarning(s)...)
+}
+
+// heldTasksWarning returns a warning while any task that a restore has paused is still paused.
+func (a *Index) heldTasksWarning(s overview.State) []api.Warning {
+	held := 0
+	for _, t := range a.of(s.View) {
+		if t.held {
+			held++
+		}
+	}
+	if held == 0 {
+		return nil
+	}
+	return overview.ClusterWarning(api.WarnTasksHeld, "usher task list --state paused shows them, and usher task resume --all resumes them",
+		"some tasks (%d) are paused, because they may already have run after the restored snapshot was taken", held)
+}
+
+// failureCommand returns the command line that shows why a run failed.
+func failureCommand(v fsm.View, o *fsm.Occurrence) string {
+	run := o.Task
+	if v.LastOccurrence(o.Task) != o { // the name alone means the latest run
+		run = o.ID().String()
+	}
+	if o.State == fsm.OccurrenceFailed && o.Output != "" {
+		return "usher task output " + shellWord(run)
+	}
+	return "usher task explain " + shellWord(run)
+}
+
+// shellWord quotes a name for a shell command line if necessary.
+func shellWord(name string) string {
+	if peer.ValidName(name) {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}
+
+func failedText(s fsm.OccurrenceState) string {
+	switch s {
+	case fsm.OccurrenceLost:
+		return "was lost with its node"
+	case fsm.OccurrenceMissed:
+		return "was missed"
+	}
+	return "failed"
+}
+
+// reasonText returns the first line of an error in parentheses, or "" if the error is empty.
+func reasonText(why string) string {
+	if why = firstLine(why); why == "" {
+		return ""
+	}
+	return " (" + why + ")"
+}
+
+// firstLine returns the first line of an error, truncated to fit in a warning.
+func firstLine(why string) string {
+	why, _, _ = strings.Cut(strings.TrimSpace(why), "\n")
+	if len(why) > 160 {
+		why = strings.ToValidUTF8(why[:160], "") + "…"
+	}
+	return why
+}
+
+// unmetRequirement describes a requirement of the task that no node meets. It returns "" if some node meets all of them, even if
+// that node is down.
+func unmetRequirement(t *fsm.Task, nodes []api.Node) string {
+	for _, n := range nodes {
+		if t.Tag != "" && !slices.Contains(n.Tags, t.Tag) || t.Program != "" && !slices.Contains(n.Programs, t.Program) {
+			continue
+		}
+		if t.Engine == "" || slices.ContainsFunc(n.Engines, func(e api.Engine) bool { return e.Name == t.Engine }) {
+			return ""
+		}
+	}
+	has := ""
+	switch {
+	case t.Engine != "":
+		has = " has an engine " + t.Engine
+	case t.Program != "":
+		has = " offers a program " + t.Program
+	}
+	switch {
+	case t.Tag == "" && has == "": // only possible without nodes
+		return ""
+	case t.Tag == "":
+		return "no node" + has
+	case has == "":
+		return "no node has the tag " + t.Tag
+	}
+	return "no node with the tag " + t.Tag + has
+}

@@ -174,19 +174,40 @@ func New(cfg Config) *Server {
 		cfg.Rand = rand.Reader
 	}
 	index := new(tasks.Index)
-	summary := overview.New(overview.Deps{Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, Warnings: []func(overview.State) []api.Warning{index.Warnings, files.Warnings, access.Warnings}, LicenseWarnings: licenses.Warnings})
-	signIns := signin.New(signin.Deps{ConsoleURL: cfg.ConsoleURL, FirstLink: cfg.FirstLink, ConsoleSealer: cfg.ConsoleSealer, UserSealer: cfg.UserSealer, Rand: cfg.Rand})
+	summary := overview.New(overview.Deps{
+		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index,
+		Warnings: []func(overview.State) []api.Warning{index.Warnings, files.Warnings, access.Warnings}, LicenseWarnings: licenses.Warnings,
+	})
+	signIns := signin.New(signin.Deps{
+		ConsoleURL: cfg.ConsoleURL, FirstLink: cfg.FirstLink, ConsoleSealer: cfg.ConsoleSealer, UserSealer: cfg.UserSealer, Rand: cfg.Rand,
+	})
 	routes := slices.Concat(
 		summary.Routes(),
-		cluster.Routes(cluster.Deps{Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal, SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit}),
-		sessions.Routes(sessions.Deps{Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems}),
-		tasks.Routes(tasks.Deps{Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason, TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Seal: cfg.Seal}),
+		cluster.Routes(cluster.Deps{
+			Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal,
+			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit,
+		}),
+		sessions.Routes(sessions.Deps{
+			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway,
+			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems,
+		}),
+		tasks.Routes(tasks.Deps{
+			Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason,
+			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Seal: cfg.Seal,
+		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{Files: cfg.Files}),
-		access.Routes(access.Deps{Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider, TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, NewProviderKey: cfg.NewProviderKey, ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses}),
+		access.Routes(access.Deps{
+			Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
+			TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, NewProviderKey: cfg.NewProviderKey,
+			ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
+		}),
 		signIns.Routes(),
 	)
-	server := rest.New(rest.Config{Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics, Console: cfg.Console, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer}, routes)
+	server := rest.New(rest.Config{
+		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
+		Console: cfg.Console, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
+	}, routes)
 	return &Server{server, summary}
 }
 

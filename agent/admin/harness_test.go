@@ -505,7 +505,7 @@ func (b *fakeBackend) MoveSession(_ context.Context, id string, m rpc.SessionMov
 	i := slices.IndexFunc(b.sessions, func(s api.Session) bool { return s.ID == id })
 	switch {
 	case i < 0:
-		return rpc.SessionMoved{}, &rest.SessionStaysError{"the session has ended, or has moved", true}
+		return rpc.SessionMoved{}, &rest.SessionStaysError{Text: "the session has ended, or has moved", Gone: true}
 	case slices.Contains(m.Among, b.sessions[i].Engine):
 		return rpc.SessionMoved{}, &rest.SessionStaysError{Text: "beta/builtin has the session already"}
 	case m.Choose:

@@ -247,7 +247,7 @@ func testChangesThatAreRefused(t *testing.T) {
 		{"not on Windows", api.FileChange{Path: "aux.csv", Content: some}, "Windows has a device"},
 		{"nothing said", api.FileChange{Path: "a.csv"}, "specify exactly one of content, from and delete"},
 		{"two things said", api.FileChange{Path: "a.csv", Content: some, Delete: true}, "specify exactly one of content, from and delete"},
-		{"ignored", api.FileChange{Path: "a.tmp", Content: some}, "takes no file a.tmp"},
+		{"ignored", api.FileChange{Path: "a.tmp", Content: some}, "ignores the file a.tmp"},
 		{"no source", api.FileChange{Path: "a.csv", From: "b.csv"}, `there is no file "b.csv"`},
 		{"no such version", api.FileChange{Path: "a.csv", From: "2030/jan.csv@1"}, "has no version 1"},
 		{"changed since", api.FileChange{Path: "2030/jan.csv", Delete: true, Etag: "1"}, "2030/jan.csv"},

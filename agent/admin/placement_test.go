@@ -242,7 +242,7 @@ func testRoute(t *testing.T) {
 		{"all saturated", "", view(saturated, saturated), "chosen in", "one of 2 engines"},
 		{"round-robin", "", api.RouteView{Strategy: "round-robin", Rules: []string{"a"}, Engines: []api.RouteEngine{in(n1), saturated}}, "chosen in", "one of 2 engines"},
 		{"rule", "", view(out(n2, "engine-dead", ""), out(n1, "rule", "a")), "out out", "refused: rule a excludes all available engines"},
-		{"full", "", view(out(n1, "engine-full", ""), out(n2, "engine-full", "")), "out out", "2 of 2: engine-full"},
+		{"full", "", view(out(n1, "engine-full", ""), out(n2, "engine-full", "")), "out out", "2 of 2 engines): engine-full"},
 		{"none", "", view(), "", "no node has an engine"},
 		{"stays", r.node[n2].b.sessions[0].ID, view(in(n1), out(n2, "rule", "a")), "in chosen", "stays on builtin on node beta"},
 		{"lost", r.node[n2].b.sessions[0].ID, view(in(n1), out(n2, "engine-dead", "")), "in chosen", "it moves at its next request to one of 1 engines"},

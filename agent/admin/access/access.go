@@ -49,22 +49,18 @@ func Routes(d Deps) []rest.Route {
 func grantRoutes() []rest.Route {
 	const one = "/v1/grants/{name}"
 	return []rest.Route{
-		rest.ReadRoute("/v1/grants", fsm.RoleViewer, "List the grants, which give users access to documents and paths", listGrants, rest.WithTables(fsm.InGrants), rest.WithFind("name", "application")),
-		rest.ReadRoute(one, fsm.RoleViewer, "Show a grant", showGrant, rest.WithTables(fsm.InGrants|fsm.InApplications|fsm.InSettings)),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutGrant, "Create or update a grant; after an application's first grant, only users with a grant have access", putGrant, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveGrant, "Remove a grant, and end the access that depends on it", removeGrant, rest.WithCondition),
+		rest.FindRoute("/v1/grants", fsm.RoleViewer, "List the grants, which give users access to documents and paths",
+			listGrants, rest.WithTables(fsm.InGrants), rest.WithFind("name", "application")),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show a grant", showGrant, rest.WithTables(fsm.InGrants|fsm.InApplications|fsm.InSettings)),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutGrant,
+			"Create or update a grant; after an application's first grant, only users with a grant have access", putGrant,
+			rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveGrant, "Remove a grant, and end the access that depends on it", removeGrant,
+			rest.WithCondition),
 	}
 }
 
-func listGrants(c *rest.Call) (api.List[api.Grant], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Grant]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Grant]{}, err
-	}
+func listGrants(_ *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Grant], error) {
 	return rest.Find(q, v.Grants(), grantFinder(strings.Join(q.Words, " ")), grantOf)
 }
 
@@ -80,16 +76,13 @@ func grantFinder(searched string) rest.Finder[*fsm.Grant] {
 			}
 			return text
 		},
-		States:  func(g *fsm.Grant, in func(string)) { in(g.Application) },
-		Columns: map[string]func(*fsm.Grant) string{"name": func(g *fsm.Grant) string { return g.Name }, "application": func(g *fsm.Grant) string { return g.Application }},
+		States: func(g *fsm.Grant, in func(string)) { in(g.Application) },
+		Columns: map[string]func(*fsm.Grant) string{"name": func(g *fsm.Grant) string { return g.Name },
+			"application": func(g *fsm.Grant) string { return g.Application }},
 	}
 }
 
-func showGrant(c *rest.Call) (api.Grant, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Grant{}, err
-	}
+func showGrant(c *rest.Call, v fsm.View) (api.Grant, error) {
 	return grantIn(v, c.Request.PathValue("name"))
 }
 
@@ -122,7 +115,8 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
 	switch source := v.For(a).Text("user.source"); {
 	case source == "none" && !slices.Equal(g.To, []string{fsm.ToAnyone}):
-		out = append(out, fmt.Sprintf("application %s has no sign-in, because its user.source is none: only grants to anyone give access", g.Application))
+		out = append(out,
+			fmt.Sprintf("application %s has no sign-in, because its user.source is none: only grants to anyone give access", g.Application))
 	case (source == "header" || source == "jwt") && toGroups:
 		out = append(out, fmt.Sprintf("users of application %s have no groups, because its user.source is %s", g.Application, source))
 	}
@@ -144,7 +138,8 @@ func GrantAdvice(v fsm.View, a *fsm.Application) string {
 	if a == nil {
 		return "give users access with usher grant add, or with usher setting set " + SettingAccess + " signed-in"
 	}
-	return fmt.Sprintf("give users access with usher grant add --application %s, or with usher application set %[1]s --setting %s=signed-in", a.Name, SettingAccess)
+	return fmt.Sprintf("give users access with usher grant add --application %s, or with usher application set %[1]s "+
+		"--setting %s=signed-in", a.Name, SettingAccess)
 }
 
 // Warnings warns about applications that no user can access, grants without effect, and closed engines.
@@ -155,7 +150,8 @@ func Warnings(s overview.State) []api.Warning {
 		name := ApplicationName(l.Application)
 		code, next := api.WarnNobodyGranted, GrantAdvice(s.View, l.Application)
 		if l.NoEngine {
-			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+name+" --engines PATTERN"
+			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+
+				name+" --engines PATTERN"
 		}
 		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
 	}
@@ -166,7 +162,8 @@ func Warnings(s overview.State) []api.Warning {
 		}
 		if why := withoutEffect(s.View, g); why != "" {
 			warned[g.Application] = true
-			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(g.Application), why, "correct that, or remove the grants: usher grant list"))
+			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(g.Application), why,
+				"correct that, or remove the grants: usher grant list"))
 		}
 	}
 	if why := ClosedEngines(s.View); why != "" {
@@ -189,7 +186,9 @@ const ClosedAdvice = "assign them to an application, or open them to the default
 // ClosedEngines returns a message that lists the engines closed to all users, or "" if there are none.
 func ClosedEngines(v fsm.View) string {
 	owners := v.Owners()
-	closed := slices.DeleteFunc(grant.Engines(v), func(engine string) bool { return ApplicationName(fsm.OwnerOf(owners, engine)) != fsm.ClosedEngines })
+	closed := slices.DeleteFunc(grant.Engines(v), func(engine string) bool {
+		return ApplicationName(fsm.OwnerOf(owners, engine)) != fsm.ClosedEngines
+	})
 	if len(closed) == 0 {
 		return ""
 	}

@@ -20,11 +20,16 @@ import (
 
 func (h *handlers) accessLogRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/audit/access", fsm.RoleOperator, "List sign-ins, opened documents and denied requests at all doors, newest first", h.listAccesses, rest.WithFallback, rest.WithPages, fanout.WithSoon,
-			rest.WithQuery("since", "start time, in RFC 3339 format or as a duration before now, such as 720h"), rest.WithQuery("until", "end time (exclusive), in the same formats as since"),
-			rest.WithQuery("kind", "only opened, signed-in, refused or lost"), rest.WithQuery("user", "only this user"), rest.WithQuery("document", "only this document; a trailing * matches a prefix")),
+		rest.ReadRoute("/v1/audit/access", fsm.RoleOperator,
+			"List sign-ins, opened documents and denied requests at all doors, newest first", h.listAccesses, rest.WithFallback,
+			rest.WithPages, fanout.WithSoon, rest.WithQuery("since",
+				"start time, in RFC 3339 format or as a duration before now, such as 720h"),
+			rest.WithQuery("until", "end time (exclusive), in the same formats as since"),
+			rest.WithQuery("kind", "only opened, signed-in, refused or lost"), rest.WithQuery("user", "only this user"),
+			rest.WithQuery("document", "only this document; a trailing * matches a prefix")),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/access", "Search this node's access log", h.internalAccesses,
-			rest.WithQuery("since", ""), rest.WithQuery("before", ""), rest.WithQuery("kind", ""), rest.WithQuery("user", ""), rest.WithQuery("document", ""), rest.WithQuery("limit", "")),
+			rest.WithQuery("since", ""), rest.WithQuery("before", ""), rest.WithQuery("kind", ""), rest.WithQuery("user", ""),
+			rest.WithQuery("document", ""), rest.WithQuery("limit", "")),
 	}
 }
 
@@ -160,7 +165,9 @@ func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, nex
 			next.at = part.Reached
 		}
 	}
-	first := rest.TopN[*api.Access]{Limit: limit + 1, Compare: func(a, b *api.Access) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Node.ID, a.Node.ID)) }}
+	first := rest.TopN[*api.Access]{
+		Limit: limit + 1, Compare: func(a, b *api.Access) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Node.ID, a.Node.ID)) },
+	}
 	for _, part := range found {
 		for i := range part.Items {
 			if a := &part.Items[i]; !a.At.Before(next.at) {
@@ -219,7 +226,8 @@ func accessQuery(c *rest.Call) (q record.Query, err error) {
 func (h *handlers) localAccesses(q record.Query) (api.FoundAccesses, error) {
 	found, err := h.Accesses(q)
 	if err != nil {
-		return api.FoundAccesses{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal, "cannot read the access log: "+err.Error(), "")
+		return api.FoundAccesses{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal,
+			"cannot read the access log: "+err.Error(), "")
 	}
 	out := api.FoundAccesses{Items: make([]api.Access, 0, len(found.Records)), Reached: found.Reached}
 	for _, r := range found.Records {

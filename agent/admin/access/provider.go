@@ -24,26 +24,25 @@ func (h *handlers) providerRoutes() []rest.Route {
 	const tables = fsm.InSignIns | fsm.InSettings
 	const one = "/v1/providers/{name}"
 	return []rest.Route{
-		rest.ReadRoute("/v1/providers", fsm.RoleViewer, "List the identity providers", listProviders, rest.WithTables(tables), rest.WithPages),
+		rest.ListRoute("/v1/providers", fsm.RoleViewer, "List the identity providers", listProviders, rest.WithTables(tables)),
 		rest.ReadRoute(one, fsm.RoleViewer, "Show an identity provider", showProvider, rest.WithTables(tables)),
 		rest.ReadRoute(one+"/metadata", fsm.RoleViewer, "Show the cluster's metadata for a SAML provider", h.showProviderMetadata),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutProvider, "Create or update an identity provider; users must sign in again if it now admits different users", h.putProvider, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveProvider, "Remove an identity provider that is not in use", removeProvider, rest.WithCondition),
-		rest.ActionRoute(http.MethodPost, one+"/test", fsm.RoleAdmin, "Test whether an identity provider recognizes this cluster", h.testProvider, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/users/{user}/sign-out", fsm.KindSignOutUser, "Sign a user out everywhere, and end the user's sessions; only an admin may sign out others", signOutUser),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutProvider,
+			"Create or update an identity provider; users must sign in again if it now admits different users", h.putProvider,
+			rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveProvider, "Remove an identity provider that is not in use", removeProvider,
+			rest.WithCondition),
+		rest.ActionRoute(http.MethodPost, one+"/test", fsm.RoleAdmin, "Test whether an identity provider recognizes this cluster",
+			h.testProvider, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/users/{user}/sign-out", fsm.KindSignOutUser,
+			"Sign a user out everywhere, and end the user's sessions; only an admin may sign out others", signOutUser),
 	}
 }
 
-func listProviders(c *rest.Call) (api.List[api.Provider], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.Provider]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Provider]{}, err
-	}
-	return rest.ListOf(w, v.Providers(), func(p *fsm.Provider) string { return p.Name }, func(p *fsm.Provider) api.Provider { return providerOf(v, p) }), nil
+func listProviders(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Provider], error) {
+	return rest.ListOf(w, v.Providers(), func(p *fsm.Provider) string { return p.Name }, func(p *fsm.Provider) api.Provider {
+		return providerOf(v, p)
+	}), nil
 }
 
 func showProvider(c *rest.Call) (api.Provider, error) {
@@ -65,10 +64,12 @@ func providerIn(v fsm.View, name string) (api.Provider, error) {
 
 func providerOf(v fsm.View, p *fsm.Provider) api.Provider {
 	out := api.Provider{
-		Row: rest.RowOf(p.Meta), Name: p.Name, By: p.By, At: p.At.Time(), HasSecret: v.Secret(fsm.ProviderSecret(p.Name)) != nil, HasKeytab: v.Secret(fsm.ProviderKeytab(p.Name)) != nil, InUse: v.Text("sign_in.provider") == p.Name,
+		Row: rest.RowOf(p.Meta), Name: p.Name, By: p.By, At: p.At.Time(), HasSecret: v.Secret(fsm.ProviderSecret(p.Name)) != nil,
+		HasKeytab: v.Secret(fsm.ProviderKeytab(p.Name)) != nil, InUse: v.Text("sign_in.provider") == p.Name,
 		ProviderSpec: api.ProviderSpec{
 			Issuer: p.Issuer, ClientID: p.ClientID, Allow: p.Allow, Scopes: p.Scopes, NameClaim: p.NameClaim, GroupsClaim: p.GroupsClaim,
-			Kind: p.Kind, URLs: p.Directory.URLs, BindName: p.Directory.BindName, BaseDN: p.Directory.Base, Filter: p.Directory.Filter, CA: p.Directory.CA,
+			Kind: p.Kind, URLs: p.Directory.URLs, BindName: p.Directory.BindName, BaseDN: p.Directory.Base, Filter: p.Directory.Filter,
+			CA:          p.Directory.CA,
 			MetadataURL: p.Metadata.URL, MetadataXML: p.Metadata.Text,
 		},
 	}
@@ -88,9 +89,10 @@ func hasOwnPage(kind string) bool { return kind == fsm.ProviderOIDC || kind == f
 func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provider, error) {
 	name := c.Request.PathValue("name")
 	row := fsm.Provider{
-		Name: name, Kind: in.Kind, Issuer: in.Issuer, ClientID: in.ClientID, Allow: in.Allow, Scopes: in.Scopes, NameClaim: in.NameClaim, GroupsClaim: in.GroupsClaim,
-		Directory: fsm.Directory{URLs: in.URLs, BindName: in.BindName, Base: in.BaseDN, Filter: in.Filter, CA: in.CA},
-		Metadata:  fsm.Metadata{URL: in.MetadataURL, Text: in.MetadataXML},
+		Name: name, Kind: in.Kind, Issuer: in.Issuer, ClientID: in.ClientID, Allow: in.Allow, Scopes: in.Scopes, NameClaim: in.NameClaim,
+		GroupsClaim: in.GroupsClaim,
+		Directory:   fsm.Directory{URLs: in.URLs, BindName: in.BindName, Base: in.BaseDN, Filter: in.Filter, CA: in.CA},
+		Metadata:    fsm.Metadata{URL: in.MetadataURL, Text: in.MetadataXML},
 	}
 	if row.Kind == fsm.ProviderOIDC {
 		row.NameClaim = cmp.Or(in.NameClaim, "preferred_username")
@@ -102,7 +104,8 @@ func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provide
 		if !in.NoGroupsClaim {
 			row.GroupsClaim = "groups"
 		} else if slices.ContainsFunc(row.Allow, func(s string) bool { return strings.HasPrefix(s, "group:") }) {
-			return api.Provider{}, rest.Invalid(fmt.Sprintf("provider %s allows a group, but has no claim that names groups", name), "name one with --groups-claim, or change --allow")
+			return api.Provider{}, rest.Invalid(fmt.Sprintf("provider %s allows a group, but has no claim that names groups", name),
+				"name one with --groups-claim, or change --allow")
 		}
 	}
 	if row.Kind == fsm.ProviderLocal && len(row.Allow) == 0 {
@@ -126,7 +129,8 @@ func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provide
 	}
 	if in.Secret != "" {
 		if len(in.Secret) > fsm.MaxSecretBytes || strings.ContainsAny(in.Secret, "\r\n\x00") {
-			return api.Provider{}, rest.Invalid(fmt.Sprintf("a provider's secret must be one line of at most %d bytes", fsm.MaxSecretBytes), "")
+			return api.Provider{}, rest.Invalid(fmt.Sprintf("a provider's secret must be one line of at most %d bytes", fsm.MaxSecretBytes),
+				"")
 		}
 		var err error
 		if cmd.KeyID, cmd.Sealed, err = h.Seal(fsm.ProviderSecret(name), []byte(in.Secret)); err != nil {
@@ -189,7 +193,8 @@ func (h *handlers) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.Provide
 		return err
 	}
 	if len(b) > fsm.MaxSecretBytes {
-		return rest.Invalid(fmt.Sprintf("the keytab has too many keys for web services (%d); create one for the host of sign_in.url only", len(keys)), "")
+		return rest.Invalid(fmt.Sprintf("the keytab has too many keys for web services (%d); create one for the host of sign_in.url only",
+			len(keys)), "")
 	}
 	cmd.KeytabKeyID, cmd.Keytab, err = h.Seal(name, b)
 	return err
@@ -221,7 +226,8 @@ func (h *handlers) tryProvider(c *rest.Call, p api.Provider, in api.ProviderTest
 		return h.testDirectory(c, name, p.Callback, in), nil
 	}
 	if in.User != "" {
-		return api.ProviderTest{}, rest.Invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be tested with a user name", name), "")
+		return api.ProviderTest{}, rest.Invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be "+
+			"tested with a user name", name), "")
 	}
 	callback, err := h.TryProvider(c.Ctx, name)
 	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(c.Backend().View(), nil)}
@@ -234,7 +240,9 @@ func (h *handlers) tryProvider(c *rest.Call, p api.Provider, in api.ProviderTest
 // testDirectory tests a directory or a SAML provider and reports each step.
 func (h *handlers) testDirectory(c *rest.Call, name, callback string, in api.ProviderTestUser) api.ProviderTest {
 	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(c.Backend().View(), nil)}
-	err := h.TryDirectory(c.Ctx, name, in.User, in.Password, func(format string, args ...any) { out.Steps = append(out.Steps, fmt.Sprintf(format, args...)) })
+	err := h.TryDirectory(c.Ctx, name, in.User, in.Password, func(format string, args ...any) {
+		out.Steps = append(out.Steps, fmt.Sprintf(format, args...))
+	})
 	if out.OK = err == nil; !out.OK {
 		out.Problem = err.Error()
 	}
@@ -287,11 +295,13 @@ func lastSignIns(c *rest.Call, p api.Provider) (attempts []nodeAttempt, silent [
 // is only a warning, because the operator may have fixed its cause since.
 func addLastSignIns(out *api.ProviderTest, provider string, attempts []nodeAttempt, silent []string) {
 	if slices.Sort(silent); len(silent) > 0 {
-		out.HostProblems = append(out.HostProblems, "sign-ins at these nodes are not included, because they do not respond: "+strings.Join(silent, ", "))
+		out.HostProblems = append(out.HostProblems,
+			"sign-ins at these nodes are not included, because they do not respond: "+strings.Join(silent, ", "))
 	}
 	if len(attempts) == 0 {
-		out.Steps = append(out.Steps, fmt.Sprintf("no node has received a response from it yet: with sign_in.provider %s, sign in at %s, then test again",
-			provider, strings.TrimSuffix(out.Callback, "/callback")))
+		out.Steps = append(out.Steps,
+			fmt.Sprintf("no node has received a response from it yet: with sign_in.provider %s, sign in at %s, then test again",
+				provider, strings.TrimSuffix(out.Callback, "/callback")))
 		return
 	}
 	slices.SortFunc(attempts, func(a, b nodeAttempt) int { return cmp.Or(cmp.Compare(a.Age, b.Age), cmp.Compare(a.node, b.node)) })
@@ -303,7 +313,8 @@ func addLastSignIns(out *api.ProviderTest, provider string, attempts []nodeAttem
 	}
 	for _, a := range attempts[1:] {
 		if a.Problem != "" && a.Problem != last.Problem {
-			out.HostProblems = append(out.HostProblems, fmt.Sprintf("the last sign-in at node %s failed %s ago: %s", a.node, a.Age.Round(time.Second), a.Problem))
+			out.HostProblems = append(out.HostProblems,
+				fmt.Sprintf("the last sign-in at node %s failed %s ago: %s", a.node, a.Age.Round(time.Second), a.Problem))
 		}
 	}
 }

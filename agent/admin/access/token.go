@@ -16,14 +16,19 @@ import (
 
 func (h *handlers) tokenRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/join-tokens", fsm.RoleAdmin, "List the join tokens", listJoinTokens, rest.WithTables(fsm.InJoinTokens), rest.WithPages),
-		rest.WriteRoute(http.MethodPost, "/v1/join-tokens", fsm.KindCreateJoinToken, "Create a join token; its secret is shown once", h.createJoinToken, rest.WithOptionalBody, rest.WithCreated),
+		rest.ListRoute("/v1/join-tokens", fsm.RoleAdmin, "List the join tokens", listJoinTokens, rest.WithTables(fsm.InJoinTokens)),
+		rest.WriteRoute(http.MethodPost, "/v1/join-tokens", fsm.KindCreateJoinToken, "Create a join token; its secret is shown once",
+			h.createJoinToken, rest.WithOptionalBody, rest.WithCreated),
 		rest.WriteRoute(http.MethodDelete, "/v1/join-tokens/{id}", fsm.KindRevokeJoinToken, "Revoke a join token", revokeJoinToken),
-		rest.ReadRoute("/v1/tokens", fsm.RoleAdmin, "List the API tokens", listTokens, rest.WithTables(fsm.InTokens), rest.WithPages),
-		rest.ReadRoute("/v1/tokens/{id}", fsm.RoleAdmin, "Show an API token", showToken, rest.WithTables(fsm.InTokens)),
-		rest.WriteRoute(http.MethodPost, "/v1/tokens", fsm.KindIssueToken, "Create an API token; its secret is shown once", h.createToken, rest.WithCreated),
-		rest.WriteRoute(http.MethodPost, "/v1/tokens/{id}/rotate", fsm.KindIssueToken, "Replace an API token with a new one that has the same name, role and scope", h.rotateToken, rest.WithOptionalBody, rest.WithCreated),
-		rest.WriteRoute(http.MethodPost, "/v1/tokens/{id}/sign-out", fsm.KindSignOut, "Sign out the browsers that signed in with a token; the token remains valid", signOutToken, rest.WithScope),
+		rest.ListRoute("/v1/tokens", fsm.RoleAdmin, "List the API tokens", listTokens, rest.WithTables(fsm.InTokens)),
+		rest.ShowRoute("/v1/tokens/{id}", fsm.RoleAdmin, "Show an API token", showToken, rest.WithTables(fsm.InTokens)),
+		rest.WriteRoute(http.MethodPost, "/v1/tokens", fsm.KindIssueToken, "Create an API token; its secret is shown once",
+			h.createToken, rest.WithCreated),
+		rest.WriteRoute(http.MethodPost, "/v1/tokens/{id}/rotate", fsm.KindIssueToken,
+			"Replace an API token with a new one that has the same name, role and scope", h.rotateToken, rest.WithOptionalBody,
+			rest.WithCreated),
+		rest.WriteRoute(http.MethodPost, "/v1/tokens/{id}/sign-out", fsm.KindSignOut,
+			"Sign out the browsers that signed in with a token; the token remains valid", signOutToken, rest.WithScope),
 		rest.WriteRoute(http.MethodDelete, "/v1/tokens/{id}", fsm.KindRevokeToken, "Revoke an API token", revokeToken),
 	}
 }
@@ -35,16 +40,10 @@ const (
 	maxContacts    = 16
 )
 
-func listJoinTokens(c *rest.Call) (api.List[api.JoinToken], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.JoinToken]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.JoinToken]{}, err
-	}
-	return rest.ListOf(w, v.JoinTokens(), func(t *fsm.JoinToken) string { return t.ID }, func(t *fsm.JoinToken) api.JoinToken { return joinTokenOf(t, c.Now()) }), nil
+func listJoinTokens(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.JoinToken], error) {
+	return rest.ListOf(w, v.JoinTokens(), func(t *fsm.JoinToken) string { return t.ID }, func(t *fsm.JoinToken) api.JoinToken {
+		return joinTokenOf(t, c.Now())
+	}), nil
 }
 
 func (h *handlers) createJoinToken(c *rest.Call, in api.JoinTokenSpec) (api.NewJoinToken, error) {
@@ -66,7 +65,8 @@ func (h *handlers) createJoinToken(c *rest.Call, in api.JoinTokenSpec) (api.NewJ
 		in.TTL = api.Duration(defaultJoinTTL)
 	}
 	if in.TTL > api.Duration(maxJoinTTL) {
-		return api.NewJoinToken{}, rest.Invalid("ttl is longer than a year", "a join token lets machines join the cluster, so keep it valid only as long as you need it")
+		return api.NewJoinToken{}, rest.Invalid("ttl is longer than a year",
+			"a join token lets machines join the cluster, so keep it valid only as long as you need it")
 	}
 	hash := tok.Hash()
 	res, err := c.Propose(&fsm.CreateJoinToken{
@@ -148,23 +148,13 @@ const (
 	maxTokenTTL     = 10 * 365 * 24 * time.Hour
 )
 
-func listTokens(c *rest.Call) (api.List[api.Token], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.Token]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Token]{}, err
-	}
-	return rest.ListOf(w, v.Tokens(), func(t *fsm.Token) string { return t.ID }, func(t *fsm.Token) api.Token { return tokenOf(v, t, c.Now()) }), nil
+func listTokens(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Token], error) {
+	return rest.ListOf(w, v.Tokens(), func(t *fsm.Token) string { return t.ID }, func(t *fsm.Token) api.Token {
+		return tokenOf(v, t, c.Now())
+	}), nil
 }
 
-func showToken(c *rest.Call) (api.Token, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Token{}, err
-	}
+func showToken(c *rest.Call, v fsm.View) (api.Token, error) {
 	return tokenIn(c, v)
 }
 
@@ -184,12 +174,15 @@ func (h *handlers) createToken(c *rest.Call, in api.TokenSpec) (api.NewToken, er
 	if err != nil {
 		return api.NewToken{}, err
 	}
-	return h.issueToken(c, &fsm.IssueToken{Name: in.Name, Role: fsm.Role(in.Role), Documents: in.Documents, Tags: in.Tags, Tasks: in.Tasks}, ttl)
+	return h.issueToken(c, &fsm.IssueToken{
+		Name: in.Name, Role: fsm.Role(in.Role), Documents: in.Documents, Tags: in.Tags, Tasks: in.Tasks,
+	}, ttl)
 }
 
 func (h *handlers) rotateToken(c *rest.Call, in api.TokenRotation) (api.NewToken, error) {
 	if in.Overlap < 0 || in.Overlap > api.Duration(maxTokenTTL) {
-		return api.NewToken{}, rest.Invalid("overlap must be from 0 to ten years", "give the time that you need to distribute the new token, such as 1h")
+		return api.NewToken{}, rest.Invalid("overlap must be from 0 to ten years",
+			"give the time that you need to distribute the new token, such as 1h")
 	}
 	ttl, err := tokenLifetime(in.TTL, in.NeverExpires)
 	if err != nil {
@@ -198,7 +191,7 @@ func (h *handlers) rotateToken(c *rest.Call, in api.TokenRotation) (api.NewToken
 	return h.issueToken(c, &fsm.IssueToken{Replaces: c.Request.PathValue("id"), Overlap: in.Overlap.D()}, ttl)
 }
 
-// IssueToken creates a token with a random secret; a ttl of 0 means that it never expires.
+// issueToken creates a token with a random secret; a ttl of 0 means that it never expires.
 func (h *handlers) issueToken(c *rest.Call, cmd *fsm.IssueToken, ttl time.Duration) (api.NewToken, error) {
 	if ttl > 0 {
 		cmd.Expires = fsm.StampOf(c.Now().Add(ttl))
@@ -240,7 +233,8 @@ func tokenLifetime(ttl api.Duration, never bool) (time.Duration, error) {
 // compatibleCommand returns the older form of the command if some nodes may not know the new form and the token needs no newer
 // feature.
 func compatibleCommand(cluster *fsm.Cluster, c *fsm.IssueToken) fsm.Command {
-	if cluster == nil || cluster.FeatureLevel >= fsm.KindIssueToken.Level() || c.Replaces != "" || len(c.Documents)+len(c.Tags)+len(c.Tasks) > 0 {
+	if cluster == nil || cluster.FeatureLevel >= fsm.KindIssueToken.Level() || c.Replaces != "" ||
+		len(c.Documents)+len(c.Tags)+len(c.Tasks) > 0 {
 		return c
 	}
 	switch c.Role {

@@ -18,30 +18,19 @@ const MaxPassword = 1024
 func (h *handlers) userRoutes() []rest.Route {
 	const one = "/v1/users/{user}"
 	return []rest.Route{
-		rest.ReadRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns), rest.WithPages),
-		rest.ReadRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", h.putUser, rest.WithCondition),
+		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns)),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", h.putUser,
+			rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove and sign out a local user", removeUser, rest.WithCondition),
 	}
 }
 
-func listUsers(c *rest.Call) (api.List[api.User], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.User]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.User]{}, err
-	}
+func listUsers(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.User], error) {
 	return rest.ListOf(w, v.Users(), func(u *fsm.User) string { return u.Name }, userOf), nil
 }
 
-func showUser(c *rest.Call) (api.User, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.User{}, err
-	}
+func showUser(c *rest.Call, v fsm.View) (api.User, error) {
 	return userIn(v, rest.CanonicalUser(v, c.Request.PathValue("user")))
 }
 
@@ -85,22 +74,20 @@ const maxUserTokenTTL = fsm.LongestUserToken - 24*time.Hour
 
 func (h *handlers) userTokenRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/user-tokens", fsm.RoleAdmin, "List the tokens with which programs access the door as a user, without their secrets", listUserTokens, rest.WithTables(fsm.InSignIns), rest.WithPages),
-		rest.WriteRoute(http.MethodPost, "/v1/user-tokens", fsm.KindCreateUserToken, "Create a token for a user's program; its secret is shown once", h.createUserToken, rest.WithCreated),
-		rest.WriteRoute(http.MethodDelete, "/v1/user-tokens/{id}", fsm.KindRevokeUserToken, "Revoke a user token, and end the access that depends on it", revokeUserToken),
+		rest.ListRoute("/v1/user-tokens", fsm.RoleAdmin,
+			"List the tokens with which programs access the door as a user, without their secrets", listUserTokens,
+			rest.WithTables(fsm.InSignIns)),
+		rest.WriteRoute(http.MethodPost, "/v1/user-tokens", fsm.KindCreateUserToken,
+			"Create a token for a user's program; its secret is shown once", h.createUserToken, rest.WithCreated),
+		rest.WriteRoute(http.MethodDelete, "/v1/user-tokens/{id}", fsm.KindRevokeUserToken,
+			"Revoke a user token, and end the access that depends on it", revokeUserToken),
 	}
 }
 
-func listUserTokens(c *rest.Call) (api.List[api.UserToken], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.UserToken]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.UserToken]{}, err
-	}
-	return rest.ListOf(w, v.UserTokens(), func(k *fsm.UserToken) string { return k.ID }, func(k *fsm.UserToken) api.UserToken { return userTokenOf(k, c.Now()) }), nil
+func listUserTokens(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.UserToken], error) {
+	return rest.ListOf(w, v.UserTokens(), func(k *fsm.UserToken) string { return k.ID }, func(k *fsm.UserToken) api.UserToken {
+		return userTokenOf(k, c.Now())
+	}), nil
 }
 
 func userTokenOf(k *fsm.UserToken, now time.Time) api.UserToken {

@@ -29,10 +29,18 @@ func (h *handlers) auditRoutes() []rest.Route {
 		rest.WithQuery("since", "only rows after this time (RFC 3339, or a duration before now such as 2h)")(r)
 	}
 	return []rest.Route{
-		rest.ReadRoute("/v1/audit", fsm.RoleOperator, "List the audit log of requested changes, newest first", listAudit, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages, filters),
-		rest.RawRoute(http.MethodGet, "/v1/audit/export", fsm.RoleOperator, `Export the audit log as JSON lines, oldest first, with this node's archive; the last line is {"end": REVISION}`, h.exportAudit, rest.WithTables(fsm.InAudit), rest.WithQuery("after", "only rows after this revision"), rest.WithQuery("stale", "use this node's local state, even if it may be out of date"), rest.WithQuery("index", "block until there are rows after this revision, or until wait has elapsed"), rest.WithQuery("wait", "how long to block with index, at most 60s"), filters),
-		rest.ActionRoute(http.MethodPost, "/v1/audit/verify", fsm.RoleOperator, "Compare the nodes' copies of the audit log", verifyAudit, rest.WithFallback),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/audit", "Compute a digest of this node's audit rows", internalAudit, rest.WithQuery("from", ""), rest.WithQuery("to", "")),
+		rest.ReadRoute("/v1/audit", fsm.RoleOperator, "List the audit log of requested changes, newest first",
+			listAudit, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages, filters),
+		rest.RawRoute(http.MethodGet, "/v1/audit/export", fsm.RoleOperator,
+			`Export the audit log as JSON lines, oldest first, with this node's archive; the last line is {"end": REVISION}`, h.exportAudit,
+			rest.WithTables(fsm.InAudit), rest.WithQuery("after", "only rows after this revision"),
+			rest.WithQuery("stale", "use this node's local state, even if it may be out of date"),
+			rest.WithQuery("index", "block until there are rows after this revision, or until wait has elapsed"),
+			rest.WithQuery("wait", "how long to block with index, at most 60s"), filters),
+		rest.ActionRoute(http.MethodPost, "/v1/audit/verify", fsm.RoleOperator, "Compare the nodes' copies of the audit log",
+			verifyAudit, rest.WithFallback),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/audit", "Compute a digest of this node's audit rows",
+			internalAudit, rest.WithQuery("from", ""), rest.WithQuery("to", "")),
 	}
 }
 
@@ -91,7 +99,8 @@ func auditPage(c *rest.Call, test func(fsm.View) auditMatcher) (api.List[api.Aud
 	before := ^uint64(0)
 	if w.HasCursor() {
 		if before, err = strconv.ParseUint(w.After, 10, 64); err != nil {
-			return api.List[api.Audit]{}, rest.InvalidParameter("cursor", c.Param("cursor"), "pass the field next of the previous page unchanged")
+			return api.List[api.Audit]{}, rest.InvalidParameter("cursor", c.Param("cursor"),
+				"pass the field next of the previous page unchanged")
 		}
 	}
 	v, err := c.Read()
@@ -233,7 +242,8 @@ func sumAudit(c *rest.Call, from, to uint64) (rpc.AuditSum, error) {
 	v, err := c.WaitForRevision(ctx, to)
 	if errors.Is(err, context.DeadlineExceeded) {
 		at := c.Backend().View().Revision()
-		return rpc.AuditSum{}, rest.NewProblem(http.StatusServiceUnavailable, api.CodeBehind, fmt.Sprintf("the node is at revision %d and has not reached %d", at, to), "")
+		return rpc.AuditSum{}, rest.NewProblem(http.StatusServiceUnavailable, api.CodeBehind,
+			fmt.Sprintf("the node is at revision %d and has not reached %d", at, to), "")
 	}
 	if err != nil {
 		return rpc.AuditSum{}, err
@@ -261,7 +271,9 @@ func verifyAudit(c *rest.Call, _ api.Nothing) (api.AuditCheck, error) {
 		}
 	}
 	if !slices.Contains(servers, c.Self()) {
-		return api.AuditCheck{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "this node cannot compare audit logs, because it does not store the Raft log", "use --address to send the request to another node")
+		return api.AuditCheck{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"this node cannot compare audit logs, because it does not store the Raft log",
+			"use --address to send the request to another node")
 	}
 	out := api.AuditCheck{To: v.Revision()}
 	copies := alignedAuditCopies(c, servers, &out)

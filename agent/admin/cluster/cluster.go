@@ -44,30 +44,31 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(clusterRoutes(), h.statisticsRoutes(), h.authorityRoutes(), h.auditRoutes(), h.nodeRoutes(), h.settingRoutes(), h.snapshotRoutes(), h.doctorRoutes(), h.debugRoutes(), h.peerRoutes())
+	return slices.Concat(clusterRoutes(), h.statisticsRoutes(), h.authorityRoutes(), h.auditRoutes(), h.nodeRoutes(), h.settingRoutes(),
+		h.snapshotRoutes(), h.doctorRoutes(), h.debugRoutes(), h.peerRoutes())
 }
 
 func clusterRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/cluster", fsm.RoleViewer, "Show the cluster's ID, name and CA certificates", showCluster, rest.WithTables(fsm.InCluster)),
+		rest.ShowRoute("/v1/cluster", fsm.RoleViewer, "Show the cluster's ID, name and CA certificates",
+			showCluster, rest.WithTables(fsm.InCluster)),
 		rest.WriteRoute(http.MethodPost, "/v1/cluster/rename", fsm.KindRenameCluster, "Rename the cluster", renameCluster),
-		rest.ReadRoute("/v1/central", fsm.RoleViewer, "Show the central node", showCentral, rest.WithFallback),
-		rest.ActionRoute(http.MethodPost, "/v1/central/move", fsm.RoleOperator, "Make another voter the central node", moveCentral, rest.WithOptionalBody),
+		rest.ShowRoute("/v1/central", fsm.RoleViewer, "Show the central node", showCentral, rest.WithFallback),
+		rest.ActionRoute(http.MethodPost, "/v1/central/move", fsm.RoleOperator, "Make another voter the central node",
+			moveCentral, rest.WithOptionalBody),
 	}
 }
 
 func (h *handlers) authorityRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/ca", fsm.RoleViewer, "Show the cluster's CA, the nodes' certificates, and the progress of a CA replacement", showAuthority, rest.WithTables(fsm.InAuthority|fsm.InCluster|fsm.InNodes)),
-		rest.WriteRoute(http.MethodPost, "/v1/ca/rotate", fsm.KindReplaceCA, "Replace the CA in three phases, without interruption", h.rotateAuthority),
+		rest.ShowRoute("/v1/ca", fsm.RoleViewer, "Show the cluster's CA, the nodes' certificates, and the progress of a CA replacement",
+			showAuthority, rest.WithTables(fsm.InAuthority|fsm.InCluster|fsm.InNodes)),
+		rest.WriteRoute(http.MethodPost, "/v1/ca/rotate", fsm.KindReplaceCA, "Replace the CA in three phases, without interruption",
+			h.rotateAuthority),
 	}
 }
 
-func showCluster(c *rest.Call) (api.Cluster, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Cluster{}, err
-	}
+func showCluster(_ *rest.Call, v fsm.View) (api.Cluster, error) {
 	return clusterOf(v)
 }
 
@@ -95,11 +96,7 @@ func renameCluster(c *rest.Call, in api.Rename) (api.Cluster, error) {
 	return clusterOf(c.View)
 }
 
-func showCentral(c *rest.Call) (api.Central, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Central{}, err
-	}
+func showCentral(c *rest.Call, v fsm.View) (api.Central, error) {
 	return centralOf(c, v), nil
 }
 
@@ -132,7 +129,8 @@ func moveCentral(c *rest.Call, in api.CentralMove) (api.Central, error) {
 			break
 		}
 		if try == moveTries { // Each try can fail because a third node wins the election.
-			return api.Central{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the chosen node did not become the central node", "see usher central show, and try again")
+			return api.Central{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the chosen node did not become the central node",
+				"see usher central show, and try again")
 		}
 	}
 	c.SetView(b.View())
@@ -173,11 +171,7 @@ func awaitLeader(c *rest.Call, before, to peer.ID) bool {
 	}
 }
 
-func showAuthority(c *rest.Call) (api.Authority, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Authority{}, err
-	}
+func showAuthority(_ *rest.Call, v fsm.View) (api.Authority, error) {
 	return authorityOf(v)
 }
 

@@ -41,10 +41,15 @@ type Debug struct {
 
 func (h *handlers) doctorRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ActionRoute(http.MethodPost, "/v1/doctor", fsm.RoleOperator, "Check this node, its machine and its connections to other nodes", h.runDoctor, rest.WithOptionalBody),
-		rest.ActionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator, "Check a node, its machine and its connections to other nodes", h.runDoctorOf, rest.WithOptionalBody),
-		rest.ReadRoute("/v1/nodes/{id}/log", fsm.RoleOperator, "Read the last lines of a node's log, without secrets; the audit log records the access", h.showLog, rest.WithTables(fsm.InNodes), logQuery),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/log", "Read the last lines of this node's log, without secrets", h.internalLog, logQuery),
+		rest.ActionRoute(http.MethodPost, "/v1/doctor", fsm.RoleOperator, "Check this node, its machine and its connections to other nodes",
+			h.runDoctor, rest.WithOptionalBody),
+		rest.ActionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator,
+			"Check a node, its machine and its connections to other nodes", h.runDoctorOf, rest.WithOptionalBody),
+		rest.ReadRoute("/v1/nodes/{id}/log", fsm.RoleOperator,
+			"Read the last lines of a node's log, without secrets; the audit log records the access", h.showLog,
+			rest.WithTables(fsm.InNodes), logQuery),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/log", "Read the last lines of this node's log, without secrets",
+			h.internalLog, logQuery),
 	}
 }
 
@@ -59,7 +64,8 @@ func (h *handlers) debugRoutes() []rest.Route {
 		plain("logs", "Read the last lines of the log, one JSON object per line", h.debugLogs),
 		plain("goroutines", "Dump the stacks of all goroutines", h.debugGoroutines),
 		plain("heap", "Show a heap profile as text", h.debugHeap),
-		plain("cpu", "Record a CPU profile in pprof format", debugCPU, rest.WithQuery("seconds", "how long to measure, 1 to 60, 1 by default")),
+		plain("cpu", "Record a CPU profile in pprof format", debugCPU,
+			rest.WithQuery("seconds", "how long to measure, 1 to 60, 1 by default")),
 	}
 }
 
@@ -139,7 +145,8 @@ func debugCPU(c *rest.Call) {
 	}
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {
-		c.Fail(rest.WithRetry(rest.NewProblem(http.StatusConflict, api.CodeConflict, "another profile of this agent is being taken", "try again in a minute")))
+		c.Fail(rest.WithRetry(rest.NewProblem(http.StatusConflict, api.CodeConflict, "another profile of this agent is being taken",
+			"try again in a minute")))
 		return
 	}
 	t := time.NewTimer(length)
@@ -181,7 +188,8 @@ func logQuery(r *rest.Route) {
 	rest.WithQuery("level", "minimum level: debug, info, warn or error")(r)
 	rest.WithQuery("search", "only lines that contain all of these words, ignoring case")(r)
 	rest.WithQuery("since", "only lines after this time (RFC 3339, or a duration before now such as 2h)")(r)
-	rest.WithQuery("lines", fmt.Sprintf("maximum number of lines, counted from the end: 1 to %d, %d by default", logs.RingLines, defaultLogLines))(r)
+	rest.WithQuery("lines",
+		fmt.Sprintf("maximum number of lines, counted from the end: 1 to %d, %d by default", logs.RingLines, defaultLogLines))(r)
 }
 
 // showLog records the access in the audit log before it returns any lines. If that fails, the caller sees nothing.

@@ -12,15 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (h *handlers) listEngines(c *rest.Call) (api.List[api.Engine], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Engine]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Engine]{}, err
-	}
+func (h *handlers) listEngines(_ *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Engine], error) {
 	var all []api.Engine
 	for _, n := range h.Overview.State(v).Nodes() {
 		all = append(all, n.Engines...)
@@ -54,11 +46,7 @@ func engineKey(e api.Engine) string { return e.Node.Name + "\x00" + e.Name }
 
 // showEngine queries the engine's own agent for the details that gossip does not carry. If that agent does not respond, they are
 // omitted.
-func (h *handlers) showEngine(c *rest.Call) (api.Engine, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Engine{}, err
-	}
+func (h *handlers) showEngine(c *rest.Call, v fsm.View) (api.Engine, error) {
 	n, err := findNodeInScope(c, v, c.Request.PathValue("node"))
 	if err != nil {
 		return api.Engine{}, err
@@ -82,7 +70,8 @@ func (h *handlers) showEngine(c *rest.Call) (api.Engine, error) {
 
 func (h *handlers) drainEngine(c *rest.Call, in api.StateChange) (api.Engine, error) {
 	if in.Deadline != 0 || in.Then != "" {
-		return api.Engine{}, rest.Invalid("the fields deadline and then apply only to nodes; an engine drains until it is activated", "leave them out")
+		return api.Engine{}, rest.Invalid("the fields deadline and then apply only to nodes; an engine drains until it is activated",
+			"leave them out")
 	}
 	return h.setEngine(c, &fsm.SetEngine{State: peer.StateDraining, Reason: in.Reason})
 }

@@ -15,33 +15,38 @@ import (
 
 func (h *handlers) nodeRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback, rest.WithFind("name", "state", "sessions", "cpu", "memory"),
+		rest.FindRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback,
+			rest.WithFind("name", "state", "sessions", "cpu", "memory"),
 			rest.WithQuery("day", "include the peak number of sessions for every ten minutes of the last 24 hours")),
-		rest.ReadRoute("/v1/nodes/{id}", fsm.RoleViewer, "Show a node, by name, ID or ID prefix", h.showNode, rest.WithScope, rest.WithFallback,
-			rest.WithQuery("count", "query the node for its current number of sessions")),
-		rest.WriteRoute(http.MethodPatch, "/v1/nodes/{id}", fsm.KindUpdateNode, "Change a node's weight, priority, tags or public name", h.updateNode, rest.WithCondition),
-		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/drain", fsm.KindSetNodeState, "Drain a node: it keeps its sessions and gets no new ones", h.drainNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/activate", fsm.KindSetNodeState, "Activate a node: it gets new sessions", h.activateNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/standby", fsm.KindSetNodeState, "Put a node on standby: it gets no sessions until it is activated", h.standbyNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.ShowRoute("/v1/nodes/{id}", fsm.RoleViewer, "Show a node, by name, ID or ID prefix",
+			h.showNode, rest.WithScope, rest.WithFallback, rest.WithQuery("count", "query the node for its current number of sessions")),
+		rest.WriteRoute(http.MethodPatch, "/v1/nodes/{id}", fsm.KindUpdateNode, "Change a node's weight, priority, tags or public name",
+			h.updateNode, rest.WithCondition),
+		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/drain", fsm.KindSetNodeState,
+			"Drain a node: it keeps its sessions and gets no new ones", h.drainNode, rest.WithScope, rest.WithCondition,
+			rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/activate", fsm.KindSetNodeState, "Activate a node: it gets new sessions",
+			h.activateNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/standby", fsm.KindSetNodeState,
+			"Put a node on standby: it gets no sessions until it is activated", h.standbyNode, rest.WithScope, rest.WithCondition,
+			rest.WithOptionalBody),
 		rest.WriteRoute(http.MethodDelete, "/v1/nodes/{id}", fsm.KindRemoveNode, "Remove a node from the cluster permanently", removeNode,
 			rest.WithQuery("force", "remove the node even if the remaining voters have no quorum")),
-		rest.ReadRoute("/v1/engines", fsm.RoleViewer, "List the engines of all nodes", h.listEngines, rest.WithFallback, rest.WithFind("name", "node", "health", "sessions")),
-		rest.ReadRoute("/v1/engines/{node}/{engine}", fsm.RoleViewer, "Show an engine, with details from its own agent", h.showEngine, rest.WithScope, rest.WithFallback),
-		rest.WriteRoute(http.MethodPatch, "/v1/engines/{node}/{engine}", fsm.KindSetEngine, "Change an engine's weight relative to the other engines on its node", h.updateEngine, rest.WithScope, rest.WithCondition),
-		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/drain", fsm.KindSetEngine, "Drain one engine of a node: it keeps its sessions and gets no new ones", h.drainEngine, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/activate", fsm.KindSetEngine, "Activate a drained engine: it gets new sessions", h.activateEngine, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.FindRoute("/v1/engines", fsm.RoleViewer, "List the engines of all nodes",
+			h.listEngines, rest.WithFallback, rest.WithFind("name", "node", "health", "sessions")),
+		rest.ShowRoute("/v1/engines/{node}/{engine}", fsm.RoleViewer, "Show an engine, with details from its own agent",
+			h.showEngine, rest.WithScope, rest.WithFallback),
+		rest.WriteRoute(http.MethodPatch, "/v1/engines/{node}/{engine}", fsm.KindSetEngine,
+			"Change an engine's weight relative to the other engines on its node", h.updateEngine, rest.WithScope, rest.WithCondition),
+		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/drain", fsm.KindSetEngine,
+			"Drain one engine of a node: it keeps its sessions and gets no new ones", h.drainEngine, rest.WithScope, rest.WithCondition,
+			rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/activate", fsm.KindSetEngine,
+			"Activate a drained engine: it gets new sessions", h.activateEngine, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
 	}
 }
 
-func (h *handlers) listNodes(c *rest.Call) (api.List[api.Node], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Node]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Node]{}, err
-	}
+func (h *handlers) listNodes(c *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Node], error) {
 	day, err := c.BoolParam("day")
 	if err != nil {
 		return api.List[api.Node]{}, err
@@ -67,7 +72,8 @@ func nodeFinder() rest.Finder[api.Node] {
 	return rest.Finder[api.Node]{
 		Key: func(n api.Node) string { return n.Name },
 		Text: func(n api.Node) string {
-			return strings.Join(append([]string{n.Name, string(n.ID), n.ClusterAddr, n.Door, n.PublicName, n.Version, n.StateReason}, n.Tags...), "\n")
+			return strings.Join(append([]string{n.Name, string(n.ID), n.ClusterAddr, n.Door, n.PublicName, n.Version, n.StateReason},
+				n.Tags...), "\n")
 		},
 		Known: []string{string(peer.StateActive), string(peer.StateDraining), string(peer.StateStandby), stateAway},
 		States: func(n api.Node, in func(string)) {
@@ -82,17 +88,14 @@ func nodeFinder() rest.Finder[api.Node] {
 			"sessions": func(n api.Node) string { return rest.NumberKey(int64(n.Load.Sessions)) },
 			"cpu":      func(n api.Node) string { return rest.NumberKey(int64(n.Load.CPUPermille)) },
 			"memory": func(n api.Node) string { // the fraction in use
-				return rest.NumberKey(int64(float64(n.Load.MemTotalBytes-n.Load.MemFreeBytes) / float64(max(n.Load.MemTotalBytes, 1)) * 1e6))
+				return rest.NumberKey(int64(float64(n.Load.MemTotalBytes-n.Load.MemFreeBytes) / float64(max(n.Load.MemTotalBytes,
+					1)) * 1e6))
 			},
 		},
 	}
 }
 
-func (h *handlers) showNode(c *rest.Call) (api.Node, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Node{}, err
-	}
+func (h *handlers) showNode(c *rest.Call, v fsm.View) (api.Node, error) {
 	n, err := nodeInScope(c, v)
 	if err != nil {
 		return api.Node{}, err
@@ -188,7 +191,8 @@ func (h *handlers) setNodeState(c *rest.Call, to peer.State, in api.StateChange)
 	}
 	switch {
 	case in.Deadline < 0, in.Deadline != 0 && to != peer.StateDraining:
-		return api.Node{}, rest.Invalid("a deadline applies only to a drain, and must be in the future", "leave deadline out, or give a duration such as 30m")
+		return api.Node{}, rest.Invalid("a deadline applies only to a drain, and must be in the future",
+			"leave deadline out, or give a duration such as 30m")
 	case in.Deadline > api.Duration(maxDrain):
 		return api.Node{}, rest.Invalid("the deadline is more than 30 days away", "for a longer period, put the node on standby")
 	case in.Deadline > 0:
@@ -198,7 +202,8 @@ func (h *handlers) setNodeState(c *rest.Call, to peer.State, in api.StateChange)
 	case in.Then == "":
 		return h.changeNode(c, n.ID, cmd)
 	case to != peer.StateDraining || in.Then != peer.StateStandby:
-		return api.Node{}, rest.Invalid("only a drain can be followed by another state, and only by standby", `omit the field then, or set it to "standby" in a drain`)
+		return api.Node{}, rest.Invalid("only a drain can be followed by another state, and only by standby",
+			`omit the field then, or set it to "standby" in a drain`)
 	}
 	return h.changeNode(c, n.ID, &fsm.DrainNode{ID: n.ID, If: cmd.If, Until: cmd.Until, Reason: cmd.Reason, Then: in.Then})
 }

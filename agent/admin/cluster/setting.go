@@ -16,27 +16,24 @@ import (
 
 func (h *handlers) settingRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/settings", fsm.RoleViewer, "List all settings with their current values", listSettings, rest.WithTables(fsm.InSettings), rest.WithFind("key", "changed")),
+		rest.FindRoute("/v1/settings", fsm.RoleViewer, "List all settings with their current values",
+			listSettings, rest.WithTables(fsm.InSettings), rest.WithFind("key", "changed")),
 		rest.ReadRoute("/v1/settings/{key}", fsm.RoleViewer, "Show a setting", showSetting, rest.WithTables(fsm.InSettings)),
 		rest.WriteRoute(http.MethodPut, "/v1/settings/{key}", fsm.KindSetSetting, "Change a setting", h.setSetting, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, "/v1/settings/{key}", fsm.KindUnsetSetting, "Reset a setting to its default", unsetSetting, rest.WithCondition),
-		rest.ReadRoute("/v1/settings/{key}/history", fsm.RoleViewer, "List the changes to a setting, newest first", settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
-		rest.ReadRoute("/v1/settings-history", fsm.RoleViewer, "List the changes to all settings, newest first", settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
-		rest.ReadRoute("/v1/settings/export", fsm.RoleViewer, "Export the settings that have been set, in the import format", exportSettings, rest.WithTables(fsm.InSettings),
-			rest.WithQuery("all", "include settings that have their default values")),
-		rest.WriteRoute(http.MethodPost, "/v1/settings/import", fsm.KindImportSettings, "Change several settings atomically", h.importSettings),
+		rest.WriteRoute(http.MethodDelete, "/v1/settings/{key}", fsm.KindUnsetSetting, "Reset a setting to its default",
+			unsetSetting, rest.WithCondition),
+		rest.ReadRoute("/v1/settings/{key}/history", fsm.RoleViewer, "List the changes to a setting, newest first",
+			settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
+		rest.ReadRoute("/v1/settings-history", fsm.RoleViewer, "List the changes to all settings, newest first",
+			settingHistory, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages),
+		rest.ReadRoute("/v1/settings/export", fsm.RoleViewer, "Export the settings that have been set, in the import format",
+			exportSettings, rest.WithTables(fsm.InSettings), rest.WithQuery("all", "include settings that have their default values")),
+		rest.WriteRoute(http.MethodPost, "/v1/settings/import", fsm.KindImportSettings, "Change several settings atomically",
+			h.importSettings),
 	}
 }
 
-func listSettings(c *rest.Call) (api.List[api.Setting], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Setting]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Setting]{}, err
-	}
+func listSettings(_ *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Setting], error) {
 	var all []api.Setting
 	for _, s := range fsm.Schema() {
 		all = append(all, settingOf(v, s))
@@ -105,7 +102,8 @@ func (h *handlers) checkSetting(c *rest.Call, key, value string) error {
 		}
 	}
 	if key == fsm.SettingClosed && strings.Trim(canon, "abcdefghijklmnopqrstuvwxyz0123456789-.*?,") != "" {
-		return rest.Invalid(fmt.Sprintf("setting %s: %.64q is not a list of engine name patterns", key, canon), "use a-z, 0-9, '-', '.', * and ?")
+		return rest.Invalid(fmt.Sprintf("setting %s: %.64q is not a list of engine name patterns", key, canon),
+			"use a-z, 0-9, '-', '.', * and ?")
 	}
 	return c.CheckNoLockout(key, canon)
 }
@@ -134,7 +132,8 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 // sealSetting encrypts and stores a secret setting. Afterward, only the agents can read it.
 func (h *handlers) sealSetting(c *rest.Call, spec fsm.Spec, value string) (api.Setting, error) {
 	if strings.TrimSpace(value) == fsm.SealedValue {
-		return api.Setting{}, rest.Invalid(fmt.Sprintf("setting %s: %s is only the placeholder that usher shows for a secret", spec.Key, fsm.SealedValue), "give the secret itself")
+		return api.Setting{}, rest.Invalid(fmt.Sprintf("setting %s: %s is only the placeholder that usher shows for a secret", spec.Key,
+			fsm.SealedValue), "give the secret itself")
 	}
 	if len(value) == 0 || len(value) > fsm.MaxSecretBytes {
 		return api.Setting{}, rest.Invalid(fmt.Sprintf("setting %s: the value must be %s", spec.Key, spec.Range()), "")
@@ -192,7 +191,8 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 	values, warnings := map[string]string{}, []string(nil)
 	for _, key := range slices.Sorted(maps.Keys(in.Settings)) {
 		if fsm.IsState(key) { // Exports from older versions contain such keys.
-			warnings = append(warnings, key+" is not imported, because it is runtime state rather than configuration: change it with usher setting set")
+			warnings = append(warnings,
+				key+" is not imported, because it is runtime state rather than configuration: change it with usher setting set")
 			continue
 		}
 		if err := h.checkSetting(c, key, in.Settings[key]); err != nil {
@@ -208,7 +208,8 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 		for _, row := range v.SettingRows() {
 			if _, named := values[row.Key]; !named && survivesReset(row, c.Request.Header.Get(api.HeaderWiden) != "") {
 				values[row.Key] = row.Value
-				warnings = append(warnings, fmt.Sprintf("%s is not reset, and stays %q: usher setting unset %[1]s resets it", row.Key, row.Value))
+				warnings = append(warnings,
+					fmt.Sprintf("%s is not reset, and stays %q: usher setting unset %[1]s resets it", row.Key, row.Value))
 			}
 		}
 	}

@@ -18,9 +18,11 @@ import (
 
 func (h *handlers) snapshotRoutes() []rest.Route {
 	return []rest.Route{
-		rest.RawRoute(http.MethodGet, "/v1/snapshot", fsm.RoleAdmin, "Download the whole state with its secrets, encrypted to the recovery key", serveSnapshot,
+		rest.RawRoute(http.MethodGet, "/v1/snapshot", fsm.RoleAdmin,
+			"Download the whole state with its secrets, encrypted to the recovery key", serveSnapshot,
 			rest.WithQuery("stale", "use this node's local state, even if it may be out of date")),
-		rest.ReadRoute("/v1/snapshots", fsm.RoleViewer, "List the snapshots that nodes have saved automatically, newest first", h.listSnapshots, rest.WithFallback, fanout.WithSoon,
+		rest.ReadRoute("/v1/snapshots", fsm.RoleViewer, "List the snapshots that nodes have saved automatically, newest first",
+			h.listSnapshots, rest.WithFallback, fanout.WithSoon,
 			rest.WithQuery("limit", "maximum number of items, 1 to 1000; all by default")),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/snapshots", "List the snapshots that this node has saved", h.internalSnapshots),
 	}
@@ -98,7 +100,8 @@ func (h *handlers) snapshotsOn(c *rest.Call, ctx context.Context, id peer.ID) (a
 func (h *handlers) internalSnapshots(c *rest.Call, _ api.Nothing) (api.List[api.SavedSnapshot], error) {
 	all, err := h.SavedSnapshots()
 	if err != nil {
-		return api.List[api.SavedSnapshot]{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal, "cannot read the snapshot directory: "+err.Error(), "")
+		return api.List[api.SavedSnapshot]{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal,
+			"cannot read the snapshot directory: "+err.Error(), "")
 	}
 	return api.List[api.SavedSnapshot]{Items: rest.NonNil(all)}, nil
 }

@@ -18,11 +18,12 @@ const maxStep = time.Hour
 
 func (h *handlers) statisticsRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/figures", fsm.RoleViewer, "Show per-minute statistics of the last 24 hours, for the cluster or one node", h.showStatistics, rest.WithFallback,
-			rest.WithQuery("node", "name or ID of the node whose statistics to fetch"),
+		rest.ReadRoute("/v1/figures", fsm.RoleViewer, "Show per-minute statistics of the last 24 hours, for the cluster or one node",
+			h.showStatistics, rest.WithFallback, rest.WithQuery("node", "name or ID of the node whose statistics to fetch"),
 			rest.WithQuery("since", "start time, in RFC 3339 format or as a duration before now, such as 2h"),
 			rest.WithQuery("step", "interval between values, such as 15m: whole minutes up to 1h, 1m by default")),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/figures", "Show the statistics of the last 24 hours", h.internalStatistics, rest.WithQuery("own", ""), rest.WithQuery("nodes", ""), rest.WithQuery("since", ""), rest.WithQuery("step", "")),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/figures", "Show the statistics of the last 24 hours", h.internalStatistics,
+			rest.WithQuery("own", ""), rest.WithQuery("nodes", ""), rest.WithQuery("since", ""), rest.WithQuery("step", "")),
 	}
 }
 

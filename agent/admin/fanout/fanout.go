@@ -43,7 +43,9 @@ func Each(ctx context.Context, nodes []api.Ref, query func(context.Context, api.
 
 // Collect queries the nodes and merges their responses into one list. Nodes that fail to respond are listed in Missing. merge
 // must not modify the parts.
-func Collect[P, T any](c *rest.Call, nodes []api.Ref, partial *Progress[T], query func(context.Context, api.Ref) (P, error), merge func([]P) api.List[T]) api.List[T] {
+func Collect[P, T any](
+	c *rest.Call, nodes []api.Ref, partial *Progress[T], query func(context.Context, api.Ref) (P, error), merge func([]P) api.List[T],
+) api.List[T] {
 	var mu sync.Mutex
 	var parts []P // append-only
 	missing := make(map[api.Ref]bool, len(nodes))

@@ -40,7 +40,8 @@ func Routes(d Deps) []rest.Route {
 type Files interface {
 	Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error)
 	Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
-	Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit library.Commit, report func(library.Progress)) (library.Published, error)
+	Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit library.Commit,
+		report func(library.Progress)) (library.Published, error)
 	Confirm(library string, putBack bool) error
 	Status(library uint64) (library.Status, error)
 	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
@@ -50,28 +51,43 @@ type Files interface {
 func (h *handlers) libraryRoutes() []rest.Route {
 	const tables = fsm.InLibraries | fsm.InFiles | fsm.InNodes
 	const one = "/v1/libraries/{name}"
-	few := rest.WithQuery("carriers", "maximum number of replicas to show per library, preferring the responding node and replicas that are behind; all by default")
+	few := rest.WithQuery("carriers",
+		"maximum number of replicas to show per library, preferring the responding node and replicas that are behind; all by default")
 	return []rest.Route{
-		rest.ReadRoute("/v1/libraries", fsm.RoleViewer, "List the libraries", listLibraries, rest.WithFallback, rest.WithTables(tables), rest.WithPages, few),
-		rest.ReadRoute(one, fsm.RoleViewer, "Show a library and the state of its replicas", showLibrary, rest.WithFallback, rest.WithTables(tables), few),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutLibrary, "Create or update a library", putLibrary, rest.WithCondition, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveLibrary, "Remove a library; its files stay in the folders", removeLibrary, rest.WithCondition),
+		rest.ReadRoute("/v1/libraries", fsm.RoleViewer, "List the libraries",
+			listLibraries, rest.WithFallback, rest.WithTables(tables), rest.WithPages, few),
+		rest.ReadRoute(one, fsm.RoleViewer, "Show a library and the state of its replicas", showLibrary, rest.WithFallback,
+			rest.WithTables(tables), few),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutLibrary, "Create or update a library", putLibrary, rest.WithCondition,
+			rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveLibrary, "Remove a library; its files stay in the folders", removeLibrary,
+			rest.WithCondition),
 		rest.WriteRoute(http.MethodPost, one+"/clean", fsm.KindCleanFiles, "Delete old versions of files", cleanLibrary),
-		rest.ActionRoute(http.MethodPost, one+"/confirm", fsm.RoleAdmin, "Confirm that this node may take over a folder, or that files missing from it may be deleted", h.confirmFolder, rest.WithOptionalBody),
-		rest.ReadRoute(one+"/folder", fsm.RoleOperator, "Show the missing and set-aside files of this node's replica", h.showFolder, rest.WithFallback),
-		rest.ReadRoute(one+"/files", fsm.RoleViewer, "List the files of a library", listFiles, rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages,
-			rest.WithQuery("prefix", "only files whose paths have this prefix"), rest.WithQuery("deleted", "include deleted files"),
+		rest.ActionRoute(http.MethodPost, one+"/confirm", fsm.RoleAdmin,
+			"Confirm that this node may take over a folder, or that files missing from it may be deleted", h.confirmFolder,
+			rest.WithOptionalBody),
+		rest.ShowRoute(one+"/folder", fsm.RoleOperator, "Show the missing and set-aside files of this node's replica",
+			h.showFolder, rest.WithFallback),
+		rest.ReadRoute(one+"/files", fsm.RoleViewer, "List the files of a library", listFiles, rest.WithScope, rest.WithFallback,
+			rest.WithTables(tables), rest.WithPages, rest.WithQuery("prefix", "only files whose paths have this prefix"),
+			rest.WithQuery("deleted", "include deleted files"),
 			rest.WithQuery("past", "include old versions, each listed after the version that replaced it")),
-		rest.ReadRoute(one+"/browse", fsm.RoleViewer, "List the files and subfolders in a folder of a library", browseLibrary, rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithFind("name", "size", "published"),
-			rest.WithQuery("folder", "path of the folder; a search also covers all subfolders"), rest.WithQuery("deleted", "include deleted files")),
-		rest.ReadRoute(one+"/missing", fsm.RoleViewer, "List the file versions whose content is on no reachable node", h.listMissingFiles, rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages,
-			rest.WithQuery("past", "include old versions")),
-		rest.ReadRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first", h.showFile, rest.WithScope, rest.WithFallback, rest.WithTables(tables)),
-		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file", h.serveFile, rest.WithQuery("revision", "revision of an old version to download instead of the current one")),
-		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body", h.putFile, rest.WithCondition),
-		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while", h.deleteFile, rest.WithCondition),
+		rest.ReadRoute(one+"/browse", fsm.RoleViewer, "List the files and subfolders in a folder of a library", browseLibrary,
+			rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithFind("name", "size", "published"), rest.WithQuery("folder",
+				"path of the folder; a search also covers all subfolders"), rest.WithQuery("deleted", "include deleted files")),
+		rest.ReadRoute(one+"/missing", fsm.RoleViewer, "List the file versions whose content is on no reachable node", h.listMissingFiles,
+			rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages, rest.WithQuery("past", "include old versions")),
+		rest.ShowRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first",
+			h.showFile, rest.WithScope, rest.WithFallback, rest.WithTables(tables)),
+		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file",
+			h.serveFile, rest.WithQuery("revision", "revision of an old version to download instead of the current one")),
+		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body",
+			h.putFile, rest.WithCondition),
+		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while",
+			h.deleteFile, rest.WithCondition),
 		fileRoute(http.MethodPost, one+"/uploads", "Upload content for a later change", h.uploadFile),
-		fileRoute(http.MethodPost, one+"/changes", "Change several files atomically", h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines")),
+		fileRoute(http.MethodPost, one+"/changes", "Change several files atomically",
+			h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines")),
 	}
 }
 
@@ -153,14 +169,18 @@ func aliveNodes(c *rest.Call) map[peer.ID]bool {
 
 func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 	out := api.Library{
-		Row: rest.RowOf(l.Meta), Name: l.Name, Mode: l.Mode, Copies: l.Copies, Least: l.Least, Quota: l.Quota, Tags: rest.NonNil(l.Nodes), Ignore: rest.NonNil(l.Ignore),
-		Files: l.Files, Bytes: l.Bytes, Latest: l.Latest, Restored: l.Restored, By: l.By, At: l.At.Time(), Carriers: []api.Carrier{},
+		Row: rest.RowOf(l.Meta), Name: l.Name, Mode: l.Mode, Copies: l.Copies, Least: l.Least, Quota: l.Quota, Tags: rest.NonNil(l.Nodes),
+		Ignore: rest.NonNil(l.Ignore),
+		Files:  l.Files, Bytes: l.Bytes, Latest: l.Latest, Restored: l.Restored, By: l.By, At: l.At.Time(), Carriers: []api.Carrier{},
 	}
 	reported := map[peer.ID]bool{}
 	for _, c := range v.Carriers(l.ID()) {
 		reported[c.Node] = true
 		// A node reports missing files immediately, but confirms that it is complete only occasionally.
-		n := api.Carrier{Node: rest.RefOf(v, c.Node), Folder: c.Folder, Complete: c.Missing == 0 && c.Stopped() == "", Missing: c.Missing, Problem: c.Stopped(), At: c.At.Time()}
+		n := api.Carrier{
+			Node: rest.RefOf(v, c.Node), Folder: c.Folder, Complete: c.Missing == 0 && c.Stopped() == "", Missing: c.Missing,
+			Problem: c.Stopped(), At: c.At.Time(),
+		}
 		var texts []string
 		for _, w := range c.Warnings() {
 			texts = append(texts, w.Text)
@@ -217,7 +237,9 @@ func limitReplicas(l api.Library, limit int, self peer.ID) api.Library {
 
 func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	name := c.Request.PathValue("name")
-	cmd := &fsm.PutLibrary{Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore, If: c.Condition.Match}
+	cmd := &fsm.PutLibrary{
+		Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore, If: c.Condition.Match,
+	}
 	if in.Copies != nil {
 		cmd.Copies = *in.Copies
 	}
@@ -242,9 +264,11 @@ func removeLibrary(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	name := c.Request.PathValue("name")
 	for _, t := range v.Tasks() {
 		files := v.TaskFiles(t.Name)
-		if v.Library(name) != nil && files != nil && slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
+		if v.Library(name) != nil && files != nil &&
+			slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
 			return api.Nothing{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name), "remove the task first, or change its --writes")
+				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name),
+				"remove the task first, or change its --writes")
 		}
 	}
 	_, err = c.Propose(&fsm.RemoveLibrary{Name: name, If: c.Condition.Match})
@@ -308,11 +332,7 @@ func (h *handlers) confirmFolder(c *rest.Call, in api.ConfirmSpec) (api.Nothing,
 	return api.Nothing{}, filesProblem(c, row, h.Files.Confirm(row.Name, in.PutBack))
 }
 
-func (h *handlers) showFolder(c *rest.Call) (api.LibraryFolder, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.LibraryFolder{}, err
-	}
+func (h *handlers) showFolder(c *rest.Call, v fsm.View) (api.LibraryFolder, error) {
 	row, err := libraryIn(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.LibraryFolder{}, err
@@ -321,7 +341,10 @@ func (h *handlers) showFolder(c *rest.Call) (api.LibraryFolder, error) {
 	if err != nil {
 		return api.LibraryFolder{}, filesProblem(c, row, err)
 	}
-	out := api.LibraryFolder{Folder: s.Folder, Missing: rest.NonNil(s.Missing), Aside: []api.AsideFile{}, Problem: s.Problem, Free: s.Free, Refused: []api.RefusedFile{}, Gone: s.Gone}
+	out := api.LibraryFolder{
+		Folder: s.Folder, Missing: rest.NonNil(s.Missing), Aside: []api.AsideFile{}, Problem: s.Problem, Free: s.Free,
+		Refused: []api.RefusedFile{}, Gone: s.Gone,
+	}
 	for _, a := range s.Aside {
 		out.Aside = append(out.Aside, api.AsideFile{Path: a.Path, Kept: a.Kept, At: a.At, Size: a.Size})
 	}
@@ -366,7 +389,8 @@ func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []ap
 		if reported.Code == api.WarnLibrarySetAside {
 			next += ", copy what you need, and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
 		}
-		w := overview.NewWarning(reported.Code, api.WarningObject{Kind: "library", Name: l.Name}, fmt.Sprintf("library %s on node %s: %s", l.Name, node, reported.Text), next)
+		w := overview.NewWarning(reported.Code, api.WarningObject{Kind: "library", Name: l.Name},
+			fmt.Sprintf("library %s on node %s: %s", l.Name, node, reported.Text), next)
 		w.ID += "/" + node
 		out = append(out, w)
 	}

@@ -73,7 +73,8 @@ func versionsOf(f *fsm.File, past bool) []fsm.Version {
 
 func fileOf(v fsm.View, l *fsm.Library, f *fsm.File, version fsm.Version) api.File {
 	out := api.File{
-		Library: l.Name, Path: f.Path, Revision: version.Revision, Deleted: version.Deleted, Executable: version.Executable, Size: version.Size,
+		Library: l.Name, Path: f.Path, Revision: version.Revision, Deleted: version.Deleted, Executable: version.Executable,
+		Size:    version.Size,
 		Changed: version.Changed.Time(), At: version.At.Time(), By: version.By, Run: version.Fence, Nodes: []api.Ref{},
 	}
 	if !version.Deleted {
@@ -108,11 +109,7 @@ func fileIn(c *rest.Call, v fsm.View) (*fsm.Library, *fsm.File, error) {
 	return row, f, nil
 }
 
-func (h *handlers) showFile(c *rest.Call) (api.FileVersions, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.FileVersions{}, err
-	}
+func (h *handlers) showFile(c *rest.Call, v fsm.View) (api.FileVersions, error) {
 	row, f, err := fileIn(c, v)
 	if err != nil {
 		return api.FileVersions{}, err
@@ -162,7 +159,9 @@ func browseLibrary(c *rest.Call) (api.List[api.Entry], error) {
 		if !there && !deleted || !c.Caller.Scope.IncludesFile(row.Name, f.Path) {
 			continue
 		}
-		one := api.Entry{Path: f.Path, Files: 1, Size: version.Size, At: version.At.Time(), By: version.By, Revision: version.Revision, Deleted: !there}
+		one := api.Entry{
+			Path: f.Path, Files: 1, Size: version.Size, At: version.At.Time(), By: version.By, Revision: version.Revision, Deleted: !there,
+		}
 		if below, _, is := strings.Cut(f.Path[len(dir):], "/"); is && len(q.Words) == 0 {
 			one.Path, one.Folder, one.Deleted = f.Path[:len(dir)+len(below)+1], true, false
 		}
@@ -195,9 +194,12 @@ func entryFinder(folder int) rest.Finder[*api.Entry] {
 		return "1" + fsm.FoldPath(e.Path)
 	}
 	return rest.Finder[*api.Entry]{
-		Key: func(e *api.Entry) string { return fsm.FoldPath(e.Path) }, Text: func(e *api.Entry) string { return e.Path[folder:] }, States: func(*api.Entry, func(string)) {},
+		Key: func(e *api.Entry) string { return fsm.FoldPath(e.Path) }, Text: func(e *api.Entry) string { return e.Path[folder:] },
+		States: func(*api.Entry, func(string)) {},
 		Columns: map[string]func(*api.Entry) string{
-			"name": name, "size": func(e *api.Entry) string { return rest.NumberKey(e.Size) }, "published": func(e *api.Entry) string { return rest.TimeKey(e.At) },
+			"name": name, "size": func(e *api.Entry) string { return rest.NumberKey(e.Size) }, "published": func(e *api.Entry) string {
+				return rest.TimeKey(e.At)
+			},
 		},
 	}
 }

@@ -91,9 +91,11 @@ func filesProblem(c *rest.Call, row *fsm.Library, err error) error {
 	case errors.Is(err, library.ErrNotHere):
 		return rest.NewProblem(http.StatusMisdirectedRequest, api.CodeNotCarrier, err.Error(), replicaAdvice(c.Backend().View(), row))
 	case errors.Is(err, library.ErrNobodyHas):
-		return rest.NewProblem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start the nodes that had the file; usher file history lists them")
+		return rest.NewProblem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(),
+			"start the nodes that had the file; usher file history lists them")
 	case errors.Is(err, library.ErrFewDisks):
-		return rest.NewProblem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(), "start more nodes that have a replica: usher library status "+row.Name)
+		return rest.NewProblem(http.StatusServiceUnavailable, api.CodeUnreachable, err.Error(),
+			"start more nodes that have a replica: usher library status "+row.Name)
 	}
 	return err
 }
@@ -199,12 +201,15 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 	if err != nil {
 		return api.Published{}, filesProblem(c, row, err)
 	}
-	return api.Published{Files: out.Files, Bytes: out.Bytes, Nodes: rest.RefsOf(c.View, out.Nodes), Copies: out.Copies, At: out.Revision}, nil
+	return api.Published{
+		Files: out.Files, Bytes: out.Bytes, Nodes: rest.RefsOf(c.View, out.Nodes), Copies: out.Copies, At: out.Revision,
+	}, nil
 }
 
 func ignored(row *fsm.Library, path string) error {
 	if rules.Ignores(row.Ignore, path) {
-		return rest.Invalid(fmt.Sprintf("library %s ignores the file %s", row.Name, rest.Truncate(path, 256)), "usher library show lists its ignore patterns")
+		return rest.Invalid(fmt.Sprintf("library %s ignores the file %s", row.Name, rest.Truncate(path, 256)),
+			"usher library show lists its ignore patterns")
 	}
 	return nil
 }
@@ -241,7 +246,9 @@ func (h *handlers) publishWithProgress(c *rest.Call, row *fsm.Library, changes [
 	c.SetHeaders("application/x-ndjson")
 	lines := lineWriter{c, json.NewEncoder(&rest.StreamWriter{C: c})}
 	out, err := h.publish(c, row, changes, func(p library.Progress) {
-		lines.write(api.PublishLine{Progress: &api.FileProgress{Files: p.Files, AllFiles: p.AllFiles, Bytes: p.Bytes, AllBytes: p.AllBytes}})
+		lines.write(api.PublishLine{
+			Progress: &api.FileProgress{Files: p.Files, AllFiles: p.AllFiles, Bytes: p.Bytes, AllBytes: p.AllBytes},
+		})
 	})
 	if err != nil {
 		p := c.ProblemOf(err)
@@ -275,7 +282,8 @@ func changesOf(c *rest.Call, in api.FileChanges) (*fsm.Library, []fsm.FileChange
 		return nil, nil, err
 	}
 	if len(in.Changes) == 0 || len(in.Changes) > fsm.MaxPublished {
-		return nil, nil, rest.Invalid(fmt.Sprintf("the request has %d changes, but must have 1 to %d", len(in.Changes), fsm.MaxPublished), "")
+		return nil, nil, rest.Invalid(fmt.Sprintf("the request has %d changes, but must have 1 to %d", len(in.Changes), fsm.MaxPublished),
+			"")
 	}
 	out := make([]fsm.FileChange, len(in.Changes))
 	for i, change := range in.Changes {

@@ -22,7 +22,9 @@ func currentLicense(v fsm.View, now time.Time) api.License {
 		out.Row = rest.RowOf(last)
 	}
 	for _, t := range v.Twins(fsm.StampOf(now)) {
-		out.Twins = append(out.Twins, api.LicenseTwin{Cluster: t.Cluster, Name: t.Name, Born: t.Born.Time(), First: t.First.Time(), Last: t.Last.Time()})
+		out.Twins = append(out.Twins, api.LicenseTwin{
+			Cluster: t.Cluster, Name: t.Name, Born: t.Born.Time(), First: t.First.Time(), Last: t.Last.Time(),
+		})
 	}
 	out.Notes = append(Warnings(v, now), DuplicateWarnings(v, now)...)
 	if v.License() != nil {
@@ -39,7 +41,8 @@ func currentLicense(v fsm.View, now time.Time) api.License {
 func licenseOf(v fsm.View, l *fsm.License, now time.Time) api.License {
 	at := fsm.StampOf(now)
 	out := api.License{
-		Standing: string(l.Standing(at)), Terms: []api.LicenseTerm{}, Unknown: []string{}, Seats: []api.SeatUse{}, Twins: []api.LicenseTwin{}, Notes: []string{},
+		Standing: string(l.Standing(at)), Terms: []api.LicenseTerm{}, Unknown: []string{}, Seats: []api.SeatUse{},
+		Twins: []api.LicenseTwin{}, Notes: []string{},
 		Nodes: api.LicenseNodes{Standby: []api.StandbyNode{}},
 	}
 	out.Nodes.Active = v.ServingNodes()
@@ -190,7 +193,9 @@ func nodesOverLimit(s overview.State, limit int) []placement.EngineNode {
 	var nodes []placement.EngineNode
 	for _, n := range s.View.Nodes() {
 		if n.Serves() {
-			nodes = append(nodes, placement.EngineNode{ID: n.ID, Name: n.Name, Priority: n.Priority, State: n.State, Lost: s.Peers.Of(n.ID).Status == peer.StatusFailed})
+			nodes = append(nodes, placement.EngineNode{
+				ID: n.ID, Name: n.Name, Priority: n.Priority, State: n.State, Lost: s.Peers.Of(n.ID).Status == peer.StatusFailed,
+			})
 		}
 	}
 	return placement.Surplus(nodes, limit)
@@ -211,7 +216,8 @@ func Warnings(v fsm.View, now time.Time) []string {
 		out = append(out, text+": apply a new license with usher license apply FILE")
 	}
 	if limit, active := l.Nodes(at), v.ServingNodes(); active > limit {
-		out = append(out, fmt.Sprintf("the license allows %s, but there are %d: the extra nodes go on standby", fsm.CountNodes.Counted(limit), active))
+		out = append(out,
+			fmt.Sprintf("the license allows %s, but there are %d: the extra nodes go on standby", fsm.CountNodes.Counted(limit), active))
 	}
 	if owned, is := l.Owned(at), l.Standing(at); owned.Seats && is != fsm.LicenseExpired && is != fsm.LicenseEarly {
 		if text := unusableSeatsText(v, owned); text != "" {
@@ -290,7 +296,8 @@ func nodesOverLimitText(s overview.State, limit int) string {
 	if len(names) > 1 {
 		verb = " go on standby"
 	}
-	return fmt.Sprintf("the license allows %s, but there are %d: %s%s", fsm.CountNodes.Counted(limit), limit+len(over), strings.Join(names, ", then "), verb)
+	return fmt.Sprintf("the license allows %s, but there are %d: %s%s", fsm.CountNodes.Counted(limit), limit+len(over),
+		strings.Join(names, ", then "), verb)
 }
 
 // unusableSeatsText returns a warning if all seats of a license require identified users but the doors do not identify users.
@@ -311,9 +318,11 @@ func overcommittedSeats(o fsm.Owned, c fsm.SeatCount) []string {
 		switch bought := o.Tokens > 0 && (k == fsm.SeatNamed || k == fsm.SeatUsage); {
 		case over <= 0:
 		case o.Of(k) == 0 && !bought:
-			out = append(out, fmt.Sprintf("the license does not include a kind of seat that is in use (%s): current holders keep theirs, but no more are assigned", k.Counted(over)))
+			out = append(out, fmt.Sprintf("the license does not include a kind of seat that is in use (%s): current holders keep "+
+				"theirs, but no more are assigned", k.Counted(over)))
 		default:
-			out = append(out, fmt.Sprintf("more seats are in use than the license has (%s): current holders keep theirs, but none is free until %d are returned", k.Counted(o.Of(k)), over+1))
+			out = append(out, fmt.Sprintf("more seats are in use than the license has (%s): current holders keep theirs, but none is "+
+				"free until %d are returned", k.Counted(o.Of(k)), over+1))
 		}
 	}
 	return out
@@ -327,7 +336,8 @@ func DuplicateWarnings(v fsm.View, now time.Time) []string {
 		text := fmt.Sprintf("the cluster %s (%s) has used the same license since %s, but a license is valid for one cluster only: "+
 			"apply a different license to one of them", t.Name, t.Cluster, t.First.Time().Format(overview.TimeFormat))
 		if from := v.YieldsFrom(t); from != 0 {
-			text += "; otherwise this cluster, which is the newer one, refuses new sessions from " + from.Time().Format(overview.TimeFormat) + " on"
+			text += "; otherwise this cluster, which is the newer one, refuses new sessions from " +
+				from.Time().Format(overview.TimeFormat) + " on"
 		}
 		out = append(out, text)
 	}

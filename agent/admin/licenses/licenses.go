@@ -40,31 +40,39 @@ func Routes(d Deps) []rest.Route {
 func (h *handlers) licenseRoutes() []rest.Route {
 	const seats = fsm.InLicense | fsm.InSeats | fsm.InNodes | fsm.InSettings
 	return []rest.Route{
-		rest.ReadRoute("/v1/license", fsm.RoleViewer, "Show the license and its usage", showLicense, rest.WithFallback, rest.WithTables(seats)),
+		rest.ShowRoute("/v1/license", fsm.RoleViewer, "Show the license and its usage",
+			showLicense, rest.WithFallback, rest.WithTables(seats)),
 		rest.WriteRoute(http.MethodPut, "/v1/license", fsm.KindApplyLicense, "Apply a license", h.applyLicense, rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, "/v1/license", fsm.KindApplyLicense, "Remove the license", removeLicense, rest.WithCondition),
-		rest.ActionRoute(http.MethodPost, "/v1/license/check", fsm.RoleLicense, "Preview what a license would change, without applying it", h.checkLicense),
-		rest.ReadRoute("/v1/license/history", fsm.RoleViewer, "List the licenses that were applied, newest first", licenseHistory, rest.WithTables(fsm.InLicense), rest.WithPages),
-		rest.ReadRoute("/v1/license/file", fsm.RoleViewer, "Show the license file; the control number requires the license role", h.showLicenseFile, rest.WithTables(fsm.InLicense)),
-		rest.ReadRoute("/v1/seats", fsm.RoleViewer, "List the seats in use, by kind and user", listSeats, rest.WithFallback, rest.WithTables(seats), rest.WithPages,
-			rest.WithQuery("user", "only those of this user"), rest.WithQuery("kind", "only named, document, session or usage"), rest.WithQuery("node", "only those with sessions on this node"),
-			rest.WithQuery("document", "only those for this document"), rest.WithQuery("returning", "only those that were released, or whose session has ended")),
-		rest.ReadRoute("/v1/seats/days", fsm.RoleViewer, "Count the currently assigned seats by day of assignment, latest first", listSeatDays, rest.WithFallback, rest.WithTables(seats)),
-		rest.WriteRoute(http.MethodPost, "/v1/seats", fsm.KindAssignSeat, "Assign a named seat or a document seat to a user", assignSeat, rest.WithCreated),
-		rest.WriteRoute(http.MethodDelete, "/v1/seats/users/{user}", fsm.KindReleaseSeat, "Release a user's seat; open sessions continue", releaseSeat, rest.WithCondition,
-			rest.WithQuery("document", "release the seat for this document instead of the named seat")),
-		rest.ReadRoute("/v1/seats/groups", fsm.RoleViewer, "List the groups whose members get named seats", listSeatGroups, rest.WithFallback, rest.WithTables(fsm.InLicense|fsm.InSeats), rest.WithPages),
-		rest.WriteRoute(http.MethodPut, "/v1/seats/groups/{group}", fsm.KindPutSeatGroup, "Give members of a group named seats when they sign in", putSeatGroup),
-		rest.WriteRoute(http.MethodDelete, "/v1/seats/groups/{group}", fsm.KindPutSeatGroup, "Stop giving seats to a group's members, and release the seats they got through it; open sessions continue", removeSeatGroup),
-		rest.WriteRoute(http.MethodDelete, "/v1/seats/documents/{document}", fsm.KindFreeDocument, "Free all seats for a document that was deleted, without quarantine", freeDocument),
+		rest.ActionRoute(http.MethodPost, "/v1/license/check", fsm.RoleLicense, "Preview what a license would change, without applying it",
+			h.checkLicense),
+		rest.ListRoute("/v1/license/history", fsm.RoleViewer, "List the licenses that were applied, newest first",
+			licenseHistory, rest.WithTables(fsm.InLicense)),
+		rest.ShowRoute("/v1/license/file", fsm.RoleViewer, "Show the license file; the control number requires the license role",
+			h.showLicenseFile, rest.WithTables(fsm.InLicense)),
+		rest.ReadRoute("/v1/seats", fsm.RoleViewer, "List the seats in use, by kind and user", listSeats, rest.WithFallback,
+			rest.WithTables(seats), rest.WithPages, rest.WithQuery("user", "only those of this user"), rest.WithQuery("kind",
+				"only named, document, session or usage"), rest.WithQuery("node", "only those with sessions on this node"),
+			rest.WithQuery("document", "only those for this document"),
+			rest.WithQuery("returning", "only those that were released, or whose session has ended")),
+		rest.ShowRoute("/v1/seats/days", fsm.RoleViewer, "Count the currently assigned seats by day of assignment, latest first",
+			listSeatDays, rest.WithFallback, rest.WithTables(seats)),
+		rest.WriteRoute(http.MethodPost, "/v1/seats", fsm.KindAssignSeat, "Assign a named seat or a document seat to a user",
+			assignSeat, rest.WithCreated),
+		rest.WriteRoute(http.MethodDelete, "/v1/seats/users/{user}", fsm.KindReleaseSeat, "Release a user's seat; open sessions continue",
+			releaseSeat, rest.WithCondition, rest.WithQuery("document", "release the seat for this document instead of the named seat")),
+		rest.ListRoute("/v1/seats/groups", fsm.RoleViewer, "List the groups whose members get named seats",
+			listSeatGroups, rest.WithFallback, rest.WithTables(fsm.InLicense|fsm.InSeats)),
+		rest.WriteRoute(http.MethodPut, "/v1/seats/groups/{group}", fsm.KindPutSeatGroup,
+			"Give members of a group named seats when they sign in", putSeatGroup),
+		rest.WriteRoute(http.MethodDelete, "/v1/seats/groups/{group}", fsm.KindPutSeatGroup,
+			"Stop giving seats to a group's members, and release the seats they got through it; open sessions continue", removeSeatGroup),
+		rest.WriteRoute(http.MethodDelete, "/v1/seats/documents/{document}", fsm.KindFreeDocument,
+			"Free all seats for a document that was deleted, without quarantine", freeDocument),
 	}
 }
 
-func showLicense(c *rest.Call) (api.License, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.License{}, err
-	}
+func showLicense(c *rest.Call, v fsm.View) (api.License, error) {
 	return currentLicense(v, c.Now()), nil
 }
 
@@ -93,12 +101,18 @@ func parseLicense(v fsm.View, in api.LicenseSpec, now time.Time) (parsedLicense,
 		return parsedLicense{}, malformedLicense(err)
 	}
 	if len(terms) > fsm.MaxLicenseTerms {
-		return parsedLicense{}, malformedLicense(fmt.Errorf("the license has %d terms, but at most %d are supported", len(terms), fsm.MaxLicenseTerms))
+		return parsedLicense{}, malformedLicense(fmt.Errorf("the license has %d terms, but at most %d are supported", len(terms),
+			fsm.MaxLicenseTerms))
 	}
-	if strings.ContainsFunc(in.Serial+in.Control, func(r rune) bool { return r < ' ' || r == 0x7f }) || len(in.Serial) > fsm.MaxNameBytes || len(in.Control) > fsm.MaxNameBytes {
-		return parsedLicense{}, rest.Invalid(fmt.Sprintf("the serial number and the control number must each be at most %d printable bytes", fsm.MaxNameBytes), "")
+	if strings.ContainsFunc(in.Serial+in.Control, func(r rune) bool { return r < ' ' || r == 0x7f }) || len(in.Serial) > fsm.MaxNameBytes ||
+		len(in.Control) > fsm.MaxNameBytes {
+		return parsedLicense{}, rest.Invalid(fmt.Sprintf("the serial number and the control number must each be at most %d printable bytes",
+			fsm.MaxNameBytes), "")
 	}
-	o := parsedLicense{row: fsm.License{Text: f.Export(), Serial: in.Serial, Signer: f.Signer, Until: endStamp(f.Until())}, lines: f.Text, control: in.Control}
+	o := parsedLicense{
+		row: fsm.License{Text: f.Export(), Serial: in.Serial, Signer: f.Signer, Until: endStamp(f.Until())}, lines: f.Text,
+		control: in.Control,
+	}
 	o.row.Terms = fsmTerms(terms)
 	return o, nil
 }
@@ -121,14 +135,16 @@ func endStamp(t time.Time) fsm.Stamp {
 }
 
 func malformedLicense(err error) *api.Problem {
-	return rest.Invalid("the license cannot be read, and nothing was changed:\n"+err.Error(), "correct the file, or request a new one; docs/licensing.md describes the format")
+	return rest.Invalid("the license cannot be read, and nothing was changed:\n"+err.Error(),
+		"correct the file, or request a new one; docs/licensing.md describes the format")
 }
 
 // checkSigner checks a signer against the trusted keys. signer is "" if the file is not signed.
 func checkSigner(keys []string, signer string) error {
 	switch {
 	case signer == "" && len(keys) > 0:
-		return rest.Invalid("the license is not signed, but license.trusted_keys requires a signature", "ask for a signed file, or see usher setting get license.trusted_keys")
+		return rest.Invalid("the license is not signed, but license.trusted_keys requires a signature",
+			"ask for a signed file, or see usher setting get license.trusted_keys")
 	case signer != "" && !slices.Contains(keys, signer):
 		return rest.Invalid("the license is signed by a key that the cluster does not trust: "+signer,
 			"if it is the key of your license's vendor: usher setting set license.trusted_keys "+strings.Join(append(keys, signer), ","))
@@ -199,7 +215,10 @@ func (h *handlers) applyLicense(c *rest.Call, in api.LicenseSpec) (api.LicenseCh
 	if err != nil {
 		return api.LicenseChange{}, err
 	}
-	cmd := &fsm.ApplyLicense{Text: o.row.Text, Serial: o.row.Serial, Signer: o.row.Signer, Terms: o.row.Terms, Until: o.row.Until, KeyID: keyID, Sealed: sealed, If: base}
+	cmd := &fsm.ApplyLicense{
+		Text: o.row.Text, Serial: o.row.Serial, Signer: o.row.Signer, Terms: o.row.Terms, Until: o.row.Until, KeyID: keyID, Sealed: sealed,
+		If: base,
+	}
 	if _, err := c.Propose(cmd); err != nil {
 		return api.LicenseChange{}, err
 	}
@@ -212,7 +231,8 @@ func (h *handlers) applyLicense(c *rest.Call, in api.LicenseSpec) (api.LicenseCh
 // sealLicense encrypts the confidential part of a license.
 func (h *handlers) sealLicense(c *rest.Call, v fsm.View, o parsedLicense) (keyID uint64, sealed []byte, err error) {
 	if n := v.Node(c.Self()); n != nil && n.Class == peer.ClassEdge {
-		return 0, nil, rest.NewProblem(http.StatusServiceUnavailable, api.CodeInternal, "this node has no keys to encrypt the license", "use --address to apply it on a node that is not an edge node")
+		return 0, nil, rest.NewProblem(http.StatusServiceUnavailable, api.CodeInternal, "this node has no keys to encrypt the license",
+			"use --address to apply it on a node that is not an edge node")
 	}
 	key, err := license.ProofKey(o.row.Serial, o.control, o.lines)
 	if err != nil {
@@ -232,15 +252,7 @@ func removeLicense(c *rest.Call, _ api.Nothing) (api.License, error) {
 	return currentLicense(c.View, c.Now()), nil
 }
 
-func licenseHistory(c *rest.Call) (api.List[api.LicenseEntry], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.LicenseEntry]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.LicenseEntry]{}, err
-	}
+func licenseHistory(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.LicenseEntry], error) {
 	all := v.Licenses()
 	slices.Reverse(all)
 	newestFirst := func(l *fsm.License) string { return fmt.Sprintf("%020d", ^l.Number) }
@@ -252,17 +264,14 @@ func licenseHistory(c *rest.Call) (api.List[api.LicenseEntry], error) {
 	}), nil
 }
 
-func (h *handlers) showLicenseFile(c *rest.Call) (api.LicenseFile, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.LicenseFile{}, err
-	}
+func (h *handlers) showLicenseFile(c *rest.Call, v fsm.View) (api.LicenseFile, error) {
 	l := v.License()
 	if l == nil {
 		return api.LicenseFile{}, rest.NotFound("there is no license")
 	}
 	out := api.LicenseFile{Row: rest.RowOf(l.Meta), LicenseSpec: api.LicenseSpec{Text: l.Text, Serial: l.Serial}, Withheld: true}
 	if c.Caller.Role.Includes(fsm.RoleLicense) {
+		var err error
 		out.Control, err = h.controlNumber()
 		out.Withheld = err != nil // The file is still useful without the control number.
 	}

@@ -71,7 +71,8 @@ func takenSeats(v fsm.View, now fsm.Stamp) []seatRow {
 		switch s.Kind {
 		case fsm.SeatSession:
 			add(api.Seat{
-				Kind: string(s.Kind), State: api.SeatInUse, User: s.User, Document: s.Document, Machine: s.Machine, Sessions: 1, Nodes: []api.Ref{ref}, Since: s.Since.Time(),
+				Kind: string(s.Kind), State: api.SeatInUse, User: s.User, Document: s.Document, Machine: s.Machine, Sessions: 1,
+				Nodes: []api.Ref{ref}, Since: s.Since.Time(),
 			}, s.Meta, "s")
 		case fsm.SeatUsage:
 			passes[s.Pass] = s
@@ -143,7 +144,10 @@ func heldSeatOf(h *fsm.HeldSeat) api.Seat {
 }
 
 func usageSeatOf(v fsm.View, p *fsm.Pass, on *fsm.Seat) api.Seat {
-	s := api.Seat{Kind: string(fsm.SeatUsage), State: api.SeatReturning, User: p.User, Document: p.Document, Since: p.At.Time(), Free: p.Free().Time()}
+	s := api.Seat{
+		Kind: string(fsm.SeatUsage), State: api.SeatReturning, User: p.User, Document: p.Document, Since: p.At.Time(),
+		Free: p.Free().Time(),
+	}
 	if on != nil {
 		s.State, s.Machine, s.Sessions, s.Nodes = api.SeatInUse, on.Machine, 1, []api.Ref{rest.RefOf(v, on.Node)}
 	}
@@ -177,7 +181,9 @@ func seatOf(c *rest.Call, k fsm.SeatKind, user, document string) api.Seat {
 			return r.Seat
 		}
 	}
-	return api.Seat{Kind: string(k), State: api.SeatReturning, User: user, Document: document, Nodes: []api.Ref{}, Since: c.Now(), Free: c.Now()}
+	return api.Seat{
+		Kind: string(k), State: api.SeatReturning, User: user, Document: document, Nodes: []api.Ref{}, Since: c.Now(), Free: c.Now(),
+	}
 }
 
 func releaseSeat(c *rest.Call, _ api.Nothing) (api.Seat, error) {
@@ -210,11 +216,7 @@ func freeDocument(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 }
 
 // listSeatDays counts the seats of users by the day on which they were taken.
-func listSeatDays(c *rest.Call) (api.List[api.SeatDay], error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.SeatDay]{}, err
-	}
+func listSeatDays(_ *rest.Call, v fsm.View) (api.List[api.SeatDay], error) {
 	return api.List[api.SeatDay]{Items: seatDays(v)}, nil
 }
 
@@ -234,17 +236,11 @@ func seatDays(v fsm.View) []api.SeatDay {
 	return out
 }
 
-func listSeatGroups(c *rest.Call) (api.List[api.SeatGroup], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.SeatGroup]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.SeatGroup]{}, err
-	}
+func listSeatGroups(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.SeatGroup], error) {
 	seats := seatsByGroup(v)
-	return rest.ListOf(w, v.SeatGroups(), func(g *fsm.SeatGroup) string { return g.Group }, func(g *fsm.SeatGroup) api.SeatGroup { return seatGroupOf(g, seats[g.Group]) }), nil
+	return rest.ListOf(w, v.SeatGroups(), func(g *fsm.SeatGroup) string { return g.Group }, func(g *fsm.SeatGroup) api.SeatGroup {
+		return seatGroupOf(g, seats[g.Group])
+	}), nil
 }
 
 // groupSeats counts the seats that were assigned through a group.
@@ -298,7 +294,8 @@ func seatGroupWarnings(v fsm.View) []string {
 		out = append(out, "the license has no named seats")
 	}
 	if assign := v.Text("license.assign"); assign == "both" || assign == string(fsm.SeatNamed) {
-		out = append(out, fmt.Sprintf("users outside the group also get named seats while some are free, because license.assign is %s", assign))
+		out = append(out,
+			fmt.Sprintf("users outside the group also get named seats while some are free, because license.assign is %s", assign))
 	}
 	return out
 }

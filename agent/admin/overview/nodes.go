@@ -90,7 +90,8 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 		at, known := slices.BinarySearchFunc(out, name, func(e api.Engine, name string) int { return strings.Compare(e.Name, name) })
 		if !known {
 			out = slices.Insert(out, at, api.Engine{
-				ID: peer.MakeEngineID(n.ID, name), Name: name, Node: api.Ref{ID: n.ID, Name: n.Name}, NodeState: n.State, Documents: []string{},
+				ID: peer.MakeEngineID(n.ID, name), Name: name, Node: api.Ref{ID: n.ID, Name: n.Name}, NodeState: n.State,
+				Documents: []string{},
 			})
 		}
 		return &out[at]
@@ -121,7 +122,8 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 }
 
 func fromLocal(e *api.Engine, l rpc.LocalEngine) {
-	e.Health, e.Sessions, e.InFlight, e.LoadPermille, e.Documents = l.Health, l.Sessions, l.InFlight, l.LoadPermille, rest.NonNil(l.Documents)
+	e.Health, e.Sessions, e.InFlight, e.LoadPermille = l.Health, l.Sessions, l.InFlight, l.LoadPermille
+	e.Documents = rest.NonNil(l.Documents)
 	e.URL, e.Since, e.Error = l.URL, l.Since, l.Error
 }
 

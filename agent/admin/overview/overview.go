@@ -49,11 +49,15 @@ func New(d Deps) *Service { return &Service{Deps: d} }
 func (h *Service) Routes() []rest.Route {
 	return []rest.Route{
 		rest.ReadRoute("/v1/status", fsm.RoleViewer, "Show the status of the cluster", h.status, rest.WithFallback),
-		rest.ReadRoute("/v1/health", "", "Check health, for load balancers: 200, or 503 without a quorum or cluster state", h.health, rest.WithoutAuth),
-		rest.ReadRoute("/v1/warnings", fsm.RoleViewer, "List the warnings", h.listWarnings, rest.WithFallback, rest.WithPages),
-		rest.WriteRoute(http.MethodPost, "/v1/warnings/acknowledge", fsm.KindAcknowledge, "Acknowledge a warning; it returns if the event happens again", h.acknowledgeWarning),
-		rest.WriteRoute(http.MethodPost, "/v1/warnings/silence", fsm.KindSilenceWarning, "Silence a warning for a period or until it is resolved, or end a silence", h.silenceWarning),
-		rest.WriteRoute(http.MethodPost, "/v1/warnings/test", fsm.KindTestAlarm, "Raise a temporary test alarm, to check that notifications arrive", testAlarm, rest.WithOptionalBody),
+		rest.ReadRoute("/v1/health", "",
+			"Check health, for load balancers: 200, or 503 without a quorum or cluster state", h.health, rest.WithoutAuth),
+		rest.ListRoute("/v1/warnings", fsm.RoleViewer, "List the warnings", h.listWarnings, rest.WithFallback),
+		rest.WriteRoute(http.MethodPost, "/v1/warnings/acknowledge", fsm.KindAcknowledge,
+			"Acknowledge a warning; it returns if the event happens again", h.acknowledgeWarning),
+		rest.WriteRoute(http.MethodPost, "/v1/warnings/silence", fsm.KindSilenceWarning,
+			"Silence a warning for a period or until it is resolved, or end a silence", h.silenceWarning),
+		rest.WriteRoute(http.MethodPost, "/v1/warnings/test", fsm.KindTestAlarm,
+			"Raise a temporary test alarm, to check that notifications arrive", testAlarm, rest.WithOptionalBody),
 	}
 }
 

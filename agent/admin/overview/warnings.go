@@ -16,15 +16,7 @@ import (
 // TimeFormat is the layout of times in warnings.
 const TimeFormat = "2006-01-02 15:04Z"
 
-func (h *Service) listWarnings(c *rest.Call) (api.List[api.Warning], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.Warning]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Warning]{}, err
-	}
+func (h *Service) listWarnings(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Warning], error) {
 	all := warnings(c, h.State(v))
 	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
 	return rest.ListOf(w, all, func(w api.Warning) string { return w.ID }, func(w api.Warning) api.Warning { return w }), nil
@@ -50,7 +42,8 @@ func (h *Service) warningIn(c *rest.Call, v fsm.View, id string) (api.Warning, b
 }
 
 func noWarning(id string) error {
-	return rest.NewProblem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", rest.Truncate(id, 128)), "run usher warning list to see the current warnings")
+	return rest.NewProblem(404, api.CodeNotFound, fmt.Sprintf("there is no warning %q", rest.Truncate(id, 128)),
+		"run usher warning list to see the current warnings")
 }
 
 // acknowledgeWarning accepts only warnings about past events. Other warnings should stay visible until their cause is fixed.
@@ -64,7 +57,9 @@ func (h *Service) acknowledgeWarning(c *rest.Call, in api.AcknowledgeWarning) (a
 	case !ok:
 		return api.Warning{}, noWarning(in.ID)
 	case !w.Event:
-		return api.Warning{}, rest.NewProblem(409, api.CodeConflict, fmt.Sprintf("the warning %s cannot be acknowledged, because it ends automatically when its cause is fixed: %s", w.ID, w.Text), cmp.Or(w.Next, "use usher warning silence to hide it until then"))
+		return api.Warning{}, rest.NewProblem(409, api.CodeConflict,
+			fmt.Sprintf("the warning %s cannot be acknowledged, because it ends automatically when its cause is fixed: %s", w.ID, w.Text),
+			cmp.Or(w.Next, "use usher warning silence to hide it until then"))
 	}
 	if in.Note == "" && w.Acknowledged != nil {
 		in.Note = w.Acknowledged.Note // Acknowledging again without a note keeps the earlier note.
@@ -82,11 +77,13 @@ func callerWarnings(c *rest.Call) []api.Warning {
 		return nil
 	}
 	text := fmt.Sprintf("your token %s expires %s", c.Caller.Name, c.Caller.Expires.UTC().Format(TimeFormat))
-	return []api.Warning{NewWarning(api.WarnTokenEnds, api.WarningObject{Kind: "token", Name: c.Caller.Name}, text, "usher token rotate "+c.Caller.ID)}
+	return []api.Warning{NewWarning(api.WarnTokenEnds, api.WarningObject{Kind: "token", Name: c.Caller.Name}, text,
+		"usher token rotate "+c.Caller.ID)}
 }
 
 // critical lists the codes of warnings about conditions that lock users out, prevent all changes, or endanger data.
-var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted, api.WarnNoEngine}
+var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted,
+	api.WarnNoEngine}
 
 // NewWarning builds a warning and derives its ID and severity. next is the advice, and may be empty.
 func NewWarning(code string, about api.WarningObject, text, next string) api.Warning {
@@ -110,20 +107,24 @@ func (s State) collectWarnings() []api.Warning {
 	out = append(out, versionWarnings(nodes)...)
 	for _, n := range s.View.CAWaits() {
 		if !s.Alive(n.ID) {
-			out = append(out, NewWarning(api.WarnCAWaits, nodeObject(n.Name), "the replacement of the certificate authority is waiting for node "+n.Name, "start it or remove it"))
+			out = append(out, NewWarning(api.WarnCAWaits, nodeObject(n.Name),
+				"the replacement of the certificate authority is waiting for node "+n.Name, "start it or remove it"))
 		}
 	}
 	for i, text := range s.deps.LicenseWarnings(s.View, s.Now.Time()) {
 		out = append(out, numbered(NewWarning(api.WarnLicense, api.WarningObject{Kind: "license"}, text, ""), i))
 	}
 	if t := s.View.AlarmTest(s.Now); t != nil {
-		out = append(out, ClusterWarning(api.WarnTest, "", "this is a test alarm that lasts until %s: everyone who receives alarms should be notified", t.Until.Time().Format(TimeFormat))...)
+		out = append(out, ClusterWarning(api.WarnTest, "",
+			"this is a test alarm that lasts until %s: everyone who receives alarms should be notified",
+			t.Until.Time().Format(TimeFormat))...)
 	}
 	self := nodeObject(rest.RefOf(s.View, s.Self).Name)
 	for _, d := range s.Local.Differing {
 		name := rest.RefOf(s.View, d).Name
 		out = append(out, NewWarning(api.WarnStatesDiffer, api.WarningObject{Kind: "node", Name: self.Name + "/" + name},
-			fmt.Sprintf("the nodes %s and %s have different states, which should never happen", self.Name, name), "see \"Nodes have different states\" in the runbook"))
+			fmt.Sprintf("the nodes %s and %s have different states, which should never happen", self.Name, name),
+			"see \"Nodes have different states\" in the runbook"))
 	}
 	for i, text := range s.Local.Warnings {
 		out = append(out, numbered(NewWarning(api.WarnNotice, self, text, ""), i))
@@ -182,7 +183,8 @@ func (s State) newUserWarnings() []api.Warning {
 	}
 	var out []api.Warning
 	for _, r := range all.Refused {
-		out = append(out, NewWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name), fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice))
+		out = append(out, NewWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name),
+			fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice))
 	}
 	return out
 }
@@ -196,13 +198,18 @@ func (s State) quorumWarnings() []api.Warning {
 	case s.starting():
 		return append(out, ClusterWarning(api.WarnNoQuorum, "", "this node is starting and has no contact with a central node yet")...)
 	case !s.Raft.Quorum:
-		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters), "no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
+		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),
+			"no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
 	case voters > 1 && reachable <= voters/2+1 && reachable < voters:
-		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "", "%d of %d voters reachable: if one more fails, the cluster loses its quorum", reachable, voters)...)
+		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "",
+			"%d of %d voters reachable: if one more fails, the cluster loses its quorum", reachable, voters)...)
 	case voters == 2 && s.reachableNonvoter() != "":
-		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "", "the cluster has only two voters, so it cannot survive a failure until %s has caught up", rest.RefOf(s.View, s.reachableNonvoter()).Name)...)
+		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "",
+			"the cluster has only two voters, so it cannot survive a failure until %s has caught up",
+			rest.RefOf(s.View, s.reachableNonvoter()).Name)...)
 	case voters == 2:
-		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "add a third node, if necessary with --engine none", "a cluster with two voters cannot survive a failure")...)
+		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "add a third node, if necessary with --engine none",
+			"a cluster with two voters cannot survive a failure")...)
 	}
 	return out
 }
@@ -227,19 +234,23 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 			if unreachable || n.Status == peer.StatusFailed {
 				code = api.WarnNodeFailed
 			}
-			out = append(out, NewWarning(code, nodeObject(n.Name), "the central node "+n.Name+" is running, but does not respond at "+n.ClusterAddr,
-				"check its firewall and its address, or run usher central move on "+n.Name))
+			out = append(out,
+				NewWarning(code, nodeObject(n.Name), "the central node "+n.Name+" is running, but does not respond at "+n.ClusterAddr,
+					"check its firewall and its address, or run usher central move on "+n.Name))
 		case n.Status == peer.StatusFailed:
-			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes), "start it; if it is permanently lost: usher node remove "+n.Name))
+			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes),
+				"start it; if it is permanently lost: usher node remove "+n.Name))
 		case n.Status != peer.StatusLeft && unreachable:
 			// Use the code for a failed node, so that the warning's ID stays the same while the gossip status flaps.
-			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "the central node cannot reach node "+n.Name+" at "+n.ClusterAddr,
-				"check its agent and its firewall; if its address has changed, restart its agent"))
+			out = append(out,
+				NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "the central node cannot reach node "+n.Name+" at "+n.ClusterAddr,
+					"check its agent and its firewall; if its address has changed, restart its agent"))
 		case n.Status == peer.StatusSuspect:
 			out = append(out, NewWarning(api.WarnNodeSilent, nodeObject(n.Name), "node "+n.Name+" has not responded recently", ""))
 		}
 		if ends := s.Peers.Of(n.ID).Load.CertificateEnds; !ends.IsZero() && n.Status == peer.StatusAlive {
-			out = append(out, NewWarning(api.WarnCertificateEnds, nodeObject(n.Name), "a door certificate on node "+n.Name+" is valid only until "+ends.UTC().Format(TimeFormat),
+			out = append(out, NewWarning(api.WarnCertificateEnds, nodeObject(n.Name),
+				"a door certificate on node "+n.Name+" is valid only until "+ends.UTC().Format(TimeFormat),
 				"replace its files, which the agent then reads without a restart"))
 		}
 		if n.Status == peer.StatusAlive {
@@ -255,11 +266,13 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
 		switch reported, _ := load.Engine(e.Name); {
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
-			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
-				"usher node show "+n.Name+" shows the result of the last health probe"))
+			out = append(out,
+				NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health),
+					"usher node show "+n.Name+" shows the result of the last health probe"))
 		case reported.Usage.Lasting:
 			cause, next := saturationText(reported.Usage.Signal)
-			out = append(out, NewWarning(api.WarnEngineSaturated, object, fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))
+			out = append(out, NewWarning(api.WarnEngineSaturated, object,
+				fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))
 		}
 	}
 	return out
@@ -329,7 +342,8 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 	case in.For > 0:
 		cmd.Until = fsm.StampOf(c.Now().Add(in.For.D()))
 	case !in.End && slices.Contains(localWarnings, w.Code):
-		return api.Warning{}, rest.Invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text, "specify how long to silence it, such as 24h")
+		return api.Warning{}, rest.Invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text,
+			"specify how long to silence it, such as 24h")
 	}
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Warning{}, err

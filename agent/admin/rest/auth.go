@@ -25,10 +25,10 @@ type Caller struct {
 	ID      string // token ID, user name on the socket, or PROVIDER/NAME
 	Name    string // name of the token or the user
 	Role    fsm.Role
-	Rule    string // the entry of grant.SettingRoles that gives a user the role
+	Rule    string // the entry of sign_in.roles that gives a user the role
 	Expires time.Time
 	Secret  string // the token or the cookie's value, which the leader checks again
-	Scope   *scope // the token's limits; nil if it has none
+	Scope   *Scope // the token's limits; nil if it has none
 	from    string // address of a caller over TCP
 
 	Peer  peer.ID // the calling node, on internal routes
@@ -39,7 +39,7 @@ type Caller struct {
 
 // SignIn is the sign-in of a browser or a terminal.
 type SignIn interface {
-	// Recheck returns an error if, in the state v, the sign-in has ended or no longer gives who's role.
+	// Recheck returns an error if, in the state v, the sign-in has ended or no longer gives the role who.Role.
 	Recheck(who Caller, v fsm.View, now time.Time) error
 }
 
@@ -125,7 +125,8 @@ func (c *Call) CheckAPIToken(v fsm.View, text string) (who Caller, why string) {
 func (c *Call) RejectCredential(why string) error {
 	c.s.stats.refused.WithLabelValues("wrong_token").Inc()
 	if wait := c.s.failures.count(c.Request.RemoteAddr); wait > 0 {
-		p := NewProblem(http.StatusTooManyRequests, api.CodeTooMany, "too many invalid tokens came from this address", "wait, then try again with a valid one")
+		p := NewProblem(http.StatusTooManyRequests, api.CodeTooMany, "too many invalid tokens came from this address",
+			"wait, then try again with a valid one")
 		p.RetryAfter = int(wait/time.Second) + 1
 		return p
 	}
@@ -235,7 +236,8 @@ type socketKey struct{}
 func socketCaller(r *http.Request) (Caller, error) {
 	u, ok := r.Context().Value(socketKey{}).(socketUser)
 	if !ok || u.err != nil || u.name == "" {
-		return Caller{}, NewProblem(http.StatusForbidden, api.CodeDenied, "only root, the agent's own user and members of --socket-group may use the socket",
+		return Caller{}, NewProblem(http.StatusForbidden, api.CodeDenied,
+			"only root, the agent's own user and members of --socket-group may use the socket",
 			"run this as one of them, or use --address http://... with a token")
 	}
 	return Caller{Kind: fsm.ActorLocal, ID: u.name, Role: u.role}, nil
@@ -422,7 +424,8 @@ func Whoami(c *Call) (api.Whoami, error) {
 		kind = "user"
 	}
 	out := api.Whoami{
-		Kind: kind, ID: c.Caller.ID, Name: c.Caller.Name, Role: string(c.Caller.Role), Rule: c.Caller.Rule, Expires: c.Caller.Expires, Node: RefOf(v, c.Self()),
+		Kind: kind, ID: c.Caller.ID, Name: c.Caller.Name, Role: string(c.Caller.Role), Rule: c.Caller.Rule, Expires: c.Caller.Expires,
+		Node: RefOf(v, c.Self()),
 	}
 	if s := c.Caller.Scope; s != nil {
 		out.Documents, out.Tags, out.Tasks = s.Documents, s.Tags, s.Tasks

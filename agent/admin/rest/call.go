@@ -26,14 +26,14 @@ type Call struct {
 	s            *Server
 	Origin       Origin
 	Route        *Route
-	Writer       *recorder
+	Writer       *recorder // an http.ResponseWriter
 	Request      *http.Request
 	Ctx          context.Context // ends with the request or the server; see BoundedContext
 	Caller       Caller
 	authRevision uint64 // revision of the state that authenticated the caller
 	started      time.Time
 
-	bounded context.Context // ctx with callTimeout; nil before BoundedContext was called
+	bounded context.Context // Ctx with callTimeout; nil before BoundedContext was called
 	cancel  context.CancelFunc
 
 	values            url.Values // the parsed query, cached on first use
@@ -42,8 +42,8 @@ type Call struct {
 
 	View      fsm.View // the state that the response is based on, once it has been read
 	viewSet   bool
-	Stale     bool
-	Age       time.Duration
+	Stale     bool          // no quorum has confirmed View
+	Age       time.Duration // maximum age of the response's data
 	Condition Precondition
 }
 

@@ -30,7 +30,8 @@ func (c *Call) decode(into any) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return NewProblem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the request body is larger than %d bytes", MaxBody), "")
+		return NewProblem(http.StatusRequestEntityTooLarge, api.CodeTooLarge,
+			fmt.Sprintf("the request body is larger than %d bytes", MaxBody), "")
 	case err != nil:
 		return Malformed("the body is incomplete", "")
 	}
@@ -53,7 +54,8 @@ func (c *Call) decode(into any) error {
 		return Malformed("this request takes no body", "leave it out")
 	}
 	if mt, _, err := mime.ParseMediaType(c.Request.Header.Get("Content-Type")); err != nil || mt != "application/json" {
-		return NewProblem(http.StatusUnsupportedMediaType, api.CodeMediaType, "the body must be JSON", "send Content-Type: application/json")
+		return NewProblem(http.StatusUnsupportedMediaType, api.CodeMediaType, "the body must be JSON",
+			"send Content-Type: application/json")
 	}
 	return DecodeJSON(b, into, c.Origin != OriginPeer)
 }
@@ -64,7 +66,8 @@ func (c *Call) DecodeLarge(into any, limit int64) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return NewProblem(http.StatusRequestEntityTooLarge, api.CodeTooLarge, fmt.Sprintf("the request body is larger than %d bytes", limit), "send fewer changes at once")
+		return NewProblem(http.StatusRequestEntityTooLarge, api.CodeTooLarge,
+			fmt.Sprintf("the request body is larger than %d bytes", limit), "send fewer changes at once")
 	case err != nil:
 		return Malformed("the body is incomplete", "")
 	}

@@ -55,7 +55,8 @@ func (c *Call) ProblemOf(err error) *api.Problem {
 		q.MaybeDone = errors.Is(err, consensus.ErrUnknown)
 		return WithRetry(q)
 	case errors.Is(err, consensus.ErrUnknown):
-		u := NewProblem(http.StatusGatewayTimeout, api.CodeUnknownOutcome, "the change was sent, but it is not known whether it was applied",
+		u := NewProblem(http.StatusGatewayTimeout, api.CodeUnknownOutcome,
+			"the change was sent, but it is not known whether it was applied",
 			"check the current state, or repeat the request with the same Idempotency-Key, which is safe")
 		u.MaybeDone = true
 		return u
@@ -71,7 +72,8 @@ func (c *Call) ProblemOf(err error) *api.Problem {
 	case errors.Is(err, context.DeadlineExceeded):
 		return WithRetry(NewProblem(http.StatusGatewayTimeout, api.CodeTimeout, "the request timed out", "try again"))
 	case errors.Is(err, fsm.ErrNoState):
-		return WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum, err.Error(), "wait until this node has connected to the other nodes"))
+		return WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum, err.Error(),
+			"wait until this node has connected to the other nodes"))
 	case errors.As(err, &p):
 		return p
 	}
@@ -81,7 +83,8 @@ func (c *Call) ProblemOf(err error) *api.Problem {
 
 // BusyProblem returns the problem for a command that was dropped because too many are queued.
 func BusyProblem() *api.Problem {
-	return WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeBusy, "too many commands are waiting; this one was not applied", "send it again later"))
+	return WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeBusy, "too many commands are waiting; this one was not applied",
+		"send it again later"))
 }
 
 // WithRetry tells the client to retry after a second, and returns p.

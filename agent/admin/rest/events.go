@@ -30,7 +30,8 @@ type eventTable struct {
 func eventTableList() []eventTable {
 	return []eventTable{
 		{"cluster", fsm.InCluster}, {"settings", fsm.InSettings}, {"nodes", fsm.InNodes}, {"join_tokens", fsm.InJoinTokens},
-		{"tokens", fsm.InTokens}, {"tasks", fsm.InTasks}, {"occurrences", fsm.InOccurrences}, {"audit", fsm.InAudit}, {"rules", fsm.InRules}, {"applications", fsm.InApplications}, {"grants", fsm.InGrants}, {"catalogue", fsm.InCatalogue},
+		{"tokens", fsm.InTokens}, {"tasks", fsm.InTasks}, {"occurrences", fsm.InOccurrences}, {"audit", fsm.InAudit},
+		{"rules", fsm.InRules}, {"applications", fsm.InApplications}, {"grants", fsm.InGrants}, {"catalogue", fsm.InCatalogue},
 	}
 }
 
@@ -62,7 +63,8 @@ func streamEvents(c *Call) {
 	select {
 	case c.s.streams <- struct{}{}:
 	default:
-		c.Fail(WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeTooMany, "too many event streams are open", "close some, or use another node")))
+		c.Fail(WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeTooMany, "too many event streams are open",
+			"close some, or use another node")))
 		return
 	}
 	c.s.stats.streams.Inc()

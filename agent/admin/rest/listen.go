@@ -153,7 +153,9 @@ type pendingConn struct {
 }
 
 func newLimitedListener(ln net.Listener) *limitedListener {
-	return &limitedListener{Listener: ln, slotFreed: make(chan struct{}, 1), done: make(chan struct{}), open: map[net.Conn]*linked.Element{}}
+	return &limitedListener{
+		Listener: ln, slotFreed: make(chan struct{}, 1), done: make(chan struct{}), open: map[net.Conn]*linked.Element{},
+	}
 }
 
 // Accept implements net.Listener. Only one goroutine may call it.

@@ -141,11 +141,13 @@ func (s *Server) guardTCP(next http.Handler) http.Handler {
 		}
 		if !s.hosts[hostOf(r.Host)] {
 			s.refuseAddress(w, r, NewProblem(http.StatusMisdirectedRequest, api.CodeWrongHost,
-				"this admin API does not accept the host name "+Truncate(r.Host, 128), "use its address, or configure the name with --api-name"))
+				"this admin API does not accept the host name "+Truncate(r.Host, 128),
+				"use its address, or configure the name with --api-name"))
 			return
 		}
 		if err := s.crossOrigin.Check(r); err != nil {
-			s.refuseAddress(w, r, NewProblem(http.StatusForbidden, api.CodeCrossOrigin, "requests from pages of other sites are not allowed", ""))
+			s.refuseAddress(w, r,
+				NewProblem(http.StatusForbidden, api.CodeCrossOrigin, "requests from pages of other sites are not allowed", ""))
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -162,9 +164,10 @@ func (s *Server) refuseAddress(w http.ResponseWriter, r *http.Request, p *api.Pr
 	c := s.newCall(OriginTCP, &Route{Pattern: "none"}, w, r)
 	defer c.finish()
 	c.LogRefusal(p)
-	c.SignInPage(p.Status, "The console refused this request: "+p.Detail+". If a reverse proxy is in front of the console, it must pass on "+
-		"the browser's Host header with its port (nginx: proxy_set_header Host $http_host;), and the agent must be started with that "+
-		"host name in --api-name.")
+	c.SignInPage(p.Status,
+		"The console refused this request: "+p.Detail+". If a reverse proxy is in front of the console, it must pass on "+
+			"the browser's Host header with its port (nginx: proxy_set_header Host $http_host;), and the agent must be started with that "+
+			"host name in --api-name.")
 }
 
 // ConsolePath is where the TCP listener serves the console.

@@ -136,7 +136,8 @@ func (d *describer) parameters(r Route) []object {
 		shared(api.HeaderIdempotency, "header", "a repeated request with the same key gets the result of the first")
 	}
 	if slices.Contains(accessKinds, r.Kind) {
-		shared(api.HeaderWiden, "header", "allow: make a change that widens access as a side effect; never: refuse every change that widens access")
+		shared(api.HeaderWiden, "header",
+			"allow: make a change that widens access as a side effect; never: refuse every change that widens access")
 	}
 	return out
 }

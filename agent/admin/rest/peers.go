@@ -48,11 +48,13 @@ func (c *Call) CallNode(name string, timeout time.Duration, query func(context.C
 		return nil
 	// Every release has this text in its error for an unknown route.
 	case errors.As(err, &p) && p.Code == api.CodeNotFound && strings.Contains(p.Detail, " at /v1/internal/"):
-		return NewProblem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" runs an older usher that does not support this request", "upgrade it")
+		return NewProblem(http.StatusBadGateway, api.CodeUnreachable,
+			"node "+name+" runs an older usher that does not support this request", "upgrade it")
 	case p != nil:
 		return p
 	}
-	return NewProblem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" does not respond", "try again when it is back: usher node show "+name)
+	return NewProblem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" does not respond",
+		"try again when it is back: usher node show "+name)
 }
 
 // admitPeer checks that the caller is an agent of this cluster and may use the route.
@@ -171,7 +173,9 @@ func (k *callerCache) check(s *Server, v fsm.View, text string, now time.Time) (
 //	node    the sending node, for commands about itself
 //
 // Nothing else is accepted. Commands that only the leader may propose are never forwarded.
-func (s *Server) authorize(v fsm.View, now time.Time, from peerIdentity, it rpc.ApplyItem, cmd fsm.Command, known *callerCache) (fsm.Actor, *api.Problem) {
+func (s *Server) authorize(
+	v fsm.View, now time.Time, from peerIdentity, it rpc.ApplyItem, cmd fsm.Command, known *callerCache,
+) (fsm.Actor, *api.Problem) {
 	kind := fsm.KindOf(cmd)
 	byOperator := kind.Proposer() == fsm.ByOperator && kind.Role() != ""
 	switch {

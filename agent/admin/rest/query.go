@@ -33,7 +33,8 @@ func (r *Route) parameters() []parameter {
 		)
 	}
 	if r.list {
-		out = append(out, parameter{"limit", "items per page, 1 to 1000, 100 by default"}, parameter{"cursor", "the field next of the previous page"})
+		out = append(out, parameter{"limit", "items per page, 1 to 1000, 100 by default"},
+			parameter{"cursor", "the field next of the previous page"})
 	}
 	return append(out, r.query...)
 }

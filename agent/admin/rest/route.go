@@ -102,9 +102,51 @@ func ReadRoute[Out any, P response[Out]](pattern string, role fsm.Role, summary 
 	return r.with(as)
 }
 
+// ShowRoute is like ReadRoute, but passes the result of Call.Read to the handler.
+func ShowRoute[Out any, P response[Out]](
+	pattern string, role fsm.Role, summary string, h func(*Call, fsm.View) (Out, error), as ...Option,
+) Route {
+	return ReadRoute[Out, P](pattern, role, summary, func(c *Call) (none Out, err error) {
+		v, err := c.Read()
+		if err != nil {
+			return none, err
+		}
+		return h(c, v)
+	}, as...)
+}
+
+// ListRoute is like ShowRoute, but for a list with pages. The handler also gets the requested page.
+func ListRoute[T any](pattern string, role fsm.Role, summary string, h listHandler[PageRequest, T], as ...Option) Route {
+	return ReadRoute(pattern, role, summary, h.after((*Call).ParsePage), append(as, WithPages)...)
+}
+
+// FindRoute is like ShowRoute, but for a searchable list. The options must include WithFind.
+func FindRoute[T any](pattern string, role fsm.Role, summary string, h listHandler[FindRequest, T], as ...Option) Route {
+	return ReadRoute(pattern, role, summary, h.after((*Call).ParseFind), as...)
+}
+
+type listHandler[Q, T any] func(*Call, fsm.View, Q) (api.List[T], error)
+
+// after returns a handler that parses the query, reads the state, and then calls h.
+func (h listHandler[Q, T]) after(parse func(*Call) (Q, error)) func(*Call) (api.List[T], error) {
+	return func(c *Call) (none api.List[T], err error) {
+		q, err := parse(c)
+		if err != nil {
+			return none, err
+		}
+		v, err := c.Read()
+		if err != nil {
+			return none, err
+		}
+		return h(c, v, q)
+	}
+}
+
 // WriteRoute returns a route that proposes a command of the given kind and requires that command's role. The request and the
 // response are JSON. If In is api.Nothing, the request has no body.
-func WriteRoute[In, Out any, P response[Out]](method, pattern string, kind fsm.Kind, summary string, h func(*Call, In) (Out, error), as ...Option) Route {
+func WriteRoute[In, Out any, P response[Out]](
+	method, pattern string, kind fsm.Kind, summary string, h func(*Call, In) (Out, error), as ...Option,
+) Route {
 	r := Route{
 		Method: method, Pattern: pattern, access: access{Role: kind.Role()}, Kind: kind, Summary: summary, Status: http.StatusOK,
 		In: reflect.TypeFor[In](), Out: reflect.TypeFor[Out](),
@@ -125,7 +167,9 @@ func WriteRoute[In, Out any, P response[Out]](method, pattern string, kind fsm.K
 }
 
 // ActionRoute is like WriteRoute, but takes an explicit role because the route is not tied to a command.
-func ActionRoute[In, Out any, P response[Out]](method, pattern string, role fsm.Role, summary string, h func(*Call, In) (Out, error), as ...Option) Route {
+func ActionRoute[In, Out any, P response[Out]](
+	method, pattern string, role fsm.Role, summary string, h func(*Call, In) (Out, error), as ...Option,
+) Route {
 	r := WriteRoute[In, Out, P](method, pattern, 0, summary, h, as...)
 	r.Role = role
 	return r
@@ -156,7 +200,8 @@ func (r Route) with(as []Option) Route {
 func ownRoutes() []Route {
 	return []Route{
 		ReadRoute("/v1/whoami", fsm.RoleViewer, "Show the caller's identity and permissions", Whoami, WithScope),
-		RawRoute(http.MethodGet, "/v1/events", fsm.RoleViewer, "Stream changes to the state as server-sent events; resume with Last-Event-ID", streamEvents, withStream),
+		RawRoute(http.MethodGet, "/v1/events", fsm.RoleViewer,
+			"Stream changes to the state as server-sent events; resume with Last-Event-ID", streamEvents, withStream),
 		RawRoute(http.MethodGet, "/v1/openapi.json", fsm.RoleViewer, "Download the OpenAPI description of this API", serveOpenAPI),
 		RawRoute(http.MethodGet, "/metrics", fsm.RoleViewer, "Read metrics in the Prometheus text format", serveMetrics),
 		InternalRoute(http.MethodPost, "/v1/internal/apply", "Propose commands at the leader", internalApply, withEdges),

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// scope is the part of the cluster that a token is limited to. A nil scope is unlimited. Anything that this table does not list is
+// Scope is the part of the cluster that a token is limited to. A nil scope is unlimited. Anything that this table does not list is
 // out of scope:
 //
 //	token limited by:   documents only            tags only                     both
@@ -40,18 +40,18 @@ import (
 // default application.
 //
 // Only routes marked WithScope accept a scoped token at all.
-type scope fsm.Token
+type Scope fsm.Token
 
 // scopeOf returns nil for an unlimited token.
-func scopeOf(t *fsm.Token) *scope {
+func scopeOf(t *fsm.Token) *Scope {
 	if !t.Scoped() {
 		return nil
 	}
-	return (*scope)(t)
+	return (*Scope)(t)
 }
 
 // String describes the scope in messages.
-func (s *scope) String() string {
+func (s *Scope) String() string {
 	var parts []string
 	if len(s.Documents) > 0 {
 		parts = append(parts, "documents "+strings.Join(s.Documents, ", "))
@@ -67,23 +67,25 @@ func (s *scope) String() string {
 
 // matchesDocument reports whether a document name matches the scope's patterns, after names has normalized both. A name with a ".."
 // element never matches, because an engine might treat it as a path and open another document.
-func (s *scope) matchesDocument(names document.Names, name string) bool {
+func (s *Scope) matchesDocument(names document.Names, name string) bool {
 	if s == nil || len(s.Documents) == 0 {
 		return true
 	}
 	// A colon follows an application name or a drive letter.
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' || r == '\\' || r == ':' })
 	key := names.Key(name)
-	return !slices.Contains(parts, "..") && slices.ContainsFunc(s.Documents, func(p string) bool { return rules.Matches(names.Key(p), key) })
+	return !slices.Contains(parts, "..") && slices.ContainsFunc(s.Documents, func(p string) bool {
+		return rules.Matches(names.Key(p), key)
+	})
 }
 
 // matchesTags reports whether one of the tags is in the scope. It is true if the scope lists no tags.
-func (s *scope) matchesTags(tags ...string) bool {
+func (s *Scope) matchesTags(tags ...string) bool {
 	return s == nil || len(s.Tags) == 0 || slices.ContainsFunc(tags, func(t string) bool { return slices.Contains(s.Tags, t) })
 }
 
 // MatchesNode reports whether the scope's tags allow access to the sessions and documents on a node.
-func (s *scope) MatchesNode(v fsm.View, id peer.ID) bool {
+func (s *Scope) MatchesNode(v fsm.View, id peer.ID) bool {
 	if s == nil || len(s.Tags) == 0 {
 		return true
 	}
@@ -92,12 +94,12 @@ func (s *scope) MatchesNode(v fsm.View, id peer.ID) bool {
 }
 
 // IncludesNode reports whether a node with these tags is in scope.
-func (s *scope) IncludesNode(tags []string) bool {
+func (s *Scope) IncludesNode(tags []string) bool {
 	return s == nil || len(s.Tags) > 0 && s.matchesTags(tags...)
 }
 
 // IncludesTask reports whether a task is in scope. A removed (nil) task is visible only to unlimited tokens.
-func (s *scope) IncludesTask(v fsm.View, t *fsm.Task) bool {
+func (s *Scope) IncludesTask(v fsm.View, t *fsm.Task) bool {
 	switch {
 	case s == nil:
 		return true
@@ -111,10 +113,10 @@ func (s *scope) IncludesTask(v fsm.View, t *fsm.Task) bool {
 }
 
 // tasksOnly reports whether the token is limited by task names only.
-func (s *scope) tasksOnly() bool { return len(s.Documents)+len(s.Tags) == 0 }
+func (s *Scope) tasksOnly() bool { return len(s.Documents)+len(s.Tags) == 0 }
 
 // IncludesSession reports whether a session is in scope.
-func (s *scope) IncludesSession(v fsm.View, x api.Session) bool {
+func (s *Scope) IncludesSession(v fsm.View, x api.Session) bool {
 	if s == nil {
 		return true
 	}
@@ -127,7 +129,7 @@ func (s *scope) IncludesSession(v fsm.View, x api.Session) bool {
 
 // FilterDocument removes engines and tasks that are out of scope, and reports whether anything
 // remains.
-func (s *scope) FilterDocument(v fsm.View, d *api.Document) bool {
+func (s *Scope) FilterDocument(v fsm.View, d *api.Document) bool {
 	if s == nil {
 		return true
 	}
@@ -140,7 +142,7 @@ func (s *scope) FilterDocument(v fsm.View, d *api.Document) bool {
 }
 
 // FilterNode removes the documents that are out of scope.
-func (s *scope) FilterNode(v fsm.View, n api.Node) api.Node {
+func (s *Scope) FilterNode(v fsm.View, n api.Node) api.Node {
 	if s == nil {
 		return n
 	}
@@ -152,7 +154,7 @@ func (s *scope) FilterNode(v fsm.View, n api.Node) api.Node {
 }
 
 // InScope returns the rows that are in scope, without changing the slice.
-func InScope[R any](s *scope, rows []R, includes func(R) bool) []R {
+func InScope[R any](s *Scope, rows []R, includes func(R) bool) []R {
 	if s == nil {
 		return rows
 	}
@@ -173,7 +175,8 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		if who.Role == fsm.RoleAdmin || who.Kind == fsm.ActorToken && who.ID == c.ID {
 			return nil
 		}
-		return NewProblem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out browsers that signed in with another token", "use that token, or an admin token")
+		return NewProblem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out browsers that signed in with another token",
+			"use that token, or an admin token")
 	}
 	if c, ok := cmd.(*fsm.SignOutUser); ok {
 		if who.Role == fsm.RoleAdmin || who.Kind == fsm.ActorUser && who.Name == c.User {
@@ -250,7 +253,7 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 }
 
 // OutOfScope returns the problem for an object or action outside the token's scope.
-func OutOfScope(s *scope, what string) *api.Problem {
+func OutOfScope(s *Scope, what string) *api.Problem {
 	return NewProblem(http.StatusForbidden, api.CodeDenied, fmt.Sprintf("the token is limited to %s, and %s is out of its scope", s, what),
 		"use a token with a wider scope")
 }
@@ -275,7 +278,7 @@ func matchesAny(patterns []string, text string) bool {
 }
 
 // IncludesFile reports whether a file is in scope. The token's document patterns are matched against LIBRARY/PATH.
-func (s *scope) IncludesFile(library, path string) bool {
+func (s *Scope) IncludesFile(library, path string) bool {
 	return s == nil || len(s.Tags)+len(s.Tasks) == 0 && matchesAny(s.Documents, library+"/"+path)
 }
 

@@ -15,26 +15,26 @@ import (
 )
 
 func TestScope(t *testing.T) {
-	docs, tags := &scope{Documents: []string{"sales*", "hr"}}, &scope{Tags: []string{"night", "dmz"}}
-	both := &scope{Documents: docs.Documents, Tags: tags.Tags}
-	named := &scope{Tasks: []string{"load*"}}
+	docs, tags := &Scope{Documents: []string{"sales*", "hr"}}, &Scope{Tags: []string{"night", "dmz"}}
+	both := &Scope{Documents: docs.Documents, Tags: tags.Tags}
+	named := &Scope{Tasks: []string{"load*"}}
 	tr := statetest.New()
 	tr.Seed(t)
 	tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "finance", Hosts: []string{"finance.example"}, Engines: []string{"finance-*"}}})
 	v := tr.FSM.View()
-	task := func(document, tag string) func(*scope) bool {
-		return func(s *scope) bool { return s.IncludesTask(v, &fsm.Task{Document: document, Tag: tag}) }
+	task := func(document, tag string) func(*Scope) bool {
+		return func(s *Scope) bool { return s.IncludesTask(v, &fsm.Task{Document: document, Tag: tag}) }
 	}
-	node := func(tags ...string) func(*scope) bool { return func(s *scope) bool { return s.IncludesNode(tags) } }
+	node := func(tags ...string) func(*Scope) bool { return func(s *Scope) bool { return s.IncludesNode(tags) } }
 	call := &fsm.Task{Name: "load-it", Action: fsm.ActionHTTP, Tag: "dmz"}
 	sales := &fsm.Task{Name: "sales", Document: "sales"}
-	finance := &scope{Documents: []string{"finance:*"}}
+	finance := &Scope{Documents: []string{"finance:*"}}
 	for _, c := range []struct {
-		s    *scope
+		s    *Scope
 		t    *fsm.Task
 		want bool
 	}{
-		{named, call, true}, {named, sales, false}, {docs, call, false}, {tags, call, true}, {&scope{Documents: docs.Documents, Tasks: named.Tasks}, sales, false},
+		{named, call, true}, {named, sales, false}, {docs, call, false}, {tags, call, true}, {&Scope{Documents: docs.Documents, Tasks: named.Tasks}, sales, false},
 		{docs, &fsm.Task{Document: "sales", Engine: "finance-1"}, false}, {docs, &fsm.Task{Document: "sales", Engine: "main"}, true},
 		{finance, &fsm.Task{Document: "sales", Engine: "finance-1"}, true}, {finance, &fsm.Task{Document: "sales"}, false},
 		{finance, &fsm.Task{Document: "../hr", Engine: "finance-1"}, false},
@@ -48,7 +48,7 @@ func TestScope(t *testing.T) {
 	}
 	cases := []struct {
 		name                    string
-		inside                  func(*scope) bool
+		inside                  func(*Scope) bool
 		all, docs, tagged, both bool
 	}{
 		{"a task", task("sales-eu", "night"), true, true, true, true},
@@ -57,7 +57,7 @@ func TestScope(t *testing.T) {
 		{"a task for another document", task("HR", "dmz"), true, false, true, false},
 		{"a task for a path out of a document", task("sales/../salaries", "dmz"), true, false, true, false},
 		{"the same the other way", task(`sales\..\salaries`, "dmz"), true, false, true, false},
-		{"a task that was removed", func(s *scope) bool { return s.IncludesTask(v, nil) }, true, false, false, false},
+		{"a task that was removed", func(s *Scope) bool { return s.IncludesTask(v, nil) }, true, false, false, false},
 		{"a node", node("big", "dmz"), true, false, true, true},
 		{"a node of another tag", node("big"), true, false, false, false},
 		{"a node without tags", node(), true, false, false, false},
@@ -120,9 +120,9 @@ func TestPermits(t *testing.T) {
 	who := Caller{Kind: fsm.ActorToken, ID: "mine", Role: fsm.RoleOperator}
 	for name, c := range permitCases() {
 		for _, s := range []struct {
-			scope *scope
+			scope *Scope
 			want  bool
-		}{{&scope{Documents: []string{"sales*"}}, c.docs}, {&scope{Tags: []string{"dmz"}}, c.tagged}} {
+		}{{&Scope{Documents: []string{"sales*"}}, c.docs}, {&Scope{Tags: []string{"dmz"}}, c.tagged}} {
 			who.Scope = s.scope
 			if p := checkPermission(v, who, c.cmd); (p == nil) != s.want || p != nil && (p.Status != http.StatusForbidden && p.Status != http.StatusNotFound || p.Detail == "") {
 				t.Errorf("%s, for %s: %v, want %v", name, s.scope, p, s.want)

@@ -97,7 +97,8 @@ func New(cfg Config, routes []Route) *Server {
 	s := &Server{
 		routes: slices.Concat(routes, ownRoutes()),
 		cfg:    cfg, log: cfg.Log, stats: newStats(cfg.Registerer), hosts: hostSet(cfg.Hosts),
-		crossOrigin: http.NewCrossOriginProtection(), failures: newFailureLimiter(cfg.Now), refusals: &refusalLog{now: cfg.Now}, streams: make(chan struct{}, maxStreams),
+		crossOrigin: http.NewCrossOriginProtection(), failures: newFailureLimiter(cfg.Now), refusals: &refusalLog{now: cfg.Now},
+		streams:       make(chan struct{}, maxStreams),
 		responseSlots: make(chan struct{}, MaxResponding),
 	}
 	s.changes = changeWatcher{view: func() fsm.View { return s.cfg.Backend.View() }, groups: map[fsm.Tables]*watcherGroup{}}
@@ -139,10 +140,12 @@ func (s *Server) mux(from Origin) http.Handler {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if allowed := allowedMethods(mux, r); len(allowed) > 0 {
 			w.Header().Set("Allow", strings.Join(allowed, ", "))
-			s.refuse(from, w, r, NewProblem(http.StatusMethodNotAllowed, api.CodeMethod, "this path allows only "+strings.Join(allowed, ", "), ""))
+			s.refuse(from, w, r,
+				NewProblem(http.StatusMethodNotAllowed, api.CodeMethod, "this path allows only "+strings.Join(allowed, ", "), ""))
 			return
 		}
-		s.refuse(from, w, r, NewProblem(http.StatusNotFound, api.CodeNotFound, "there is no resource at "+Truncate(r.URL.Path, 128), "see /v1/openapi.json"))
+		s.refuse(from, w, r,
+			NewProblem(http.StatusNotFound, api.CodeNotFound, "there is no resource at "+Truncate(r.URL.Path, 128), "see /v1/openapi.json"))
 	})
 	return mux
 }
@@ -227,7 +230,8 @@ func (c *Call) admit() error {
 		return err
 	}
 	if c.Route.Local && c.Origin == OriginTCP && !isLoopback(c.Request.RemoteAddr) {
-		return NewProblem(http.StatusForbidden, api.CodeDenied, "this is only available on the agent's own machine", "run the command there")
+		return NewProblem(http.StatusForbidden, api.CodeDenied, "this is only available on the agent's own machine",
+			"run the command there")
 	}
 	if err := c.checkQuery(); err != nil {
 		return err

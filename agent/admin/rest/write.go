@@ -46,7 +46,8 @@ func (c *Call) checkCondition() error {
 	text, closed := strings.CutSuffix(text, `"`)
 	rev, err := strconv.ParseUint(text, 10, 64)
 	if !ok || !closed || err != nil || rev == 0 || fsm.Match(rev) == fsm.Absent {
-		return Malformed(fmt.Sprintf("If-Match: %s is not a valid etag", Truncate(match[0], 64)), `use the resource's etag in quotes, as in If-Match: "812"`)
+		return Malformed(fmt.Sprintf("If-Match: %s is not a valid etag", Truncate(match[0], 64)),
+			`use the resource's etag in quotes, as in If-Match: "812"`)
 	}
 	c.Condition = Precondition{true, fsm.Match(rev)}
 	return nil
@@ -80,7 +81,8 @@ func (c *Call) requireRow() error {
 		_, found = LastLicenseChange(v)
 	}
 	if found.Modified == 0 {
-		return NewProblem(http.StatusPreconditionFailed, api.CodePrecondition, "the resource does not exist", "leave If-Match out to create it")
+		return NewProblem(http.StatusPreconditionFailed, api.CodePrecondition, "the resource does not exist",
+			"leave If-Match out to create it")
 	}
 	c.Condition = Precondition{true, fsm.Match(found.Modified)}
 	return nil
@@ -168,7 +170,8 @@ func (c *Call) AwaitApplied(r fsm.Result, err error) (fsm.Result, error) {
 	}
 	if err != nil {
 		p := NewProblem(http.StatusServiceUnavailable, api.CodeBehind,
-			fmt.Sprintf("the change was applied at revision %d, which this node has not reached yet", r.Revision), "read the result later; do not repeat the change")
+			fmt.Sprintf("the change was applied at revision %d, which this node has not reached yet", r.Revision),
+			"read the result later; do not repeat the change")
 		p.RetryAfter, p.MaybeDone = 1, true
 		return r, p
 	}
@@ -254,7 +257,9 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 	}
 	// Close the engines first, so that they are never exposed. This has no effect while the application still has the same
 	// patterns.
-	_, err = c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), fsm.Proposal{Known: before.Revision(), Actor: c.Caller.Actor(c.Self()), Command: closing}))
+	_, err = c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), fsm.Proposal{
+		Known: before.Revision(), Actor: c.Caller.Actor(c.Self()), Command: closing,
+	}))
 	return err
 }
 

@@ -16,31 +16,25 @@ func (h *handlers) applicationRoutes() []rest.Route {
 	const tables = fsm.InApplications | fsm.InNodes | fsm.InSettings
 	const one = "/v1/applications/{name}"
 	return []rest.Route{
-		rest.ReadRoute("/v1/applications", fsm.RoleViewer, "List the applications, except the default one", listApplications, rest.WithTables(tables), rest.WithPages),
-		rest.ReadRoute(one, fsm.RoleViewer, "Show an application", h.showApplication, rest.WithTables(tables)),
-		rest.ReadRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser, rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the default application, but protected engines are closed", removeApplication, rest.WithCondition),
+		rest.ListRoute("/v1/applications", fsm.RoleViewer, "List the applications, except the default one",
+			listApplications, rest.WithTables(tables)),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show an application", h.showApplication, rest.WithTables(tables)),
+		rest.ShowRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser,
+			rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
+			rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
+			"default application, but protected engines are closed", removeApplication, rest.WithCondition),
 	}
 }
 
-func listApplications(c *rest.Call) (api.List[api.Application], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.Application]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Application]{}, err
-	}
-	return rest.ListOf(w, v.Applications(), func(a *fsm.Application) string { return a.Name }, func(a *fsm.Application) api.Application { return applicationOf(v, a) }), nil
+func listApplications(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Application], error) {
+	return rest.ListOf(w, v.Applications(), func(a *fsm.Application) string { return a.Name }, func(a *fsm.Application) api.Application {
+		return applicationOf(v, a)
+	}), nil
 }
 
-func (h *handlers) showApplication(c *rest.Call) (api.Application, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Application{}, err
-	}
+func (h *handlers) showApplication(c *rest.Call, v fsm.View) (api.Application, error) {
 	return h.application(v, c.Request.PathValue("name"))
 }
 
@@ -57,11 +51,7 @@ func (h *handlers) application(v fsm.View, name string) (api.Application, error)
 	return a, err
 }
 
-func showAssertedUser(c *rest.Call) (api.AssertedUser, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.AssertedUser{}, err
-	}
+func showAssertedUser(c *rest.Call, v fsm.View) (api.AssertedUser, error) {
 	name := c.Request.PathValue("name")
 	if name != fsm.DefaultApplication {
 		if _, err := applicationIn(v, name); err != nil {

@@ -58,8 +58,10 @@ func (h *handlers) gather(c *rest.Call, v fsm.View, nodes []peer.ID, q sessionQu
 	out := api.List[api.Session]{Items: []api.Session{}}
 	for {
 		part := h.gatherAll(c, v, nodes, q)
-		out.Missing = append(out.Missing, rest.InScope(c.Caller.Scope, part.Missing, func(r api.Ref) bool { return !slices.Contains(out.Missing, r) })...)
-		out.Items = append(out.Items, rest.InScope(c.Caller.Scope, part.Items, func(s api.Session) bool { return c.Caller.Scope.IncludesSession(v, s) })...)
+		out.Missing = append(out.Missing,
+			rest.InScope(c.Caller.Scope, part.Missing, func(r api.Ref) bool { return !slices.Contains(out.Missing, r) })...)
+		out.Items = append(out.Items,
+			rest.InScope(c.Caller.Scope, part.Items, func(s api.Session) bool { return c.Caller.Scope.IncludesSession(v, s) })...)
 		if len(out.Items) > limit {
 			out.Items = out.Items[:limit]
 			out.Next = rest.CursorOf(rest.SortKey(q.FindRequest, sessionFinder(), out.Items[limit-1]))
@@ -190,10 +192,11 @@ func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Sess
 	if q.before != "" {
 		found = slices.DeleteFunc(found, func(r rest.Keyed[api.Session]) bool { return r.Key >= q.before })
 	}
-	out := rest.ListOf(q.PageRequest, found, func(r rest.Keyed[api.Session]) string { return r.Key }, func(r rest.Keyed[api.Session]) api.Session {
-		h.DescribeSession(&r.Row)
-		return r.Row
-	})
+	out := rest.ListOf(q.PageRequest, found, func(r rest.Keyed[api.Session]) string { return r.Key },
+		func(r rest.Keyed[api.Session]) api.Session {
+			h.DescribeSession(&r.Row)
+			return r.Row
+		})
 	out.Totals = &totals
 	return out
 }

@@ -12,17 +12,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (h *handlers) listDocuments(c *rest.Call) (api.List[api.Document], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Document]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Document]{}, err
-	}
+func (h *handlers) listDocuments(c *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Document], error) {
 	return rest.Find(q, h.documents(c, v), rest.Finder[*api.Document]{
-		Key: func(d *api.Document) string { return d.Key }, Text: func(d *api.Document) string { return d.Key + "\n" + strings.Join(d.Tasks, "\n") },
+		Key: func(d *api.Document) string { return d.Key }, Text: func(d *api.Document) string {
+			return d.Key + "\n" + strings.Join(d.Tasks, "\n")
+		},
 		Known: []string{"loaded", "idle"},
 		States: func(d *api.Document, in func(string)) {
 			if len(d.Engines) > 0 {
@@ -68,7 +62,9 @@ func (h *handlers) showDocument(c *rest.Call) (api.Document, error) {
 	if at, ok := slices.BinarySearchFunc(all, key, func(d *api.Document, key string) int { return strings.Compare(d.Key, key) }); ok {
 		out = describeDocument(c, v, *all[at])
 	}
-	sessions, err := h.gatherOrSoon(c, v, h.Overview.State(v).SessionNodes(), sessionQuery{SessionFilter: rpc.SessionFilter{Document: key}, FindRequest: rest.FindRequest{PageRequest: rest.PageRequest{Limit: limit}}})
+	sessions, err := h.gatherOrSoon(c, v, h.Overview.State(v).SessionNodes(), sessionQuery{
+		SessionFilter: rpc.SessionFilter{Document: key}, FindRequest: rest.FindRequest{PageRequest: rest.PageRequest{Limit: limit}},
+	})
 	if err != nil {
 		return api.Document{}, err
 	}
@@ -111,22 +107,17 @@ func describeDocument(c *rest.Call, v fsm.View, d api.Document) api.Document {
 func catalogueRoutes() []rest.Route {
 	const one = "/v1/catalogue/{document}"
 	return []rest.Route{
-		rest.ReadRoute("/v1/catalogue", fsm.RoleViewer, "List the portal's catalogue entries", listCatalogue, rest.WithTables(fsm.InCatalogue), rest.WithFind("document", "title", "category")),
-		rest.ReadRoute(one, fsm.RoleViewer, "Show a document's catalogue entry", showCatalogueEntry, rest.WithTables(fsm.InCatalogue)),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutCatalogueEntry, "Set how the portal shows a document", putCatalogueEntry, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveCatalogueEntry, "Remove a catalogue entry; the portal then shows only the document's name", removeCatalogueEntry, rest.WithCondition),
+		rest.FindRoute("/v1/catalogue", fsm.RoleViewer, "List the portal's catalogue entries",
+			listCatalogue, rest.WithTables(fsm.InCatalogue), rest.WithFind("document", "title", "category")),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show a document's catalogue entry", showCatalogueEntry, rest.WithTables(fsm.InCatalogue)),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutCatalogueEntry, "Set how the portal shows a document", putCatalogueEntry,
+			rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveCatalogueEntry,
+			"Remove a catalogue entry; the portal then shows only the document's name", removeCatalogueEntry, rest.WithCondition),
 	}
 }
 
-func listCatalogue(c *rest.Call) (api.List[api.CatalogueEntry], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.CatalogueEntry]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.CatalogueEntry]{}, err
-	}
+func listCatalogue(_ *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.CatalogueEntry], error) {
 	return rest.Find(q, v.Catalogue(), rest.Finder[*fsm.CatalogueEntry]{
 		Key: func(e *fsm.CatalogueEntry) string { return e.Document },
 		Text: func(e *fsm.CatalogueEntry) string {
@@ -148,11 +139,7 @@ func listCatalogue(c *rest.Call) (api.List[api.CatalogueEntry], error) {
 	}, catalogueEntryOf)
 }
 
-func showCatalogueEntry(c *rest.Call) (api.CatalogueEntry, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.CatalogueEntry{}, err
-	}
+func showCatalogueEntry(c *rest.Call, v fsm.View) (api.CatalogueEntry, error) {
 	return catalogueEntryIn(v, rest.DocumentKey(v, c.Request.PathValue("document")))
 }
 
@@ -168,7 +155,8 @@ func catalogueEntryIn(v fsm.View, document string) (api.CatalogueEntry, error) {
 
 func catalogueEntryOf(e *fsm.CatalogueEntry) api.CatalogueEntry {
 	return api.CatalogueEntry{
-		Row: rest.RowOf(e.Meta), Document: e.Document, By: e.By, At: e.At.Time(), PictureType: fsm.PictureType(e.Picture), PictureBytes: len(e.Picture),
+		Row: rest.RowOf(e.Meta), Document: e.Document, By: e.By, At: e.At.Time(), PictureType: fsm.PictureType(e.Picture),
+		PictureBytes:  len(e.Picture),
 		CatalogueSpec: api.CatalogueSpec{Title: e.Title, Text: e.Text, Category: e.Category, Hidden: e.Hidden},
 	}
 }

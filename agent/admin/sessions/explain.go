@@ -60,17 +60,22 @@ func verdictText(r *api.Route, held peer.EngineID, best int) string {
 	}
 	switch {
 	case held != "" && best < 0:
-		return fmt.Sprintf("the session is on %s, which this door does not see: it moves at its next request if %s is lost", held, held.Node())
+		return fmt.Sprintf("the session is on %s, which this door does not see: it moves at its next request if %s is lost", held,
+			held.Node())
 	case held != "" && mustMove(r.Engines[best]):
-		return fmt.Sprintf("the session is on %s, which is lost (%s): it moves at its next request to one of %d engines", held, r.Engines[best].Reason, in)
+		return fmt.Sprintf("the session is on %s, which is lost (%s): it moves at its next request to one of %d engines", held,
+			r.Engines[best].Reason, in)
 	case held != "":
-		return fmt.Sprintf("the session stays on %s on node %s: rules and load only affect new sessions", held.Name(), r.Engines[best].Node.Name)
+		return fmt.Sprintf("the session stays on %s on node %s: rules and load only affect new sessions", held.Name(),
+			r.Engines[best].Node.Name)
 	case in == 0:
 		return "refused: " + noEngineText(r)
 	case in == 1 && eligible > 1:
-		return fmt.Sprintf("a new session goes to %s on node %s, because all other engines are saturated", r.Engines[best].Engine.Name(), r.Engines[best].Node.Name)
+		return fmt.Sprintf("a new session goes to %s on node %s, because all other engines are saturated", r.Engines[best].Engine.Name(),
+			r.Engines[best].Node.Name)
 	case in == 1:
-		return fmt.Sprintf("a new session goes to %s on node %s, the only engine that may take it", r.Engines[best].Engine.Name(), r.Engines[best].Node.Name)
+		return fmt.Sprintf("a new session goes to %s on node %s, the only engine that may take it", r.Engines[best].Engine.Name(),
+			r.Engines[best].Node.Name)
 	}
 	return fmt.Sprintf("a new session goes to one of %d engines: the door picks a few at random, queries the best two, and uses the "+
 		"better one; %s on node %s is currently the most likely",
@@ -142,14 +147,18 @@ func (h *handlers) explainRoute(c *rest.Call) (api.Route, error) {
 			host = a.Hosts[0] // Any of its hosts identifies the application.
 		}
 	}
-	q := api.RouteQuery{Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user")), Client: c.Param("client"), Path: c.Param("path")}
+	q := api.RouteQuery{
+		Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user")), Client: c.Param("client"),
+		Path: c.Param("path"),
+	}
 	known, ok := c.Backend().Explain(host, q)
 	if !ok {
 		return api.Route{}, fsm.ErrNoState
 	}
 	out := api.Route{
-		Application: cmp.Or(known.Application, fsm.DefaultApplication), Door: rest.RefOf(v, c.Self()), RouteQuery: q, Strategy: known.Strategy,
-		Rules: rest.NonNil(known.Rules), Session: session, Moved: held.Moved, Engines: rest.NonNil(known.Engines),
+		Application: cmp.Or(known.Application, fsm.DefaultApplication), Door: rest.RefOf(v, c.Self()), RouteQuery: q,
+		Strategy: known.Strategy,
+		Rules:    rest.NonNil(known.Rules), Session: session, Moved: held.Moved, Engines: rest.NonNil(known.Engines),
 	}
 	setVerdicts(&out, v, held.Engine)
 	explainNetworks(&out, v)
@@ -177,7 +186,8 @@ func explainNetworks(r *api.Route, v fsm.View) {
 		return
 	}
 	a, err := netip.ParseAddr(r.Client)
-	if err == nil && slices.ContainsFunc(own.Networks("door.allow_networks"), func(p netip.Prefix) bool { return p.Contains(a.Unmap().WithZone("")) }) {
+	if err == nil && slices.ContainsFunc(own.Networks("door.allow_networks"),
+		func(p netip.Prefix) bool { return p.Contains(a.Unmap().WithZone("")) }) {
 		return
 	}
 	r.Verdict = fmt.Sprintf("refused: %s is not in an allowed network (door.allow_networks: %s)", r.Client, strings.Join(r.Networks, ", "))
@@ -190,7 +200,11 @@ func explainGrants(r *api.Route, v fsm.View, groups, inPath []string) {
 	if v.Access(a) != fsm.AccessGranted {
 		return
 	}
-	names := grant.Names{Document: func(name string) string { return rest.DocumentKey(v, name) }, User: func(name string) string { return rest.CanonicalUser(v, name) }}
+	names := grant.Names{
+		Document: func(name string) string { return rest.DocumentKey(v, name) }, User: func(name string) string {
+			return rest.CanonicalUser(v, name)
+		},
+	}
 	for i, name := range groups {
 		groups[i] = grant.Group(name)
 	}

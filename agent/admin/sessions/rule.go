@@ -12,14 +12,19 @@ import (
 
 func (h *handlers) ruleRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/rules", fsm.RoleViewer, "List the rules for placing sessions and running tasks", listRules, rest.WithTables(fsm.InRules), rest.WithPages),
-		rest.ReadRoute("/v1/rules/{name}", fsm.RoleViewer, "Show a rule", showRule, rest.WithTables(fsm.InRules)),
+		rest.ListRoute("/v1/rules", fsm.RoleViewer, "List the rules for placing sessions and running tasks",
+			listRules, rest.WithTables(fsm.InRules)),
+		rest.ShowRoute("/v1/rules/{name}", fsm.RoleViewer, "Show a rule", showRule, rest.WithTables(fsm.InRules)),
 		rest.WriteRoute(http.MethodPut, "/v1/rules/{name}", fsm.KindPutRule, "Create or update a rule", h.putRule, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, "/v1/rules/{name}", fsm.KindRemoveRule, "Delete a rule; open sessions are not affected", removeRule, rest.WithCondition),
-		rest.ActionRoute(http.MethodPost, "/v1/rules/test", fsm.RoleViewer, "Test which engines a rule allows, or on which nodes a task may run", h.testRule),
-		rest.ReadRoute("/v1/route", fsm.RoleViewer, "Explain where this node's door would place a session", h.explainRoute, rest.WithFallback,
-			rest.WithQuery("document", "key of the document"), rest.WithQuery("user", "name of the user"), rest.WithQuery("groups", "groups of the user, one per line"), rest.WithQuery("client", "address of the client"),
-			rest.WithQuery("path", "path of the request"), rest.WithQuery("host", "host of the request, which selects the application"), rest.WithQuery("session", "ID of a session that is open"),
+		rest.WriteRoute(http.MethodDelete, "/v1/rules/{name}", fsm.KindRemoveRule, "Delete a rule; open sessions are not affected",
+			removeRule, rest.WithCondition),
+		rest.ActionRoute(http.MethodPost, "/v1/rules/test", fsm.RoleViewer,
+			"Test which engines a rule allows, or on which nodes a task may run", h.testRule),
+		rest.ReadRoute("/v1/route", fsm.RoleViewer, "Explain where this node's door would place a session", h.explainRoute,
+			rest.WithFallback, rest.WithQuery("document", "key of the document"), rest.WithQuery("user", "name of the user"),
+			rest.WithQuery("groups", "groups of the user, one per line"), rest.WithQuery("client", "address of the client"),
+			rest.WithQuery("path", "path of the request"), rest.WithQuery("host", "host of the request, which selects the application"),
+			rest.WithQuery("session", "ID of a session that is open"),
 			rest.WithQuery("limit", "maximum number of engines, eligible ones first: 1 to 1000; all by default")),
 	}
 }
@@ -37,23 +42,11 @@ func actionOf(word string) fsm.RuleAction {
 // actionWord is the reverse of actionOf.
 func actionWord(a fsm.RuleAction) string { return cmp.Or(string(a), api.RuleOpens) }
 
-func listRules(c *rest.Call) (api.List[api.Rule], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.Rule]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Rule]{}, err
-	}
+func listRules(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Rule], error) {
 	return rest.ListOf(w, v.Rules(), func(r *fsm.Rule) string { return r.Name }, ruleOf), nil
 }
 
-func showRule(c *rest.Call) (api.Rule, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Rule{}, err
-	}
+func showRule(c *rest.Call, v fsm.View) (api.Rule, error) {
 	return ruleIn(v, c.Request.PathValue("name"))
 }
 
@@ -67,8 +60,9 @@ func ruleIn(v fsm.View, name string) (api.Rule, error) {
 
 func ruleOf(r *fsm.Rule) api.Rule {
 	return api.Rule{
-		Row: rest.RowOf(r.Meta), Name: r.Name, Action: actionWord(r.Action), Resource: r.Resource, Condition: r.Condition, Priority: r.Priority,
-		Comment: r.Comment, By: r.By, At: r.At.Time(),
+		Row: rest.RowOf(r.Meta), Name: r.Name, Action: actionWord(r.Action), Resource: r.Resource, Condition: r.Condition,
+		Priority: r.Priority,
+		Comment:  r.Comment, By: r.By, At: r.At.Time(),
 	}
 }
 
@@ -133,7 +127,8 @@ func (h *handlers) testRule(c *rest.Call, in api.RuleTest) (api.RuleTested, erro
 func completeTest(v fsm.View, in *api.RuleTest) error {
 	switch {
 	case in.Name != "" && in.Action+in.Resource+in.Condition != "":
-		return rest.Invalid("name selects a stored rule, so it cannot be combined with action, resource or condition", "give one or the other")
+		return rest.Invalid("name selects a stored rule, so it cannot be combined with action, resource or condition",
+			"give one or the other")
 	case in.Name != "":
 		row, err := ruleIn(v, in.Name)
 		if err != nil {
@@ -154,11 +149,13 @@ func checkTest(t api.RuleTest) error {
 	case t.Action != api.RuleOpens && t.Action != api.RuleRuns:
 		return rest.Invalid(fmt.Sprintf("action %q is unknown", rest.Truncate(t.Action, 32)), "use open or run")
 	case t.Action == api.RuleOpens && t.Task != "":
-		return rest.Invalid("a rule with the action open applies to sessions, not to tasks", "leave task out, or test a rule with the action run")
+		return rest.Invalid("a rule with the action open applies to sessions, not to tasks",
+			"leave task out, or test a rule with the action run")
 	case t.Action == api.RuleRuns && request != (api.RouteQuery{}):
 		return rest.Invalid("a rule with the action run applies to tasks, which have no user", "leave user, client and path out")
 	case t.InForce() && (t.Action == api.RuleOpens || t.Task == ""):
-		return rest.Invalid("there is no rule to test", "specify a rule's name or a condition; with the action run, specify only a task to test all rules")
+		return rest.Invalid("there is no rule to test",
+			"specify a rule's name or a condition; with the action run, specify only a task to test all rules")
 	}
 	return nil
 }

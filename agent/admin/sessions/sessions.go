@@ -47,38 +47,43 @@ func Routes(d Deps) []rest.Route {
 
 func (h *handlers) sessionRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/sessions", fsm.RoleViewer, "List the sessions of all nodes", h.listSessions, rest.WithScope, rest.WithFallback, rest.WithFind("user", "document", "node", "created", "seen", "requests"),
-			rest.WithQuery("node", "only sessions on this node"), rest.WithQuery("engine", "only sessions on this engine, given as NAME or NODE-ID/NAME"), rest.WithQuery("document", "only sessions that use this document"), rest.WithQuery("user", "only those of this user"), fanout.WithSoon),
-		rest.ReadRoute("/v1/sessions/{id}", fsm.RoleViewer, "Show a session", h.showSession, rest.WithScope, rest.WithFallback),
+		rest.FindRoute("/v1/sessions", fsm.RoleViewer, "List the sessions of all nodes", h.listSessions, rest.WithScope, rest.WithFallback,
+			rest.WithFind("user", "document", "node", "created", "seen", "requests"), rest.WithQuery("node", "only sessions on this node"),
+			rest.WithQuery("engine", "only sessions on this engine, given as NAME or NODE-ID/NAME"), rest.WithQuery("document",
+				"only sessions that use this document"), rest.WithQuery("user", "only those of this user"), fanout.WithSoon),
+		rest.ShowRoute("/v1/sessions/{id}", fsm.RoleViewer, "Show a session", h.showSession, rest.WithScope, rest.WithFallback),
 		rest.ActionRoute(http.MethodDelete, "/v1/sessions/{id}", fsm.RoleOperator, "End a session", h.closeSession, rest.WithScope),
-		rest.WriteRoute(http.MethodPost, "/v1/sessions/{id}/move", fsm.KindMoveSession, "Move a session to another engine; the user's state in the old engine is lost", h.moveSession, rest.WithScope, rest.WithOptionalBody),
-		rest.ReadRoute("/v1/documents", fsm.RoleViewer, "List the documents that engines have loaded or tasks reload", h.listDocuments, rest.WithScope, rest.WithFallback, rest.WithFind("key", "engines")),
-		rest.ReadRoute("/v1/documents/{key}", fsm.RoleViewer, "Show a document and its sessions", h.showDocument, rest.WithScope, rest.WithFallback, fanout.WithSoon,
-			rest.WithQuery("limit", "maximum number of sessions, 1 to 1000; 1000 by default")),
-		rest.ReadRoute("/v1/turned-away", fsm.RoleViewer, "List the users who were denied a session in the last 24 hours, latest first", h.listTurnedAway, rest.WithFallback, fanout.WithSoon,
+		rest.WriteRoute(http.MethodPost, "/v1/sessions/{id}/move", fsm.KindMoveSession,
+			"Move a session to another engine; the user's state in the old engine is lost", h.moveSession, rest.WithScope,
+			rest.WithOptionalBody),
+		rest.FindRoute("/v1/documents", fsm.RoleViewer, "List the documents that engines have loaded or tasks reload",
+			h.listDocuments, rest.WithScope, rest.WithFallback, rest.WithFind("key", "engines")),
+		rest.ReadRoute("/v1/documents/{key}", fsm.RoleViewer, "Show a document and its sessions", h.showDocument, rest.WithScope,
+			rest.WithFallback, fanout.WithSoon, rest.WithQuery("limit", "maximum number of sessions, 1 to 1000; 1000 by default")),
+		rest.ReadRoute("/v1/turned-away", fsm.RoleViewer, "List the users who were denied a session in the last 24 hours, latest first",
+			h.listTurnedAway, rest.WithFallback, fanout.WithSoon,
 			rest.WithQuery("limit", "maximum number of items, 1 to 1000; 1000 by default")),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/turned-away", "List the users who were denied a session at this node's door", h.internalTurnedAway),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/sessions", "List this node's sessions", h.internalSessions, rest.WithFind(slices.Sorted(maps.Keys(sessionFinder().Columns))...),
-			rest.WithQuery("engine", ""), rest.WithQuery("document", ""), rest.WithQuery("user", ""), rest.WithQuery("before", "")),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/turned-away", "List the users who were denied a session at this node's door",
+			h.internalTurnedAway),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/sessions", "List this node's sessions", h.internalSessions,
+			rest.WithFind(slices.Sorted(maps.Keys(sessionFinder().Columns))...), rest.WithQuery("engine", ""),
+			rest.WithQuery("document", ""), rest.WithQuery("user", ""), rest.WithQuery("before", "")),
 		rest.InternalRoute(http.MethodDelete, "/v1/internal/sessions/{id}", "End one of this node's sessions", internalCloseSession),
-		rest.InternalRoute(http.MethodPost, "/v1/internal/sessions/{id}/move", "Move one of this node's sessions to another engine, or choose the engine", internalMoveSession),
+		rest.InternalRoute(http.MethodPost, "/v1/internal/sessions/{id}/move",
+			"Move one of this node's sessions to another engine, or choose the engine", internalMoveSession),
 	}
 }
 
-func (h *handlers) listSessions(c *rest.Call) (api.List[api.Session], error) {
-	w, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Session]{}, err
+func (h *handlers) listSessions(c *rest.Call, v fsm.View, w rest.FindRequest) (api.List[api.Session], error) {
+	q := sessionQuery{
+		FindRequest: w, SessionFilter: rpc.SessionFilter{Search: c.Param("search"), Sort: c.Param("sort"), Engine: c.Param("engine"),
+			Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user"))},
 	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Session]{}, err
-	}
-	q := sessionQuery{FindRequest: w, SessionFilter: rpc.SessionFilter{Search: c.Param("search"), Sort: c.Param("sort"), Engine: c.Param("engine"), Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user"))}}
 	node := c.Param("node")
 	if id := peer.EngineID(q.Engine); id.Valid() {
 		if node != "" && node != string(id.Node()) {
-			return api.List[api.Session]{}, rest.InvalidParameter("engine", q.Engine, "the engine is not on the node given in the parameter node")
+			return api.List[api.Session]{}, rest.InvalidParameter("engine", q.Engine,
+				"the engine is not on the node given in the parameter node")
 		}
 		node, q.Engine = string(id.Node()), id.Name()
 	}
@@ -102,11 +107,7 @@ func (h *handlers) listSessions(c *rest.Call) (api.List[api.Session], error) {
 }
 
 // showSession finds a session by requesting from every node a one-row page that starts at its ID.
-func (h *handlers) showSession(c *rest.Call) (api.Session, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Session{}, err
-	}
+func (h *handlers) showSession(c *rest.Call, v fsm.View) (api.Session, error) {
 	return h.sessionIn(c, v, c.Request.PathValue("id"))
 }
 
@@ -202,7 +203,8 @@ func (h *handlers) moveSession(c *rest.Call, in api.SessionMove) (api.MovedSessi
 	}
 	out := api.MovedSession{ID: s.ID, From: s.Engine}
 	if in.From != "" && in.From != s.Engine {
-		return out, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the session has already moved to "+engineName(v, s.Engine), "check the session before you move it again")
+		return out, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the session has already moved to "+engineName(v, s.Engine),
+			"check the session before you move it again")
 	}
 	choice := rpc.SessionMove{Choose: true}
 	if in.To != "" {

@@ -36,7 +36,8 @@ type tokenCookie struct {
 type cookieTimes struct{ signedIn, renewed time.Time }
 
 func (t cookieTimes) valid(now time.Time) bool {
-	return now.Before(t.signedIn.Add(CookieLifetime)) && now.Before(t.renewed.Add(CookieIdleTimeout)) && !now.Before(t.renewed.Add(-CookieClockSkew))
+	return now.Before(t.signedIn.Add(CookieLifetime)) && now.Before(t.renewed.Add(CookieIdleTimeout)) &&
+		!now.Before(t.renewed.Add(-CookieClockSkew))
 }
 
 // renew records activity at now, and reports whether the previous time was old enough to justify a new cookie.

@@ -43,7 +43,8 @@ type FirstLink struct {
 
 func (l *signInLinks) addFirst(first FirstLink) {
 	if !first.Until.IsZero() {
-		l.links = map[[sha256.Size]byte]signInLink{first.Hash: {rest.Caller{Kind: fsm.ActorLocal, ID: "init", Role: fsm.RoleAdmin}, first.Until}}
+		l.links = map[[sha256.Size]byte]signInLink{first.Hash: {rest.Caller{Kind: fsm.ActorLocal, ID: "init", Role: fsm.RoleAdmin},
+			first.Until}}
 	}
 }
 
@@ -81,13 +82,16 @@ func (l *signInLinks) find(code string, now time.Time, use bool) (who rest.Calle
 
 func (h *Service) makeSignInLink(c *rest.Call, _ api.Nothing) (api.SignInLink, error) {
 	if h.ConsoleURL == "" {
-		return api.SignInLink{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, "this node has no console, because its admin API listens only on the socket", "give it an address with --api, or use another node")
+		return api.SignInLink{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"this node has no console, because its admin API listens only on the socket",
+			"give it an address with --api, or use another node")
 	}
 	if _, hasToken := rest.Bearer(c.Request.Header); c.Origin == rest.OriginTCP && !hasToken {
 		return api.SignInLink{}, rest.Invalid("a browser cannot create sign-in links", "use the command line")
 	}
 	if c.Caller.Kind == fsm.ActorUser {
-		return api.SignInLink{}, rest.Invalid("a sign-in from usher login cannot be transferred to a browser", "sign in with your company account in the browser")
+		return api.SignInLink{}, rest.Invalid("a sign-in from usher login cannot be transferred to a browser",
+			"sign in with your company account in the browser")
 	}
 	b := make([]byte, 24)
 	if _, err := io.ReadFull(h.Rand, b); err != nil {
@@ -110,7 +114,8 @@ func (h *Service) followLink(c *rest.Call, use bool) (api.Whoami, error) {
 	now := c.Now()
 	who, ok := h.links.find(c.Request.PathValue("code"), now, use)
 	if !ok || c.Origin != rest.OriginTCP || who.CheckStillValid(c.Backend().View(), now) != nil {
-		return api.Whoami{}, rest.NewProblem(http.StatusNotFound, api.CodeNotFound, "this link has expired or was already used", "create a new link with usher console")
+		return api.Whoami{}, rest.NewProblem(http.StatusNotFound, api.CodeNotFound, "this link has expired or was already used",
+			"create a new link with usher console")
 	}
 	c.Caller = who
 	out, err := rest.Whoami(c)
@@ -119,7 +124,8 @@ func (h *Service) followLink(c *rest.Call, use bool) (api.Whoami, error) {
 	}
 	text, err := h.sealCookieFor(c.Backend().View(), who, now)
 	if err != nil {
-		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
+		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum,
+			"this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
 	setCookie(c, text)
 	return out, nil
@@ -165,6 +171,7 @@ func (h *Service) openLocalCookie(text string, now time.Time) (who rest.Caller, 
 	}
 	signedIn := time.Unix(0, int64(binary.BigEndian.Uint64(b))) //nolint:gosec // as sealLocalCookie wrote it
 	role, id, ok := strings.Cut(string(b[8:]), "\x00")
-	ok = ok && slices.Contains(fsm.Roles(), fsm.Role(role)) && now.Before(signedIn.Add(CookieLifetime)) && !now.Before(signedIn.Add(-CookieClockSkew))
+	ok = ok && slices.Contains(fsm.Roles(), fsm.Role(role)) && now.Before(signedIn.Add(CookieLifetime)) &&
+		!now.Before(signedIn.Add(-CookieClockSkew))
 	return rest.Caller{Kind: fsm.ActorLocal, ID: id, Role: fsm.Role(role), Expires: signedIn.Add(CookieLifetime)}, ok
 }

@@ -28,6 +28,7 @@ import (
 // This prevents another site from signing the browser in as a different user. The secret's cookie is SameSite=Lax, because browsers
 // do not send Strict cookies after a redirect from another site.
 
+// Constants of this flow. MaxSignInTries limits redirect loops.
 const (
 	signInPath = "/console/sign-in"
 
@@ -77,7 +78,8 @@ func (h *Service) redirectToDoor(c *rest.Call, to string, tries byte) {
 	v := c.Backend().View()
 	address := consoleAddress(c, v)
 	if address == "" {
-		c.SignInPage(http.StatusNotFound, "Sign-in with a company account is not enabled at this address. An administrator can add the address to sign_in.consoles.")
+		c.SignInPage(http.StatusNotFound,
+			"Sign-in with a company account is not enabled at this address. An administrator can add the address to sign_in.consoles.")
 		return
 	}
 	secret := signInSecret(c)
@@ -123,7 +125,8 @@ func (h *Service) finishUserSignIn(c *rest.Call) {
 	switch {
 	case errors.Is(err, pass.ErrNewKey):
 		c.Writer.Header().Set("Retry-After", "1")
-		c.SignInPage(http.StatusServiceUnavailable, "This node does not have the newest key for sign-ins yet. Reload this page in a moment.")
+		c.SignInPage(http.StatusServiceUnavailable,
+			"This node does not have the newest key for sign-ins yet. Reload this page in a moment.")
 		return
 	case err != nil:
 		c.SignInPage(http.StatusBadRequest, "The sign-in response is not valid.")
@@ -131,7 +134,8 @@ func (h *Service) finishUserSignIn(c *rest.Call) {
 	}
 	if secret := signInSecret(c); secret == nil || !a.For(secret, address, now) {
 		if a.Ask.Tries >= MaxSignInTries {
-			c.SignInPage(http.StatusBadRequest, "Sign-in failed, because the browser does not accept cookies or the clocks of two nodes differ by more than a minute.")
+			c.SignInPage(http.StatusBadRequest,
+				"Sign-in failed, because the browser does not accept cookies or the clocks of two nodes differ by more than a minute.")
 			return
 		}
 		h.redirectToDoor(c, a.Ask.Path, a.Ask.Tries+1)

@@ -42,13 +42,18 @@ func New(d Deps) *Service {
 func (h *Service) Routes() []rest.Route {
 	finish, _, _ := strings.Cut(pass.ConsoleAnswerPath, "?")
 	return []rest.Route{
-		rest.ReadRoute("/v1/sign-in", "", "Show the identity provider that browsers can use instead of a token", signInOffer, rest.WithoutAuth),
-		rest.ActionRoute(http.MethodPost, "/v1/sign-in", "", "Sign in a browser with a token; the cookie expires after 8 hours, or 30 minutes of inactivity", h.signIn, rest.WithoutAuth),
+		rest.ReadRoute("/v1/sign-in", "",
+			"Show the identity provider that browsers can use instead of a token", signInOffer, rest.WithoutAuth),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in", "",
+			"Sign in a browser with a token; the cookie expires after 8 hours, or 30 minutes of inactivity", h.signIn, rest.WithoutAuth),
 		rest.ActionRoute(http.MethodDelete, "/v1/sign-in", "", "Sign out this browser, or this terminal", h.signOut, rest.WithoutAuth),
-		rest.ActionRoute(http.MethodPost, "/v1/sign-in/terminal", fsm.RoleViewer, "Give a terminal the permissions of the browser's user for 8 hours: see usher login", h.grantTerminal),
-		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links", fsm.RoleViewer, "Create a one-time link that signs a browser in as the caller; it is valid for two minutes on this node", h.makeSignInLink, rest.WithScope, rest.WithCreated),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in/terminal", fsm.RoleViewer,
+			"Give a terminal the permissions of the browser's user for 8 hours: see usher login", h.grantTerminal),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links", fsm.RoleViewer, "Create a one-time link that signs a browser in as the "+
+			"caller; it is valid for two minutes on this node", h.makeSignInLink, rest.WithScope, rest.WithCreated),
 		rest.ReadRoute("/v1/sign-in/links/{code}", "", "Show the identity that a sign-in link gives", h.showSignInLink, rest.WithoutAuth),
-		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links/{code}", "", "Sign in a browser with a link, which then becomes invalid", h.useSignInLink, rest.WithoutAuth),
+		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links/{code}", "",
+			"Sign in a browser with a link, which then becomes invalid", h.useSignInLink, rest.WithoutAuth),
 		rest.WebPageRoute(signInPath, h.beginUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
 		rest.WebPageRoute(finish, h.finishUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
 	}
@@ -64,10 +69,13 @@ func (h *Service) signIn(c *rest.Call, in api.SignIn) (api.Whoami, error) {
 		return api.Whoami{}, c.RejectCredential(why)
 	}
 	row := v.Token(who.ID)
-	p := &tokenCookie{cookieTimes: cookieTimes{now, now}, signedOut: row.SignedOut, TokenProof: rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)}}
+	p := &tokenCookie{
+		cookieTimes: cookieTimes{now, now}, signedOut: row.SignedOut, TokenProof: rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)},
+	}
 	text, err := h.sealTokenCookie(p)
 	if err != nil {
-		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum, "this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
+		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum,
+			"this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
 	c.Caller = who
 	out, err := rest.Whoami(c)
@@ -100,7 +108,9 @@ func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 func revokeSignIn(c *rest.Call, p *userCookie) error {
 	b := c.Backend()
 	cmd := &fsm.EndPass{Node: b.ID(), User: p.Name, Pass: p.id}
-	_, err := b.Apply(c.BoundedContext(), fsm.Proposal{Known: b.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(b.ID()), Via: b.ID()}, Command: cmd})
+	_, err := b.Apply(c.BoundedContext(), fsm.Proposal{
+		Known: b.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(b.ID()), Via: b.ID()}, Command: cmd,
+	})
 	return err
 }
 
@@ -162,8 +172,10 @@ func (h *Service) authenticateCookie(c *rest.Call, v fsm.View, text string) (res
 // checkBrowserBody requires a JSON content type for writes, which an HTML form cannot send. Together with
 // http.CrossOriginProtection, this prevents cross-site request forgery.
 func checkBrowserBody(c *rest.Call) error {
-	if mt, _, err := mime.ParseMediaType(c.Request.Header.Get("Content-Type")); c.Request.Method != http.MethodGet && c.Request.Method != http.MethodHead && (err != nil || mt != "application/json") {
-		return rest.NewProblem(http.StatusUnsupportedMediaType, api.CodeMediaType, "a browser's request must be JSON", "send Content-Type: application/json, even without a body")
+	if mt, _, err := mime.ParseMediaType(c.Request.Header.Get("Content-Type")); c.Request.Method != http.MethodGet &&
+		c.Request.Method != http.MethodHead && (err != nil || mt != "application/json") {
+		return rest.NewProblem(http.StatusUnsupportedMediaType, api.CodeMediaType, "a browser's request must be JSON",
+			"send Content-Type: application/json, even without a body")
 	}
 	return nil
 }

@@ -79,20 +79,23 @@ func (h *Service) openUserCookie(v fsm.View, text string, now time.Time) (who re
 // check validates the sign-in against a state and determines the user's role. why is "" on success. If the sign-in is valid but the
 // user has no role, both why and who.SignIn are set.
 func (p *userCookie) check(v fsm.View, text string, now time.Time) (who rest.Caller, why string) {
-	if name := rest.CanonicalUser(v, p.Name); name != p.Name { // user.ignore_case was set after the sign-in, and sign-outs use the new spelling.
+	// user.ignore_case was set after the sign-in, and sign-outs use the new spelling.
+	if name := rest.CanonicalUser(v, p.Name); name != p.Name {
 		of, again := *p.Pass, *p
 		of.Name, again.Pass = name, &of
 		p = &again
 	}
 	ends, from := p.ends(v), p.Origin()
-	if !p.terminal && !p.valid(now) || !now.Before(ends) || v.SignInEnded(p.Provider, p.Name, p.Revision, p.ID, p.id) || v.LoggedOut(p.Revision, from.Subject, from.Session) {
+	if !p.terminal && !p.valid(now) || !now.Before(ends) || v.SignInEnded(p.Provider, p.Name, p.Revision, p.ID, p.id) ||
+		v.LoggedOut(p.Revision, from.Subject, from.Session) {
 		return rest.Caller{}, notSignedIn
 	}
 	role, by := roleOf(v, p.Pass)
 	if role == "" {
 		return rest.Caller{SignIn: p}, p.Name + " has no role in this cluster: no entry of " + grant.SettingRoles + " matches"
 	}
-	return rest.Caller{Kind: fsm.ActorUser, ID: p.Provider + "/" + p.Name, Name: p.Name, Role: role, Rule: by, Expires: ends, Secret: text, SignIn: p}, ""
+	return rest.Caller{Kind: fsm.ActorUser, ID: p.Provider + "/" + p.Name, Name: p.Name, Role: role, Rule: by, Expires: ends, Secret: text,
+		SignIn: p}, ""
 }
 
 // ends returns when the user must sign in again regardless of activity, so that the provider confirms the user's groups.
@@ -157,7 +160,8 @@ const endedLogin = "this login has expired or was revoked"
 func (h *Service) grantTerminal(c *rest.Call, in api.TerminalRequest) (api.TerminalGrant, error) {
 	user, ok := c.Caller.SignIn.(*userCookie)
 	if !ok || user.terminal {
-		return api.TerminalGrant{}, rest.Invalid("only a browser that is signed in with a company account can authorize a terminal", "sign out, then sign in with your company account")
+		return api.TerminalGrant{}, rest.Invalid("only a browser that is signed in with a company account can authorize a terminal",
+			"sign out, then sign in with your company account")
 	}
 	hash, err := base64.RawURLEncoding.Strict().DecodeString(in.Hash)
 	if err != nil || len(hash) != sha256.Size {
@@ -168,7 +172,9 @@ func (h *Service) grantTerminal(c *rest.Call, in api.TerminalRequest) (api.Termi
 		return api.TerminalGrant{}, fmt.Errorf("generate a login ID: %w", err)
 	}
 	v, now := c.Backend().View(), c.Now()
-	p := &userCookie{cookieTimes: cookieTimes{now, now}, id: binary.BigEndian.Uint64(id[:]), Pass: onlyNamedGroups(v, user.Pass), terminal: true}
+	p := &userCookie{
+		cookieTimes: cookieTimes{now, now}, id: binary.BigEndian.Uint64(id[:]), Pass: onlyNamedGroups(v, user.Pass), terminal: true,
+	}
 	b, err := p.encode()
 	if err != nil {
 		return api.TerminalGrant{}, err

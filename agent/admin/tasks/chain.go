@@ -36,7 +36,8 @@ func (s *failures) addBlocked(v fsm.View, failed *fsm.Occurrence) {
 	seen := map[string]bool{failed.Task: true}
 	for todo := []string{failed.Task}; len(todo) > 0; todo = todo[1:] {
 		for _, t := range v.TasksAfter(todo[0]) {
-			if last := v.LastOccurrence(t.Name); seen[t.Name] || t.Paused || !needsSuccess(t, todo[0]) || last != nil && last.Due >= failed.Ended {
+			if last := v.LastOccurrence(t.Name); seen[t.Name] || t.Paused || !needsSuccess(t, todo[0]) ||
+				last != nil && last.Due >= failed.Ended {
 				continue
 			}
 			seen[t.Name] = true
@@ -68,7 +69,9 @@ func needsSuccess(t *fsm.Task, other string) bool {
 
 // heldBy returns the failed tasks that block t, omitting those outside the caller's scope.
 func heldBy(c *rest.Call, v fsm.View, t *fsm.Task, s failures) []string {
-	return rest.InScope(c.Caller.Scope, rest.NonNil(s.held[t.Name]), func(name string) bool { return c.Caller.Scope.IncludesTask(v, v.Task(name)) })
+	return rest.InScope(c.Caller.Scope, rest.NonNil(s.held[t.Name]), func(name string) bool {
+		return c.Caller.Scope.IncludesTask(v, v.Task(name))
+	})
 }
 
 // addChain adds the upstream and downstream tasks of t to out.

@@ -50,11 +50,7 @@ const (
 	maxDayRuns = 150 // the number of runs that fit in a chart
 )
 
-func (h *handlers) showDayRuns(c *rest.Call) (api.DayRuns, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.DayRuns{}, err
-	}
+func (h *handlers) showDayRuns(c *rest.Call, v fsm.View) (api.DayRuns, error) {
 	node := peer.ID("")
 	if name := c.Param("node"); name != "" {
 		n, err := rest.FindNode(v, name)
@@ -87,7 +83,9 @@ func (h *handlers) showDayRuns(c *rest.Call) (api.DayRuns, error) {
 	runs := shown.Sorted()
 	slices.SortFunc(runs, func(a, b dayRun) int { return cmp.Or(cmp.Compare(a.began, b.began), cmp.Compare(a.Task, b.Task)) })
 	for _, r := range runs {
-		out.Runs = append(out.Runs, api.DayRun{ID: r.ID().String(), Task: r.Task, State: string(r.State), Began: r.began.Time(), Ended: r.Ended.Time()})
+		out.Runs = append(out.Runs, api.DayRun{
+			ID: r.ID().String(), Task: r.Task, State: string(r.State), Began: r.began.Time(), Ended: r.Ended.Time(),
+		})
 	}
 	return out, nil
 }
@@ -135,7 +133,7 @@ func (e *endedRuns) each(v fsm.View, from fsm.Stamp, f func(dayRun)) {
 	}
 }
 
-// rest.CatchUpTimeout appends the runs that have ended since the previous call.
+// catchUp appends the runs that have ended since the previous call.
 func (e *endedRuns) catchUp(v fsm.View, from fsm.Stamp) {
 	since := from
 	if n := len(e.runs); n > 0 {

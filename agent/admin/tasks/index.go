@@ -27,7 +27,10 @@ type taskRow struct {
 }
 
 func newTaskRow(t *fsm.Task) *taskRow {
-	return &taskRow{Task: t, paused: t.Paused, held: t.Paused && t.Reason == fsm.ReasonRestored, needs: !t.Paused && (t.Tag != "" || t.Program != "" || t.Engine != "")}
+	return &taskRow{
+		Task: t, paused: t.Paused, held: t.Paused && t.Reason == fsm.ReasonRestored,
+		needs: !t.Paused && (t.Tag != "" || t.Program != "" || t.Engine != ""),
+	}
 }
 
 // nextDue caches a task's first due time after a given time. at is zero if there is none.

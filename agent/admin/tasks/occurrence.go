@@ -62,7 +62,8 @@ func parseOccurrenceFilter(c *rest.Call) (occurrenceFilter, error) {
 	var w occurrenceFilter
 	open := []fsm.OccurrenceState{fsm.OccurrencePending, fsm.OccurrenceClaimed, fsm.OccurrenceStarted}
 	ended := []fsm.OccurrenceState{
-		fsm.OccurrenceSucceeded, fsm.OccurrenceFailed, fsm.OccurrenceCancelled, fsm.OccurrenceLost, fsm.OccurrenceMissed, fsm.OccurrenceSkipped,
+		fsm.OccurrenceSucceeded, fsm.OccurrenceFailed, fsm.OccurrenceCancelled, fsm.OccurrenceLost, fsm.OccurrenceMissed,
+		fsm.OccurrenceSkipped,
 	}
 	if text := c.Param("state"); text != "" {
 		for word := range strings.SplitSeq(text, ",") {
@@ -73,7 +74,8 @@ func parseOccurrenceFilter(c *rest.Call) (occurrenceFilter, error) {
 			case slices.Contains(open, state), slices.Contains(ended, state):
 				w.states = append(w.states, state)
 			default:
-				return w, rest.InvalidParameter("state", text, "use open, or some of pending, claimed, started, succeeded, failed, cancelled, lost, missed, skipped, separated by commas")
+				return w, rest.InvalidParameter("state", text, "use open, or some of pending, claimed, started, succeeded, failed, "+
+					"cancelled, lost, missed, skipped, separated by commas")
 			}
 		}
 	}
@@ -194,7 +196,8 @@ func occurrenceOf(v fsm.View, o *fsm.Occurrence) api.Occurrence {
 	}
 	for _, a := range o.History {
 		out.History = append(out.History, api.Attempt{
-			Number: a.Number, Node: a.Node, Name: rest.RefOf(v, a.Node).Name, Fence: a.Fence, Started: a.Started.Time(), Ended: a.Ended.Time(),
+			Number: a.Number, Node: a.Node, Name: rest.RefOf(v, a.Node).Name, Fence: a.Fence, Started: a.Started.Time(),
+			Ended: a.Ended.Time(),
 			State: string(a.State), Error: a.Error,
 		})
 	}
@@ -250,7 +253,8 @@ func (h *handlers) outputOn(c *rest.Call, v fsm.View, node peer.ID, fence uint64
 	case node == c.Self():
 		return h.output(fence, from)
 	case v.Node(node) == nil:
-		return api.OutputPage{}, rest.NewProblem(http.StatusGone, api.CodeRemoved, "the output was on node "+name+", which was removed from the cluster", next)
+		return api.OutputPage{}, rest.NewProblem(http.StatusGone, api.CodeRemoved,
+			"the output was on node "+name+", which was removed from the cluster", next)
 	}
 	ctx, cancel := context.WithTimeout(c.BoundedContext(), rest.PeerTimeout)
 	defer cancel()
@@ -259,7 +263,8 @@ func (h *handlers) outputOn(c *rest.Call, v fsm.View, node peer.ID, fence uint64
 	if err == nil || errors.As(err, &p) {
 		return page, err
 	}
-	return page, rest.NewProblem(http.StatusBadGateway, api.CodeUnreachable, "the output is on node "+name+", which does not respond", "try again when it is back; "+next)
+	return page, rest.NewProblem(http.StatusBadGateway, api.CodeUnreachable, "the output is on node "+name+", which does not respond",
+		"try again when it is back; "+next)
 }
 
 func (h *handlers) output(fence uint64, from int64) (api.OutputPage, error) {

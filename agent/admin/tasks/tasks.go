@@ -42,30 +42,49 @@ func Routes(d Deps) []rest.Route {
 
 func (h *handlers) taskRoutes() []rest.Route {
 	const runs = fsm.InTasks | fsm.InOccurrences | fsm.InNodes
-	const states, since = "only those in one of these states, separated by commas; open stands for pending, claimed and started", "only those due after this time (RFC 3339, or a duration before now such as 2h)"
+	const states = "only those in one of these states, separated by commas; open stands for pending, claimed and started"
+	const since = "only those due after this time (RFC 3339, or a duration before now such as 2h)"
 	nextTimes := rest.WithQuery("next", fmt.Sprintf("number of upcoming due times per task, 1 to %d", maxNext))
-	pastRuns := rest.WithQuery("runs", fmt.Sprintf("number of past runs per task, which also adds its typical duration: 0 to %d; by default 0 in lists and %d for a single task", api.MaxRuns, runsInShow))
+	pastRuns := rest.WithQuery("runs", fmt.Sprintf("number of past runs per task, which also adds its typical duration: 0 to %d; by "+
+		"default 0 in lists and %d for a single task", api.MaxRuns, runsInShow))
 	return []rest.Route{
-		rest.ReadRoute("/v1/tasks", fsm.RoleViewer, "List the tasks", h.listTasks, rest.WithScope, rest.WithTables(runs), rest.WithFind("name", "attention", "last", "next", "took"), nextTimes, pastRuns),
-		rest.ReadRoute("/v1/tasks/{name}", fsm.RoleViewer, "Show a task", h.showTask, rest.WithScope, rest.WithTables(runs), nextTimes, pastRuns),
-		rest.ActionRoute(http.MethodPost, "/v1/tasks/preview", fsm.RoleViewer, "Preview when and on which nodes a task would run, without saving it", h.previewTask, rest.WithScope, nextTimes),
-		rest.WriteRoute(http.MethodPut, "/v1/tasks/{name}", fsm.KindPutTask, "Create or update a task", h.putTask, rest.WithScope, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, "/v1/tasks/{name}", fsm.KindRemoveTask, "Delete a task, but keep its history", removeTask, rest.WithScope, rest.WithCondition),
-		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/run", fsm.KindRequestRun, "Run a task now", h.runTask, rest.WithScope, rest.WithCreated, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/trigger", fsm.KindRequestRun, "Start a task by its external trigger", triggerTask, rest.WithScope, rest.WithCreated, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/pause", fsm.KindPauseTask, "Pause a task", h.pauseTask, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/resume", fsm.KindPauseTask, "Resume a paused task", h.resumeTask, rest.WithScope, rest.WithCondition),
-		rest.ReadRoute("/v1/tasks/{name}/occurrences", fsm.RoleViewer, "List a task's occurrences, latest due time first", listTaskOccurrences, rest.WithScope, rest.WithTables(runs), rest.WithPages,
+		rest.FindRoute("/v1/tasks", fsm.RoleViewer, "List the tasks", h.listTasks, rest.WithScope, rest.WithTables(runs),
+			rest.WithFind("name", "attention", "last", "next", "took"), nextTimes, pastRuns),
+		rest.ShowRoute("/v1/tasks/{name}", fsm.RoleViewer, "Show a task",
+			h.showTask, rest.WithScope, rest.WithTables(runs), nextTimes, pastRuns),
+		rest.ActionRoute(http.MethodPost, "/v1/tasks/preview", fsm.RoleViewer,
+			"Preview when and on which nodes a task would run, without saving it", h.previewTask, rest.WithScope, nextTimes),
+		rest.WriteRoute(http.MethodPut, "/v1/tasks/{name}", fsm.KindPutTask, "Create or update a task",
+			h.putTask, rest.WithScope, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, "/v1/tasks/{name}", fsm.KindRemoveTask, "Delete a task, but keep its history",
+			removeTask, rest.WithScope, rest.WithCondition),
+		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/run", fsm.KindRequestRun, "Run a task now",
+			h.runTask, rest.WithScope, rest.WithCreated, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/trigger", fsm.KindRequestRun, "Start a task by its external trigger",
+			triggerTask, rest.WithScope, rest.WithCreated, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/pause", fsm.KindPauseTask, "Pause a task",
+			h.pauseTask, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
+		rest.WriteRoute(http.MethodPost, "/v1/tasks/{name}/resume", fsm.KindPauseTask, "Resume a paused task",
+			h.resumeTask, rest.WithScope, rest.WithCondition),
+		rest.ReadRoute("/v1/tasks/{name}/occurrences", fsm.RoleViewer, "List a task's occurrences, latest due time first",
+			listTaskOccurrences, rest.WithScope, rest.WithTables(runs), rest.WithPages, rest.WithQuery("state", states),
+			rest.WithQuery("since", since)),
+		rest.ReadRoute("/v1/occurrences", fsm.RoleViewer, "List the occurrences of all tasks, latest due time first", listOccurrences,
+			rest.WithScope, rest.WithTables(runs), rest.WithPages, rest.WithQuery("task", "only those of this task"),
 			rest.WithQuery("state", states), rest.WithQuery("since", since)),
-		rest.ReadRoute("/v1/occurrences", fsm.RoleViewer, "List the occurrences of all tasks, latest due time first", listOccurrences, rest.WithScope, rest.WithTables(runs), rest.WithPages,
-			rest.WithQuery("task", "only those of this task"), rest.WithQuery("state", states), rest.WithQuery("since", since)),
-		rest.ReadRoute("/v1/occurrences/{id}", fsm.RoleViewer, "Show an occurrence", h.showOccurrence, rest.WithScope, rest.WithTables(runs)),
-		rest.ReadRoute("/v1/occurrences/{id}/output", fsm.RoleViewer, "Read the output of an occurrence's last attempt from the node that ran it", h.showOutput, rest.WithScope, rest.WithTables(runs),
-			rest.WithQuery("from", "skip this many bytes"), rest.WithQuery("attempt", "the output of this attempt instead of the last")),
-		rest.WriteRoute(http.MethodPost, "/v1/occurrences/{id}/cancel", fsm.KindCancelOccurrence, "Cancel an occurrence that has not ended", h.cancelOccurrence, rest.WithScope, rest.WithOptionalBody),
-		rest.ReadRoute("/v1/figures/runs", fsm.RoleViewer, "List the failed and the longest task runs of the last 24 hours, for a chart", h.showDayRuns, rest.WithScope, rest.WithTables(fsm.InTasks|fsm.InOccurrences|fsm.InNodes),
+		rest.ReadRoute("/v1/occurrences/{id}", fsm.RoleViewer, "Show an occurrence",
+			h.showOccurrence, rest.WithScope, rest.WithTables(runs)),
+		rest.ReadRoute("/v1/occurrences/{id}/output", fsm.RoleViewer,
+			"Read the output of an occurrence's last attempt from the node that ran it", h.showOutput, rest.WithScope,
+			rest.WithTables(runs), rest.WithQuery("from", "skip this many bytes"),
+			rest.WithQuery("attempt", "the output of this attempt instead of the last")),
+		rest.WriteRoute(http.MethodPost, "/v1/occurrences/{id}/cancel", fsm.KindCancelOccurrence, "Cancel an occurrence that has not ended",
+			h.cancelOccurrence, rest.WithScope, rest.WithOptionalBody),
+		rest.ShowRoute("/v1/figures/runs", fsm.RoleViewer, "List the failed and the longest task runs of the last 24 hours, for a chart",
+			h.showDayRuns, rest.WithScope, rest.WithTables(fsm.InTasks|fsm.InOccurrences|fsm.InNodes),
 			rest.WithQuery("node", "only runs on this node (name or ID)")),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/output", "Read the output of an attempt on this node", h.internalOutput, rest.WithQuery("fence", ""), rest.WithQuery("from", "")),
+		rest.InternalRoute(http.MethodGet, "/v1/internal/output", "Read the output of an attempt on this node",
+			h.internalOutput, rest.WithQuery("fence", ""), rest.WithQuery("from", "")),
 	}
 }
 
@@ -80,15 +99,7 @@ const (
 // taskName returns the normalized task name in the request path.
 func taskName(c *rest.Call) string { return taskspec.Name(c.Request.PathValue("name")) }
 
-func (h *handlers) listTasks(c *rest.Call) (api.List[api.Task], error) {
-	q, err := c.ParseFind()
-	if err != nil {
-		return api.List[api.Task]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Task]{}, err
-	}
+func (h *handlers) listTasks(c *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Task], error) {
 	next, err := nextTimes(c, nextInList)
 	if err != nil {
 		return api.List[api.Task]{}, err
@@ -119,11 +130,7 @@ func nextTimes(c *rest.Call, usual int) (int, error) {
 	return n, nil
 }
 
-func (h *handlers) showTask(c *rest.Call) (api.Task, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Task{}, err
-	}
+func (h *handlers) showTask(c *rest.Call, v fsm.View) (api.Task, error) {
 	return h.taskIn(c, v)
 }
 
@@ -216,7 +223,8 @@ func requestedRun(c *rest.Call, cmd fsm.Command, task string) (api.Occurrence, e
 			return occurrenceOf(c.View, o), nil
 		}
 	}
-	return api.Occurrence{}, rest.NotFound("the run requested at revision %d is no longer in the history of task %s", res.Revision, rest.Truncate(task, 64))
+	return api.Occurrence{}, rest.NotFound("the run requested at revision %d is no longer in the history of task %s", res.Revision,
+		rest.Truncate(task, 64))
 }
 
 // nextDue returns the next n due times of a task, or none while it is paused.
@@ -240,7 +248,8 @@ func (h *handlers) taskOf(c *rest.Call, v fsm.View, t *fsm.Task, n int, failures
 	out := api.Task{
 		Row: rest.RowOf(t.Meta), Name: t.Name,
 		TaskSpec: taskspec.Of(t, v.TaskFiles(t.Name)),
-		Paused:   t.Paused, Reason: t.Reason, By: t.By, Next: []time.Time{}, After: rest.NonNil(t.Upstream()), Starts: []string{}, HeldBy: heldBy(c, v, t, failures),
+		Paused:   t.Paused, Reason: t.Reason, By: t.By, Next: []time.Time{}, After: rest.NonNil(t.Upstream()), Starts: []string{},
+		HeldBy: heldBy(c, v, t, failures),
 	}
 	for _, next := range v.TasksAfter(t.Name) {
 		if c.Caller.Scope.IncludesTask(v, next) {
@@ -305,7 +314,8 @@ func (h *handlers) runTaskOn(c *rest.Call, in api.Run) (api.Occurrence, error) {
 	cmd := &fsm.RequestRunAt{Task: t.Name, Values: fsm.PairsOf(in.Values), Only: fsm.Place{Node: n.ID}}
 	here := slices.DeleteFunc(h.TaskPlaces(v, t), func(p fsm.Place) bool { return p.Node != n.ID })
 	if len(here) == 0 {
-		return api.Occurrence{}, rest.NewProblem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name), "usher task explain "+t.Name+" shows what the task requires")
+		return api.Occurrence{}, rest.NewProblem(409, api.CodeConflict, fmt.Sprintf("node %s cannot run task %s now", n.Name, t.Name),
+			"usher task explain "+t.Name+" shows what the task requires")
 	}
 	load := h.Overview.State(v).Peers.Of(n.ID).Load
 	busy := func(p fsm.Place) int { e, _ := load.Engine(p.Engine); return e.InFlight }
@@ -315,21 +325,15 @@ func (h *handlers) runTaskOn(c *rest.Call, in api.Run) (api.Occurrence, error) {
 
 func (h *handlers) secretRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/secrets", fsm.RoleScheduler, "List the secrets for tasks, without their values", listSecrets, rest.WithPages),
-		rest.WriteRoute(http.MethodPut, "/v1/secrets/{name}", fsm.KindSealTaskSecret, "Set a secret for tasks", h.putSecret, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, "/v1/secrets/{name}", fsm.KindForgetTaskSecret, "Delete a secret that no task uses", removeSecret, rest.WithCondition),
+		rest.ListRoute("/v1/secrets", fsm.RoleScheduler, "List the secrets for tasks, without their values", listSecrets),
+		rest.WriteRoute(http.MethodPut, "/v1/secrets/{name}", fsm.KindSealTaskSecret, "Set a secret for tasks",
+			h.putSecret, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, "/v1/secrets/{name}", fsm.KindForgetTaskSecret, "Delete a secret that no task uses",
+			removeSecret, rest.WithCondition),
 	}
 }
 
-func listSecrets(c *rest.Call) (api.List[api.Secret], error) {
-	w, err := c.ParsePage()
-	if err != nil {
-		return api.List[api.Secret]{}, err
-	}
-	v, err := c.Read()
-	if err != nil {
-		return api.List[api.Secret]{}, err
-	}
+func listSecrets(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Secret], error) {
 	users := map[string][]string{}
 	for _, t := range v.Tasks() {
 		for _, name := range t.Call.Secrets() {

@@ -27,11 +27,13 @@ func (a *Index) Warnings(s overview.State) []api.Warning {
 			lacks[needs] = lack
 		}
 		if lack != "" {
-			out = append(out, overview.NewWarning(api.WarnTaskImpossible, object(t.Name), fmt.Sprintf("task %s cannot run: %s", t.Name, lack), ""))
+			out = append(out,
+				overview.NewWarning(api.WarnTaskImpossible, object(t.Name), fmt.Sprintf("task %s cannot run: %s", t.Name, lack), ""))
 		}
 	}
 	for _, o := range s.View.FailedRuns() {
-		w := overview.NewWarning(api.WarnTaskFailed, object(o.Task), fmt.Sprintf("the last run of task %s, due %s, %s%s", o.Task, o.Due.Time().Format(overview.TimeFormat), failedText(o.State), reasonText(o.Error)), failureCommand(s.View, o))
+		w := overview.NewWarning(api.WarnTaskFailed, object(o.Task), fmt.Sprintf("the last run of task %s, due %s, %s%s", o.Task,
+			o.Due.Time().Format(overview.TimeFormat), failedText(o.State), reasonText(o.Error)), failureCommand(s.View, o))
 		w.Since, w.Event, w.Reason = o.Ended.Time(), true, firstLine(o.Error)
 		if o.State != fsm.OccurrenceFailed {
 			w.Reason = "its run " + failedText(o.State) + reasonText(o.Error)
@@ -42,7 +44,8 @@ func (a *Index) Warnings(s overview.State) []api.Warning {
 		out = append(out, w)
 	}
 	if why := s.View.Text("scheduler.pause"); why != "" {
-		out = append(out, overview.ClusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them", "all scheduled runs are paused: %s", why)...)
+		out = append(out, overview.ClusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them",
+			"all scheduled runs are paused: %s", why)...)
 	}
 	return append(out, a.heldTasksWarning(s)...)
 }

@@ -63,7 +63,9 @@ func (tr *State) Apply(p fsm.Proposal) (fsm.Result, error) {
 	if err != nil {
 		return fsm.Result{}, err
 	}
-	b, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(tr.now), Items: []fsm.Item{{ID: p.ID, Known: p.Known, Actor: p.Actor, Command: cmd}}})
+	b, err := fsm.EncodeEntry(fsm.Entry{
+		Now: fsm.StampOf(tr.now), Items: []fsm.Item{{ID: p.ID, Known: p.Known, Actor: p.Actor, Command: cmd}},
+	})
 	if err != nil {
 		return fsm.Result{}, err
 	}
@@ -164,7 +166,9 @@ func (tr *State) Seed(t testing.TB) Tokens {
 	out.Revoked = revoked
 	unknown, _ := draw()
 	out.Unknown = unknown.Reveal()
-	tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour}})
+	tr.Must(t, &fsm.PutTask{
+		Task: fsm.Task{Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour},
+	})
 	tr.now = tr.now.Add(time.Minute)
 	return out
 }

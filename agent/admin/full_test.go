@@ -18,11 +18,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// pastRunsOfFull is how many runs each task has behind it in a full cluster: the state keeps 50,000 in all.
+// pastRunsOfFull is the number of past runs per task in a full cluster. The state keeps 50,000 runs in total.
 const pastRunsOfFull = 5
 
-// newFullCluster has as many tasks as a cluster may have. They are due by the clock of a zone; every tenth starts the one
-// behind it, and one in a hundred has failed.
+// newFullCluster returns a cluster with the maximum number of tasks. They have cron schedules in a time zone. Every tenth task
+// triggers the next one, and one in a hundred has failed.
 func newFullCluster(b testing.TB) *testCluster {
 	r := newTestCluster(b, func(_ peer.ID, c *Config) {
 		c.ValidateTask, c.NextDue = scheduler.Validate, scheduler.NewCalendar().Next
@@ -33,7 +33,7 @@ func newFullCluster(b testing.TB) *testCluster {
 		c.TaskPlaces = func(v fsm.View, t *fsm.Task) []fsm.Place { return scheduler.Places(v, peers(), nil, c.Now(), t) }
 	})
 	var puts []fsm.Command
-	for i := range fsm.MaxTasks - 1 { // one is there
+	for i := range fsm.MaxTasks - 1 { // The seed already has one task.
 		t := fsm.Task{Name: fullTask(i), Document: fmt.Sprintf("doc-%d", i%3000), Cron: fmt.Sprintf("%d %d * * *", i%60, i%24), Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}
 		if i%10 == 1 {
 			t.Cron, t.Triggers = "", []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{fullTask(i - 1)}, On: fsm.OccurrenceSucceeded}}
@@ -42,10 +42,10 @@ func newFullCluster(b testing.TB) *testCluster {
 	}
 	r.tr.mustAll(b, puts)
 	for range pastRunsOfFull {
-		r.tr.advance(4 * time.Hour)
+		r.tr.Advance(4 * time.Hour)
 		due := fsm.StampOf(r.tr.Now())
 		var starts, ends []fsm.Command
-		fence := r.tr.fsm.View().Revision()
+		fence := r.tr.FSM.View().Revision()
 		for i := range fsm.MaxTasks - 1 {
 			id := fsm.OccurrenceID{Task: fullTask(i), Due: due}
 			fence++
@@ -54,7 +54,7 @@ func newFullCluster(b testing.TB) *testCluster {
 			fence++
 		}
 		r.tr.mustAll(b, starts)
-		r.tr.advance(time.Duration(10) * time.Minute)
+		r.tr.Advance(time.Duration(10) * time.Minute)
 		r.tr.mustAll(b, ends)
 	}
 	return r
@@ -62,7 +62,7 @@ func newFullCluster(b testing.TB) *testCluster {
 
 func fullTask(i int) string { return fmt.Sprintf("task-%05d", i) }
 
-// mustAll applies many commands, some at a time. Each takes one revision.
+// mustAll applies many commands in batches. Each command gets its own revision.
 func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 	t.Helper()
 	const some = 64
@@ -75,7 +75,7 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			known := tr.fsm.View().Revision()
+			known := tr.FSM.View().Revision()
 			items[i] = fsm.Item{Known: known, Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(n1)}, Command: text}
 			binary.BigEndian.PutUint64(items[i].ID[:], known+uint64(i)+1)
 		}
@@ -83,7 +83,7 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		results, err := tr.fsm.Apply(entry)
+		results, err := tr.FSM.Apply(entry)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,13 +95,17 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 	}
 }
 
-// BenchmarkFullCluster asks for pages of the console where there are 10,000 tasks. Each is to take less than 30 ms.
+// BenchmarkFullCluster requests console pages from a cluster with 10,000 tasks. Each should take less than 30 ms.
 func BenchmarkFullCluster(b *testing.B) {
 	r := newFullCluster(b)
 	s := r.node[n1]
+	var handler http.Handler
+	r.reconfigure(n1, func(c *Config) {
+		c.Console = func(h http.Handler) http.Handler { handler = h; return http.NotFoundHandler() }
+	})
 	pages := console.New(console.Config{Now: r.tr.Now, API: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		q.Header.Set("Authorization", "Bearer "+r.tok.admin)
-		s.s.tcp.ServeHTTP(w, q)
+		q.Header.Set("Authorization", "Bearer "+r.tok.Admin)
+		handler.ServeHTTP(w, q)
 	})})
 	for _, page := range []string{
 		"", "tasks", "tasks?sort=next", "tasks?sort=-last", "tasks?search=task-099", "tasks?state=failed", "tasks/task-00001", "tasks/task-00007/run", "documents", "alarms", "find?search=task-0777",
@@ -115,8 +119,8 @@ func BenchmarkFullCluster(b *testing.B) {
 				serve := pages.ServeHTTP
 				if page != "" && page[0] == 'v' {
 					q = httptest.NewRequest(http.MethodGet, "/"+page, http.NoBody)
-					q.Header.Set("Authorization", "Bearer "+r.tok.admin)
-					serve = s.s.tcp.ServeHTTP
+					q.Header.Set("Authorization", "Bearer "+r.tok.Admin)
+					serve = handler.ServeHTTP
 				}
 				q.Host, q.RemoteAddr = s.host.IP(), "127.0.0.1:1"
 				if serve(w, q); w.Code != http.StatusOK && w.Code != http.StatusSeeOther {
@@ -128,8 +132,8 @@ func BenchmarkFullCluster(b *testing.B) {
 	}
 }
 
-// processorTime is how many seconds of it this process has used, to within a hundredth: a busy machine does not count. It is
-// known on Linux alone.
+// processorTime returns the CPU time of this process in seconds, with a resolution of 10 ms. Unlike wall time, it does not depend
+// on the machine's load. It works only on Linux.
 func processorTime() float64 {
 	text, _ := os.ReadFile("/proc/self/stat")
 	f := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))

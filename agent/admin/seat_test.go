@@ -21,7 +21,7 @@ func testSeats(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1\nDOCUMENT_CALS;3\nSESSION_CALS;2\nUSAGE_CALS;1")
-	r.tr.must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
 	c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
 	if s, err := c.AssignSeat(ctx, api.SeatSpec{User: `CORP\ada`}); err != nil || s.Kind != "named" || s.State != api.SeatAssigned || !strings.HasPrefix(s.By, "token:") {
 		t.Errorf("%+v, %v", s, err)
@@ -35,14 +35,14 @@ func testSeats(t *testing.T) {
 		}
 	}
 	take := func(n byte, node peer.ID, user, document, machine string) {
-		r.tr.must(t, &fsm.TakeSeat{Session: fsm.SessionID{n}, Node: node, Engine: "builtin", User: user, Document: document, Machine: machine})
+		r.tr.Must(t, &fsm.TakeSeat{Session: fsm.SessionID{n}, Node: node, Engine: "builtin", User: user, Document: document, Machine: machine})
 	}
 	take(1, n1, `CORP\ada`, "x", "192.0.2.1")
 	take(2, n1, "", "x", "192.0.2.2")
 	take(3, n3, "eve", "x", "192.0.2.3")
 	take(4, n3, "fay", "x", "192.0.2.4")
-	r.tr.must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{3}}})
-	r.tr.must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{4}}})
+	r.tr.Must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{3}}})
+	r.tr.Must(t, &fsm.LeaveSeats{Node: n3, Sessions: []fsm.SessionID{{4}}})
 
 	list := func(f api.SeatFilter) string {
 		t.Helper()
@@ -72,7 +72,7 @@ func testSeats(t *testing.T) {
 		"session   192.0.2.2 in_use@alpha", "session eve  192.0.2.3 returning 15m",
 		"usage fay x  returning 672h",
 	}, "\n")
-	all = strings.Replace(all, "session eve  192.0.2.3", "session eve  ", 1) // of a held seat only the client is known
+	all = strings.Replace(all, "session eve  192.0.2.3", "session eve  ", 1) // A held seat stores only the user, not the address.
 	if diff := cmp.Diff(all, strings.ReplaceAll(list(api.SeatFilter{}), "session  x ", "session   ")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
@@ -89,7 +89,7 @@ func testSeats(t *testing.T) {
 	if _, err := c.Seats(ctx, api.SeatFilter{Kind: "golden"}); problemCode(err) != api.CodeInvalid {
 		t.Errorf("a kind that there is not: %v", err)
 	}
-	r.tr.must(t, &fsm.LeaveSeats{Node: n1, Sessions: []fsm.SessionID{{1}}})
+	r.tr.Must(t, &fsm.LeaveSeats{Node: n1, Sessions: []fsm.SessionID{{1}}})
 	if l, err := c.Seats(ctx, api.SeatFilter{Kind: "named"}); err != nil || len(l.Items) != 1 || l.Items[0].Used.Before(l.Items[0].Since) {
 		t.Errorf("when its user came last: %+v, %v", l.Items, err)
 	}
@@ -113,7 +113,7 @@ func testSeats(t *testing.T) {
 	}
 }
 
-// TestSeatsOfUsersInUpperCase: if doors ignore the case of names, operators may too.
+// TestSeatsOfUsersInUpperCase checks that the API ignores the case of user names if the doors do.
 func TestSeatsOfUsersInUpperCase(t *testing.T) { synctest.Test(t, testSeatsOfUsersInUpperCase) }
 
 func testSeatsOfUsersInUpperCase(t *testing.T) {
@@ -128,19 +128,19 @@ func testSeatsOfUsersInUpperCase(t *testing.T) {
 		}
 	}
 	assign("Ada")
-	r.tr.must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
 	assign("ada")
 	if l, err := c.Seats(ctx, api.SeatFilter{User: "ADA"}); err != nil || len(l.Items) != 1 || l.Items[0].User != "ada" {
 		t.Errorf("%+v, %v", l.Items, err)
 	}
-	for _, want := range []string{"Ada", "ada"} { // the older one can be told apart
+	for _, want := range []string{"Ada", "ada"} { // The seat under the old spelling can still be addressed.
 		if s, err := c.ReleaseSeat(ctx, "Ada", ""); err != nil || s.User != want {
 			t.Errorf("%+v, %v; want the seat of %s", s, err, want)
 		}
 	}
 }
 
-// TestASeatForEachSpelling assigns seats as operators type names: the user whom doors know gets one seat.
+// TestASeatForEachSpelling assigns seats under different spellings of a name, and checks that the user gets only one.
 func TestASeatForEachSpelling(t *testing.T) { synctest.Test(t, testASeatForEachSpelling) }
 
 func testASeatForEachSpelling(t *testing.T) {
@@ -160,7 +160,7 @@ func testASeatForEachSpelling(t *testing.T) {
 	}
 }
 
-// TestSeatsByGroup: who looks sees how many seats a group has brought, and learns why it may bring none.
+// TestSeatsByGroup checks the count of seats assigned through a group, and the warnings that explain why it may get none.
 func TestSeatsByGroup(t *testing.T) { synctest.Test(t, testSeatsByGroup) }
 
 func testSeatsByGroup(t *testing.T) {
@@ -171,12 +171,12 @@ func testSeatsByGroup(t *testing.T) {
 	if g, err := c.PutSeatGroup(ctx, "CN=Board, DC=Corp"); err != nil || g.Group != "cn=board,dc=corp" || len(g.Warnings) != 2 {
 		t.Errorf("%+v, %v", g, err)
 	}
-	r.tr.must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
-	r.tr.must(t, &fsm.SetSetting{Key: "user.source", Value: "sign-in"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "sign-in"})
 	if g, err := c.PutSeatGroup(ctx, "finance"); err != nil || len(g.Warnings) != 0 {
 		t.Errorf("%+v, %v", g, err)
 	}
-	r.tr.must(t, &fsm.SeatMember{Node: n1, User: "ada", Group: "finance"})
+	r.tr.Must(t, &fsm.SeatMember{Node: n1, User: "ada", Group: "finance"})
 	if l, err := c.SeatGroups(ctx); err != nil || len(l.Items) != 2 || l.Items[0].Users != 0 || l.Items[1].Users != 1 || l.Items[1].InUse != 0 {
 		t.Errorf("%+v, %v", l.Items, err)
 	}

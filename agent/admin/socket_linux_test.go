@@ -10,18 +10,19 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestRealSocket asks the kernel: this process is at both ends, so it is admitted.
+// TestRealSocket uses the kernel's peer credentials. This process is at both ends of the socket, so it is admitted.
 func TestRealSocket(t *testing.T) {
 	tr := newSharedState()
-	tr.seed(t)
-	s := New(Config{Backend: &fakeBackend{sharedState: tr, self: n1}, Now: tr.Now, Log: zerolog.Nop()})
+	tr.Seed(t)
+	cfg := testConfig(t, &fakeBackend{sharedState: tr, self: n1})
+	cfg.SocketUser = func(c net.Conn) (string, fsm.Role, error) { return SystemUser(c, NoGroup) }
+	s := New(cfg)
 	path := filepath.Join(t.TempDir(), "usher.sock")
 	ctx, cancel := context.WithCancel(context.Background())
 	ln, err := new(net.ListenConfig).Listen(ctx, "unix", path)
@@ -45,14 +46,14 @@ func TestRealSocket(t *testing.T) {
 	}
 }
 
-// TestSocketUsers connects as other users, which only root can do: one thread takes
-// their IDs (setresuid(2) and its like are by thread) and is then thrown away.
+// TestSocketUsers connects as other users, which requires root. One thread assumes their IDs and is then discarded. This works
+// because setresuid(2) and related system calls affect only the calling thread.
 func TestSocketUsers(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can become another user")
 	}
 	const nobody, ops, many = 65534, 4711, 300
-	other := make([]uint32, many) // more than fit in the first try
+	other := make([]uint32, many) // more groups than fit in the initial buffer
 	for i := range other {
 		other[i] = uint32(10_000 + i)
 	}
@@ -64,8 +65,8 @@ func TestSocketUsers(t *testing.T) {
 		role        fsm.Role
 		errContains string
 	}{
-		{"nobody", nobody, nobody, nil, NoGroup, "", "65534 is neither root nor the agent's own"},
-		{"nobody, where there is a group", nobody, nobody, nil, ops, "", "nor in the group 4711"},
+		{"nobody", nobody, nobody, nil, NoGroup, "", "65534 is neither root nor the agent's user"},
+		{"nobody, where there is a group", nobody, nobody, nil, ops, "", "nor in group 4711"},
 		{"by the main group", nobody, ops, nil, ops, fsm.RoleOperator, ""},
 		{"by another group", nobody, nobody, append(other, ops), ops, fsm.RoleOperator, ""},
 		{"a member, where there is no group", nobody, ops, []uint32{ops}, NoGroup, "", "65534"},
@@ -104,7 +105,7 @@ func connectedAs(t *testing.T, uid, gid uint32, groups []uint32) net.Conn {
 	}
 	dialled := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // It stays locked, so the thread exits with the goroutine.
 		first := unsafe.Pointer(unsafe.SliceData(groups))
 		for _, call := range [][4]uintptr{
 			{unix.SYS_SETGROUPS, uintptr(len(groups)), uintptr(first)},
@@ -138,7 +139,7 @@ func TestSystemUserNeedsASocket(t *testing.T) {
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
-	if name, _, err := SystemUser(a, NoGroup); err == nil || name != "" || !strings.Contains(err.Error(), "unix socket") {
+	if name, _, err := SystemUser(a, NoGroup); err == nil || name != "" || !strings.Contains(err.Error(), "Unix socket") {
 		t.Errorf("%q, %v", name, err)
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -26,7 +25,7 @@ import (
 
 var manyWaiters = flag.Int("waiters", 2_000, "how many clients wait in BenchmarkGoalManyWaiters")
 
-// Limits for each waiting client, so that ten thousand stay below 400 MB, and for the writes that
+// Targets for the memory of each waiting client, so that ten thousand stay below 400 MB, and for the latency of the writes that
 // wake them.
 const (
 	waiterGoal = 40_000 // bytes
@@ -46,18 +45,16 @@ type clientCrowd struct {
 func newClientCrowd(t testing.TB) *clientCrowd {
 	t.Helper()
 	k := &clientCrowd{TB: t, tr: newSharedState()}
-	k.tr.seed(t)
+	k.tr.Seed(t)
 	path := filepath.Join(t.TempDir(), "s")
 	ln, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	k.registry = prometheus.NewRegistry()
-	s := New(Config{
-		Registerer: k.registry,
-		Backend:    &fakeBackend{sharedState: k.tr, self: n1}, Now: k.tr.Now, Log: zerolog.Nop(), SocketUser: func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
-		ValidateTask: func(fsm.Task) error { return nil }, NextDue: func(fsm.Task, time.Time, int) []time.Time { return nil },
-	})
+	cfg := testConfig(t, &fakeBackend{sharedState: k.tr, self: n1})
+	cfg.Registerer = k.registry
+	s := New(cfg)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- s.ServeLocal(ctx, ln) }()
@@ -119,7 +116,7 @@ func (k *clientCrowd) read(fd int) string {
 	return ""
 }
 
-// parked waits until n requests wait.
+// parked blocks until n requests are waiting.
 func (k *clientCrowd) parked(n int) {
 	k.Helper()
 	for end := time.Now().Add(time.Minute); ; runtime.Gosched() {
@@ -133,7 +130,7 @@ func (k *clientCrowd) parked(n int) {
 	}
 }
 
-// memory is the size of heap and stacks, without garbage and free pages.
+// memory returns the size of the heap and the stacks, excluding garbage and free pages.
 func memory() int64 {
 	runtime.GC()
 	runtime.GC()
@@ -233,14 +230,14 @@ func (k *clientCrowd) warmUp() {
 // park makes n clients wait for a change of log.level, on event streams or blocking queries.
 func (k *clientCrowd) park(n int, streams bool) (fds []int) {
 	k.Helper()
-	target := "/v1/settings/log.level?stale&wait=60s&index=" + strconv.FormatUint(k.tr.fsm.View().Revision(), 10)
+	target := "/v1/settings/log.level?stale&wait=60s&index=" + strconv.FormatUint(k.tr.FSM.View().Revision(), 10)
 	if streams {
 		target = "/v1/events"
 	}
 	fds = k.send(n, target)
 	if streams {
 		for _, fd := range fds {
-			k.read(fd) // the beginning
+			k.read(fd) // Skip the start of the stream.
 		}
 	}
 	k.parked(n)
@@ -251,22 +248,22 @@ func (k *clientCrowd) park(n int, streams bool) (fds []int) {
 // It returns how long that took, and the duration of each write, of which there is at least one.
 func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, writes []time.Duration) {
 	k.Helper()
-	now := k.tr.fsm.View().Revision()
+	now := k.tr.FSM.View().Revision()
 	witness := k.send(1, "/v1/cluster?stale&wait=60s&index="+strconv.FormatUint(now, 10))[0]
 	k.parked(len(fds) + 1)
-	others := k.tr.must(k.TB, &fsm.RenameCluster{Name: "before"}).Revision
+	others := k.tr.Must(k.TB, &fsm.RenameCluster{Name: "before"}).Revision
 	if got := k.read(witness); index(got) != others {
 		k.Errorf("who waits for the cluster's name is told %s", got)
 	}
 	began := time.Now()
-	change := k.tr.must(k.TB, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
+	change := k.tr.Must(k.TB, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
 	answered := make(chan struct{})
 	waits := make(chan []time.Duration)
 	go func() {
 		var took []time.Duration
 		for i := 0; ; i++ {
 			began := time.Now()
-			k.tr.must(k.TB, &fsm.RenameCluster{Name: strconv.Itoa(i)})
+			k.tr.Must(k.TB, &fsm.RenameCluster{Name: strconv.Itoa(i)})
 			took = append(took, time.Since(began))
 			select {
 			case <-answered:
@@ -284,7 +281,7 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, write
 			break
 		}
 		for streams && !strings.Contains(got, `"settings"`) && (strings.Contains(got, `"cluster"`) || strings.Contains(got, "still here")) {
-			got = k.read(fd) // a slow machine tells of something else first
+			got = k.read(fd) // On a slow machine, another event may come first.
 		}
 		if streams && !strings.Contains(got, `"settings"`) {
 			k.Errorf("stream %d: %s", i, got)
@@ -296,10 +293,10 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, write
 	return all, <-waits
 }
 
-// index is an answer's revision.
+// index returns the revision in a raw response.
 func index(answer string) uint64 {
 	_, rest, _ := strings.Cut(answer, api.HeaderIndex+": ")
 	text, _, _ := strings.Cut(rest, "\r\n")
-	n, _ := strconv.ParseUint(text, 10, 64) // 0: there is none
+	n, _ := strconv.ParseUint(text, 10, 64) // 0 if the header is absent
 	return n
 }

@@ -18,13 +18,16 @@ import (
 )
 
 func (p *program) agentCommand() *cli.Command {
-	demo := stringFlag("demo", "DIR", "part of the demonstration in DIR: ends with it")
+	demo := stringFlag("demo", "DIR", "run as part of the demo in DIR, and stop when the demo ends")
 	demo.Hidden = true
 	return &cli.Command{
-		Name: "agent", Usage: "run this node",
-		Description: "Every flag can also be set in the file or the environment. Flags take precedence over the environment, the environment over the file. A machine that is not a node yet joins with --join. SIGTERM and SIGINT stop the agent after open requests have ended; a second signal stops it at once. SIGHUP stops it only if it runs in a terminal.",
-		Flags:       append(configFlags(), boolFlag("print-config", "print the effective configuration with the origin of each value, and exit"), demo),
-		Action:      p.agentRun,
+		Name: "agent", Usage: "run this node's agent",
+		Description: "Every flag can also be set in the configuration file or the environment. Flags override the environment, and " +
+			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
+			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP stops it " +
+			"only if it runs in a terminal.",
+		Flags:  append(configFlags(), boolFlag("print-config", "print the effective configuration with the origin of each value, and exit"), demo),
+		Action: p.agentRun,
 	}
 }
 
@@ -94,11 +97,12 @@ func (p *program) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.
 		return err
 	}
 	if lost := missingCertificate(cfg.DataDir); lost != "" {
-		return permanent("restore it from a copy of this directory; or, on another server, usher join-token create --replace NODE, and here usher leave --purge and join with that token",
-			"%s is missing: without it the node in this directory cannot run", lost)
+		return permanent("restore the file from a copy of this directory; or run usher join-token create --replace NODE on another "+
+			"node, then run usher leave --purge here and join with that token",
+			"%s is missing: the node in this directory cannot run without it", lost)
 	}
 	if len(cfg.Cluster.Join) == 0 {
-		return permanent("make a cluster with usher init, or join one with usher agent --join HOST", "there is no node in %s", cfg.DataDir)
+		return permanent("create a cluster with usher init, or join one with usher agent --join HOST", "there is no node in %s", cfg.DataDir)
 	}
 	answer, err := p.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
 	if err != nil {
@@ -108,8 +112,8 @@ func (p *program) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.
 	return nil
 }
 
-// runInterruptibly runs f, which should return when ctx ends. If it does not, it is abandoned after
-// a moment, because the process is about to end. If ctx ended, its cause is the error.
+// runInterruptibly runs f, which should return when ctx is canceled. If f has not returned stopGrace later, it is abandoned,
+// because the process is about to exit. After a cancellation, the context's cause replaces f's error.
 func runInterruptibly[T any](ctx context.Context, f func() (T, error)) (T, error) {
 	type result struct {
 		v   T
@@ -136,33 +140,32 @@ func runInterruptibly[T any](ctx context.Context, f func() (T, error)) (T, error
 	return r.v, r.err
 }
 
-// serveOptions are the options of serve.
 type serveOptions struct {
 	stop        <-chan struct{} // closed when the agent should stop; may be nil
-	stopTimeout time.Duration   // of an orderly stop
+	stopTimeout time.Duration   // time limit for a graceful stop
 	log         zerolog.Logger
 }
 
-// serve runs the agent until it fails, a signal comes or stop is closed. A second signal, or a stop
-// that takes longer than stopTimeout, ends the process without waiting for the agent.
+// serve runs the agent until it fails, a signal arrives or s.stop is closed. After a second signal, or if stopping takes longer
+// than s.stopTimeout, it returns without waiting for the agent.
 func (p *program) serve(parent context.Context, a runningAgent, s serveOptions) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
-	if _, set := p.env("GOGC"); !set { // otherwise the operator has set it
+	if _, set := p.env("GOGC"); !set { // respect an explicit GOGC
 		defer tuneGC(func(percent int) { debug.SetGCPercent(percent) }).stop()
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
 	n, err := newNotifier(p.env)
 	if err != nil {
-		s.log.Warn().Err(err).Msg("the service manager cannot be told")
+		s.log.Warn().Err(err).Msg("cannot notify the service manager")
 	}
 	defer n.Close()
 	stopDog := n.startWatchdog(ctx, a.Addrs())
 	defer stopDog()
 
 	ready, stopping, patience := a.Ready(), a.Stopping(), time.After(readyTimeout)
-	var late <-chan time.Time // not nil once stopping
+	var late <-chan time.Time // fires after stopTimeout; nil until the agent starts to stop
 	var asked time.Time
 	stop := func() {
 		n.send("STOPPING=1")
@@ -175,7 +178,7 @@ func (p *program) serve(parent context.Context, a runningAgent, s serveOptions) 
 			return err
 		case <-late:
 			return failed("the log shows what it was waiting for", "the agent did not stop within %s", s.stopTimeout)
-		case <-stopping: // on its own: a disk may hang
+		case <-stopping: // The agent is stopping on its own. Limit that too, because a disk may hang.
 			if stopping = nil; late == nil {
 				late = time.After(s.stopTimeout)
 			}
@@ -185,8 +188,8 @@ func (p *program) serve(parent context.Context, a runningAgent, s serveOptions) 
 			s.log.Info().Str("door", a.Addrs().Door).Str("api", a.Addrs().API).Msg("ready")
 		case <-patience:
 			if ready != nil {
-				// The door serves from the node's saved state. If the service manager killed
-				// the agent now, the cluster could not form.
+				// Report readiness even without a quorum: the door serves from the node's saved state, and if the service manager
+				// killed the agent now, the cluster could not form.
 				n.send("READY=1\nSTATUS=waiting for a quorum")
 			}
 		case sig := <-p.signals:
@@ -208,14 +211,14 @@ func (p *program) serve(parent context.Context, a runningAgent, s serveOptions) 
 	}
 }
 
-// stopGrace is how long an orderly stop may take beyond the time for users' requests.
+// stopGrace is the extra time that a graceful stop gets after the timeout for open requests.
 const stopGrace = 5 * time.Second
 
-// repeatedSignalWindow is how soon a second signal counts as the first one: timeout(1) and shells
-// signal a process and then its group.
+// repeatedSignalWindow is the period in which a second signal is ignored as a duplicate. timeout(1) and shells signal a process and
+// then its process group.
 const repeatedSignalWindow = 500 * time.Millisecond
 
-// readyTimeout is how long the service manager is kept waiting for a quorum.
+// readyTimeout is how long the agent waits for a quorum before it tells the service manager that it is ready anyway.
 const readyTimeout = 20 * time.Second
 
 func addresses(a agent.Addrs) string {

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent"
 )
 
-// serveIn runs serve in a bubble of fake time.
+// serveIn runs serve in a synctest bubble.
 func serveIn(t *testing.T, run *fakeRun, drive func(f *fixture, over chan struct{})) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -34,7 +34,7 @@ func serveIn(t *testing.T, run *fakeRun, drive func(f *fixture, over chan struct
 		<-run.started
 		drive(f, over)
 		err = <-done
-		close(run.release) // the process would have ended
+		close(run.release) // in production, the process would have exited by now
 		synctest.Wait()
 	})
 	return err
@@ -56,13 +56,13 @@ func TestServeStops(t *testing.T) {
 	}{
 		{"signal", &fakeRun{}, func(f *fixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, ""},
 		{"error while stopping", &fakeRun{err: crash}, func(f *fixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "raft log failed"},
-		{"the demonstration ends", &fakeRun{}, func(_ *fixture, over chan struct{}) { close(over) }, ""},
+		{"the demo ends", &fakeRun{}, func(_ *fixture, over chan struct{}) { close(over) }, ""},
 		{"second signal", &fakeRun{hang: true}, func(f *fixture, _ chan struct{}) {
 			f.signal <- syscall.SIGTERM
 			time.Sleep(time.Second)
 			f.signal <- syscall.SIGINT
 		}, "second signal"},
-		{"second signal after the demonstration's end", &fakeRun{hang: true}, func(f *fixture, over chan struct{}) {
+		{"second signal after the demo's end", &fakeRun{hang: true}, func(f *fixture, over chan struct{}) {
 			close(over)
 			synctest.Wait()
 			f.signal <- syscall.SIGINT
@@ -73,7 +73,7 @@ func TestServeStops(t *testing.T) {
 		}, "did not stop within 30s"},
 		{"too slow", &fakeRun{hang: true}, func(f *fixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "did not stop within 30s"},
 		{"it stops by itself, and hangs", &fakeRun{hang: true, stopping: closed()}, func(*fixture, chan struct{}) {}, "did not stop within 30s"},
-		{"too slow at the demonstration's end", &fakeRun{hang: true}, func(_ *fixture, over chan struct{}) { close(over) }, "did not stop within 30s"},
+		{"too slow at the demo's end", &fakeRun{hang: true}, func(_ *fixture, over chan struct{}) { close(over) }, "did not stop within 30s"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -85,7 +85,7 @@ func TestServeStops(t *testing.T) {
 	}
 }
 
-// An agent that has not started yet also ends with its demonstration.
+// An agent that is still joining also stops when its demo ends.
 func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
 	f, dir, joining := newFixture(t), filepath.Join(t.TempDir(), demoPrefix+"1"), make(chan struct{})
 	f.vars["USHER_JOIN_TOKEN"] = "ushj_x"
@@ -106,7 +106,7 @@ func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
 		l.release(0)
 	}()
 	code, _, stderr := f.do("agent", "--demo", dir, "--join", "10.0.0.1")
-	if code != exitFailed || !strings.Contains(stderr, "usher: the demonstration ended while this agent was starting\nnext: ") {
+	if code != exitFailed || !strings.Contains(stderr, "usher: the demo ended while this agent was starting\nnext: ") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
 }
@@ -140,7 +140,7 @@ func TestRunInterruptibly(t *testing.T) {
 				if took := time.Since(began); !errors.Is(err, tt.want) || took != tt.took {
 					t.Errorf("%v after %s, want %v after %s", err, took, tt.want, tt.took)
 				}
-				close(forever) // the process would have ended
+				close(forever) // in production, the process would have exited by now
 			})
 		})
 	}
@@ -213,10 +213,10 @@ func TestServiceManagerIsNotified(t *testing.T) {
 	}
 }
 
-// The watchdog needs an answer from the agent's own API; a live process is not enough.
+// The watchdog needs a response from the agent's own API; a live process is not enough.
 func TestWatchdog(t *testing.T) {
 	m, api := newManager(t), newFakeAPI(t)
-	api.on("GET /v1/health", answer{status: 503, body: map[string]string{"status": "no_quorum"}}) // alive, if alone
+	api.on("GET /v1/health", answer{status: 503, body: map[string]string{"status": "no_quorum"}}) // alive, but without a quorum
 	socket := filepath.Join(t.TempDir(), "s")
 	socketAt(t, socket, api)
 	vars := map[string]string{"NOTIFY_SOCKET": m.conn.LocalAddr().String(), "WATCHDOG_USEC": "30000"}

@@ -16,31 +16,35 @@ import (
 
 func (p *program) applicationCommand() *cli.Command {
 	return &cli.Command{
-		Name: "application", Usage: "serve several web applications, each at hosts of its own",
-		Description: "What no application claims, hosts and engines, belongs to the application default, whose settings are those of the cluster.",
+		Name: "application", Usage: "serve several web applications, each at its own host names",
+		Description: "Hosts and engines that are not assigned to an application belong to the application named default, which uses " +
+			"the cluster's settings.",
 		Subcommands: []*cli.Command{
 			{
-				Name: "add", Usage: "serve an application at hosts of its own", ArgsUsage: "NAME",
+				Name: "add", Usage: "add an application with its own host names", ArgsUsage: "NAME",
 				Description: "For example:\n  usher application add grafana --host grafana.example --engines 'grafana*' --preset grafana",
 				Flags:       applicationFlags(), Action: p.action(exactly(1), (*call).applicationAdd),
 			},
 			{
-				Name: "set", Usage: "change an application; what is not given stays", ArgsUsage: "NAME",
-				Description: "Hosts, engines and headers that are given replace those that there are. An empty --maintenance opens the application, an empty --request-header or --answer-header removes them all.",
-				Flags:       append(applicationFlags(), repeatedFlag("unset", "KEY", "setting that is the cluster's again")),
-				Action:      p.action(exactly(1), (*call).applicationSet),
+				Name: "set", Usage: "change an application; omitted flags keep their values", ArgsUsage: "NAME",
+				Description: "The hosts, engines and headers that you specify replace the current ones. An empty --maintenance ends " +
+					"maintenance mode. An empty --request-header or --answer-header removes all headers of that kind.",
+				Flags:  append(applicationFlags(), repeatedFlag("unset", "KEY", "stop overriding this cluster setting")),
+				Action: p.action(exactly(1), (*call).applicationSet),
 			},
 			{Name: "list", Usage: "list the applications", Action: p.action(exactly(0), (*call).applicationList)},
 			{
-				Name: "show", Usage: "show one application, or what its engines call a user", ArgsUsage: "NAME",
+				Name: "show", Usage: "show one application, or the user name that its engines receive", ArgsUsage: "NAME",
 				Description: "For example:\n  usher application show grafana --user ada@corp.example",
-				Flags:       []cli.Flag{stringFlag("user", "USER", "show what engines call this user, also those of the application default")},
+				Flags:       []cli.Flag{stringFlag("user", "USER", "show the name that engines receive for this user; also works for the application named default")},
 				Action:      p.action(exactly(1), (*call).applicationShow),
 			},
 			{
 				Name: "remove", Usage: "remove an application", ArgsUsage: "NAME",
-				Description: "Its hosts and engines belong to the application default then. Its users get new sessions, and its grants are removed. Engines that would be open to more users stay closed: see the setting engine.closed.",
-				Flags:       []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).applicationRemove),
+				Description: "The application's hosts and engines return to the application named default. Its users get new " +
+					"sessions, and its grants are removed. Engines that would become accessible to more users stay closed: see " +
+					"the setting engine.closed.",
+				Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).applicationRemove),
 			},
 		},
 	}
@@ -52,28 +56,28 @@ func repeatedFlag(name, value, usage string) cli.Flag {
 
 func applicationFlags() []cli.Flag {
 	return []cli.Flag{
-		repeatedFlag("host", "HOST", "name that users type, such as app.example.com, or *.example.com for all below"),
-		stringFlag("prefix", "PATH", "only this path of its hosts, such as /wiki/; the rest of them belongs to others"),
-		repeatedFlag("engines", "PATTERN", "names of its engines, with * and ?"),
-		stringFlag("preset", "PRODUCT", "settings that suit a product: "+presetNames()),
-		stringFlag("identity", "PRODUCT", "tell engines who the user is, by the header that it reads: "+strings.Join(identities(), ", ")),
+		repeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, or *.example.com for all subdomains"),
+		stringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
+		repeatedFlag("engines", "PATTERN", "names of the application's engines, with the wildcards * and ?"),
+		stringFlag("preset", "PRODUCT", "apply the recommended settings for a product: "+presetNames()),
+		stringFlag("identity", "PRODUCT", "pass the user's name to engines in the header that this product reads: "+strings.Join(identities(), ", ")),
 		repeatedFlag("identity-header", "NAME", "with --identity headers: header that holds the user's name"),
-		stringFlag("identity-name", "TEMPLATE", "what engines call a user, from {user}, {domain} and {name}"),
-		repeatedFlag("identity-domain", "DOMAIN=NAME", "what {domain} is for users of a domain, such as corp.example=CORP"),
-		repeatedFlag("setting", "KEY=VALUE", "setting in place of the cluster's"),
-		repeatedFlag("request-header", "'NAME: VALUE'", "header that engines get in place of what users send; without VALUE it is removed"),
-		repeatedFlag("answer-header", "'NAME: VALUE'", "header that users get in place of what engines send; without VALUE it is removed"),
-		stringFlag("maintenance", "TEXT", "users read this in place of the application; the first line is the heading"),
-		stringFlag("title", "TEXT", "name of the application on the pages that usher shows its users"),
-		stringFlag("logo", "FILE", "logo on these pages: PNG, JPEG or SVG, at most 32 KiB"),
-		stringFlag("colour", "RRGGBB", "colour on these pages, such as 1a6b8c"),
-		stringFlag("notice", "TEXT", "your words on these pages, such as whom to call"),
-		boolFlag("seats", "its sessions take seats of the license"),
+		stringFlag("identity-name", "TEMPLATE", "user name to send to engines, built from {user}, {domain} and {name}"),
+		repeatedFlag("identity-domain", "DOMAIN=NAME", "value of {domain} for users of a domain, such as corp.example=CORP"),
+		repeatedFlag("setting", "KEY=VALUE", "override a cluster setting for this application"),
+		repeatedFlag("request-header", "'NAME: VALUE'", "set this header in requests to engines, replacing the client's; without VALUE, remove it"),
+		repeatedFlag("answer-header", "'NAME: VALUE'", "set this header in responses to users, replacing the engine's; without VALUE, remove it"),
+		stringFlag("maintenance", "TEXT", "show this maintenance message instead of the application; the first line is the heading"),
+		stringFlag("title", "TEXT", "name of the application on usher's own pages"),
+		stringFlag("logo", "FILE", "logo on usher's own pages: PNG, JPEG or SVG, at most 32 KiB"),
+		stringFlag("colour", "RRGGBB", "color of usher's own pages, such as 1a6b8c"),
+		stringFlag("notice", "TEXT", "message on usher's own pages, such as a support contact"),
+		boolFlag("seats", "the application's sessions use license seats"),
 		yesFlag(),
 	}
 }
 
-// applicationSpec changes what the command line gives.
+// applicationSpec updates s with the flags that are set on the command line.
 func (c *call) applicationSpec(s *api.ApplicationSpec) error {
 	before := *s
 	before.Hosts = slices.Clone(s.Hosts)
@@ -127,7 +131,7 @@ func (c *call) applicationSettings(s *api.ApplicationSpec) error {
 	if name := c.cli.String("preset"); name != "" {
 		preset, ok := applicationPresets()[name]
 		if !ok {
-			return usage("there are "+presetNames(), "there is no preset %q", name)
+			return usage("use one of: "+presetNames(), "there is no preset %q", name)
 		}
 		c.dropNewSettings(preset)
 		maps.Copy(settings, preset)
@@ -160,7 +164,7 @@ func (c *call) applicationSettings(s *api.ApplicationSpec) error {
 	}
 	for _, key := range c.cli.StringSlice("unset") {
 		if _, ok := settings[key]; !ok {
-			return failed("usher application show "+c.arg(0)+" lists its settings", "application %s has no setting %q of its own", c.arg(0), key)
+			return failed("usher application show "+c.arg(0)+" lists its settings", "application %s does not override the setting %q", c.arg(0), key)
 		}
 		delete(settings, key)
 	}
@@ -175,7 +179,7 @@ func (c *call) applicationAdd() error {
 	}
 	name := c.arg(0)
 	if len(spec.Hosts) == 0 || len(spec.Engines) == 0 {
-		return usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name), "an application needs a --host and its --engines")
+		return usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name), "an application needs --host and --engines")
 	}
 	a, err := c.applications().add(name, spec)
 	if err != nil {
@@ -210,7 +214,7 @@ func applicationState(a api.Application) string {
 	return "open"
 }
 
-// identities are the products whose header usher can write.
+// identities returns the products whose identity header usher can send.
 func identities() []string {
 	spec, _ := fsm.SchemaOf("engine.identity")
 	return spec.Values
@@ -223,7 +227,7 @@ func (c *call) applicationShow() error {
 	return c.applications().show()
 }
 
-// applicationUser shows what engines would call a user.
+// applicationUser prints the name that the application's engines would receive for a user.
 func (c *call) applicationUser() error {
 	u, err := callAPI(c, func(ctx context.Context) (api.AssertedUser, error) {
 		return c.api.AssertedUser(ctx, c.arg(0), c.cli.String("user"))
@@ -251,7 +255,7 @@ func (c *call) applicationPrint(a api.Application) error {
 			names = append(names, e.Name())
 		}
 		slices.Sort(names)
-		found := "no node has one: usher node show NODE lists those of a node"
+		found := "no engine matches; usher node show NODE lists a node's engines"
 		if len(names) > 0 {
 			found = fmt.Sprintf("now %d: %s", len(names), strings.Join(slices.Compact(names), ", "))
 		}
@@ -298,13 +302,14 @@ func (c *call) applicationRemove() error {
 	if err != nil {
 		return err
 	}
-	if err := c.confirm("remove application %s: %s and its %s belong to the default application then, but protected engines stay closed", a.Name, strings.Join(a.Hosts, ", "), plural(len(a.EngineIDs), "engine")); err != nil {
+	if err := c.confirm("remove application %s and return %s and its %s to the default application (protected engines stay closed)", a.Name, strings.Join(a.Hosts, ", "), plural(len(a.EngineIDs), "engine")); err != nil {
 		return err
 	}
 	if err := all.delete(a.Name, a.Etag, a); err != nil {
 		return err
 	}
-	warnings, _ := listAll(c, c.api.Warnings) // the removal has succeeded in any case, and usher status shows the warning too
+	// An error is ignored: the removal has already succeeded, and usher status shows the warning too.
+	warnings, _ := listAll(c, c.api.Warnings)
 	for _, w := range warnings.Items {
 		if w.Code == api.WarnEnginesClosed {
 			fmt.Fprintln(c.stderr, "warning: "+printable(w.String()))

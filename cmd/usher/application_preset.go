@@ -18,14 +18,14 @@ const (
 	levelCores = 10 // the feature level that added settingCores
 )
 
-// applicationPresets are settings that suit what people run, by its name. They go by the documentation of these products:
-// where they tell that they are well, and where a request names its document. All keep a browser on one engine, and let
-// WebSockets be silent for as long as their users are, whatever the cluster has set for others.
+// applicationPresets returns the recommended settings for each supported product, keyed by product name. The health check path and
+// the URL patterns that identify a document come from the product's documentation. Every preset keeps a browser on one engine and
+// disables the WebSocket idle timeout, regardless of the cluster's settings.
 func applicationPresets() map[string]map[string]string {
 	preset := func(probe string, documents ...string) map[string]string {
 		return map[string]string{settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s"}
 	}
-	oneCore := func(settings map[string]string) map[string]string { // a cgroup does not reveal that it runs an interpreter
+	oneCore := func(settings map[string]string) map[string]string { // An interpreter uses only one core, which its cgroup does not reveal.
 		settings[settingCores] = "1"
 		return settings
 	}
@@ -35,15 +35,16 @@ func applicationPresets() map[string]map[string]string {
 		"jupyter":   preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...", "/doc/tree/{document}..."),
 		"qliksense": preset("tcp", "/sense/app/{document}", "/app/{document}", "?appid={document}"),
 		"qlikview":  preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}"),
-		// A request for the page runs the application, and another thread serves static files even while R is blocked. The
-		// 404 for an unknown path comes from the thread that serves users.
+		// The probe requests an unknown path, because that 404 comes from the thread that serves users. Requesting the page would
+		// run the application, and static files are served by another thread even while R is blocked.
 		"shiny":     oneCore(preset("/usher-health")),
 		"streamlit": oneCore(preset("/_stcore/health 200")),
 		"superset":  preset("/health 200", "/superset/dashboard/{document}"),
 	}
 }
 
-// dropNewSettings removes what the cluster would reject from a preset, so that presets keep working during an upgrade.
+// dropNewSettings removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep
+// working during an upgrade.
 func (c *call) dropNewSettings(preset map[string]string) {
 	if preset[settingCores] == "" {
 		return
@@ -68,7 +69,7 @@ func presetValue(value string, s api.ApplicationSpec) string {
 	for path := range strings.SplitSeq(value, ",") {
 		n := len(out)
 		for _, prefix := range fsm.PrefixesOf(s.Hosts) {
-			first, _, _ := strings.Cut(path, " ") // a probe continues with its status
+			first, _, _ := strings.Cut(path, " ") // in a probe, the expected status follows the path
 			if _, begins := fsm.CutPrefix(first, prefix); begins && prefix != "" {
 				out = append(out, prefix+path)
 			}
@@ -80,7 +81,7 @@ func presetValue(value string, s api.ApplicationSpec) string {
 	return strings.Join(out, ",")
 }
 
-// movePresets adapts the values that came from a preset to the prefix that an application has now.
+// movePresets adapts the settings that came from a preset to the application's current path prefix.
 func movePresets(before api.ApplicationSpec, s *api.ApplicationSpec, chosen string) {
 	for name, preset := range applicationPresets() {
 		for _, key := range []string{settingPatterns, settingProbe} {

@@ -14,7 +14,7 @@ import (
 
 func (p *program) auditCommand() *cli.Command {
 	return &cli.Command{
-		Name: "audit", Usage: "show who changed what, and check that the audit is complete",
+		Name: "audit", Usage: "show, export and verify the audit log",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "show the changes that people and programs requested",
@@ -22,31 +22,34 @@ func (p *program) auditCommand() *cli.Command {
 				Action: p.action(exactly(0), (*call).auditList),
 			},
 			{
-				Name: "export", Usage: "export the whole audit, one JSON object per line, oldest first",
-				Description: "Includes older rows that are only in the files of the node that answers. If FILE has rows from an earlier export, the export continues where it ends.\n" +
+				Name: "export", Usage: "export the whole audit log, one JSON object per line, oldest first",
+				Description: "The export includes older entries that exist only in the files of the responding node. If FILE " +
+					"contains an earlier export, only newer entries are appended.\n" +
 					"  usher audit export --to audit.jsonl --follow",
 				Flags: append(p.auditFilters(),
 					withDefault(stringFlag("to", "FILE", "file to append to; - is standard output"), "-"),
-					boolFlag("syslog", "send the rows to this machine's syslog instead (RFC 5424, facility authpriv)"),
-					boolFlag("follow", "keep running, even while the agent is down"),
-					&cli.Uint64Flag{Name: "after", Usage: "`REVISION` of the last row that you have; only later rows are written"}),
+					boolFlag("syslog", "send the entries to this machine's syslog instead (RFC 5424, facility authpriv)"),
+					boolFlag("follow", "keep exporting new entries, and retry while the agent is down"),
+					&cli.Uint64Flag{Name: "after", Usage: "`REVISION` export only the entries after this revision"}),
 				Action: p.action(exactly(0), (*call).auditExport),
 			},
 			{
-				Name: "access", Usage: "show who signed in, opened documents or was refused",
-				Description: "For example, all of the last 30 days for a spreadsheet:\n  usher audit access --document 'Finance*' --since 30d --output csv >finance.csv\n" +
-					fmt.Sprintf("Without --limit a table has the latest %d, and JSON and CSV have all. Exit code %d if a node that has more does not answer.", accessRows, exitIncomplete),
+				Name: "access", Usage: "show who signed in, opened documents or was denied access",
+				Description: "For example, to export the last 30 days to a spreadsheet:\n" +
+					"  usher audit access --document 'Finance*' --since 30d --output csv >finance.csv\n" +
+					fmt.Sprintf("Without --limit, a table shows the latest %d entries, and JSON and CSV contain all of them. The "+
+						"exit code is %d if a node that holds entries does not respond.", accessRows, exitIncomplete),
 				Flags: []cli.Flag{
-					stringFlag("user", "NAME", "only this user"), stringFlag("document", "DOCUMENT", "only this document, or with a * at the end those whose names begin so"),
-					stringFlag("kind", "KIND", "only opened, signed-in, refused or lost"),
-					p.timeFlag("since", "only from this time on, such as 2030-01-02T03:04:05Z, or from this long ago, such as 2h or 30d"), p.timeFlag("until", "only before this time, likewise"),
-					intFlag("limit", "show at most N, the latest first"),
+					stringFlag("user", "NAME", "only this user"), stringFlag("document", "DOCUMENT", "only this document; a trailing * matches all names with that prefix"),
+					stringFlag("kind", "KIND", "only this kind of event: opened, signed-in, refused or lost"),
+					p.timeFlag("since", "only events since this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h or 30d)"), p.timeFlag("until", "only events before this time, in the same format as --since"),
+					intFlag("limit", "show at most N events, newest first"),
 				},
 				Action: p.action(exactly(0), (*call).auditAccess),
 			},
 			{
-				Name: "verify", Usage: "compare the servers' copies of the audit",
-				Description: fmt.Sprintf("Exit code %d if copies differ, %d if those that answered are the same but not every server did.", exitFailed, exitIncomplete),
+				Name: "verify", Usage: "compare the nodes' copies of the audit log",
+				Description: fmt.Sprintf("The exit code is %d if the copies differ, and %d if the available copies match but some nodes did not respond.", exitFailed, exitIncomplete),
 				Action:      p.action(exactly(0), (*call).auditVerify),
 			},
 		},
@@ -55,18 +58,18 @@ func (p *program) auditCommand() *cli.Command {
 
 func (p *program) auditFilters() []cli.Flag {
 	return []cli.Flag{
-		p.timeFlag("since", "only rows after this time, such as 2030-01-02T03:04:05Z, or from this long ago, such as 2h"),
+		p.timeFlag("since", "only entries after this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h)"),
 		stringFlag("actor", "WHO", "only changes by this actor, such as token:ID, user:PROVIDER/NAME or local:USER"),
 		stringFlag("object", "NAME", "only changes to this setting, node, task, rule or token"), stringFlag("action", "ACTION", "only this action, such as setting.set"),
 	}
 }
 
-// timeFlag is for a point in time.
+// timeFlag returns a flag that accepts a timestamp or an age such as 2h.
 func (p *program) timeFlag(name, help string) cli.Flag {
 	f := stringFlag(name, "TIME", help)
 	f.Action = func(_ *cli.Context, v string) error {
 		if _, err := api.ParseSince(v, p.now()); err != nil {
-			return usage("use a time such as 2030-01-02T03:04:05Z, or how long ago, such as 2h", "--%s: %w", name, err)
+			return usage("use a time such as 2030-01-02T03:04:05Z, or an age such as 2h", "--%s: %w", name, err)
 		}
 		return nil
 	}
@@ -96,10 +99,10 @@ func (c *call) auditList() error {
 	})
 }
 
-// auditFollow prints rows until it is interrupted, which is not a failure.
+// auditFollow prints l and then new audit entries as they arrive. An interrupt ends it without an error.
 func (c *call) auditFollow(l api.List[api.Audit]) error {
 	f := c.auditFilter()
-	f.Since = "" // new rows are newer anyway
+	f.Since = "" // future entries need no time filter
 	for _, a := range slices.Backward(l.Items) {
 		if err := c.printAudit(a); err != nil {
 			return err
@@ -140,7 +143,7 @@ func auditCells(a api.Audit) []string {
 	return []string{formatTime(a.At), a.Actor, a.From, nodeName(a.Via), a.Action, object, changeText(a), outcomeText(a)}
 }
 
-// changeText describes what a command changed, or tried to change if that is not known.
+// changeText describes the changes in an audit entry. If the entry records none, it returns what the command requested.
 func changeText(a api.Audit) string {
 	if len(a.Changes) == 0 {
 		return a.Detail
@@ -190,7 +193,7 @@ func (c *call) auditVerify() error {
 	return auditVerdict(v)
 }
 
-// auditVerdict is nil if all copies are equal.
+// auditVerdict returns an error unless every node responded with the same audit log.
 func auditVerdict(v api.AuditCheck) error {
 	var different, missing []string
 	for _, s := range v.Copies {
@@ -207,10 +210,10 @@ func auditVerdict(v api.AuditCheck) error {
 		if v.Differ > 0 {
 			where, after = fmt.Sprintf(" from revision %d on", v.Differ), v.Differ-1
 		}
-		return failed(fmt.Sprintf("compare the rows on these servers and another one: usher audit export --after %d --address SERVER", after),
-			"the audit differs on %s%s", strings.Join(different, ", "), where)
+		return failed(fmt.Sprintf("export the entries from these nodes and from another one, and compare them: usher audit export --after %d --address ADDRESS", after),
+			"the audit log differs on %s%s", strings.Join(different, ", "), where)
 	case api.AuditIncomplete:
-		return &failure{exitIncomplete, fmt.Errorf("incomplete: no copy to compare from %s", strings.Join(missing, ", ")), "try again when they are back: see usher node list"}
+		return &failure{exitIncomplete, fmt.Errorf("incomplete: could not get the audit log from %s", strings.Join(missing, ", ")), "try again when these nodes are reachable; see usher node list"}
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// accessRows is how many a table has, unless told otherwise.
+// accessRows is the number of access events in a table if --limit is not set.
 const accessRows = 100
 
 func (c *call) auditAccess() error {
@@ -19,7 +19,7 @@ func (c *call) auditAccess() error {
 	format, limit := c.cli.String("output"), c.cli.Int("limit")
 	switch {
 	case c.cli.IsSet("limit") && limit < 1:
-		return usage("leave it out for all, with --output json or csv", "--limit %d shows nothing", limit)
+		return usage("to get all events, omit --limit and use --output json or csv", "--limit %d is too small: the minimum is 1", limit)
 	case limit == 0 && format == formatTable:
 		limit = accessRows
 	}
@@ -39,17 +39,17 @@ func (c *call) auditAccess() error {
 			}
 			o.table([]string{"AT", "WHAT", "USER", "DOCUMENT", "FROM", "DOOR", "REASON"}, rows)
 			if l.Next != "" {
-				o.line("\nThere are more: use --limit, or --until with the last time.")
+				o.line("\nThere are more events. Raise --limit, or pass the last time shown to --until.")
 			}
 		})
 	}
 	if err == nil && len(l.Missing) > 0 {
-		return &failure{exitIncomplete, fmt.Errorf("incomplete: no answer from %s", nodeNames(l.Missing)), "try again when they are back: see usher node list"}
+		return &failure{exitIncomplete, fmt.Errorf("incomplete: no response from %s", nodeNames(l.Missing)), "try again when these nodes are reachable; see usher node list"}
 	}
 	return err
 }
 
-// accesses reads the latest ones, page by page; all with limit 0.
+// accesses fetches up to limit of the newest access events, page by page. A limit of 0 fetches all of them.
 func (c *call) accesses(f api.AccessFilter, limit int) (api.List[api.Access], error) {
 	out := api.List[api.Access]{Items: []api.Access{}}
 	for cursor := ""; ; cursor = out.Next {
@@ -78,7 +78,7 @@ func (c *call) accesses(f api.AccessFilter, limit int) (api.List[api.Access], er
 	}
 }
 
-// accessCSV prints them for a spreadsheet.
+// accessCSV prints access events as CSV for a spreadsheet.
 func (c *call) accessCSV(all []api.Access) error {
 	rows := [][]string{{"at", "what", "user", "document", "application", "client", "node", "session", "reason"}}
 	for _, a := range all {

@@ -15,17 +15,17 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// auditWait is how long one call waits for new rows.
+// auditWait is how long one long-polling request waits for new audit entries.
 const auditWait = 55 * time.Second
 
-// sink receives the rows of an export.
+// sink is the destination of an audit export.
 type sink interface {
 	put(a api.Audit, line []byte) error // line ends with a line feed
-	sync() error                        // when there are no more rows for now
+	sync() error                        // called after each batch of entries
 	Close() error
 }
 
-// sinkError is a failure of the sink, not of the agent: trying again does not help.
+// sinkError marks an error that came from the sink rather than the agent. Such errors are not retried.
 type sinkError struct{ error }
 
 func (e sinkError) Unwrap() error { return e.error }
@@ -33,7 +33,7 @@ func (e sinkError) Unwrap() error { return e.error }
 func (c *call) auditExport() error {
 	to, after := c.cli.String("to"), c.cli.Uint64("after")
 	if c.cli.Bool("syslog") && to != "-" {
-		return usage("leave one of them out", "--syslog and --to cannot both be given")
+		return usage("omit one of them", "--syslog and --to cannot both be given")
 	}
 	var out sink = &stdoutSink{c.stdout}
 	var err error
@@ -57,8 +57,8 @@ func (c *call) auditExport() error {
 	return err
 }
 
-// exportTo exports rows, with --follow until it is interrupted. It returns the revision after which
-// the next export continues.
+// exportTo writes the audit entries after a revision to out. With --follow it keeps going until it is interrupted. It returns the
+// revision after which the next export should resume.
 func (c *call) exportTo(out sink, after uint64) (uint64, error) {
 	f, follow := c.auditFilter(), c.cli.Bool("follow")
 	var opts []api.Option
@@ -74,7 +74,7 @@ func (c *call) exportTo(out sink, after uint64) (uint64, error) {
 			return after, broken
 		}
 		if err == nil {
-			after, f.Since, said = end, "", "" // new rows are newer anyway
+			after, f.Since, said = end, "", "" // future entries need no time filter
 		}
 		if !follow || err != nil && !isTemporary(err) {
 			return after, err
@@ -95,7 +95,7 @@ func (c *call) exportTo(out sink, after uint64) (uint64, error) {
 	}
 }
 
-// putAudit fails with a sinkError.
+// putAudit writes one entry to out. Any error is a sinkError.
 func putAudit(out sink, a api.Audit) error {
 	line, err := auditLine(a)
 	if err == nil {
@@ -107,7 +107,7 @@ func putAudit(out sink, a api.Audit) error {
 	return nil
 }
 
-// isTemporary reports whether an error may disappear when the agent or its cluster is back.
+// isTemporary reports whether a retry may succeed once the agent or its cluster has recovered.
 func isTemporary(err error) bool {
 	var broken sinkError
 	var p *api.Problem
@@ -128,7 +128,7 @@ func auditLine(a api.Audit) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// stdoutSink is standard output.
+// stdoutSink writes entries to standard output.
 type stdoutSink struct{ w io.Writer }
 
 func (s *stdoutSink) put(_ api.Audit, line []byte) error {
@@ -164,7 +164,7 @@ func openExportFile(path string) (sink, uint64, error) {
 		return nil, 0, fmt.Errorf("export: %w", err)
 	}
 	st, err := f.Stat()
-	if err != nil || !st.Mode().IsRegular() { // a pipe has no last row
+	if err != nil || !st.Mode().IsRegular() { // a pipe cannot be read back to find the last entry
 		return fileSink{f, false}, 0, err
 	}
 	last, end, err := lastExported(f, st.Size())
@@ -173,17 +173,17 @@ func openExportFile(path string) (sink, uint64, error) {
 	}
 	if err != nil {
 		f.Close()
-		return nil, 0, failed("name a new file, or one that usher audit export has written", "export to %s: %w", path, err)
+		return nil, 0, failed("specify a new file, or one written by usher audit export", "export to %s: %w", path, err)
 	}
 	return fileSink{f, true}, last, nil
 }
 
-// maxAuditLine is far longer than any row.
+// maxAuditLine is a generous upper bound, in bytes, for one exported entry.
 const maxAuditLine = 1 << 20
 
-var errNotAnExport = errors.New("the file does not contain rows of the audit")
+var errNotAnExport = errors.New("the file is not an audit log export")
 
-// lastExported finds the revision of the last complete row of a file, and its end.
+// lastExported returns the revision of the last complete entry in an export file, and the offset at which that entry ends.
 func lastExported(f io.ReaderAt, size int64) (last uint64, end int64, err error) {
 	tail := make([]byte, min(size, maxAuditLine))
 	if _, err := f.ReadAt(tail, size-int64(len(tail))); err != nil && !errors.Is(err, io.EOF) {
@@ -208,12 +208,12 @@ func lastExported(f io.ReaderAt, size int64) (last uint64, end int64, err error)
 
 // Parts of a syslog message's priority (RFC 5424, 6.2.1).
 const (
-	syslogAuth    = 10 << 3 // security and authorisation, private
+	syslogAuth    = 10 << 3 // the facility authpriv
 	syslogWarning = 4
 	syslogInfo    = 6
 )
 
-// syslogSockets are the sockets of system logs; Windows has none.
+// syslogSockets returns the usual paths of the syslog socket. None of them exists on Windows.
 func syslogSockets() []string { return []string{"/dev/log", "/var/run/syslog", "/var/run/log"} }
 
 // syslogSink sends rows to the system log, one datagram each.
@@ -235,10 +235,10 @@ func (s *syslogSink) dial() error {
 			return nil
 		}
 	}
-	return failed("export to a file with --to, and let your log collector read it", "there is no syslog on this machine at %s", strings.Join(s.sockets, ", "))
+	return failed("export to a file with --to, and let your log collector read it", "no syslog socket was found at %s", strings.Join(s.sockets, ", "))
 }
 
-// put reconnects once if the log was restarted.
+// put sends one entry. If the write fails it reconnects once, because the syslog daemon may have restarted.
 func (s *syslogSink) put(a api.Audit, line []byte) error {
 	message := syslogMessage(a, s.host, line)
 	if _, err := s.conn.Write(message); err == nil {
@@ -256,7 +256,7 @@ func (*syslogSink) sync() error { return nil }
 
 func (s *syslogSink) Close() error { return s.conn.Close() }
 
-// syslogMessage formats a row as RFC 5424: the row's own time, its kind, and the JSON.
+// syslogMessage formats an audit entry as an RFC 5424 message, with the entry's timestamp and its JSON line as the text.
 func syslogMessage(a api.Audit, host string, line []byte) []byte {
 	severity := syslogInfo
 	if a.Result == api.AuditRefused {

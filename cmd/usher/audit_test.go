@@ -14,7 +14,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// rowsFrom is an export of rows with these revisions, up to end; if that is 0, it is cut off.
+// rowsFrom returns an export response with entries of the given revisions, complete up to revision end. If end is 0, the response
+// is truncated.
 func rowsFrom(t *testing.T, end uint64, revisions ...uint64) answer {
 	t.Helper()
 	text := lines(t, revisions...)
@@ -24,7 +25,7 @@ func rowsFrom(t *testing.T, end uint64, revisions ...uint64) answer {
 	return answer{status: 200, body: []byte(text)}
 }
 
-// lines are rows in the format of an export.
+// lines returns audit entries of the given revisions in export format.
 func lines(t *testing.T, revisions ...uint64) string {
 	t.Helper()
 	var b strings.Builder
@@ -41,7 +42,7 @@ func lines(t *testing.T, revisions ...uint64) string {
 func TestExportContinuesTheFile(t *testing.T) {
 	whole := lines(t, 3, 5)
 	for name, c := range map[string]struct {
-		before string // "-": no file
+		before string // the file's initial content, or "-" if it does not exist
 		after  int
 		want   string
 	}{
@@ -71,7 +72,7 @@ func TestExportContinuesTheFile(t *testing.T) {
 	}
 }
 
-// TestExportFollows has a broken answer and a cluster without a quorum; no row is lost or repeated.
+// TestExportFollows checks that no entry is lost or repeated after a truncated response or a loss of quorum.
 func TestExportFollows(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	client.on("GET /v1/audit/export", rowsFrom(t, 3, 1, 2), rowsFrom(t, 0, 5), refused(503, api.CodeNoQuorum, "no quorum", ""), rowsFrom(t, 9, 6),
@@ -124,7 +125,7 @@ func TestSyslog(t *testing.T) {
 	defer out.Close()
 	a := api.Audit{Revision: 7, At: testNow(), Result: api.AuditRefused}
 	line, _ := auditLine(a)
-	for range 2 { // the second time after a restart of the log
+	for range 2 { // syslog restarts before the second round
 		if err := out.put(a, line); err != nil {
 			t.Fatal(err)
 		}

@@ -15,15 +15,19 @@ func (p *program) caCommand() *cli.Command {
 		Name: "ca", Usage: "show and replace the cluster's certificate authority",
 		Subcommands: []*cli.Command{
 			{
-				Name: "show", Usage: "show the authority and when the nodes' certificates end",
+				Name: "show", Usage: "show the certificate authority and when the nodes' certificates expire",
 				Description: "Certificates are valid for 30 days. Nodes renew them automatically after 15 to 24 days. usher cluster ca prints the authority's own certificates.",
 				Action:      p.action(exactly(0), (*call).caShow),
 			},
 			{
-				Name: "rotate", Usage: "replace the authority with a new one",
-				Description: "Use this if someone may have had control of a server, which has seen the authority's key. Remove that server first. The replacement has three phases, while sessions and commands go on: every node learns to trust the new authority, gets a certificate from it, and forgets the old one. All nodes must be up; if one goes down meanwhile, the replacement waits until it returns or is removed. All join tokens are revoked, and clients that trust doors with --door-tls internal need the new certificate (usher cluster ca).",
-				Flags:       []cli.Flag{detachFlag(), yesFlag()},
-				Action:      p.action(exactly(0), (*call).caRotate),
+				Name: "rotate", Usage: "replace the certificate authority with a new one",
+				Description: "Use this if a node that had access to the authority's key may have been compromised. Remove that node " +
+					"first. Sessions and commands keep working during the three phases of the rotation: every node starts " +
+					"trusting the new authority, gets a certificate from it, and stops trusting the old one. All nodes must be " +
+					"up; if one goes down, the rotation waits until it returns or is removed. All join tokens are revoked. " +
+					"Clients that connect to doors with --door-tls internal need the new CA certificate (usher cluster ca).",
+				Flags:  []cli.Flag{detachFlag(), yesFlag()},
+				Action: p.action(exactly(0), (*call).caRotate),
 			},
 		},
 	}
@@ -66,13 +70,13 @@ func (c *call) caPrint(a api.Authority) error {
 	})
 }
 
-// caPhase describes the progress of a replacement.
+// caPhase describes the progress of a CA rotation.
 func caPhase(a api.Authority) string {
 	text := map[string]string{
 		string(fsm.CAAsked):  "a new authority is being created",
-		string(fsm.CATrust):  "phase 1 of 3: the nodes learn to trust the new authority",
+		string(fsm.CATrust):  "phase 1 of 3: the nodes start trusting the new authority",
 		string(fsm.CAIssue):  "phase 2 of 3: the nodes get certificates from the new authority",
-		string(fsm.CARetire): "phase 3 of 3: the nodes forget the old authority",
+		string(fsm.CARetire): "phase 3 of 3: the nodes stop trusting the old authority",
 		string(fsm.CADone):   "the authority was replaced",
 	}[a.Phase]
 	if len(a.Waits) == 0 {
@@ -85,7 +89,7 @@ func caPhase(a api.Authority) string {
 	return text + "; waiting for " + strings.Join(names, ", ")
 }
 
-const seeCA = "usher ca show shows its progress, and which nodes it waits for"
+const seeCA = "run usher ca show to see the rotation's progress and which nodes it is waiting for"
 
 func (c *call) caRotate() error {
 	if err := c.confirm("replace the cluster's certificate authority"); err != nil {
@@ -104,7 +108,7 @@ func (c *call) caRotate() error {
 			return a.Phase == string(fsm.CADone), nil
 		})
 		if err != nil {
-			return unlessInterrupted(err, "the cluster continues by itself", seeCA)
+			return unlessInterrupted(err, "the rotation continues in the cluster", seeCA)
 		}
 	}
 	return c.caPrint(a)

@@ -16,30 +16,31 @@ import (
 
 func (p *program) catalogueCommand() *cli.Command {
 	return &cli.Command{
-		Name: "catalogue", Usage: "say how the portal shows documents",
+		Name: "catalogue", Usage: "set how documents appear in the portal",
 		Description: "The portal is the page on which users find their documents. See docs/portal.md.",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the documents with titles, categories and pictures", Action: p.action(exactly(0), (*call).catalogueList)},
 			{
-				Name: "set", Usage: "describe a document", ArgsUsage: "DOCUMENT",
-				Description: "For example:\n  usher catalogue set sales --title 'Sales today' --category Finance\nWhat you do not name stays as it is.",
+				Name: "set", Usage: "set a document's title, description, category or picture", ArgsUsage: "DOCUMENT",
+				Description: "For example:\n  usher catalogue set sales --title 'Sales today' --category Finance\nOmitted flags keep their values.",
 				Flags: []cli.Flag{
-					stringFlag("title", "TEXT", "what users read in place of the document's name"),
-					stringFlag("text", "TEXT", "a line about it"),
-					stringFlag("category", "TEXT", "under which users find it"),
+					stringFlag("title", "TEXT", "title to show instead of the document's name"),
+					stringFlag("text", "TEXT", "one-line description"),
+					stringFlag("category", "TEXT", "category under which the portal lists the document"),
 					stringFlag("picture", "FILE", "PNG, JPEG, GIF or WebP of at most 32 KiB; '' removes it"),
-					boolFlag("hidden", "leave it out of the portal; it opens all the same. --hidden=false shows it again"),
+					boolFlag("hidden", "hide the document in the portal, although users can still open it; --hidden=false shows it again"),
 				},
 				Action: p.action(exactly(1), (*call).catalogueSet),
 			},
 			{
-				Name: "import", Usage: "describe many documents", ArgsUsage: "FILE",
-				Description: "FILE is what usher catalogue list --output json prints; - is standard input. Pictures, and documents that it does not name, stay as they are.",
-				Action:      p.action(exactly(1), (*call).catalogueImport),
+				Name: "import", Usage: "import catalogue entries from a file", ArgsUsage: "FILE",
+				Description: "FILE has the format of usher catalogue list --output json; - is standard input. The import does not " +
+					"change pictures, or documents that are not in the file.",
+				Action: p.action(exactly(1), (*call).catalogueImport),
 			},
 			{
-				Name: "remove", Usage: "forget what was said of a document", ArgsUsage: "DOCUMENT",
-				Description: "The portal goes on to show it by its name if tasks, libraries or engines name it.",
+				Name: "remove", Usage: "remove a document's catalogue entry", ArgsUsage: "DOCUMENT",
+				Description: "The portal still lists the document by its name if a task, library or engine refers to it.",
 				Action:      p.action(exactly(1), (*call).catalogueRemove),
 			},
 		},
@@ -104,7 +105,7 @@ func (c *call) catalogueSet() error {
 	})
 }
 
-// catalogueChange reads the picture, and checks it before the cluster is asked.
+// catalogueChange reads and validates the file in --picture before any request is sent.
 func (c *call) catalogueChange() (api.CatalogueChange, error) {
 	const flag = "picture"
 	change := api.CatalogueChange{}
@@ -121,15 +122,15 @@ func (c *call) catalogueChange() (api.CatalogueChange, error) {
 	case err != nil:
 		return change, err
 	case len(b) > fsm.MaxPictureBytes:
-		return change, failed("make it smaller: 320 pixels are wide enough", "%s has %d bytes, and a picture may have %d", path, len(b), fsm.MaxPictureBytes)
+		return change, failed("use a smaller image; a width of 320 pixels is enough", "%s is too large: it has %d bytes, and the limit for a picture is %d", path, len(b), fsm.MaxPictureBytes)
 	case fsm.PictureType(b) == "":
-		return change, failed("save it as PNG, JPEG, GIF or WebP", "%s is no picture that browsers show", path)
+		return change, failed("save it as PNG, JPEG, GIF or WebP", "%s is not in a supported image format", path)
 	}
 	*change.Picture = b
 	return change, nil
 }
 
-// maxCatalogueFile has room for as many entries as there can be.
+// maxCatalogueFile is the size limit of an import in bytes. It is enough for a full catalogue.
 const maxCatalogueFile = 32 << 20
 
 func (c *call) catalogueImport() error {
@@ -154,19 +155,19 @@ func (c *call) catalogueImport() error {
 			return c.api.PutCatalogueEntry(ctx, e.Document, api.CatalogueChange{CatalogueSpec: e.CatalogueSpec})
 		})
 		if err != nil {
-			return fmt.Errorf("%s, after %d of %s: %w", c.arg(0), i, plural(len(all.Items), "document"), err)
+			return fmt.Errorf("%s: import stopped after %d of %s: %w", c.arg(0), i, plural(len(all.Items), "document"), err)
 		}
 	}
-	return c.emit(c.cli, all, func(o *printer) { o.line("%s described", plural(len(all.Items), "document")) })
+	return c.emit(c.cli, all, func(o *printer) { o.line("%s updated", plural(len(all.Items), "document")) })
 }
 
-// readCatalogue reads what catalogueList prints for programs.
+// readCatalogue reads a file in the format of usher catalogue list --output json.
 func (c *call) readCatalogue(path string) (all api.List[api.CatalogueEntry], err error) {
 	text, err := c.readImport(path, maxCatalogueFile)
 	if err != nil {
 		return all, err
 	}
-	const next = "write it as usher catalogue list --output json does"
+	const next = "use the format of usher catalogue list --output json"
 	if err := json.Unmarshal(text, &all); err != nil {
 		return all, importError(path, next, err)
 	}
@@ -175,7 +176,7 @@ func (c *call) readCatalogue(path string) (all api.List[api.CatalogueEntry], err
 	}
 	for i, e := range all.Items {
 		if e.Document == "" {
-			return all, failed(next, "%s: entry %d names no document", path, i+1)
+			return all, failed(next, "%s: entry %d has no document name", path, i+1)
 		}
 	}
 	return all, nil
@@ -192,5 +193,5 @@ func (c *call) catalogueRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, e, func(o *printer) { o.line("the catalogue says nothing of %s any more", e.Document) })
+	return c.emit(c.cli, e, func(o *printer) { o.line("removed %s from the catalogue", e.Document) })
 }

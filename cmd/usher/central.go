@@ -11,12 +11,12 @@ import (
 
 func (p *program) centralCommand() *cli.Command {
 	return &cli.Command{
-		Name: "central", Usage: "show and move the central role",
+		Name: "central", Usage: "show or change which node is central",
 		Subcommands: []*cli.Command{
 			{Name: "show", Usage: "show which node is central", Action: p.action(exactly(0), (*call).centralShow)},
 			{
-				Name: "move", Usage: "move the central role to another server", ArgsUsage: "[NODE]",
-				Description: "Without a node the cluster chooses one. Sessions are not affected.",
+				Name: "move", Usage: "move the central role to another voter", ArgsUsage: "[NODE]",
+				Description: "If you omit NODE, the cluster chooses one. Sessions are not affected.",
 				Action:      p.action(between(0, 1), (*call).centralMove),
 			},
 		},
@@ -44,5 +44,5 @@ func (c *call) centralMove() error {
 		return unlessInterrupted(err, "the central role may still move", "usher central show")
 	}
 	g.done()
-	return c.emit(c.cli, r, func(o *printer) { o.line("%s is central", refName(r.Node, "nobody yet")) })
+	return c.emit(c.cli, r, func(o *printer) { o.line("%s is central", refName(r.Node, "no node")) })
 }

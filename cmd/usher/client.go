@@ -19,7 +19,8 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-// connect makes a client for the admin API that the command line selects.
+// connect returns a client for the admin API. If the user gave neither an address nor a token, it prefers the saved login to the
+// local agent.
 func (p *program) connect(ctx context.Context, c *cli.Context) (*api.Client, error) {
 	if p.address(c) == "" && !p.hasToken(c) {
 		switch l, err := p.savedLogin(); {
@@ -27,7 +28,7 @@ func (p *program) connect(ctx context.Context, c *cli.Context) (*api.Client, err
 			return nil, err
 		case l != nil && l.holds(p.now()):
 			return p.client(ctx, c, l.Address, false)
-		case l != nil: // the local agent may belong to another cluster, or grant more rights
+		case l != nil: // Do not fall back to the local agent: it may belong to another cluster, or grant more rights.
 			return nil, &failure{
 				exitDenied, fmt.Errorf("your login at %s has expired", printable(l.Address)),
 				"usher login " + printable(l.Address) + ", or usher logout to use the agent on this machine",
@@ -37,7 +38,7 @@ func (p *program) connect(ctx context.Context, c *cli.Context) (*api.Client, err
 	return p.connectHere(ctx, c)
 }
 
-// connectHere is connect for what is about this machine: it does not matter that the user has logged in elsewhere.
+// connectHere is like connect, but never takes the address from a saved login. It is for commands that act on this machine.
 func (p *program) connectHere(ctx context.Context, c *cli.Context) (*api.Client, error) {
 	if address := p.address(c); address != "" {
 		return p.client(ctx, c, address, false)
@@ -45,7 +46,7 @@ func (p *program) connectHere(ctx context.Context, c *cli.Context) (*api.Client,
 	return p.client(ctx, c, p.ownAddress(c), true)
 }
 
-// client makes a client for an address. found: the command line did not name it.
+// client returns a client for address. found reports that the address is the local agent's, and was not given by the user.
 func (p *program) client(ctx context.Context, c *cli.Context, address string, found bool) (*api.Client, error) {
 	token, err := p.token(ctx, c, found)
 	if err != nil {
@@ -60,12 +61,12 @@ func (p *program) client(ctx context.Context, c *cli.Context, address string, fo
 	}
 	client, err := api.NewClient(api.ClientConfig{Address: address, Token: token, UserAgent: "usher/" + p.build.Version})
 	if err != nil {
-		return nil, &failure{exitUsage, err, "give unix:/path, http://host:port or https://host:port with --address or USHER_ADDRESS"}
+		return nil, &failure{exitUsage, err, "set --address or USHER_ADDRESS to unix:/path, http://host:port or https://host:port"}
 	}
 	return client, nil
 }
 
-// address is the address that the operator gave; "" for none.
+// address returns the value of --address or USHER_ADDRESS, or "" if neither is set.
 func (p *program) address(c *cli.Context) string {
 	if a := c.String("address"); a != "" {
 		return a
@@ -74,7 +75,7 @@ func (p *program) address(c *cli.Context) string {
 	return a
 }
 
-// ownAddress is the admin API of this machine's agent: its socket if there is one, else where it listens.
+// ownAddress returns the address of the local agent's admin API: its Unix socket if that exists, and otherwise its TCP address.
 func (p *program) ownAddress(c *cli.Context) string {
 	cfg := p.ownConfig(c)
 	system := p.systemSocket
@@ -82,7 +83,7 @@ func (p *program) ownAddress(c *cli.Context) string {
 		return "unix:" + path
 	}
 	if _, err := os.Stat(system); errors.Is(err, fs.ErrPermission) && !p.hasToken(c) {
-		return "unix:" + system // to be refused there, and told of sudo, not asked for a token
+		return "unix:" + system // the permission error suggests sudo, whereas TCP would ask for a token
 	}
 	if address := listenAddress(cfg); address != "" {
 		return address
@@ -90,7 +91,7 @@ func (p *program) ownAddress(c *cli.Context) string {
 	return "http://" + net.JoinHostPort("127.0.0.1", config.DefaultAPIPort)
 }
 
-// findSocket is the first of these paths at which there is a socket; "" for none.
+// findSocket returns the first path that is a socket, or "" if none is.
 func findSocket(paths ...string) string {
 	for _, path := range paths {
 		if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeSocket != 0 {
@@ -106,7 +107,7 @@ func (p *program) hasToken(c *cli.Context) bool {
 	return value != "" || c.String("token-file") != ""
 }
 
-// listenAddress is where an agent with this configuration serves its admin API over TCP; "" for nowhere.
+// listenAddress returns the URL of the admin API that cfg configures, or "" if the API does not listen on TCP.
 func listenAddress(cfg config.Config) string {
 	switch {
 	case cfg.API.Listen == "":
@@ -117,8 +118,9 @@ func listenAddress(cfg config.Config) string {
 	return "http://" + cfg.API.Listen
 }
 
-// token finds the caller's token; a socket needs none. The first admin's file is only used for this
-// machine's own agent: a token must not go anywhere that its owner did not name.
+// token returns the caller's API token, or "" if there is none (a socket needs none). It falls back to the admin token in the data
+// directory only if own is true, meaning that the request goes to the local agent: that token must not be sent anywhere else unless
+// its owner asks for it.
 func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, error) {
 	value, _ := p.env("USHER_TOKEN")
 	where := "USHER_TOKEN"
@@ -141,7 +143,7 @@ func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, 
 		}
 	}
 	if err != nil {
-		return "", &failure{exitDenied, fmt.Errorf("API token: %w", err), "give the file of an API token with --token-file, or set USHER_TOKEN"}
+		return "", &failure{exitDenied, fmt.Errorf("API token: %w", err), "pass a file that contains an API token with --token-file, or set USHER_TOKEN"}
 	}
 	if _, err := pki.ParseAPIToken(text); err != nil {
 		return "", &failure{exitDenied, fmt.Errorf("API token in %s: %w", where, err), "copy the token again, or create one on a node with usher token create"}
@@ -149,13 +151,13 @@ func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, 
 	return text, nil
 }
 
-// action wraps the function of a command that needs the admin API and a context that an interrupt
-// cancels.
+// action adapts a command that uses the admin API to the flag library. It checks the number of arguments, connects, and calls do
+// with a context that an interrupt cancels.
 func (p *program) action(want arity, do func(*call) error) cli.ActionFunc {
 	return p.actionBy(p.connect, want, do)
 }
 
-// actionHere is action for what is about this machine.
+// actionHere is like action, but does not connect to the cluster of a saved login. It is for commands that act on this machine.
 func (p *program) actionHere(want arity, do func(*call) error) cli.ActionFunc {
 	return p.actionBy(p.connectHere, want, do)
 }
@@ -176,20 +178,20 @@ func (p *program) actionBy(connect func(context.Context, *cli.Context) (*api.Cli
 	}
 }
 
-// call is one command that uses the admin API.
+// call holds the state of one running command that uses the admin API.
 type call struct {
 	*program
 	cli *cli.Context
 	api *api.Client
-	ctx context.Context // cancelled by an interrupt
+	ctx context.Context // canceled by an interrupt
 }
 
-// withTimeout is ctx with the deadline for one API call.
+// withTimeout derives a context that expires after --timeout.
 func (c *call) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, c.cli.Duration("timeout"))
 }
 
-// callAPI makes one API call within the deadline.
+// callAPI makes one API request, limited by --timeout.
 func callAPI[T any](c *call, f func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := c.withTimeout()
 	defer cancel()
@@ -217,7 +219,7 @@ func (p *program) untilSignal(parent context.Context) (context.Context, context.
 // lister is a client method that lists a collection.
 type lister[T any] func(context.Context, ...api.Option) (api.List[T], error)
 
-// listAll reads a whole collection; an empty one is [] in JSON, not null.
+// listAll fetches all pages of a collection. Items is never nil, so that an empty collection is [] in JSON.
 func listAll[T any](c *call, list lister[T]) (api.List[T], error) {
 	return callAPI(c, func(ctx context.Context) (api.List[T], error) {
 		l, err := api.All(ctx, list)
@@ -233,14 +235,14 @@ func withFilter[F, T any](list func(context.Context, F, ...api.Option) (api.List
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) { return list(ctx, f, opts...) }
 }
 
-// withOption is a lister that always has the option.
+// withOption returns a lister that adds o to every request.
 func withOption[T any](list lister[T], o api.Option) lister[T] {
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
 		return list(ctx, append(opts[:len(opts):len(opts)], o)...)
 	}
 }
 
-// newestItems reads at most n items of a list that starts with the newest.
+// newestItems fetches the first n items of a list that is sorted newest first.
 func newestItems[T any](c *call, n int, list lister[T]) (api.List[T], error) {
 	return callAPI(c, func(ctx context.Context) (api.List[T], error) {
 		l, err := list(ctx, api.Page(n, ""))
@@ -251,7 +253,7 @@ func newestItems[T any](c *call, n int, list lister[T]) (api.List[T], error) {
 	})
 }
 
-// pollUntil calls look at intervals until it reports that it is over.
+// pollUntil calls check at the polling interval until it returns true or an error, or the command is interrupted.
 func (c *call) pollUntil(look func(*progress) (over bool, err error)) error {
 	g := &progress{p: c.program}
 	defer g.done()
@@ -270,7 +272,8 @@ func (c *call) pollUntil(look func(*progress) (over bool, err error)) error {
 	}
 }
 
-// unlessInterrupted explains an interrupt during pollUntil: what the command waited for goes on in the cluster.
+// unlessInterrupted returns err, unless it is a cancellation. In that case it returns an error that tells the user that the
+// operation continues in the cluster.
 func unlessInterrupted(err error, goesOn, next string) error {
 	if errors.Is(err, context.Canceled) {
 		return &failure{exitFailed, errors.New("interrupted: " + goesOn), next}
@@ -280,7 +283,7 @@ func unlessInterrupted(err error, goesOn, next string) error {
 
 func isSocket(address string) bool { return strings.HasPrefix(address, "unix:") }
 
-// connectTo connects to the agent of a configuration, unless the command line names another one.
+// connectTo connects to the agent that cfg configures, unless the user gave an address.
 func (p *program) connectTo(ctx context.Context, c *cli.Context, cfg config.Config) (*api.Client, error) {
 	if p.address(c) != "" {
 		return p.connectHere(ctx, c)
@@ -294,7 +297,7 @@ func (p *program) connectTo(ctx context.Context, c *cli.Context, cfg config.Conf
 	return p.connectHere(ctx, c)
 }
 
-// isCode reports whether the API refused with this code.
+// isCode reports whether err is an API error with the given code.
 func isCode(err error, code api.Code) bool {
 	var p *api.Problem
 	return errors.As(err, &p) && p.Code == code

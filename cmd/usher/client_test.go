@@ -78,7 +78,7 @@ func TestToken(t *testing.T) {
 		args  []string
 		vars  map[string]string
 		stdin string
-		own   bool // write it as the data directory's admin.token
+		own   bool // write the token to admin.token in the data directory
 		want  string
 		code  int
 		says  string
@@ -94,7 +94,7 @@ func TestToken(t *testing.T) {
 		{name: "another file", args: []string{"--token-file", "client_test.go"}, code: exitDenied, says: "over 4096 bytes"},
 		{name: "a bad file", args: []string{"--token-file", "testdata/settings.json"}, code: exitDenied, says: "API token in testdata/settings.json: "},
 		{name: "no file", args: []string{"--token-file", file + ".absent"}, code: exitDenied, says: "no such file"},
-		// The first admin's token must not go to an address that was named.
+		// The admin token in the data directory must not be sent to an address that the user specified.
 		{name: "own token stays here", own: true, want: ""},
 	}
 	for _, tt := range tests {

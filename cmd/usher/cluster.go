@@ -13,12 +13,15 @@ import (
 
 func (p *program) clusterCommand() *cli.Command {
 	return &cli.Command{
-		Name: "cluster", Usage: "rename the cluster, show its certificate authority",
+		Name: "cluster", Usage: "rename the cluster, or print its CA certificates",
 		Subcommands: []*cli.Command{
 			{
-				Name: "ca", Usage: "print the certificates of the cluster's authority (PEM)",
-				Description: "For load balancers and machines that must trust doors with --door-tls internal. The authority certifies addresses, and names below its own: door.CLUSTER-ID.usher for all doors, and NODE.door.CLUSTER-ID.usher for each. It cannot certify other host names, so trusting it does not affect other sites.",
-				Action:      p.action(exactly(0), (*call).clusterCA),
+				Name: "ca", Usage: "print the cluster's CA certificates (PEM)",
+				Description: "Install these on load balancers and other machines that must trust doors with --door-tls internal. The " +
+					"CA can certify only IP addresses and names in its own domain: door.CLUSTER-ID.usher for all doors, and " +
+					"NODE.door.CLUSTER-ID.usher for each one. It cannot certify other host names, so trusting it does not " +
+					"affect other sites.",
+				Action: p.action(exactly(0), (*call).clusterCA),
 			},
 			{
 				Name: "rename", Usage: "rename the cluster", ArgsUsage: "NAME",
@@ -34,13 +37,13 @@ func (c *call) clusterRename() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, row, func(o *printer) { o.line("the cluster is called %s", row.Name) })
+	return c.emit(c.cli, row, func(o *printer) { o.line("the cluster is now named %s", row.Name) })
 }
 
 // authority is what cluster ca prints as JSON.
 type authority struct {
 	Cluster      string   `json:"cluster"`   // UUID
-	DoorName     string   `json:"door_name"` // in the certificate of every door
+	DoorName     string   `json:"door_name"` // the host name that every door's certificate contains
 	Fingerprints []string `json:"fingerprints"`
 	Authorities  []string `json:"authorities"` // PEM
 }
@@ -51,7 +54,7 @@ func (c *call) clusterCA() error {
 		return err
 	}
 	if len(row.Authorities) == 0 {
-		return errors.New("the agent that answered is too old for this")
+		return errors.New("the agent is too old to return the CA certificates; upgrade it")
 	}
 	out := authority{row.ID, transport.DoorName(row.ID), row.Fingerprints, row.Authorities}
 	return c.emit(c.cli, out, func(o *printer) {

@@ -16,13 +16,13 @@ import (
 // line is a parsed command line.
 type line struct {
 	path   []*cli.Command // the command and its parents, from the root
-	global []string       // flags of the program, as --name=value
+	global []string       // global flags, as --name=value
 	local  []string       // flags of the command
 	args   []string
 	help   bool
 }
 
-// argv is the line in the order that the flag library needs.
+// argv returns the command line in the order that the flag library requires.
 func (l line) argv() []string {
 	out := append([]string{"usher"}, l.global...)
 	for _, c := range l.path {
@@ -35,8 +35,8 @@ func (l line) argv() []string {
 	return out
 }
 
-// parseLine parses a command line. Flags may stand anywhere after their command, global flags
-// anywhere at all; "--" ends them. Errors about unknown commands and flags suggest the likely one.
+// parseLine parses a command line. A command's flags may appear anywhere after it, and global flags anywhere at all; "--" ends the
+// flags. Errors for unknown commands and flags suggest the closest match.
 func parseLine(globals []cli.Flag, commands []*cli.Command, args []string) (line, error) {
 	a := lineParser{globals: globals, commands: commands, rest: args}
 	for len(a.rest) > 0 {
@@ -63,11 +63,11 @@ func parseLine(globals []cli.Flag, commands []*cli.Command, args []string) (line
 type lineParser struct {
 	line
 	globals  []cli.Flag
-	commands []*cli.Command // possible next words
+	commands []*cli.Command // the commands that may come next
 	rest     []string
 }
 
-// parseWord takes the name of a command or an argument.
+// parseWord consumes a command name or a positional argument.
 func (a *lineParser) parseWord(word string) error {
 	if len(a.commands) == 0 {
 		a.args = append(a.args, word)
@@ -123,7 +123,7 @@ func (a *lineParser) parseFlag(word string) error {
 	return nil
 }
 
-// checkValue refuses values that the flag library could not parse.
+// checkValue rejects a value that the flag library would fail to parse.
 func checkValue(f cli.Flag, name, value string) error {
 	var err error
 	next := ""
@@ -133,18 +133,18 @@ func checkValue(f cli.Flag, name, value string) error {
 		next = "write " + name + " or " + name + "=false"
 	case *cli.IntFlag, *cli.IntSliceFlag:
 		_, err = strconv.Atoi(value)
-		next = "give a whole number"
+		next = "use a whole number"
 	case *cli.DurationFlag:
 		_, err = time.ParseDuration(value)
 		next = "write it like 500ms, 30s or 1h30m"
 	}
 	if err != nil {
-		return usage(next, "%s: %q cannot be used", name, value)
+		return usage(next, "%s: invalid value %q", name, value)
 	}
 	return nil
 }
 
-// flags are the flags of the last command named.
+// flags returns the flags of the innermost command parsed so far.
 func (a *lineParser) flags() []cli.Flag {
 	if len(a.path) == 0 {
 		return nil
@@ -178,7 +178,7 @@ func (a *lineParser) unknownFlag(name, word string) error {
 	return usage(next, "%s has no flag %s", commandName(a.path), typed)
 }
 
-// takesValue reports whether something that looks like a flag may be a setting's value.
+// takesValue reports whether the command's last argument is a setting's value, which may look like a flag.
 func (a *lineParser) takesValue() bool {
 	return len(a.path) > 0 && strings.HasSuffix(a.path[len(a.path)-1].ArgsUsage, " VALUE")
 }
@@ -201,7 +201,7 @@ func missingCommand(c *cli.Command) error {
 	for _, sub := range c.Subcommands {
 		names = append(names, sub.Name)
 	}
-	return usage("say which: "+strings.Join(names, ", "), "usher %s is a group of commands", c.Name)
+	return usage("add a subcommand: "+strings.Join(names, ", "), "usher %s is a group of commands", c.Name)
 }
 
 func commandName(path []*cli.Command) string {
@@ -212,7 +212,7 @@ func commandName(path []*cli.Command) string {
 	return name
 }
 
-// stringFlag makes a flag whose usage starts with the name of its value in back quotes: see flagHelp.
+// stringFlag returns a string flag. value is the placeholder that the help shows, such as FILE; see flagHelp.
 func stringFlag(name, value, usage string) *cli.StringFlag {
 	return &cli.StringFlag{Name: name, Usage: "`" + value + "` " + usage}
 }
@@ -232,7 +232,7 @@ func durationFlag(name, usage string) *cli.DurationFlag {
 	return &cli.DurationFlag{Name: name, Usage: "`DURATION` " + usage}
 }
 
-// inRange makes values outside of lo to hi usage errors, before anything is sent.
+// inRange makes f reject values below lo or above hi with a usage error, before any request is sent.
 func inRange(f *cli.IntFlag, lo, hi int) *cli.IntFlag {
 	f.Action = func(_ *cli.Context, v int) error {
 		if v < lo || v > hi {
@@ -243,7 +243,7 @@ func inRange(f *cli.IntFlag, lo, hi int) *cli.IntFlag {
 	return f
 }
 
-// durationInRange is inRange for durations, from a second up.
+// durationInRange makes f reject durations below one second or above hi.
 func durationInRange(f *cli.DurationFlag, hi time.Duration) *cli.DurationFlag {
 	f.Action = func(_ *cli.Context, v time.Duration) error {
 		if v < time.Second || v > hi {
@@ -254,13 +254,13 @@ func durationInRange(f *cli.DurationFlag, hi time.Duration) *cli.DurationFlag {
 	return f
 }
 
-// yesFlag is for commands that cannot be undone.
-func yesFlag() cli.Flag { return boolFlag("yes", "do not ask") }
+// yesFlag returns --yes, which skips the confirmation of a command that cannot be undone.
+func yesFlag() cli.Flag { return boolFlag("yes", "do not ask for confirmation") }
 
-// configFlags are flags for all fields of the configuration, or for those named.
+// configFlags returns --config and the flags for the named fields of the node configuration, or for all fields if none is named.
 func configFlags(only ...string) []cli.Flag {
 	flags := []cli.Flag{stringFlag("config", "FILE", "configuration file (YAML); by default "+defaultConfigFile+", if it exists and no --data-dir is given [$USHER_CONFIG]")}
-	defaults := config.Defaults(config.Facts{}) // those that are the same on every machine
+	defaults := config.Defaults(config.Facts{}) // only the defaults that do not depend on the machine
 	for _, f := range config.Fields() {
 		if len(only) > 0 && !slices.Contains(only, f.Flag) {
 			continue
@@ -287,7 +287,7 @@ func configFlags(only ...string) []cli.Flag {
 
 // arity is how many arguments a command takes.
 type arity struct {
-	min, max int // max -1: any number
+	min, max int // a max of -1 means no limit
 }
 
 func exactly(n int) arity { return arity{n, n} }
@@ -301,15 +301,15 @@ func (a arity) check(c *cli.Context) error {
 	case n < a.min:
 		return usage("write "+name+" "+c.Command.ArgsUsage, "%s is missing", missingArgument(c.Command.ArgsUsage, n))
 	case a.max >= 0 && n > a.max:
-		return usage("see "+name+" --help", "%q is one argument too many", c.Args().Get(a.max))
+		return usage("see "+name+" --help", "unexpected argument %q", c.Args().Get(a.max))
 	}
-	if n > 0 && c.Args().First() == "" { // an unset variable of a script
+	if n > 0 && c.Args().First() == "" { // probably an unset variable in a script
 		return usage("write "+name+" "+c.Command.ArgsUsage, "%s is empty", missingArgument(c.Command.ArgsUsage, 0))
 	}
 	return nil
 }
 
-// missingArgument is the n-th word of a usage such as "NODE [REASON]".
+// missingArgument returns the name of argument n, counted from 0, in a usage string such as "NODE [REASON]".
 func missingArgument(usage string, n int) string {
 	words := strings.Fields(usage)
 	if n >= len(words) {

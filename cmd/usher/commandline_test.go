@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Flags may stand anywhere after their command, global flags anywhere.
+// A command's flags may appear anywhere after it, and global flags anywhere at all.
 func TestParseLine(t *testing.T) {
 	f := newFixture(t)
 	tests := map[string]string{

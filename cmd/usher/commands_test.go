@@ -22,7 +22,7 @@ func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 	return strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API")
 }
 
-// Every command that uses the API, with its output as a table and as JSON.
+// TestCommandsGolden checks the table and JSON output of every command that uses the API.
 func TestCommandsGolden(t *testing.T) {
 	imports := filepath.Join(t.TempDir(), "settings.yaml")
 	if err := os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600); err != nil {
@@ -36,7 +36,7 @@ func TestCommandsGolden(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
 			people := runCommand(t, f, api, tt.args...)
-			api.fill() // begin anew: some answers come in an order
+			api.fill() // reset the fake, because some responses are sequences
 			programs := runCommand(t, f, api, append(tt.args, "--output", "json")...)
 			if out := f.out.String(); !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
@@ -46,7 +46,8 @@ func TestCommandsGolden(t *testing.T) {
 	}
 	// Every command must be tested.
 	f := newFixture(t)
-	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true, // see their own tests
+	// these have their own tests
+	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true,
 		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true, "snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"license keygen": true, "license sign": true}
 	for _, c := range f.commands() {
@@ -58,7 +59,7 @@ func TestCommandsGolden(t *testing.T) {
 	}
 }
 
-// commandLine is a command line for a healthy cluster.
+// commandLine is a test case that runs against a healthy cluster.
 type commandLine struct {
 	name string
 	args []string
@@ -262,7 +263,7 @@ func TestTheAuthorityIsPrintedAsPEM(t *testing.T) {
 	}
 }
 
-// errorCase is a command line and the API's unusual answers.
+// errorCase is a command line together with the API responses that make it fail.
 type errorCase struct {
 	name string
 	args []string
@@ -280,7 +281,7 @@ func TestErrorsGolden(t *testing.T) {
 	}
 }
 
-// fileMistakes are those with libraries and their files.
+// fileMistakes returns the error cases for libraries and files.
 func fileMistakes() []errorCase {
 	const at = "/v1/libraries/documents"
 	nothing := func(*fakeAPI) {}
@@ -329,7 +330,7 @@ func fileMistakes() []errorCase {
 	}
 }
 
-// refusals are errors that any command may get.
+// refusals returns the cases for API errors that any command may receive.
 func refusals() []errorCase {
 	return []errorCase{
 		{"no-quorum", []string{"setting", "set", "door.show_node", "true"}, func(a *fakeAPI) {
@@ -419,7 +420,7 @@ func refusals() []errorCase {
 	}
 }
 
-// mistakes are errors that the commands for draining, sessions and imports find themselves.
+// mistakes returns the cases for errors that the drain, session and import commands detect themselves.
 func mistakes() []errorCase {
 	return []errorCase{
 		{"drain-undone", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
@@ -433,7 +434,7 @@ func mistakes() []errorCase {
 			a.on("GET /v1/nodes/"+string(id1), drained(nil), lost)
 		}},
 		{"drain-behind", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
-			a.on("GET /v1/nodes/"+string(id1), node1()) // as it was before
+			a.on("GET /v1/nodes/"+string(id1), node1()) // the node's state from before the drain
 		}},
 		{"drain-unheard", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
 			a.on("GET /v1/nodes/"+string(id1), drained(&api.Count{Revision: drainedAt - 1}))
@@ -443,7 +444,7 @@ func mistakes() []errorCase {
 		}},
 		{"session-ambiguous", []string{"session", "show", "e8de93a0"}, func(a *fakeAPI) {
 			l := sessions()
-			l.Items = append(l.Items, l.Items[0], l.Items[0]) // one of them twice, as when it moves
+			l.Items = append(l.Items, l.Items[0], l.Items[0]) // one session is listed twice, as it is during a move
 			l.Items[1].ID = sid2
 			a.on("GET /v1/sessions", l)
 		}},
@@ -471,7 +472,7 @@ func mistakes() []errorCase {
 	}
 }
 
-// Without a quorum the output says so first.
+// Without a quorum, the output begins with a warning.
 func TestStaleGolden(t *testing.T) {
 	for name, args := range map[string][]string{"status": {"status"}, "node-list": {"node", "list"}, "session-list": {"session", "list"}} {
 		t.Run(name, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 func (p *program) completionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "completion", Usage: "print a script that completes commands and flags in a shell", ArgsUsage: "bash|zsh|fish",
+		Name: "completion", Usage: "print a shell completion script", ArgsUsage: "bash|zsh|fish",
 		Description: "For example:\n  source <(usher completion bash)\n  source <(usher completion zsh)\n  usher completion fish | source",
 		Action: func(c *cli.Context) error {
 			if err := exactly(1).check(c); err != nil {
@@ -23,12 +23,12 @@ func (p *program) completionCommand() *cli.Command {
 			case "bash":
 				script = bashScript(words)
 			case "zsh":
-				// zsh reads bash's completions; the words are the same.
+				// zsh can use the bash script through bashcompinit.
 				script = "autoload -U +X compinit && compinit -u\nautoload -U +X bashcompinit && bashcompinit\n" + bashScript(words)
 			case "fish":
 				script = fishScript(words)
 			default:
-				return usage("choose bash, zsh or fish", "there is no script for %q", shell)
+				return usage("choose bash, zsh or fish", "there is no completion script for the shell %q", shell)
 			}
 			_, err := io.WriteString(p.stdout, script)
 			return err
@@ -36,16 +36,16 @@ func (p *program) completionCommand() *cli.Command {
 	}
 }
 
-// completionEntry is what may follow a command: its subcommands or its flags.
+// completionEntry lists the subcommands and flags that may follow a command.
 type completionEntry struct {
-	path  []string // from the program's first command on
+	path  []string // the command's words, without the leading "usher"
 	next  []completionWord
 	flags []completionWord
 }
 
 type completionWord struct{ name, help string }
 
-// completions lists the whole command tree, the program itself first.
+// completions returns an entry for every visible command. The first entry is for usher itself.
 func completions(globals []cli.Flag, commands []*cli.Command) []completionEntry {
 	root := completionEntry{next: commandNames(commands), flags: flagNames(globals)}
 	out := []completionEntry{root}
@@ -86,8 +86,8 @@ func joinNames(all ...completionWord) string {
 	return strings.Join(out, " ")
 }
 
-// bashScript follows the words of the line down the command tree. After an unknown word it
-// completes file names, bash's own default.
+// bashScript returns the completion script for bash. The script follows the typed words down the command tree. If nothing matches,
+// bash completes file names.
 func bashScript(all []completionEntry) string {
 	var b strings.Builder
 	b.WriteString("_usher() {\n  local path=\"\" word i\n  for ((i = 1; i < COMP_CWORD; i++)); do\n    word=\"${COMP_WORDS[i]}\"\n    case \"$path $word\" in\n")
@@ -110,7 +110,7 @@ func bashScript(all []completionEntry) string {
 	return b.String()
 }
 
-// fishScript tells fish which words may follow which.
+// fishScript returns the completion script for fish.
 func fishScript(all []completionEntry) string {
 	var b strings.Builder
 	for _, c := range all {
@@ -127,7 +127,7 @@ func fishScript(all []completionEntry) string {
 		for _, f := range c.flags {
 			where := fmt.Sprintf(" -n '%s'", condition)
 			if len(c.path) == 0 {
-				where = "" // flags of all commands
+				where = "" // global flags are always offered
 			}
 			fmt.Fprintf(&b, "complete -c usher%s -l %s -d %s\n", where, strings.TrimPrefix(f.name, "--"), fishQuote(f.help))
 		}

@@ -19,14 +19,14 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-// configure builds the configuration of this command line's node from flags, environment, file and defaults; path is
-// the file that was read. An invalid one is returned with the error, for --print-config.
+// configure builds the node configuration from the flags, the environment, the file and the defaults. path is the file that was
+// read. An invalid configuration is returned along with the error, so that --print-config can show it.
 func (p *program) configure(c *cli.Context) (cfg config.Config, origins config.Origins, path string, err error) {
 	path, named := p.configFile(c)
 	file := config.Layer{}
 	if path != "" {
 		if file, err = config.ReadFile(path); err != nil && !named && errors.Is(err, fs.ErrPermission) {
-			return cfg, nil, path, &failure{exitDenied, err, "repeat it with sudo; or, for a node of your own, name its directory with --data-dir"}
+			return cfg, nil, path, &failure{exitDenied, err, "run the command with sudo; or, to use a node that you own, specify its directory with --data-dir"}
 		} else if err != nil {
 			return cfg, nil, path, configFileError(err)
 		}
@@ -35,8 +35,8 @@ func (p *program) configure(c *cli.Context) (cfg config.Config, origins config.O
 	return cfg, origins, path, err
 }
 
-// nodeConfig is configure for commands that work on this machine's node while its agent is stopped. It says which file
-// it took if nobody named one.
+// nodeConfig loads the configuration for commands that work on the local node while its agent is stopped. If it reads a file that
+// the user did not specify, it prints that file's path.
 func (p *program) nodeConfig(c *cli.Context) (config.Config, error) {
 	cfg, _, path, err := p.configure(c)
 	if _, named := p.configFile(c); err == nil && path != "" && !named {
@@ -45,8 +45,8 @@ func (p *program) nodeConfig(c *cli.Context) (config.Config, error) {
 	return cfg, err
 }
 
-// configFile is the configuration file of this command line's node: the one that was named, or else the installation's.
-// A data directory names another node, which has nothing to do with that one. "" is none.
+// configFile returns the configuration file that the user specified (named is true), or else the installed one, or "". If the user
+// specified a data directory, the installed file is not used, because it belongs to a different node.
 func (p *program) configFile(c *cli.Context) (path string, named bool) {
 	if path = c.String("config"); path == "" {
 		path, _ = p.env("USHER_CONFIG")
@@ -60,8 +60,8 @@ func (p *program) configFile(c *cli.Context) (path string, named bool) {
 	return p.installedConfig(), false
 }
 
-// installedConfig is the file that install.sh wrote; "" if there is none. One behind a directory that this user may not
-// enter counts.
+// installedConfig returns the path of the configuration file that install.sh wrote, or "" if there is none. If this user may not
+// look into its directory, the file is assumed to exist.
 func (p *program) installedConfig() string {
 	if p.defaultConfig == "" {
 		return ""
@@ -77,10 +77,10 @@ func configFileError(err error) error {
 	if errors.As(err, &problems) {
 		return err
 	}
-	return permanent("name a file that can be read with --config, or leave it out", "%w", err)
+	return permanent("specify a readable file with --config, or omit the flag", "%w", err)
 }
 
-// givenFlags are the configuration flags on the command line.
+// givenFlags returns the configuration flags that are set on the command line.
 func givenFlags(c *cli.Context) map[string][]string {
 	out := map[string][]string{}
 	for _, f := range config.Fields() {
@@ -97,7 +97,7 @@ func givenFlags(c *cli.Context) map[string][]string {
 	return out
 }
 
-// mergeConfig is config.Merge with all problems of the result.
+// mergeConfig merges the layers and validates the result. The error lists all problems.
 func mergeConfig(layers ...config.Layer) (config.Config, config.Origins, error) {
 	cfg, origins, err := config.Merge(layers...)
 	if err != nil {
@@ -114,7 +114,7 @@ func mergeConfig(layers ...config.Layer) (config.Config, config.Origins, error) 
 	return cfg, origins, nil
 }
 
-// engineProblems are those that only package engine can find.
+// engineProblems validates the engine settings, which package config cannot parse itself.
 func engineProblems(cfg config.Config) config.Problems {
 	var problems config.Problems
 	if !cfg.HasEngines() {
@@ -133,7 +133,7 @@ func engineProblems(cfg config.Config) config.Problems {
 		case err != nil:
 			add(err.Error(), "write --engine http://127.0.0.1:3838, --engine NAME=URL or --engine none")
 		case seen[e.Name]:
-			add("two engines are called "+e.Name, "name them: --engine NAME=URL")
+			add("two engines are named "+e.Name, "give them different names with --engine NAME=URL")
 		}
 		seen[e.Name] = true
 	}
@@ -152,8 +152,9 @@ func engineProblems(cfg config.Config) config.Problems {
 func (p *program) validateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "validate", Usage: "check a configuration file, or a CSV document of the built-in engine", ArgsUsage: "FILE",
-		Description: "Checks a configuration together with the defaults, without flags and environment, and prints all problems at once. Of a CSV document it shows how the engine reads it: encoding, separator, columns.",
-		Action:      p.validateRun,
+		Description: "Checks a configuration file together with the defaults, ignoring flags and the environment, and prints all " +
+			"problems. For a CSV document, it shows the encoding, separator and columns that the engine detects.",
+		Action: p.validateRun,
 	}
 }
 
@@ -162,7 +163,7 @@ type validAnswer struct {
 	File  string `json:"file"`
 	Valid bool   `json:"valid"`
 
-	// Of a document:
+	// The remaining fields are set only for a CSV document.
 	Rows      *int          `json:"rows,omitempty"`
 	Document  string        `json:"document,omitempty"` // the key under which the engine serves it
 	Encoding  string        `json:"encoding,omitempty"`
@@ -196,7 +197,7 @@ func (p *program) validateRun(c *cli.Context) error {
 		}
 		var unread *fs.PathError
 		if errors.As(err, &unread) {
-			return permanent("name a file that can be read", "%w", unread)
+			return permanent("specify a readable file", "%w", unread)
 		}
 		return err
 	}
@@ -208,7 +209,7 @@ func (p *program) validateRun(c *cli.Context) error {
 	})
 }
 
-// documentForm shows how a document was read, because a file can be valid and mean something else.
+// documentForm prints how a CSV document was parsed, because even a valid file may be parsed differently than its author intended.
 func (o *printer) documentForm(a validAnswer) {
 	o.facts("document", a.Document, "encoding", a.Encoding, "separator", strings.ReplaceAll(a.Separator, "\t", "tab"))
 	o.line("")
@@ -231,10 +232,10 @@ func (p *program) checkConfig(path string) error {
 	return checkCertificates(cfg)
 }
 
-// maxDocument is the built-in engine's own default.
+// maxDocument is the built-in engine's default size limit for a document, in bytes.
 const maxDocument = 256 << 20
 
-// checkDocument reads a document as the engine does, and says in the answer how.
+// checkDocument parses a CSV document as the built-in engine would, and records the detected format in a.
 func checkDocument(ctx context.Context, path string, a *validAnswer) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -250,7 +251,7 @@ func checkDocument(ctx context.Context, path string, a *validAnswer) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	if a.Document, err = builtin.DocumentKey(filepath.Base(path)); err != nil {
-		return failed("rename the file", "%s: the engine does not serve it: %w", path, err)
+		return failed("rename the file", "%s: the engine cannot serve a file with this name: %w", path, err)
 	}
 	a.Rows, a.Encoding, a.Separator = &t.Rows, string(t.Encoding), string(t.Separator)
 	for i := range t.Columns {
@@ -263,9 +264,9 @@ func checkDocument(ctx context.Context, path string, a *validAnswer) error {
 // defaultConfigFile is where install.sh puts the configuration.
 const defaultConfigFile = "/etc/usher/usher.yaml"
 
-// fileConfig is the configuration that this machine's agent would have, and its file: the one
-// named, or the one of the installation, even if another data directory is to be examined. An invalid configuration is
-// returned with the error.
+// fileConfig returns the configuration that the local agent would use, and the file that it came from. Unlike configure, it falls
+// back to the installed file even if the user specified a data directory. An invalid configuration is returned along with the
+// error.
 func (p *program) fileConfig(c *cli.Context) (path string, cfg config.Config, err error) {
 	file := config.Layer{}
 	if path, _ = p.configFile(c); path == "" {
@@ -287,8 +288,8 @@ func isConfigFault(err error) bool {
 	return errors.As(err, &problems) || errors.As(err, &f) && f.code == exitPermanent
 }
 
-// ownConfig is enough of the configuration to find this machine's agent. A file that cannot be read counts as none, and
-// invalid values are left for the agent to report.
+// ownConfig loads enough of the configuration to find the local agent. It ignores an unreadable file and invalid values, which the
+// agent reports itself.
 func (p *program) ownConfig(c *cli.Context) config.Config {
 	file := config.Layer{}
 	if path, _ := p.configFile(c); path != "" {

@@ -10,7 +10,8 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-// checkCertificates reads those that are on this machine: the configuration may be for another one.
+// checkCertificates validates the configured TLS certificates and keys. It skips files that it cannot read, because the
+// configuration may be meant for another machine.
 func checkCertificates(cfg config.Config) error {
 	certs, keys := slices.Clone(cfg.Door.TLSCerts), slices.Clone(cfg.Door.TLSKeys)
 	if cfg.API.TLSCert != "" {
@@ -29,7 +30,7 @@ func checkCertificates(cfg config.Config) error {
 	return nil
 }
 
-// readLimited reads at most what a certificate has.
+// readLimited reads up to 1 MiB of a regular file, which is enough for any certificate.
 func readLimited(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -15,7 +15,7 @@ func TestPrintConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.vars["USHER_LOG_LEVEL"] = "warn"
-	f.vars["USHER_ENGINE"] = "http://127.0.0.1:1" // the flag beats it
+	f.vars["USHER_ENGINE"] = "http://127.0.0.1:1" // the flag overrides this
 	args := []string{"agent", "--print-config", "--config", path, "--engine", "http://127.0.0.1:3838", "--engine", "py=http://127.0.0.1:8888"}
 	code, out, err := f.do(args...)
 	golden(t, "print-config.txt", strings.ReplaceAll(transcript(args, code, out, err, ""), path, "usher.yaml"))
@@ -78,7 +78,7 @@ func TestValidate(t *testing.T) {
 		{write("a;b.csv", "a\n1\n"), "the engine does not serve it: its name has a ;", exitFailed},
 		{write("bad.csv", "a,b\n1,2\n3\n"), "bad.csv: line 3", exitFailed},
 		{write("tasks.yaml", "# all\ntasks:\n  a: {document: d, every: 1h}\n"), "next: usher task import " + filepath.Join(dir, "tasks.yaml") + " --dry-run checks it", exitFailed},
-		{write("settings.json", `{"settings": {}}`), "settings of a cluster", exitFailed},
+		{write("settings.json", `{"settings": {}}`), "cluster settings", exitFailed},
 		{write("site.lef", "1600000000000123\nSample;;;\nPRODUCTLEVEL;50;;\nAB12-CD34-EF56-GH78-JK90\n"), "next: usher license check", exitFailed},
 		{write("config.xml", "\uFEFF<?xml version=\"1.0\"?>\n<Config/>"), "next: usher import qlikview --config", exitFailed},
 		{filepath.Join(dir, "absent.csv"), "no such file", exitFailed},

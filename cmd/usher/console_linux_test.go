@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// TestConsole is an administrator's day with the demonstration, in a minute: sign in by its link, look at all pages, drain a
-// node, run a task and follow it, lose the majority and get it back.
+// TestConsole drives the demo's console in a browser: it signs in with the link, visits all pages, drains a node, runs and follows
+// a task, and loses and regains the quorum.
 func TestConsole(t *testing.T) {
 	testtier.E2E(t, "needs Chromium, and runs three agents as processes")
 	b := browser.Start(t)
@@ -29,7 +29,7 @@ func TestConsole(t *testing.T) {
 			}
 		})
 	}
-	// ask opens a question by the keyboard, and answers it.
+	// ask opens a confirmation dialog with the keyboard, and confirms it.
 	ask := func(change string) {
 		p.Eval(`document.querySelector('main a[href$="/` + change + `"]').focus()`)
 		p.Press("Enter")
@@ -62,7 +62,8 @@ func TestConsole(t *testing.T) {
 	})
 
 	step("drain a node, and another tab sees it", func(t *testing.T) {
-		other := b.Open(ready.Nodes[1].API + "/console/nodes") // browsers send a cookie to all ports of a host, and passes are the cluster's
+		// Browsers send a cookie to all ports of a host, and every node accepts the sign-in cookie.
+		other := b.Open(ready.Nodes[1].API + "/console/nodes")
 		other.Until("document.querySelector('main')?.textContent.includes('node-3')")
 		p.Visit(console + "nodes/node-3")
 		ask("drain")
@@ -70,7 +71,7 @@ func TestConsole(t *testing.T) {
 		other.Until("document.querySelector('main').textContent.includes('Draining')")
 		ask("activate")
 		other.Close()
-		p.Do("Page.bringToFront", nil, nil) // pages that nobody sees do not follow the cluster
+		p.Do("Page.bringToFront", nil, nil) // background pages do not refresh
 	})
 
 	step("run a task, and follow it", func(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 )
 
-// flushTimeout is how long a daemon that exits waits for the reader of each of its output streams.
+// flushTimeout is how long an exiting daemon waits for each of its output streams to be read.
 const flushTimeout = 2 * time.Second
 
-// daemon is a program that does not depend on whatever started it.
+// daemon is a long-running program that keeps running regardless of what happens to the process that started it.
 type daemon struct {
 	program
 	out, err *logs.Queue
@@ -21,9 +21,9 @@ type daemon struct {
 	ended    chan struct{}
 }
 
-// becomeDaemon returns the program with which a long-running command continues. Its output is queued, so that a reader that
-// stalls or ends cannot stop it. Without a terminal it also disregards SIGHUP, which then comes from tools such as logrotate.
-// run closes it.
+// becomeDaemon returns the program that a long-running command should use from now on. Its output is queued, so that a reader that
+// stalls or exits cannot block it. Without a terminal it also ignores SIGHUP, which then comes from tools such as logrotate. The
+// queues are flushed when the command returns.
 func (p *program) becomeDaemon() *daemon {
 	d := &daemon{program: *p, ended: make(chan struct{})}
 	p.daemon = d
@@ -31,7 +31,8 @@ func (p *program) becomeDaemon() *daemon {
 	d.out, d.err = logs.NewQueue(p.stdout, &d.drops), logs.NewQueue(p.stderr, &d.drops)
 	d.stdout, d.stderr = d.out, d.err
 	if t := p.terminal; !t.in && !t.out && !t.err {
-		p.survive(syscall.SIGHUP) // under nohup it is ignored so far, which programs of tasks would inherit
+		// Under nohup the signal is ignored, and programs started by tasks would inherit that. A handler is not inherited.
+		p.survive(syscall.SIGHUP)
 		d.signals = withoutHangups(p.signals, d.ended)
 	}
 	return d
@@ -43,7 +44,7 @@ func (d *daemon) close() {
 	d.err.Close(flushTimeout)
 }
 
-// logGaps marks the places in the log where lines are missing. It must be called before the first line is logged.
+// logGaps makes the daemon log a warning whenever it has dropped log lines. It must be called before the first line is logged.
 func (d *daemon) logGaps(log zerolog.Logger) {
 	report := func(n uint64) {
 		log.Warn().Uint64("lines", n).Msg("log lines were dropped because they could not be written")

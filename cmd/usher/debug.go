@@ -27,8 +27,12 @@ import (
 func (p *program) debugCommand() *cli.Command {
 	return &cli.Command{
 		Name: "debug", Usage: "collect diagnostic data in one file",
-		Description: "Writes a compressed archive with this node's version, configuration, the result of usher doctor, status, nodes, engines, settings, tasks, the newest audit lines, metrics, the last lines of its log, goroutines, memory and a CPU profile; without a running agent, the information from configuration, data directory and journal. " +
-			"Only an administrator on the node's own machine gets the data about the agent itself. Secrets, sessions, users and tokens are removed; the names and addresses of nodes, documents and tasks are included. Only you can read the file: check it before you send it.",
+		Description: "Writes a compressed archive with this node's version, configuration, usher doctor results, status, nodes, " +
+			"engines, settings, tasks, recent audit entries, metrics, recent log lines, goroutines, and memory and CPU " +
+			"profiles. If no agent is running, it collects what it can from the configuration, the data directory and the " +
+			"journal. Data about the agent process is available only to an administrator on the node's own machine. Secrets, " +
+			"sessions, users and tokens are removed; the names and addresses of nodes, documents and tasks are included. Only " +
+			"you can read the file. Review it before you send it.",
 		Flags: append([]cli.Flag{
 			stringFlag("output-file", "FILE", "output file; by default usher-debug-NODE-TIME.tar.gz in this directory"),
 			inRange(withDefaultInt(intFlag("seconds", "how many seconds to profile the CPU, 1 to 60"), 10), 1, 60),
@@ -63,7 +67,7 @@ func omittedData() []string {
 	return []string{
 		"secrets: tokens, keys, passwords and the contents of secret files are replaced by (secret)",
 		"sessions, their users and addresses, and the lines of the access log",
-		"API tokens and join tokens; the audit names those that were created or revoked recently",
+		"API tokens and join tokens; the audit log mentions those that were created or revoked recently",
 		"the contents of documents and of the data directory",
 		"the environment and the command line of the agent",
 	}
@@ -101,11 +105,11 @@ func (p *program) debug(c *cli.Context) error {
 	return p.emit(c, a, func(o *printer) { o.debug(a) })
 }
 
-// checkOutputPath refuses an existing file, unless it may be replaced.
+// checkOutputPath returns an error if the bundle cannot be written to path, or would replace a file without --force.
 func (p *program) checkOutputPath(c *cli.Context, path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.IsDir() {
-		return failed("name a file in it", "%s is a directory", path)
+		return failed("specify a file in that directory", "%s is a directory", path)
 	}
 	if err == nil && !info.Mode().IsRegular() && info.Mode()&fs.ModeSymlink == 0 {
 		return notRegularFile(path)
@@ -116,8 +120,8 @@ func (p *program) checkOutputPath(c *cli.Context, path string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("check output file: %w", err)
 	}
-	if _, err := os.Stat(filepath.Dir(path)); err != nil { // now, not after ten seconds of profiling
-		return failed("make the directory, or name a file elsewhere", "write bundle: %w", err)
+	if _, err := os.Stat(filepath.Dir(path)); err != nil { // fail now rather than after ten seconds of profiling
+		return failed("create the directory, or choose another location", "write bundle: %w", err)
 	}
 	return nil
 }
@@ -155,11 +159,11 @@ func (o *printer) debug(a debugAnswer) {
 	for _, s := range a.LeftOut {
 		o.line("  %s", s)
 	}
-	o.line("\nnext: check it before you send it: tar -xOzf %s | less", shellQuote(a.File))
+	o.line("\nnext: review the file before you send it: tar -xOzf %s | less", shellQuote(a.File))
 }
 
-// collectDebug collects all parts, one after the other. Missing parts are noted; only an interrupt,
-// or an agent that refuses the caller, ends it.
+// collectDebug collects the parts of a bundle one by one. A part that fails is listed as missing. Collection stops only on an
+// interrupt, or if the agent denies access.
 func (p *program) collectDebug(ctx context.Context, c *cli.Context, g *progress) (*bundle, error) {
 	g.show("checking the node")
 	exam, err := p.runDoctor(ctx, c)
@@ -176,12 +180,12 @@ func (p *program) collectDebug(ctx context.Context, c *cli.Context, g *progress)
 	return b, ctx.Err()
 }
 
-// debugBound is the time limit of a part, apart from profiles.
+// debugBound returns the time limit for collecting one part, excluding profiling time.
 func debugBound(c *cli.Context) time.Duration { return c.Duration("timeout") }
 
-// bundle is an archive in preparation. Everything in it has been scrubbed.
+// bundle holds the parts of a debug archive, with secrets already removed.
 type bundle struct {
-	node    string // whose it is
+	node    string // name of the node that the bundle describes
 	scrub   *scrub.Scrubber
 	parts   []part
 	missing []missingPart
@@ -192,7 +196,7 @@ type part struct {
 	content    []byte
 }
 
-// add scrubs a part and adds it. A binary part is only added if it contains no secret.
+// add removes secrets from a part and adds it. A binary profile cannot be edited, so it is dropped if it contains a secret.
 func (b *bundle) add(name, what string, content []byte) {
 	if strings.HasSuffix(name, ".pprof") {
 		if plain, err := decompressed(content); err != nil || b.scrub.Found(plain) {
@@ -227,7 +231,7 @@ func (b *bundle) contents() []debugPart {
 	return out
 }
 
-// maxDecompressed bounds a profile.
+// maxDecompressed limits the decompressed size of a profile, in bytes.
 const maxDecompressed = 64 << 20
 
 func decompressed(content []byte) ([]byte, error) {
@@ -238,8 +242,7 @@ func decompressed(content []byte) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(z, maxDecompressed))
 }
 
-// write makes the archive, with its list of contents first; everything lies in the
-// directory dir.
+// write writes the bundle as a .tar.gz archive in which all files are under dir. The manifest comes first.
 func (b *bundle) write(w io.Writer, dir string, at time.Time) error {
 	z := gzip.NewWriter(w)
 	t := tar.NewWriter(z)
@@ -281,15 +284,15 @@ func (b *bundle) manifest(at time.Time) []byte {
 type debugCollector struct {
 	*program
 	cli      *cli.Context
-	ctx      context.Context // cancelled by an interrupt
+	ctx      context.Context // canceled by an interrupt
 	progress *progress
 	exam     doctorAnswer
 }
 
-// newestRows is how many rows of the audit and of the occurrences a bundle has.
+// newestRows is the number of audit entries, and of task runs, that a bundle includes.
 const newestRows = 200
 
-// newBundle makes the bundle with the command's own data.
+// newBundle creates a bundle that contains this binary's version and the doctor's results.
 func (s *debugCollector) newBundle() *bundle {
 	var secrets [][]byte
 	if s.exam.config != nil {
@@ -308,7 +311,7 @@ func (s *debugCollector) newBundle() *bundle {
 	b.addJSON("version.json", "the version of this command", s.build)
 	o := &printer{}
 	o.doctor(s.exam)
-	b.add("doctor.txt", "what usher doctor says", []byte(o.b.String()))
+	b.add("doctor.txt", "the output of usher doctor", []byte(o.b.String()))
 	b.addJSON("doctor.json", "the same as JSON", s.exam)
 	return b
 }
@@ -333,7 +336,7 @@ func (s *debugCollector) addPartWithin(b *bundle, limit time.Duration, name, wha
 	b.add(name, what, text)
 }
 
-// asJSON makes a part from an API answer.
+// asJSON wraps an API request so that it returns its response as indented JSON.
 func asJSON[T any](get func(context.Context) (T, error)) func(context.Context) ([]byte, error) {
 	return func(ctx context.Context) ([]byte, error) {
 		v, err := get(ctx)
@@ -344,7 +347,7 @@ func asJSON[T any](get func(context.Context) (T, error)) func(context.Context) (
 	}
 }
 
-// allOf is a whole collection, newestOf its newest rows.
+// allOf returns a function that fetches a whole collection as JSON.
 func allOf[T any](list lister[T]) func(context.Context) ([]byte, error) {
 	return asJSON(func(ctx context.Context) (api.List[T], error) { return api.All(ctx, list) })
 }
@@ -353,8 +356,8 @@ func newestOf[T any](list lister[T]) func(context.Context) ([]byte, error) {
 	return asJSON(func(ctx context.Context) (api.List[T], error) { return list(ctx, api.Page(newestRows, "")) })
 }
 
-// collectFromAgent asks the agent. The first page about the agent itself shows whether the caller
-// is authorised.
+// collectFromAgent adds the parts that come from the running agent. If the first request fails, for example because the caller is
+// not authorized, it returns that error.
 func (s *debugCollector) collectFromAgent(b *bundle) error {
 	var fallback config.Config
 	if s.exam.config != nil {
@@ -393,18 +396,18 @@ func (s *debugCollector) collectFromAgent(b *bundle) error {
 	return nil
 }
 
-// state adds what the cluster has agreed on.
+// state adds the cluster's replicated state to the bundle.
 func (s *debugCollector) state(b *bundle, client *api.Client) {
-	s.addPart(b, "status.json", "the cluster and this node's part in Raft", asJSON(func(ctx context.Context) (api.Status, error) { return client.Status(ctx) }))
-	s.addPart(b, "cluster.json", "the cluster's own row", asJSON(func(ctx context.Context) (api.Cluster, error) { return client.Cluster(ctx, api.Stale()) }))
+	s.addPart(b, "status.json", "the cluster's status and this node's Raft state", asJSON(func(ctx context.Context) (api.Status, error) { return client.Status(ctx) }))
+	s.addPart(b, "cluster.json", "the cluster's record", asJSON(func(ctx context.Context) (api.Cluster, error) { return client.Cluster(ctx, api.Stale()) }))
 	s.addPart(b, "nodes.json", "the nodes with their engines", allOf(client.Nodes))
-	s.addPart(b, "settings.json", "every setting in force", allOf(allowStale(client.Settings)))
+	s.addPart(b, "settings.json", "the effective value of every setting", allOf(allowStale(client.Settings)))
 	s.addPart(b, "tasks.json", "the tasks", allOf(allowStale(client.Tasks)))
 	s.addPart(b, "occurrences.json", "the newest runs of tasks", newestOf(allowStale(withFilter(client.Occurrences, api.OccurrenceFilter{}))))
 	s.addPart(b, "audit.json", "the newest changes", newestOf(allowStale(withFilter(client.Audit, api.AuditFilter{}))))
 }
 
-// allowStale lists the node's own state: a bundle is often needed without a quorum.
+// allowStale returns a lister that reads the node's local state, so that it also works without a quorum.
 func allowStale[T any](list lister[T]) lister[T] {
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
 		return list(ctx, append(opts[:len(opts):len(opts)], api.Stale())...)
@@ -428,13 +431,13 @@ func (s *debugCollector) collectOffline(b *bundle) {
 	s.addPart(b, "machine.json", "the machine and files in the data directory", func(ctx context.Context) ([]byte, error) {
 		return s.examiner.Describe(ctx, cfg.DataDir)
 	})
-	s.addPart(b, "remembered.json", "what the node remembers of the cluster", asJSON(func(context.Context) (examiner.CachedCluster, error) { return examiner.Remembered(cfg) }))
+	s.addPart(b, "remembered.json", "the node's cached view of the cluster", asJSON(func(context.Context) (examiner.CachedCluster, error) { return examiner.Remembered(cfg) }))
 	s.journal(b)
 }
 
 var errNoConfig = fmt.Errorf("the configuration is not valid: see doctor.txt")
 
-// journal adds the service's log from systemd, which goes back further than the agent's own memory.
+// journal adds the service's systemd journal, which goes back further than the log that the agent keeps in memory.
 func (s *debugCollector) journal(b *bundle) {
 	if a := s.address(s.cli); a != "" && !isSocket(a) {
 		return

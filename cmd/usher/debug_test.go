@@ -67,7 +67,7 @@ func profileOf(text string) string {
 	return b.String()
 }
 
-// rawAPI answers some requests with plain bytes instead of JSON.
+// rawAPI responds to some requests with plain bytes instead of JSON.
 type rawAPI struct {
 	*fakeAPI
 	pages map[string]string
@@ -81,7 +81,7 @@ func (a rawAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.fakeAPI.ServeHTTP(w, r)
 }
 
-// agentFixture is a fixture with an agent that answers every request.
+// agentFixture returns a fixture with an agent that responds to every request.
 func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	t.Helper()
 	f := newFixture(t)
@@ -133,7 +133,7 @@ func testDebugBundle(t *testing.T) {
 	}
 }
 
-// A part that fails is listed as missing; the others are there.
+// A part that fails is listed as missing, and the other parts are still collected.
 func TestDebugWithoutAPart(t *testing.T) { synctest.Test(t, testDebugWithoutAPart) }
 
 func testDebugWithoutAPart(t *testing.T) {
@@ -176,7 +176,7 @@ func testDebugReplacesNothing(t *testing.T) {
 	if code, _, err := f.do("debug", "--output-file", path, "--seconds", "1", "--force"); code != 0 {
 		t.Errorf("exit %d: %s", code, err)
 	}
-	unpacked(t, path) // its mode, too
+	unpacked(t, path) // also checks the file's mode
 }
 
 // A missing directory is reported before profiling starts.
@@ -231,7 +231,7 @@ func testDebugInterrupted(t *testing.T) {
 	}
 }
 
-// There are secrets everywhere, and none of them is in the bundle.
+// The test plants secrets in every source of data, and checks that none of them reaches the bundle.
 func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 	planted := map[string]string{}
 	random := bytes.NewReader(bytes.Repeat([]byte("0123456789abcdefghijklmnopqrstuvwxyz"), 100))
@@ -266,7 +266,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		all += " " + text
 	}
 	all += " http://ada:" + planted["password"] + "@engine/ " + `"password":"` + planted["password"] + `" `
-	all = strings.ReplaceAll(all, " "+planted["password"]+" ", " ") // bare, nobody could know it
+	all = strings.ReplaceAll(all, " "+planted["password"]+" ", " ") // a password without any context cannot be recognized
 	test := func(t *testing.T, f *fixture) {
 		f.vars["USHER_DATA_DIR"], f.vars["USHER_ENGINE_SECRET_FILE"], f.vars["USHER_TOKEN"] = dir, secret, token.Reveal()
 		f.vars["USHER_DOOR_CERT"], f.vars["USHER_DOOR_KEY"] = filepath.Join(dir, "door.crt"), doorFile
@@ -309,7 +309,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 			n := node1()
 			n.StateReason, n.Engines[1].Error = all, all
 			client.on("GET /v1/nodes", api.List[api.Node]{Items: []api.Node{n}})
-			client.on("GET /v1/settings", refused(500, api.CodeInternal, all, all)) // an error's text is a part, too
+			client.on("GET /v1/settings", refused(500, api.CodeInternal, all, all)) // error messages also end up in the bundle
 			k := task1()
 			k.Reason = all
 			client.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{k}})

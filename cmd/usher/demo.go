@@ -21,19 +21,23 @@ import (
 func (p *program) demoCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo", Usage: "run a demo cluster on this machine",
-		Description: "Several agents with built-in engines and a library of generated documents, each in its own process that you can kill and restart. Everything is on loopback and in a temporary directory, and Ctrl-C removes it all.",
+		Description: "Starts several agents with built-in engines and a library of generated documents. Each agent is a separate " +
+			"process that you can kill and restart. The demo uses only loopback addresses and a temporary directory, and " +
+			"Ctrl-C removes everything.",
 		Flags: []cli.Flag{
-			withDefaultInt(intFlag("nodes", "how many agents, 1 to 9"), 3),
-			intFlag("port-base", "first port; by default a free block from 18080 on"),
+			withDefaultInt(intFlag("nodes", "number of agents, 1 to 9"), 3),
+			intFlag("port-base", "first port to use (default: the first free block, starting at 18080)"),
 			stringFlag("documents", "DIR", "serve these CSV files instead of a library"),
-			boolFlag("sign-in", "have users sign in, as Ada or Ben"),
+			boolFlag("sign-in", "require users to sign in, as Ada or Ben"),
 		},
 		Action: p.demoRun,
 		Subcommands: []*cli.Command{{
-			Name: "env", Usage: "print the environment variables to use usher with the demonstration",
-			Description: "Sets USHER_ADDRESS and USHER_TOKEN, and puts the demonstration's usher on the PATH unless this program is already there. If several demonstrations run, it uses the one at --port-base, or the one that printed the command, or else the newest:\n  eval \"$(usher demo env)\"",
-			Flags:       []cli.Flag{intFlag("port-base", "the demonstration at these ports")},
-			Action:      p.demoEnvRun,
+			Name: "env", Usage: "print the environment variables that connect usher to the demo",
+			Description: "Sets USHER_ADDRESS and USHER_TOKEN, and puts the demo's usher on the PATH unless this program is already " +
+				"there. If several demos are running, it uses the one at --port-base, or the one that printed this command, or " +
+				"else the newest:\n  eval \"$(usher demo env)\"",
+			Flags:  []cli.Flag{intFlag("port-base", "use the demo whose ports start at N")},
+			Action: p.demoEnvRun,
 		}, p.supervisorCommand()},
 	}
 }
@@ -48,10 +52,10 @@ const (
 	demoTaskEvery  = 30 * time.Second
 	demoSeed       = 20_240_229
 	demoStopNode   = 2 * time.Second // stop-timeout of the agents
-	demoStopBound  = 8 * time.Second // then remaining agents are killed
+	demoStopBound  = 8 * time.Second // agents that have not stopped by then are killed
 	demoStartBound = 60 * time.Second
-	demoVoters     = 20 * time.Second // for the servers to become voters
-	demoLockWait   = 3 * time.Second  // for a killed agent to release its data directory
+	demoVoters     = 20 * time.Second // how long to wait for the nodes to become voters
+	demoLockWait   = 3 * time.Second  // how long to wait for a killed agent to release its data directory
 	demoPoll       = 100 * time.Millisecond
 )
 
@@ -66,7 +70,7 @@ func (p *program) demoRun(c *cli.Context) (err error) {
 	defer func() { err = errors.Join(err, d.close()) }()
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
-	if p.isGoRun() { // go run passes no signal on, so killing it would leave the cluster running
+	if p.isGoRun() { // go run does not forward signals, so killing it would leave the cluster running
 		var stop context.CancelFunc
 		ctx, stop = untilOrphaned(ctx, os.Getppid)
 		defer stop()
@@ -113,13 +117,13 @@ func (d *demo) chooseTask() (document string, err error) {
 	if d.documents == "" {
 		return "sales", nil
 	}
-	files, _ := os.ReadDir(d.documents) // sorted; none if it cannot be read
+	files, _ := os.ReadDir(d.documents) // sorted by name; an unreadable directory is treated as empty
 	for _, f := range files {
 		if key, err := builtin.DocumentKey(f.Name()); err == nil && !f.IsDir() {
 			return key, nil
 		}
 	}
-	return "", usage("name a directory of *.csv files with --documents, or leave it out", "there is no CSV file in %s", d.documents)
+	return "", usage("specify a directory of *.csv files with --documents, or omit the flag", "there is no CSV file in %s", d.documents)
 }
 
 func (p *program) demoEnvRun(c *cli.Context) error {
@@ -136,14 +140,14 @@ func (p *program) demoEnvRun(c *cli.Context) error {
 	s, running := newestDemo(dirs, c.Int("port-base"))
 	switch {
 	case running == 0 && c.Int("port-base") != 0:
-		return failed(fmt.Sprintf("start it with %s demo --port-base %d", usher, c.Int("port-base")), "no demonstration runs at ports from %d on", c.Int("port-base"))
+		return failed(fmt.Sprintf("start it with %s demo --port-base %d", usher, c.Int("port-base")), "no demo is running with port base %d", c.Int("port-base"))
 	case running == 0:
-		return failed("start one with "+usher+" demo", "no demonstration runs on this machine, or not for this user")
+		return failed("start one with "+usher+" demo", "no demo is running for this user on this machine")
 	case !s.ready():
-		return failed("try again when it is ready", "the demonstration at ports from %d on (process %d) is still starting", s.PortBase, s.PID)
+		return failed("try again when it is ready", "the demo with port base %d (process %d) is still starting", s.PortBase, s.PID)
 	}
 	if running > 1 {
-		fmt.Fprintf(p.stderr, "%d demonstrations run; this is the newest, at ports from %d on: --port-base names another\n", running, s.PortBase)
+		fmt.Fprintf(p.stderr, "%d demos are running; using the newest, with port base %d; select another with --port-base\n", running, s.PortBase)
 	}
 	address := liveAPI(c.Context, s.Ready.Nodes)
 	env := map[string]string{"USHER_ADDRESS": address, "USHER_TOKEN": s.Ready.Token}
@@ -156,7 +160,7 @@ func (p *program) demoEnvRun(c *cli.Context) error {
 			o.line("export %s=%s", name, shellQuote(env[name]))
 		}
 		switch bin := filepath.Dir(s.Ready.Program); {
-		case s.Ready.Program == "" || p.isOnPath(): // a demonstration of an earlier version keeps no program
+		case s.Ready.Program == "" || p.isOnPath(): // Program is empty if an earlier version started the demo
 		case p.facts.Windows:
 			o.line("$env:PATH = %s + $env:PATH", powerShellQuote(bin+";"))
 		default:
@@ -165,15 +169,15 @@ func (p *program) demoEnvRun(c *cli.Context) error {
 	})
 }
 
-// newestDemo is the newest demonstration that is ready, of all in dirs or of those at base; if none is
-// ready, the newest that is starting. running is how many there are.
+// newestDemo returns the newest ready demo in dirs or, if none is ready, the newest one that is starting. If base is not 0, only
+// demos with that port base are considered. running is the number of candidates.
 func newestDemo(dirs []string, base int) (best demoState, running int) {
 	for _, dir := range dirs {
 		s, err := readDemo(dir)
 		if err != nil || base != 0 && s.PortBase != base {
 			continue
 		}
-		if held, _ := demoRuns(dir); !held { // also after an error
+		if held, _ := demoRuns(dir); !held { // an error is treated as not running
 			continue
 		}
 		if running++; running == 1 || s.ready() && !best.ready() || s.ready() == best.ready() && s.Began.After(best.Began) {
@@ -183,8 +187,8 @@ func newestDemo(dirs []string, base int) (best demoState, running int) {
 	return best, running
 }
 
-// liveAPI is the first node that answers: the user may have killed some. If none does, it is the
-// first node, whose error is then shown.
+// liveAPI returns the API address of the first node that responds, because the user may have killed some. If none responds, it
+// returns the first node's address.
 func liveAPI(ctx context.Context, nodes []readyNode) string {
 	for _, n := range nodes {
 		c, err := api.NewClient(api.ClientConfig{Address: n.API})
@@ -207,8 +211,8 @@ type demoReady struct {
 	Cluster string      `json:"cluster"`
 	Token   string      `json:"token"`
 	SignIn  string      `json:"sign_in,omitempty"` // with --sign-in: the address for users
-	Console string      `json:"console,omitempty"` // signs a browser in once
-	Program string      `json:"program,omitempty"` // an usher executable that exists while the demonstration runs
+	Console string      `json:"console,omitempty"` // single-use sign-in link
+	Program string      `json:"program,omitempty"` // an usher executable that exists while the demo runs
 	Nodes   []readyNode `json:"nodes"`
 }
 
@@ -224,13 +228,12 @@ type readyNode struct {
 	Start       string  `json:"start"` // the command that restarts it
 }
 
-// demoState is the content of the file by which demo env finds the demonstration. Only this user
-// can read its directory.
+// demoState is the content of the file that demo env reads to find a demo. Only this user can read its directory.
 type demoState struct {
 	PID      int        `json:"pid"`
 	PortBase int        `json:"port_base"`
 	Began    time.Time  `json:"began"`
-	Ready    *demoReady `json:"ready"` // null: not yet
+	Ready    *demoReady `json:"ready"` // nil while the demo is starting
 }
 
 func (s demoState) ready() bool { return s.Ready != nil && len(s.Ready.Nodes) > 0 }
@@ -240,14 +243,14 @@ const stateName = "demo.json"
 func (d *demo) writeState(ready *demoReady) error {
 	text, err := json.Marshal(demoState{PID: os.Getpid(), PortBase: d.base, Began: d.began, Ready: ready})
 	if err != nil {
-		return fmt.Errorf("write demonstration state: %w", err)
+		return fmt.Errorf("write demo state: %w", err)
 	}
 	path := filepath.Join(d.dir, stateName)
 	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
-		return fmt.Errorf("write demonstration state: %w", err)
+		return fmt.Errorf("write demo state: %w", err)
 	}
 	if err := durable.Move(path+".new", path); err != nil {
-		return fmt.Errorf("write demonstration state: %w", err)
+		return fmt.Errorf("write demo state: %w", err)
 	}
 	return nil
 }
@@ -274,7 +277,7 @@ func (d *demo) describe(ctx context.Context, c *api.Client) (*demoReady, error) 
 		}
 		e, err := c.Engine(ctx, peer.MakeEngineID(r.ID, "builtin"))
 		if err != nil {
-			return nil, fmt.Errorf("ask for the engine of %s: %w", n.name, err)
+			return nil, fmt.Errorf("get the engine of %s: %w", n.name, err)
 		}
 		r.Engine = e.URL
 		ready.Nodes = append(ready.Nodes, r)
@@ -286,10 +289,10 @@ func readDemo(dir string) (demoState, error) {
 	var s demoState
 	text, err := os.ReadFile(filepath.Join(dir, stateName))
 	if err != nil {
-		return s, fmt.Errorf("read demonstration state: %w", err)
+		return s, fmt.Errorf("read demo state: %w", err)
 	}
 	if err := json.Unmarshal(text, &s); err != nil {
-		return s, fmt.Errorf("read demonstration state: %w", err)
+		return s, fmt.Errorf("read demo state: %w", err)
 	}
 	return s, nil
 }
@@ -313,14 +316,15 @@ func (d *demo) print(o *printer, s demoState) {
 	}
 	o.table([]string{"NODE", "DOOR", "ADMIN API", "ENGINE", "PROCESS"}, rows)
 	if s.Ready.SignIn != "" {
-		o.line("\nSign in as Ada or Ben, without a password, and sign out again. This address leads to a door that is up, and to the documents that each of them may open:\n\n  %s/usher/", s.Ready.SignIn)
+		o.line("\nSign in as Ada or Ben; no password is needed. This address reaches a running door, and shows each user the "+
+			"documents that they may open:\n\n  %s/usher/", s.Ready.SignIn)
 	}
 	if s.Ready.Console != "" {
-		o.line("\nSee the cluster in a browser. This link signs you in, once, within an hour:\n\n  %s", s.Ready.Console)
+		o.line("\nOpen the console in a browser. This sign-in link can be used once, within an hour:\n\n  %s", s.Ready.Console)
 	}
-	o.line("\nUsers find the documents at /usher/ of any door, such as %s/usher/\n", s.Ready.Nodes[0].Door)
+	o.line("\nUsers find their documents under /usher/ on any door, such as %s/usher/\n", s.Ready.Nodes[0].Door)
 	d.printCommands(o, s.Ready.Nodes)
-	o.line("Ctrl-C ends all nodes and removes %s.", d.dir)
+	o.line("Ctrl-C stops all nodes and removes %s.", d.dir)
 }
 
 // printCommands prints what to try next. Every command works as printed, in that order, in any directory.
@@ -329,12 +333,13 @@ func (d *demo) printCommands(o *printer, nodes []readyNode) {
 	if d.p.facts.Windows {
 		env, kill, save = "%s | Invoke-Expression", "taskkill /f /pid", "'city,people', 'Oslo,717710' | Set-Content"
 	}
-	o.line("Next, in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
+	o.line("Next, try these commands in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
 	o.line("  "+env, d.command("demo", "env"))
 	o.line("  usher status\n  usher console\n  usher session list\n  usher task history %s", d.p.quote(d.taskName()))
 	o.line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
 	if d.documents == "" {
-		o.line("Save a CSV file in a node's folder of documents, and open it at every door. The file stays available if you kill that node.\n")
+		o.line("Save a CSV file in one node's documents folder, then open it through any door. The file stays available if you kill " +
+			"that node.\n")
 		o.line("  %s %s\n", save, d.p.quote(filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, demoSaved+".csv")))
 		for _, n := range nodes {
 			o.line("  %s/doc/%s", n.Door, demoSaved)
@@ -342,7 +347,7 @@ func (d *demo) printCommands(o *printer, nodes []readyNode) {
 		o.line("")
 	}
 	o.line("Kill a node, watch the others take over, and restart it. A restarted node stays in the foreground of its terminal.")
-	o.line("After a kill, repeat the line with demo env, so that usher talks to a node that is running:\n")
+	o.line("After you kill a node, run the demo env line again, so that usher connects to a running node:\n")
 	for _, n := range nodes {
 		o.line("  %s %d\n  %s\n", kill, n.PID, n.Start)
 	}

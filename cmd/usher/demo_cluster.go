@@ -24,23 +24,22 @@ import (
 
 // demo is a cluster of processes on this machine:
 //
-//	demo ---- starts ----> usher demo keep       makes DIR and removes it
-//	  |  ---- its stdin -->   |
-//	  |                       '-- DIR/alive.sock <---.
+//	demo ---- starts ----> usher demo keep     creates DIR and removes it
+//	  |  ---- its stdin -->  |
+//	  |                      '-- DIR/alive.sock <---.
 //	  '------ starts ----> usher agent --config DIR/node-1/usher.yaml --demo DIR
 //
-// The supervisor (usher demo keep) ends when the pipe from the demonstration breaks, and an
-// agent when its connection to the supervisor does. Both break however the other end dies,
-// even by kill -9, also for agents that the user has restarted in another terminal, and on all
-// systems. Each exists before there is anything to clean up. The supervisor removes DIR when the
-// last agent has ended; if it was killed itself, the last agent does.
+// The supervisor (usher demo keep) exits when its pipe from the demo closes, and an agent exits when its connection to the
+// supervisor closes. This works on every operating system, however the other process dies (even by kill -9), and also for agents
+// that the user has restarted in another terminal. Each connection is set up before there is anything to clean up. The supervisor
+// removes DIR after the last agent has exited. If the supervisor was killed, the last agent removes it.
 type demo struct {
 	p         *program
 	dir       string
 	program   string // the executable that the printed commands name; see keepProgram
 	base      int
-	documents string // directory with the user's; "": those of the library
-	signIn    bool   // users sign in
+	documents string // the user's directory of documents, or "" to generate a library
+	signIn    bool   // whether users must sign in
 	task      string // document that the task reloads
 	began     time.Time
 	progress  *progress
@@ -51,13 +50,13 @@ type demo struct {
 	supervisor *supervisor
 	cluster    string
 	token      string
-	link       string // to the console of the first node
+	link       string // sign-in link for the first node's console
 	joinToken  string
 	wg         sync.WaitGroup
 	exits      chan *demoNode
 }
 
-// demoNode is one agent. The demonstration starts it once; after that the user may restart it.
+// demoNode is one agent. The demo starts it once; after that the user may restart it.
 type demoNode struct {
 	name    string
 	dir     string // data directory
@@ -68,7 +67,7 @@ type demoNode struct {
 	logPath string
 	pid     int
 	ended   chan struct{} // closed when the process has ended
-	err     error         // after ended
+	err     error         // the result of the process; valid once ended is closed
 	kill    func()
 }
 
@@ -85,7 +84,7 @@ func (d *demo) addNodes(n int) {
 	}
 }
 
-// open gets a directory and writes the marker and the configurations.
+// open starts the supervisor, which creates the demo's directory, and writes the state file and the nodes' configuration files.
 func (d *demo) open(n int) error {
 	var err error
 	if d.supervisor, err = d.p.startSupervisor(); err != nil {
@@ -112,7 +111,7 @@ func (d *demo) open(n int) error {
 
 // configure writes the node's configuration file, so that restarting the node needs nothing else.
 func (d *demo) configure(n *demoNode, joins bool) error {
-	libraries, err := filepath.Abs(filepath.Join(n.dir, datadir.Libraries)) // not where an installed agent has them
+	libraries, err := filepath.Abs(filepath.Join(n.dir, datadir.Libraries)) // keep the libraries apart from those of an installed agent
 	if err != nil {
 		return fmt.Errorf("find node directory: %w", err)
 	}
@@ -132,7 +131,7 @@ func (d *demo) configure(n *demoNode, joins bool) error {
 	}
 	n.cfg = cfg
 	if err := os.Mkdir(n.dir, 0o700); err != nil {
-		return fmt.Errorf("make node directory: %w", err)
+		return fmt.Errorf("create node directory: %w", err)
 	}
 	var b bytes.Buffer
 	if err := cfg.Print(&b, nil); err != nil {
@@ -143,7 +142,7 @@ func (d *demo) configure(n *demoNode, joins bool) error {
 
 func (n *demoNode) configPath() string { return filepath.Join(n.dir, "usher.yaml") }
 
-// args are the arguments that start the node.
+// args returns the arguments that start the node.
 func (d *demo) args(n *demoNode) []string {
 	return []string{"agent", "--config", n.configPath(), "--demo", d.dir}
 }
@@ -163,7 +162,7 @@ func (d *demo) launch(n *demoNode) error {
 	cmd.Env = append(envWithoutUsher(os.Environ()), "USHER_JOIN_TOKEN="+d.joinToken)
 	ownGroup(cmd)
 	if err := cmd.Start(); err != nil {
-		return failed("the demonstration runs this binary again: is it still there?", "start %s: %w", n.name, err)
+		return failed("check that this executable still exists, because the demo runs it again", "start %s: %w", n.name, err)
 	}
 	n.pid, n.ended = cmd.Process.Pid, make(chan struct{})
 	n.kill = func() { _ = cmd.Process.Kill() } // it may have ended meanwhile
@@ -175,7 +174,7 @@ func (d *demo) launch(n *demoNode) error {
 	return nil
 }
 
-// envWithoutUsher keeps the user's own usher settings from the agents.
+// envWithoutUsher removes usher's and systemd's variables from an environment, so that they do not affect the demo's agents.
 func envWithoutUsher(all []string) []string {
 	var out []string
 	for _, kv := range all {
@@ -186,12 +185,12 @@ func envWithoutUsher(all []string) []string {
 	return out
 }
 
-// watch reports nodes that end, until ctx is done.
+// watch prints a message whenever a node exits, until ctx is canceled.
 func (d *demo) watch(ctx context.Context) error {
 	for {
 		select {
 		case n := <-d.exits:
-			how := "by itself"
+			how := "exit status 0"
 			if n.err != nil {
 				how = n.err.Error()
 			}
@@ -204,8 +203,8 @@ func (d *demo) watch(ctx context.Context) error {
 	}
 }
 
-// errSupervisorKilled ends the demonstration, because its agents end as well.
-var errSupervisorKilled = failed("start it again", "the demonstration's supervisor (usher demo keep) was killed")
+// errSupervisorKilled ends the demo, because its agents exit along with the supervisor.
+var errSupervisorKilled = failed("start the demo again", "the demo's supervisor (usher demo keep) was killed")
 
 // close ends all agents, including those that the user has restarted, and removes the directory.
 func (d *demo) close() error {
@@ -221,13 +220,13 @@ func (d *demo) close() error {
 		}
 	}
 	if d.provider != nil {
-		_ = errors.Join(d.provider.Close(), d.claim.Close()) // else the wait would have no end
+		_ = errors.Join(d.provider.Close(), d.claim.Close()) // otherwise d.wg.Wait would block forever
 	}
 	d.wg.Wait()
 	return removeDemo(d.dir) // it still exists if the supervisor was killed or an agent hung
 }
 
-// exitError says why a node ended before the demonstration was ready.
+// exitError returns the error for a node that exited before the demo was ready. It includes the end of the node's log.
 func (d *demo) exitError(n *demoNode) error {
 	const lines = 40
 	text, err := os.ReadFile(n.logPath)
@@ -235,18 +234,18 @@ func (d *demo) exitError(n *demoNode) error {
 		return errors.Join(n.err, err)
 	}
 	all := strings.Split(strings.TrimSpace(string(text)), "\n")
-	return failed("see its log above", "%s ended too early (%v); the end of its log:\n  %s",
+	return failed("see its log above", "%s exited during startup (%v); the end of its log:\n  %s",
 		n.name, n.err, strings.Join(all[max(0, len(all)-lines):], "\n  "))
 }
 
-// start makes the cluster and returns when it is complete.
+// start creates the cluster and returns when it is ready.
 func (d *demo) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, demoStartBound)
 	defer cancel()
 	if err := d.startNodes(ctx); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) {
 			return failed("try again when the machine is less busy, or with fewer --nodes",
-				"the demonstration was not ready within %s", demoStartBound)
+				"the demo was not ready within %s", demoStartBound)
 		}
 		return err
 	}
@@ -254,11 +253,11 @@ func (d *demo) start(ctx context.Context) error {
 }
 
 func (d *demo) startNodes(ctx context.Context) error {
-	d.progress.show("making a cluster")
+	d.progress.show("creating a cluster")
 	first := d.nodes[0]
 	r, err := d.p.machine.Init(ctx, first.cfg, "demo", d.p.now)
 	if err != nil {
-		return fmt.Errorf("make demonstration cluster: %w", err)
+		return fmt.Errorf("create demo cluster: %w", err)
 	}
 	d.cluster, d.token, d.joinToken, d.link = r.ClusterName, r.AdminToken, r.JoinToken, r.ConsoleLink
 	if err := d.launch(first); err != nil {
@@ -275,10 +274,10 @@ func (d *demo) startNodes(ctx context.Context) error {
 	if err := d.waitUntil(ctx, "starting "+plural(len(d.nodes), "agent"), d.allHealthy); err != nil {
 		return err
 	}
-	// Until the other servers vote, the cluster cannot lose the first one.
+	// The cluster can survive the loss of the first node only after the others have become voters.
 	voters, cancel := context.WithTimeout(ctx, demoVoters)
 	defer cancel()
-	err = d.waitUntil(voters, "the servers become voters", d.enoughVoters)
+	err = d.waitUntil(voters, "waiting for the nodes to become voters", d.enoughVoters)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return nil
 	}
@@ -310,7 +309,7 @@ func (d *demo) client(n *demoNode) (*api.Client, error) {
 	return api.NewClient(api.ClientConfig{Address: loopbackURL(n.api), Token: d.token, UserAgent: "usher-demo/" + d.p.build.Version})
 }
 
-// healthy reports whether the node answers and has a quorum.
+// healthy reports whether the node responds and has a quorum.
 func (d *demo) healthy(ctx context.Context, n *demoNode) bool {
 	c, err := d.client(n)
 	if err != nil {
@@ -323,7 +322,7 @@ func (d *demo) healthy(ctx context.Context, n *demoNode) bool {
 	return err == nil && h.Status == "ok"
 }
 
-// status is the cluster's status from the first node.
+// status fetches the cluster's status from the first node.
 func (d *demo) status(ctx context.Context) (api.Status, bool) {
 	c, err := d.client(d.nodes[0])
 	if err != nil {
@@ -336,7 +335,7 @@ func (d *demo) status(ctx context.Context) (api.Status, bool) {
 	return s, err == nil
 }
 
-// allHealthy reports whether every node is alive with its engine.
+// allHealthy reports whether all nodes and their engines are healthy.
 func (d *demo) allHealthy(ctx context.Context) bool {
 	for _, n := range d.nodes {
 		if !d.healthy(ctx, n) {
@@ -352,7 +351,8 @@ func (d *demo) enoughVoters(ctx context.Context) bool {
 	return ok && s.Servers.Voters >= votersOf(len(d.nodes))
 }
 
-// votersOf is how many of n servers vote: the largest odd number up to five, but both of two.
+// votersOf returns the number of voters in a cluster of n nodes: the largest odd number up to five, except that two nodes both
+// vote.
 func votersOf(n int) int {
 	switch {
 	case n == 2:
@@ -363,7 +363,7 @@ func votersOf(n int) int {
 	return n - (n+1)%2
 }
 
-// prepareCluster adds what there is to see: documents, a setting and a task. It gets the nodes' IDs, too.
+// prepareCluster adds the sample documents, settings and task, and then marks the demo as ready in its state file.
 func (d *demo) prepareCluster(ctx context.Context) error {
 	c, err := d.client(d.nodes[0])
 	if err != nil {
@@ -380,7 +380,7 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 	}
 	spec := api.TaskSpec{Document: d.task, Every: api.Duration(demoTaskEvery)}
 	if _, err := c.PutTask(ctx, d.taskName(), spec); err != nil {
-		return fmt.Errorf("make task: %w", err)
+		return fmt.Errorf("create task: %w", err)
 	}
 	if err := d.openPortal(ctx, c); err != nil {
 		return err
@@ -400,8 +400,8 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 
 func (d *demo) taskName() string { return "reload-" + d.task }
 
-// Ports of a demonstration: ten for each node, of which it uses three. The tenth port of the
-// first node reserves the block.
+// A demo allots ten ports to each node, of which the node uses three. The demo listens on the first node's tenth port to reserve
+// the whole block.
 const (
 	demoBase  = 18080
 	demoBlock = 100 // distance to the next default base
@@ -414,9 +414,8 @@ const (
 	portClaim    = 9
 )
 
-// claimPorts finds a free block of ports and reserves it by listening on a port that no agent uses,
-// so that two demonstrations that start together get different blocks. If the user asked for a
-// base, only that one is tried.
+// claimPorts finds a free block of ports and reserves it by listening on a port that no agent uses, so that two demos that start
+// together get different blocks. If the user requested a base port, only that block is tried.
 func claimPorts(nodes, asked int) (base int, claim net.Listener, err error) {
 	if asked != 0 {
 		if asked < 1024 || asked+nodes*portsPerNode > 65535 {
@@ -424,7 +423,7 @@ func claimPorts(nodes, asked int) (base int, claim net.Listener, err error) {
 		}
 		claim, busy := claimBlock(nodes, asked)
 		if busy != 0 {
-			return 0, nil, failed("choose another --port-base, or leave it out", "port %d is in use by another program", busy)
+			return 0, nil, failed("choose another --port-base, or omit the flag", "port %d is in use by another program", busy)
 		}
 		return asked, claim, nil
 	}
@@ -437,7 +436,7 @@ func claimPorts(nodes, asked int) (base int, claim net.Listener, err error) {
 	return 0, nil, failed("choose a free block with --port-base", "no free block of ports was found from %d to %d", demoBase, demoBase+demoTries*demoBlock)
 }
 
-// claimBlock returns the port that is in use, or 0.
+// claimBlock reserves the block at base and returns the listener that holds it. If a port is in use, it returns nil and that port.
 func claimBlock(nodes, base int) (net.Listener, int) {
 	claim, err := net.Listen("tcp", loopbackAddr(base+portClaim))
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// demoFinance is a document that Ada alone may open.
+// demoFinance is a document that only Ada may open.
 const (
 	demoFinance    = "finance"
 	demoFinanceCSV = `quarter,department,budget,spent
@@ -22,7 +22,7 @@ Q4,Research,320000,317640
 `
 )
 
-// grantDocuments gives the users different rights. Nobody may open what no grant names.
+// grantDocuments gives the demo's users different permissions. A document without a grant is closed to everyone.
 func (d *demo) grantDocuments(ctx context.Context, c *api.Client) error {
 	for name, g := range map[string]api.GrantSpec{
 		demoFinance: {Document: demoFinance, To: []string{"group:finance"}},

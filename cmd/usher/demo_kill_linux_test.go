@@ -18,10 +18,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// These tests run the whole program, not stubs, and kill it at certain moments. Only Linux
-// lists every process with its environment.
+// These tests run the real program and kill it at chosen moments. They need Linux, which lists every process with its environment.
 
-// killTest is a demonstration whose processes all have TMPDIR=temp.
+// killTest is a demo whose processes all have TMPDIR=temp.
 type killTest struct {
 	temp   string
 	parent *exec.Cmd
@@ -68,7 +67,7 @@ func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd 
 	return cmd
 }
 
-// processes are those that are still running, including the parent until it has been waited for.
+// processes returns the IDs of the demo's running processes. The parent is included until it has been waited for.
 func (k *killTest) processes(t *testing.T) []int {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/environ")
@@ -77,7 +76,7 @@ func (k *killTest) processes(t *testing.T) []int {
 	}
 	var pids []int
 	for _, path := range all {
-		env, err := os.ReadFile(path) // another user's, or gone
+		env, err := os.ReadFile(path) // fails if the process belongs to another user or has exited
 		if err == nil && bytes.Contains(env, []byte("TMPDIR="+k.temp+"\x00")) {
 			pid := 0
 			_, _ = fmt.Sscanf(path, "/proc/%d/environ", &pid)
@@ -87,7 +86,7 @@ func (k *killTest) processes(t *testing.T) []int {
 	return pids
 }
 
-// find is the process whose command line has all these words; 0 for none.
+// find returns the ID of the process whose command line contains all the words, or 0 if there is none.
 func (k *killTest) find(t *testing.T, words ...string) int {
 	t.Helper()
 next:
@@ -103,7 +102,7 @@ next:
 	return 0
 }
 
-// exists reports whether the demonstration has created a file with that name.
+// exists reports whether the demo has created a file with that name.
 func (k *killTest) exists(t *testing.T, name string) bool {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(k.temp, demoPrefix+"*", name))
@@ -170,13 +169,13 @@ func TestDemoKilledEarly(t *testing.T) {
 			if err := k.parent.Process.Kill(); err != nil {
 				t.Fatal(err)
 			}
-			_ = k.parent.Wait() // killed
+			_ = k.parent.Wait() // fails, because the process was killed
 			k.nothingLeft(t)
 		})
 	}
 }
 
-// An agent whose contact never answers retries forever; only the orphanGuard ends it.
+// An agent whose join address never responds retries forever, so only the orphanGuard can stop it.
 func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real")
@@ -189,18 +188,18 @@ func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_ = k.parent.Wait() // killed
+	_ = k.parent.Wait() // fails, because the process was killed
 	k.nothingLeft(t)
 }
 
-// A supervisor cleans up even if the demonstration ended before it could read the reply.
+// A supervisor cleans up even if the demo ended before it could read the reply.
 func TestSupervisorWithBrokenOutput(t *testing.T) {
 	k := newKillTest(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	supervisor := k.command(t, "real", "demo", "keep") // its standard input is at its end
+	supervisor := k.command(t, "real", "demo", "keep") // its standard input is already at EOF
 	supervisor.Stdout = w
 	if err := errors.Join(r.Close(), supervisor.Start(), w.Close()); err != nil {
 		t.Fatal(err)
@@ -212,20 +211,20 @@ func TestSupervisorWithBrokenOutput(t *testing.T) {
 	k.nothingLeft(t)
 }
 
-// If the supervisor is killed, the demonstration reports that and ends. If both are killed, the
+// If the supervisor is killed, the demo reports that and ends. If both are killed, the
 // agents clean up.
 func TestDemoSupervisorKilled(t *testing.T) {
-	testtier.E2E(t, "runs the demonstration and its agents as processes")
-	for name, both := range map[string]bool{"alone": false, "with the demonstration": true} {
+	testtier.E2E(t, "runs the demo and its agents as processes")
+	for name, both := range map[string]bool{"alone": false, "with the demo": true} {
 		t.Run(name, func(t *testing.T) {
 			k := startKillTest(t, "agent")
 			readReady(t, bufio.NewReader(k.out))
 			supervisor := k.find(t, "keep")
-			if both { // it must not clean up
+			if both { // freeze the demo process, so that it cannot clean up
 				if err := k.parent.Process.Signal(syscall.SIGSTOP); err != nil {
 					t.Fatal(err)
 				}
-				await(t, "the demonstration stands still", func() bool { return stopped(k.parent.Process.Pid) })
+				await(t, "the demo stands still", func() bool { return stopped(k.parent.Process.Pid) })
 			}
 			if err := kill(supervisor); err != nil {
 				t.Fatal(err)
@@ -255,9 +254,9 @@ func stopped(pid int) bool {
 	})
 }
 
-// Demonstrations that start at the same moment do not disturb each other.
+// Demos that start at the same moment do not disturb each other.
 func TestDemosStartedTogether(t *testing.T) {
-	testtier.E2E(t, "runs five demonstrations as processes")
+	testtier.E2E(t, "runs five demos as processes")
 	k := startKillTest(t, "agent")
 	type one struct {
 		cmd  *exec.Cmd
@@ -279,7 +278,7 @@ func TestDemosStartedTogether(t *testing.T) {
 	}
 	others = append(others, &one{cmd: k.parent, out: k.out})
 	stop, swept := make(chan struct{}), make(chan struct{})
-	go func() { // far more often than starting demonstrations do it
+	go func() { // remove dead demos continuously, far more often than real demos do
 		defer close(swept)
 		for {
 			select {

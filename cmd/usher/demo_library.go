@@ -13,20 +13,20 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// demoLibrary has the documents of the demonstration.
+// demoLibrary is the library that holds the demo's documents.
 const (
 	demoLibrary = "documents"
 	demoSaved   = "cities" // the document that a printed command saves
-	demoQuota   = 1 << 30  // the disk is the user's
+	demoQuota   = 1 << 30  // bytes; keeps the demo from filling the user's disk
 )
 
-// fillLibrary makes the library and puts generated documents into it.
+// fillLibrary creates the library and uploads generated documents to it.
 func (d *demo) fillLibrary(ctx context.Context, c *api.Client) (err error) {
 	copies := min(2, len(d.nodes))
 	if _, err := c.PutLibrary(ctx, demoLibrary, api.LibrarySpec{Mode: fsm.ModeFolder, Copies: &copies, Quota: demoQuota}); err != nil {
-		return fmt.Errorf("make library %s: %w", demoLibrary, err)
+		return fmt.Errorf("create library %s: %w", demoLibrary, err)
 	}
-	err = d.waitUntil(ctx, "each node gets a folder for documents", func(ctx context.Context) bool {
+	err = d.waitUntil(ctx, "creating a documents folder on each node", func(ctx context.Context) bool {
 		l, err := c.Library(ctx, demoLibrary)
 		return err == nil && len(l.Carriers) >= len(d.nodes) && !slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool { return n.Folder == "" })
 	})

@@ -13,18 +13,18 @@ import (
 	"github.com/ushercluster/usher/agent/engine/builtin"
 )
 
-// demoDescriptions are what users read of the generated documents.
+// demoDescriptions returns the catalogue entries for the generated documents.
 func demoDescriptions() map[string]api.CatalogueSpec {
 	return map[string]api.CatalogueSpec{
 		"sales":     {Title: "Sales", Text: "20,000 orders by region, product and channel", Category: "Business"},
-		"inventory": {Title: "Inventory", Text: "Stock of five warehouses, and when to order", Category: "Business"},
+		"inventory": {Title: "Inventory", Text: "Stock levels and reorder points for five warehouses", Category: "Business"},
 		"flights":   {Title: "Flights", Text: "Departures, delays and passengers", Category: "Travel"},
-		"people":    {Title: "People", Text: "2,000 invented employees", Category: "Business"},
-		demoFinance: {Title: "Budget", Text: "What was planned, and what was spent", Category: "Finance"},
+		"people":    {Title: "People", Text: "2,000 fictional employees", Category: "Business"},
+		demoFinance: {Title: "Budget", Text: "Planned and actual spending", Category: "Finance"},
 	}
 }
 
-// openPortal shows all documents at /usher/.
+// openPortal enables the portal at /usher/ and lists all documents in it.
 func (d *demo) openPortal(ctx context.Context, c *api.Client) error {
 	described := demoDescriptions()
 	if !d.signIn {
@@ -56,7 +56,9 @@ func (d *demo) openPortal(ctx context.Context, c *api.Client) error {
 		}
 	}
 	settings := [][2]string{{"portal.libraries", demoLibrary + "/*.csv"}, {"portal.enabled", "true"}}
-	if d.signIn { // a document leads back to /, where the engine would list those of everybody, and offer no way out
+	// Documents link back to /. Show the portal there, because the engine's own page lists every user's documents and has no
+	// sign-out link.
+	if d.signIn {
 		settings = append(settings, [2]string{"portal.at_root", "true"})
 	}
 	for _, s := range settings {
@@ -67,7 +69,7 @@ func (d *demo) openPortal(ctx context.Context, c *api.Client) error {
 	return nil
 }
 
-// demoPicture draws a chart, another one for each name.
+// demoPicture draws a bar chart whose bars depend on name.
 func demoPicture(name string) (api.Picture, error) {
 	const side, bars = 128, 5
 	m := image.NewPaletted(image.Rect(0, 0, side, side), color.Palette{color.RGBA{0xd6, 0xe8, 0xe5, 0xff}, color.RGBA{0x35, 0x85, 0x7d, 0xff}})

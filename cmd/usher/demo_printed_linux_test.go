@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// goRunDemo is a demonstration that was started as go run starts one: from an executable in a work directory, by a
-// parent that passes no signal on.
+// goRunDemo is a demo started the way go run starts one: from an executable in a work directory, by a parent that does not forward
+// signals.
 type goRunDemo struct {
 	*killTest
 	executable string
@@ -25,7 +25,7 @@ type goRunDemo struct {
 	printed    []string // the indented lines of its output: commands and addresses
 }
 
-// startGoRunDemo returns when the demonstration is ready. Its temporary directory is shared and is named by a relative
+// startGoRunDemo returns when the demo is ready. Its temporary directory is shared and is named by a relative
 // path, and its home directory needs quoting.
 func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	t.Helper()
@@ -51,16 +51,17 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 			return d
 		}
 	}
-	t.Fatalf("the demonstration ended with %v: %s", d.parent.Wait(), d.errs.String())
+	t.Fatalf("the demo ended with %v: %s", d.parent.Wait(), d.errs.String())
 	return nil
 }
 
-// env is the environment of a terminal. killTest finds its processes by the end of the variable OF_TMPDIR.
+// env returns the environment of a second terminal. OF_TMPDIR ends with the "TMPDIR=..." text by which killTest finds its
+// processes.
 func (d *goRunDemo) env(stub string, more ...string) []string {
 	return append([]string{stubEnv + "=" + stub, "STUB_NODES=3", "HOME=" + d.home, "OF_TMPDIR=" + d.temp}, more...)
 }
 
-// lines returns the printed lines that contain the text, of which there must be some.
+// lines returns the printed lines that contain text. The test fails if there are none.
 func (d *goRunDemo) lines(t *testing.T, text string) []string {
 	t.Helper()
 	found := slices.DeleteFunc(slices.Clone(d.printed), func(line string) bool { return !strings.Contains(line, text) })
@@ -152,7 +153,7 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 }
 
 func TestDemoEndsWithGoRun(t *testing.T) {
-	testtier.E2E(t, "runs the demonstration and its agents as processes")
+	testtier.E2E(t, "runs the demo and its agents as processes")
 	for name, end := range map[string]func(parent int) error{
 		"go run is killed":    func(parent int) error { return syscall.Kill(parent, syscall.SIGKILL) },
 		"the terminal closes": func(parent int) error { return syscall.Kill(-parent, syscall.SIGHUP) },
@@ -163,7 +164,7 @@ func TestDemoEndsWithGoRun(t *testing.T) {
 				t.Fatal(err)
 			}
 			d.nothingLeft(t)
-			_ = d.parent.Wait() // it was killed
+			_ = d.parent.Wait() // fails, because the process was killed
 		})
 	}
 }

@@ -13,25 +13,25 @@ import (
 	"time"
 )
 
-// The commands that a demonstration prints must work without usher on the PATH. They cannot name the running
+// The commands that a demo prints must work without usher on the PATH. They cannot name the running
 // executable, because go run keeps it in a temporary directory or in the build cache, which can be cleaned at any
-// time. So each demonstration keeps the program in a directory of its own, which demo env puts on the PATH:
+// time. So each demo keeps the program in a directory of its own, which demo env puts on the PATH:
 //
 //	DIR/bin/usher      a hard link to the executable, or a copy
-//	DIR/bin/demo.path  names DIR, so that this program finds its demonstration whatever TMPDIR is
+//	DIR/bin/demo.path  names DIR, so that this program finds its demo whatever TMPDIR is
 //
-// The directory stays on that PATH after the demonstration has removed it. In a shared temporary directory another user
+// The directory stays on that PATH after the demo has removed it. In a shared temporary directory another user
 // could then create it again and fill it with programs. In that case DIR/bin is a link into the user's cache directory.
 const (
 	demoBin      = "bin"
 	demoPathName = "demo.path"
 )
 
-// keepProgram makes the directory for the program, puts the program there and sets d.program.
+// keepProgram links or copies the running executable into the demo's bin directory, and sets d.program to the new path.
 func (d *demo) keepProgram() error {
 	bin, err := makeDemoBin(d.dir, d.p.cacheDir)
 	if err != nil {
-		return fmt.Errorf("make a directory for the demonstration's commands: %w", err)
+		return fmt.Errorf("create the demo's bin directory: %w", err)
 	}
 	d.program = filepath.Join(bin, "usher")
 	if d.p.facts.Windows {
@@ -48,12 +48,12 @@ func (d *demo) keepProgram() error {
 		err = os.WriteFile(filepath.Join(bin, demoPathName), []byte(d.dir), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("keep the program for the demonstration's commands: %w", err)
+		return fmt.Errorf("copy the executable for the demo: %w", err)
 	}
 	return nil
 }
 
-// makeDemoBin makes the directory for the program of the demonstration in dir, and returns its path.
+// makeDemoBin creates the bin directory for the demo in dir, and returns its path.
 func makeDemoBin(dir, cache string) (string, error) {
 	bin := filepath.Join(dir, demoBin)
 	if temp, err := os.Stat(filepath.Dir(dir)); err == nil && writableByOthers(temp) && filepath.IsAbs(cache) {
@@ -62,7 +62,7 @@ func makeDemoBin(dir, cache string) (string, error) {
 		if os.Symlink(private, bin) == nil && os.MkdirAll(private, 0o700) == nil {
 			return private, nil
 		}
-		_ = os.Remove(bin) // there is no usable cache directory; Mkdir reports a link that is left
+		_ = os.Remove(bin) // There is no usable cache directory. If the link cannot be removed, Mkdir reports it.
 	}
 	return bin, os.Mkdir(bin, 0o700)
 }
@@ -94,7 +94,7 @@ func isRunnable(path string) bool {
 	return err == nil
 }
 
-// ownDemo returns the directory of the demonstration that keeps this executable, or "" if none does.
+// ownDemo returns the directory of the demo whose bin directory holds this executable, or "" if there is no such demo.
 func (p *program) ownDemo() string {
 	dir, _ := os.ReadFile(filepath.Join(filepath.Dir(p.executable), demoPathName))
 	return string(dir)
@@ -120,8 +120,8 @@ func (p *program) isGoRun() bool {
 	return regexp.MustCompile(`/(go-build\d+/b\d+/exe|[0-9a-f]{64}-d)/[^/]+$`).MatchString(filepath.ToSlash(p.executable))
 }
 
-// untilOrphaned returns a context that is canceled when parent, which is os.Getppid outside of tests, changes its
-// result. The caller must call the returned function.
+// untilOrphaned returns a context that is canceled when the parent process exits, which it detects by a change in the result of
+// parent (os.Getppid, except in tests). The caller must call the returned function.
 func untilOrphaned(ctx context.Context, parent func() int) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	first, done := parent(), make(chan struct{})
@@ -155,16 +155,16 @@ func (p *program) quote(s string) string {
 	return powerShellQuote(s)
 }
 
-// powerShellQuote returns s as a literal string. PowerShell also takes typographic quotes for the end of one.
+// powerShellQuote returns s as a PowerShell string literal. It also escapes typographic quotes, which would end the literal.
 func powerShellQuote(s string) string {
 	return "'" + strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛").Replace(s) + "'"
 }
 
-// command returns the line with which the user runs the demonstration's program with these arguments.
+// command returns the line with which the user runs the demo's program with these arguments.
 func (d *demo) command(args ...string) string {
 	line := d.p.quote(d.program)
 	if d.p.facts.Windows {
-		line = "& " + line // PowerShell would take a quoted path for a string
+		line = "& " + line // without &, PowerShell treats a quoted path as a string
 	}
 	for _, a := range args {
 		line += " " + d.p.quote(a)

@@ -20,7 +20,7 @@ import (
 // page is what a browser shows.
 type page struct{ address, text string }
 
-// row is what a page of the built-in engine says of a subject.
+// row returns the value of a labeled field on a page of the built-in engine.
 func (p page) row(name string) string {
 	m := regexp.MustCompile(`<dt>` + name + `</dt><dd>([^<]*)`).FindStringSubmatch(p.text)
 	if m == nil {
@@ -63,7 +63,7 @@ func (b *demoBrowser) ask(method, address string) page {
 	return page{resp.Request.URL.String(), string(text)}
 }
 
-// choose follows the link of the provider's page that names a user.
+// choose follows the link for a user on the identity provider's page.
 func (b *demoBrowser) choose(p page, user string) page {
 	b.t.Helper()
 	m := regexp.MustCompile(`href="([^"]*)">` + user).FindStringSubmatch(p.text)
@@ -74,7 +74,7 @@ func (b *demoBrowser) choose(p page, user string) page {
 	return b.ask(http.MethodGet, address+html.UnescapeString(m[1]))
 }
 
-// TestDemoSignIn does what docs/sign-in.md has people try.
+// TestDemoSignIn follows the walkthrough in docs/sign-in.md.
 func TestDemoSignIn(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real", "--sign-in")
@@ -102,7 +102,7 @@ func TestDemoSignIn(t *testing.T) {
 			if err := kill(n.PID); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "the door is dead", func() bool { // its process takes connections while it ends
+			await(t, "the door is dead", func() bool { // a dying process still accepts connections for a moment
 				conn, err := net.Dial("tcp", strings.TrimPrefix(n.Door, "http://"))
 				if err == nil {
 					_ = conn.Close()

@@ -21,7 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// supervisor is the demonstration's handle on the process that makes its directory, stops orphaned
+// supervisor is the demo's handle on the process that makes its directory, stops orphaned
 // agents and removes the directory. See demo.
 type supervisor struct {
 	dir    string
@@ -32,7 +32,7 @@ type supervisor struct {
 
 const (
 	supervisorStartTimeout = demoStartBound
-	supervisorStopGrace    = 2 * time.Second // beyond the agents' time
+	supervisorStopGrace    = 2 * time.Second // added to the time that the agents get to stop
 )
 
 // supervisorReply is the only line that the supervisor prints.
@@ -44,25 +44,25 @@ type supervisorReply struct {
 
 func (p *program) supervisorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "keep", Usage: "supervise a demonstration until standard input ends", Hidden: true,
+		Name: "keep", Usage: "supervise a demo until standard input is closed", Hidden: true,
 		Action: p.runSupervisor,
 	}
 }
 
-// runSupervisor is the supervisor's process. It ends with the demonstration, however that ends: the
-// pipe from it breaks.
+// runSupervisor implements usher demo keep. It cleans up and exits when its standard input closes, which happens however the demo
+// process ends.
 func (p *program) runSupervisor(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	signal.Ignore(syscall.SIGPIPE)          // the demonstration may have ended already
+	signal.Ignore(syscall.SIGPIPE)          // the demo may have ended already
 	temp, err := filepath.Abs(os.TempDir()) // the printed commands must work in any directory
 	if err != nil {
 		return p.reportSupervisorError(fmt.Errorf("find the temporary directory: %w", err))
 	}
 	dir, err := os.MkdirTemp(temp, demoPrefix)
 	if err != nil {
-		return p.reportSupervisorError(fmt.Errorf("make demonstration directory: %w", err))
+		return p.reportSupervisorError(fmt.Errorf("create demo directory: %w", err))
 	}
 	l, err := openOrphanGuard(dir)
 	if err != nil {
@@ -84,7 +84,7 @@ func (p *program) runSupervisor(c *cli.Context) error {
 	return errors.Join(err, removeDemo(dir))
 }
 
-// reportSupervisorError passes the error to the demonstration, which prints it.
+// reportSupervisorError passes the error to the demo, which prints it.
 func (p *program) reportSupervisorError(err error) error {
 	f := explain(err)
 	return errors.Join(err, p.emitJSONLine(supervisorReply{Error: f.what.Error(), Next: f.next}))
@@ -97,14 +97,14 @@ func (p *program) startSupervisor() (*supervisor, error) {
 	ownGroup(cmd)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
-		return nil, fmt.Errorf("start demonstration: %w", err)
+		return nil, fmt.Errorf("start demo: %w", err)
 	}
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
-		return nil, fmt.Errorf("start demonstration: %w", err)
+		return nil, fmt.Errorf("start demo: %w", err)
 	}
 	if err := cmd.Start(); err != nil {
-		return nil, failed("the demonstration runs this binary again: is it still there?", "start demonstration: %w", err)
+		return nil, failed("check that this executable still exists, because the demo runs it again", "start demo: %w", err)
 	}
 	k := &supervisor{stdin: stdin, exited: make(chan struct{}), kill: func() { _ = cmd.Process.Kill() }} // it may have ended meanwhile
 	late := time.AfterFunc(supervisorStartTimeout, k.kill)
@@ -118,7 +118,7 @@ func (p *program) startSupervisor() (*supervisor, error) {
 	switch err = errors.Join(err, json.Unmarshal(line, &word)); {
 	case err != nil:
 		k.close()
-		return nil, failed("try again", "start demonstration: its supervisor did not answer: %w", err)
+		return nil, failed("try again", "start demo: its supervisor did not respond: %w", err)
 	case word.Error != "":
 		k.close()
 		return nil, failed(word.Next, "%s", word.Error)
@@ -138,7 +138,7 @@ func (k *supervisor) close() {
 const (
 	demoPrefix   = "usher-demo-"
 	guardSocket  = "alive.sock"
-	guardTimeout = time.Minute // only against a hang: a local socket connects or refuses at once
+	guardTimeout = time.Minute // only guards against a hang: connecting to a local socket succeeds or fails immediately
 )
 
 // orphanGuard is the supervisor's end of the connections to the agents: when it closes, they stop.
@@ -152,7 +152,7 @@ type orphanGuard struct {
 func openOrphanGuard(dir string) (*orphanGuard, error) {
 	ln, err := net.Listen("unix", filepath.Join(dir, guardSocket))
 	if err != nil {
-		return nil, failed("set TMPDIR to a directory with a shorter path", "open demonstration socket: %w", err)
+		return nil, failed("set TMPDIR to a directory with a shorter path", "open demo socket: %w", err)
 	}
 	l := &orphanGuard{ln: ln, conns: map[net.Conn]struct{}{}}
 	l.wg.Go(func() {
@@ -189,7 +189,7 @@ func (l *orphanGuard) watch(c net.Conn) {
 	l.mu.Unlock()
 }
 
-// release asks all agents to stop and waits for them, at most for bound.
+// release tells all agents to stop, and waits up to bound for them to exit.
 func (l *orphanGuard) release(bound time.Duration) {
 	_ = l.ln.Close()
 	l.mu.Lock()
@@ -205,22 +205,22 @@ func (l *orphanGuard) release(bound time.Duration) {
 	l.wg.Wait()
 }
 
-// guardClient is the agent's end of the connection.
+// guardClient is an agent's connection to the supervisor of its demo.
 type guardClient struct {
 	dir       string
 	conn      net.Conn
-	demoEnded chan struct{} // closed when the demonstration ends; nil without one
+	demoEnded chan struct{} // closed when the demo ends; nil if the agent is not part of a demo
 }
 
-// connectGuard connects this agent to the demonstration in dir, so that it stops with it; "" is no
-// demonstration.
+// connectGuard connects this agent to the supervisor of the demo in dir, so that the agent stops when the demo does. If dir is "",
+// the returned client does nothing.
 func (p *program) connectGuard(dir string) (*guardClient, error) {
 	if dir == "" {
 		return &guardClient{}, nil
 	}
 	conn, err := net.DialTimeout("unix", filepath.Join(dir, guardSocket), guardTimeout)
 	if err != nil {
-		return nil, permanent("start a new one with usher demo", "the demonstration in %s is over", dir)
+		return nil, permanent("start a new one with usher demo", "the demo in %s is no longer running", dir)
 	}
 	f := &guardClient{dir: dir, conn: conn, demoEnded: make(chan struct{})}
 	go func() {
@@ -230,7 +230,7 @@ func (p *program) connectGuard(dir string) (*guardClient, error) {
 	return f, nil
 }
 
-// context is cancelled when the demonstration ends. The caller must call the returned function.
+// context returns a context that is canceled when the demo ends. The caller must call the returned function.
 func (f *guardClient) context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	done := make(chan struct{})
@@ -248,8 +248,8 @@ func (f *guardClient) context(parent context.Context) (context.Context, context.
 	}
 }
 
-// open calls open. For a node of a demonstration it repeats the call for a moment while the data directory is locked:
-// if the user pastes the kill and restart commands together, the killed process may not have ended yet.
+// open opens the agent with the given function. For a demo node it retries briefly while the data directory is locked: if the user
+// pastes the kill and restart commands together, the killed process may not have exited yet.
 func (f *guardClient) open(ctx context.Context, open func() (runningAgent, error)) (runningAgent, error) {
 	giveUp := time.After(demoLockWait)
 	for {
@@ -267,18 +267,18 @@ func (f *guardClient) open(ctx context.Context, open func() (runningAgent, error
 	}
 }
 
-// errDemoOver is the cause if an agent ends before it has started.
-var errDemoOver = failed("start a new one with usher demo", "the demonstration ended while this agent was starting")
+// errDemoOver is the cancellation cause for an agent that is still starting when its demo ends.
+var errDemoOver = failed("start a new one with usher demo", "the demo ended while this agent was starting")
 
-// Close is called when the agent has ended.
+// Close must be called after the agent has stopped. If the supervisor was killed, Close removes the demo's directory.
 func (f *guardClient) Close() {
 	if f.conn == nil {
 		return
 	}
 	select {
 	case <-f.demoEnded:
-		// A live supervisor waits for the connection to end with this process, and then
-		// removes the directory. The write only fails if the supervisor was killed.
+		// A running supervisor removes the directory itself, once this process has exited and the connection has closed. The write
+		// fails only if the supervisor was killed.
 		_ = f.conn.SetWriteDeadline(time.Now().Add(guardTimeout))
 		_, err := f.conn.Write([]byte{'.'})
 		if err != nil && strings.HasPrefix(filepath.Base(f.dir), demoPrefix) {
@@ -290,8 +290,8 @@ func (f *guardClient) Close() {
 	}
 }
 
-// removeDemo removes a demonstration's directory. The state file goes last, so that the next
-// demonstration can finish an incomplete removal.
+// removeDemo removes a demo's directory. The state file goes last, so that the next
+// demo can finish an incomplete removal.
 func removeDemo(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -307,24 +307,23 @@ func removeDemo(dir string) error {
 		err = os.RemoveAll(dir)
 	}
 	if err != nil {
-		return fmt.Errorf("remove demonstration directory: %w", err)
+		return fmt.Errorf("remove demo directory: %w", err)
 	}
 	return nil
 }
 
-// removeDeadDemos removes the directories of demonstrations that were killed together with their
+// removeDeadDemos removes the directories of demos that were killed together with their
 // supervisors and all of their agents.
 func removeDeadDemos(temp string) {
 	for _, dir := range demoDirs(temp) {
 		if isDeadDemo(dir) {
-			_ = removeDemo(dir) // the next one tries again
+			_ = removeDemo(dir) // the next demo tries again
 		}
 	}
 }
 
-// isDeadDemo reports whether dir certainly belongs to a demonstration that is over. The state file
-// is written after the socket is open, and checked before it: a directory with a state file and a
-// dead socket will not come to life again.
+// isDeadDemo reports whether dir definitely belongs to a demo that has ended. A demo opens its socket before it writes its state
+// file, and they are checked here in the opposite order, so a demo that is still starting is never mistaken for a dead one.
 func isDeadDemo(dir string) bool {
 	if _, err := os.Stat(filepath.Join(dir, stateName)); err != nil {
 		return false
@@ -333,8 +332,7 @@ func isDeadDemo(dir string) bool {
 	return errors.Is(err, fs.ErrNotExist) || connRefused(err)
 }
 
-// demoRuns reports whether the demonstration in dir is running. After an error other than a refused
-// connection, that is not known.
+// demoRuns reports whether the demo in dir is running. An error other than a refused connection means that its state is unknown.
 func demoRuns(dir string) (bool, error) {
 	c, err := net.DialTimeout("unix", filepath.Join(dir, guardSocket), guardTimeout)
 	if err != nil {
@@ -344,8 +342,8 @@ func demoRuns(dir string) (bool, error) {
 	return true, nil
 }
 
-// demoDirs are this user's demonstrations. In a shared directory anybody may use such names, so the
-// owner is checked.
+// demoDirs returns the directories of this user's demos. It checks the owner, because anyone can create such names in a shared
+// temporary directory.
 func demoDirs(temp string) []string {
 	all, err := filepath.Glob(filepath.Join(temp, demoPrefix+"*"))
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// demoTest is a demonstration with stub agents.
+// demoTest is a demo with stub agents.
 type demoTest struct {
 	*fixture
 	temp  string
@@ -39,7 +39,7 @@ type demoTest struct {
 	ended chan int
 }
 
-// startDemo starts a demonstration and waits until it is ready.
+// startDemo starts a demo and waits until it is ready.
 func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demoReady) {
 	t.Helper()
 	d := newDemoTest(t, nodes)
@@ -87,10 +87,10 @@ func shortTempDir(t *testing.T) string {
 	return dir
 }
 
-// hangDeadline ends a wait for something that takes two seconds on an idle machine.
+// hangDeadline is a generous timeout for operations that take two seconds on an idle machine.
 const hangDeadline = 2 * time.Minute
 
-// untilReady discards the progress output: the pipe has no buffer.
+// untilReady discards the progress output, which would otherwise block the unbuffered pipe.
 func (d *demoTest) untilReady() {
 	for {
 		line, err := d.errs.ReadString('\n')
@@ -206,7 +206,7 @@ func TestDemoEnv(t *testing.T) {
 }
 
 // A killed node stays dead until the user runs the printed command, and the new process also ends
-// with the demonstration.
+// with the demo.
 func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	d, ready := startDemo(t, 2)
 	victim := ready.Nodes[1]
@@ -264,7 +264,7 @@ func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
 		"the killed agent is still ending": {"demo", locked, time.Second, true},
 		"the agent was not killed":         {"demo", locked, time.Minute, false},
 		"another error":                    {"demo", os.ErrPermission, time.Second, false},
-		"no demonstration":                 {"", locked, time.Second, false},
+		"no demo":                 {"", locked, time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			until := time.Now().Add(c.lasts)
@@ -293,7 +293,7 @@ func TestDemoThatCannotStart(t *testing.T) {
 
 func TestDemoInterruptedWhileItStarts(t *testing.T) {
 	d := newDemoTest(t, 3)
-	t.Setenv("STUB_NODES", "0") // it will never be whole
+	t.Setenv("STUB_NODES", "0") // the cluster never becomes ready
 	d.signal <- syscall.SIGTERM
 	if code, _, err := d.do("demo"); code != exitFailed || !strings.Contains(err, "interrupted") {
 		t.Errorf("exit %d: %s", code, err)
@@ -316,7 +316,7 @@ func TestDemoPorts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer claim.Close()
-	// The first one has reserved its ports, although nothing listens on them yet.
+	// The first block is reserved, although no agent listens on its ports yet.
 	next, other, err := claimPorts(3, 0)
 	if err != nil || next == base {
 		t.Fatalf("two have the block at %d: %v", next, err)
@@ -325,7 +325,7 @@ func TestDemoPorts(t *testing.T) {
 	if _, _, err := claimPorts(3, base); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", base+portClaim)) {
 		t.Errorf("a block that is taken: %v", err)
 	}
-	// Any other demonstration on this machine may take the block that was just released. None uses the upper part of
+	// Any other demo on this machine may take the block that was just released. None uses the upper part of
 	// the block that this test still holds.
 	next = base + 5*portsPerNode
 	ln, err := net.Listen("tcp", loopbackAddr(next+portsPerNode+portCluster))
@@ -367,7 +367,7 @@ func TestRemoveDeadDemos(t *testing.T) {
 	}
 }
 
-// The newest demonstration that is ready is used; one that is starting only if there is no other.
+// The newest demo that is ready is used; one that is starting only if there is no other.
 func TestNewestDemo(t *testing.T) {
 	temp := shortTempDir(t)
 	put := func(name string, base int, age time.Duration, ready, lives bool) {
@@ -409,7 +409,7 @@ func TestNewestDemo(t *testing.T) {
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("TMP", temp)
 	code, _, err := newFixture(t).do("demo", "env", "--port-base", "3")
-	if want := fmt.Sprintf("usher: the demonstration at ports from 3 on (process %d) is still starting\nnext: ", os.Getpid()); code != exitFailed || !strings.HasPrefix(err, want) {
+	if want := fmt.Sprintf("usher: the demo at ports from 3 on (process %d) is still starting\nnext: ", os.Getpid()); code != exitFailed || !strings.HasPrefix(err, want) {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }
@@ -442,7 +442,7 @@ func TestDemoPrints(t *testing.T) {
 	}
 }
 
-// The provider of the demonstration believes everybody.
+// The demo's identity provider signs in anyone, so it must listen only on loopback.
 func TestDemoProviderIsForThisMachineAlone(t *testing.T) {
 	for address, good := range map[string]bool{"127.0.0.1:80": true, "[::1]:80": true, "0.0.0.0:80": false, "[::]:80": false, "192.0.2.1:80": false} {
 		_, err := newDemoProvider(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)), "secret", "")
@@ -469,16 +469,16 @@ func kill(pid int) error {
 	return p.Kill()
 }
 
-// The demonstration runs this test binary as its agents: see TestMain.
+// The demo runs this test binary as its agents: see TestMain.
 const stubEnv = "STUB_OF_THE_AGENT"
 
 func TestMain(m *testing.M) {
 	switch os.Getenv(stubEnv) {
 	case "":
 		os.Exit(m.Run())
-	case "real": // the whole program
+	case "real": // run the real program
 		main()
-	case "patient": // the same, for agents that share the machine with a browser
+	case "patient": // run the real program with a long election timeout, for a busy machine
 		signals := make(chan os.Signal, 4)
 		signal.Notify(signals, stopSignals()...)
 		p := systemProgram(signals)
@@ -493,7 +493,7 @@ func TestMain(m *testing.M) {
 	os.Exit(stubProgram().run(os.Args[1:]))
 }
 
-// stubProgram is the real program with an agent that only answers the admin API.
+// stubProgram returns the real program, with a stub agent that only serves the admin API.
 func stubProgram() *program {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, stopSignals()...)
@@ -502,7 +502,7 @@ func stubProgram() *program {
 	return p
 }
 
-// patientMachine runs agents that do not elect another leader when they get no processor for a second.
+// patientMachine runs agents with a long election timeout, so that a second without CPU time does not trigger an election.
 type patientMachine struct{ systemMachine }
 
 func (m patientMachine) Open(cfg config.Config, o agent.Options) (runningAgent, error) {
@@ -526,7 +526,7 @@ func (stubMachine) Open(cfg config.Config, _ agent.Options) (runningAgent, error
 	return &stubAgent{cfg: cfg, ln: ln, fakeRun: newFakeRun()}, nil
 }
 
-// stubAgent answers the demonstration's requests until the process ends.
+// stubAgent answers the demo's requests until the process ends.
 type stubAgent struct {
 	*fakeRun
 	cfg config.Config
@@ -572,13 +572,13 @@ func (a *stubAgent) answer(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// stubChanges has the changes of files that a stub was asked for, in its data directory.
+// stubChanges is the file in a stub agent's data directory in which it records the library changes that it received.
 const stubChanges = "changes.json"
 
-// putInStubs are the files that were put into the library.
+// putInStubs returns the paths of the files that the demo uploaded to the stub agents.
 func putInStubs(t *testing.T, temp string) (paths []string) {
 	t.Helper()
-	files, _ := filepath.Glob(filepath.Join(temp, demoPrefix+"*", "*", stubChanges)) // fails never
+	files, _ := filepath.Glob(filepath.Join(temp, demoPrefix+"*", "*", stubChanges)) // the pattern is valid
 	for _, f := range files {
 		var all api.FileChanges
 		b, err := os.ReadFile(f)

@@ -18,12 +18,17 @@ import (
 
 func (p *program) doctorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "doctor", Usage: "find out what is wrong with this node",
-		Description: fmt.Sprintf("Checks this node's configuration, data directory, certificates, ports, disk, memory and clock, the connections to and from each other node, and quorum, versions and engines. Prints a line for each, with the next step if there is a problem. "+
-			"A running agent does the checks. Without one the command reads the configuration and the data directory itself, changes nothing, and says what it could not check. It takes at most ten seconds.\n\n"+
-			"Warnings: certificates that end within %d days, clocks more than %s apart, less than 1 GiB or 10 %% of disk space, writes to disk that take more than %s, fewer than %d file descriptors. "+
-			"Failures: expired certificates, clocks more than %s apart, less than 256 MiB, more than %s, a node that cannot be reached, an engine that is down, no quorum.\n\n"+
-			"Exit code 0: everything is fine, or there are only warnings; 1: at least one check failed.",
+		Name: "doctor", Usage: "diagnose problems with this node",
+		Description: fmt.Sprintf("Checks this node's configuration, data directory, certificates, ports, disk, memory and clock, its "+
+			"connections to and from every other node, and the cluster's quorum, versions and engines. Prints one line per "+
+			"check, with the next step for each problem. If the agent is running, it performs the checks. Otherwise the "+
+			"command reads the configuration and the data directory itself, without changing them, and reports what it could "+
+			"not check. It takes at most ten seconds.\n\n"+
+			"Warnings: certificates that expire within %d days, clocks more than %s apart, less than 1 GiB or 10 %% of free "+
+			"disk space, disk writes that take more than %s, fewer than %d file descriptors. Failures: expired certificates, "+
+			"clocks more than %s apart, less than 256 MiB of free disk space, disk writes that take more than %s, an "+
+			"unreachable node, an engine that is down, no quorum.\n\n"+
+			"The exit code is 1 if any check failed, and otherwise 0, even if there are warnings.",
 			int(doctor.CertificateWarning/(24*time.Hour)), doctor.ClockWarning, doctor.SyncWarning, doctor.FilesWarning, doctor.ClockFailed, doctor.SyncFailed),
 		Flags:  configFlags("data-dir", "socket", "bind", "door", "advertise"),
 		Action: p.doctor,
@@ -33,14 +38,14 @@ func (p *program) doctorCommand() *cli.Command {
 // localExaminer examines this machine without its agent.
 type localExaminer interface {
 	Examine(ctx context.Context, cfg config.Config) doctor.Facts
-	Unit(ctx context.Context) *doctor.Unit // nil: not managed by systemd
-	// Describe returns a description of the machine as JSON, Journal the service's last log
-	// lines; none without systemd's journal.
+	Unit(ctx context.Context) *doctor.Unit // returns nil if systemd does not manage the agent
+	// Describe returns a description of the machine as JSON. Journal returns the service's last log lines, or nothing if there is
+	// no systemd journal.
 	Describe(ctx context.Context, dataDir string) ([]byte, error)
 	Journal(ctx context.Context) ([]byte, error)
 }
 
-// systemExaminer is the real one.
+// systemExaminer implements localExaminer for the real machine.
 type systemExaminer struct{}
 
 func (systemExaminer) Examine(ctx context.Context, cfg config.Config) doctor.Facts {
@@ -55,7 +60,7 @@ func (systemExaminer) Describe(ctx context.Context, dataDir string) ([]byte, err
 
 func (systemExaminer) Journal(ctx context.Context) ([]byte, error) { return probe.Journal(ctx) }
 
-// Time limits: for all checks, and for the first answer of the agent.
+// doctorTimeout limits all checks together. answerTimeout limits the wait for the agent's first response.
 const (
 	doctorTimeout = 10 * time.Second
 	answerTimeout = 2 * time.Second
@@ -63,12 +68,12 @@ const (
 
 // doctorAnswer is what doctor prints as JSON.
 type doctorAnswer struct {
-	Node   *api.Ref       `json:"node"` // null: no agent answered
+	Node   *api.Ref       `json:"node"` // nil if no agent responded
 	At     time.Time      `json:"at"`
 	Failed int            `json:"failed"`
 	Warned int            `json:"warnings"`
 	Checks []api.Line     `json:"checks"`
-	config *config.Config // nil: not valid, or that of another machine
+	config *config.Config // nil if the configuration is invalid, or the agent is on another machine
 }
 
 func (p *program) doctor(c *cli.Context) error {
@@ -90,7 +95,7 @@ func (p *program) doctor(c *cli.Context) error {
 	return nil
 }
 
-// runDoctor lets the agent check its node, or checks it from outside if there is no agent.
+// runDoctor asks the agent to check its node. If no local agent responds, it runs the offline checks itself.
 func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
@@ -100,7 +105,7 @@ func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorAnswer, 
 		return doctorAnswer{}, err
 	}
 	if errors.Is(err, fs.ErrPermission) && local && !p.hasToken(c) {
-		return doctorAnswer{}, &failure{exitDenied, err, "repeat it with sudo"}
+		return doctorAnswer{}, &failure{exitDenied, err, "run the command with sudo"}
 	}
 	client, err2 := p.connectTo(ctx, c, cfg)
 	if err2 != nil {
@@ -130,7 +135,7 @@ func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorAnswer, 
 	return out, err
 }
 
-// agentAnswers reports whether an agent answers at all.
+// agentAnswers reports whether an agent responds, even with an error.
 func (p *program) agentAnswers(ctx context.Context, client *api.Client) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -180,7 +185,7 @@ func (p *program) examineOffline(ctx context.Context, cfg config.Config, tried s
 	out.Checks = append(out.Checks, doctor.Judge(f)...)
 }
 
-// verdict is a word of fixed width in its colour.
+// verdict returns v padded to a fixed width, and colored if color is enabled.
 func (o *printer) verdict(v api.Verdict) string {
 	word := fmt.Sprintf("%-7s", string(v))
 	colour, painted := map[api.Verdict]string{api.VerdictOK: green, api.VerdictWarning: yellow, api.VerdictFailed: red}[v]

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-// fakeExaminer is a machine with fixed results.
+// fakeExaminer returns fixed diagnostic results.
 type fakeExaminer struct {
 	facts   doctor.Facts
 	unit    *doctor.Unit
@@ -36,12 +36,12 @@ func (e *fakeExaminer) Describe(context.Context, string) ([]byte, error) {
 }
 func (e *fakeExaminer) Journal(context.Context) ([]byte, error) { return []byte(e.journal), nil }
 
-// examined is an agent's answer with these verdicts.
+// examined returns a doctor response with the given verdicts.
 func examined(verdicts ...api.Verdict) api.Doctor {
 	d := api.Doctor{Node: ref(id1, "bi-1"), At: testNow()}
 	names := []string{"identity", "disk space", "reach bi-2", "clock"}
 	for i, v := range verdicts {
-		l := api.Line{Check: names[i], Verdict: v, Seen: "as it is\x1b[2J"} // nothing of it may move the cursor
+		l := api.Line{Check: names[i], Verdict: v, Seen: "as it is\x1b[2J"} // the escape sequence must not reach the terminal
 		if v == api.VerdictWarning || v == api.VerdictFailed {
 			l.Next = "correct it"
 		}
@@ -155,7 +155,7 @@ func testDoctorOfAnotherMachine(t *testing.T) {
 	}
 }
 
-// A process that accepts connections but never answers soon counts as no agent.
+// A process that accepts connections but never responds is soon treated as if no agent were running.
 func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

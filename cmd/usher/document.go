@@ -14,8 +14,8 @@ func (p *program) documentCommand() *cli.Command {
 	return &cli.Command{
 		Name: "document", Usage: "list and show documents",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the documents that engines hold or tasks reload", Action: p.action(exactly(0), (*call).documentList)},
-			{Name: "show", Usage: "show where a document is held, and its sessions", ArgsUsage: "DOCUMENT", Action: p.action(exactly(1), (*call).documentShow)},
+			{Name: "list", Usage: "list the documents that engines have loaded or that tasks reload", Action: p.action(exactly(0), (*call).documentList)},
+			{Name: "show", Usage: "show which engines have loaded a document, and its sessions", ArgsUsage: "DOCUMENT", Action: p.action(exactly(1), (*call).documentShow)},
 		},
 	}
 }

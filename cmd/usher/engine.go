@@ -19,11 +19,12 @@ import (
 func (p *program) engineCommand() *cli.Command {
 	return &cli.Command{
 		Name: "engine", Usage: "run only the built-in engine",
-		Description: "A small session server for CSV files, to try usher with an engine outside of the agent:\n  usher engine --documents ./docs &\n  usher agent --engine http://127.0.0.1:8787",
+		Description: "Runs a small application server for CSV files, so that you can try usher with an engine in a separate process:\n" +
+			"  usher engine --documents ./docs &\n  usher agent --engine http://127.0.0.1:8787",
 		Flags: []cli.Flag{
 			stringFlag("documents", "DIR", "directory of CSV files"),
 			withDefault(stringFlag("listen", "HOST:PORT", "address to listen on"), "127.0.0.1:8787"),
-			withDefault(stringFlag("name", "NAME", "name on its pages"), "builtin"),
+			withDefault(stringFlag("name", "NAME", "name shown on the engine's pages"), "builtin"),
 			stringFlag("secret-file", "FILE", "file that holds the secret for load and reload calls"),
 		},
 		Action: p.engineRun,
@@ -35,7 +36,7 @@ func (p *program) engineRun(c *cli.Context) error {
 		return err
 	}
 	if c.String("documents") == "" {
-		return usage("give --documents DIR", "the engine needs a directory of CSV files")
+		return usage("add --documents DIR", "the engine needs a directory of CSV files")
 	}
 	d := p.becomeDaemon()
 	p = &d.program
@@ -48,7 +49,7 @@ func (p *program) engineRun(c *cli.Context) error {
 		Dir: c.String("documents"), Name: c.String("name"), SecretFile: c.String("secret-file"), Now: p.now, Log: logs.For(log, "builtin"),
 	})
 	if err != nil {
-		return permanent("name readable files with --documents and --secret-file", "%w", err)
+		return permanent("check that --documents and --secret-file are readable", "%w", err)
 	}
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
@@ -69,7 +70,7 @@ const engineStop = 5 * time.Second
 func serveEngine(ctx context.Context, h http.Handler, addr string, log zerolog.Logger) error {
 	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
 	if portBusy(err) {
-		return failed("stop the program that has it, or choose another address with --listen", "open engine: %w", err)
+		return failed("stop the program that is using the port, or choose another address with --listen", "open engine: %w", err)
 	}
 	if err != nil {
 		return permanent("choose another address with --listen", "open engine: %w", err)

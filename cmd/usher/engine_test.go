@@ -65,7 +65,7 @@ func TestEngineCommandStops(t *testing.T) {
 	}
 }
 
-// firstLine passes on the first log line.
+// firstLine is a writer that sends the first log line to a channel.
 type firstLine struct{ line chan string }
 
 func (l *firstLine) Write(b []byte) (int, error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-// Exit codes. They are part of the interface: see --help.
+// Exit codes. Scripts depend on them, and usher --help lists them.
 const (
 	exitDone        = 0
 	exitFailed      = 1
@@ -23,7 +23,7 @@ const (
 	exitUnreachable = 4
 	exitDenied      = 5
 	exitIncomplete  = 6
-	exitPermanent   = 78 // EX_CONFIG of sysexits(3): a supervisor must not try again
+	exitPermanent   = 78 // EX_CONFIG in sysexits(3): a service manager must not restart the process
 )
 
 // errInterrupted means that a signal ended the wait for standard input. It takes precedence over
@@ -40,17 +40,17 @@ type failure struct {
 func (f *failure) Error() string { return f.what.Error() }
 func (f *failure) Unwrap() error { return f.what }
 
-// usage is an error in the command line.
+// usage returns an error for an invalid command line. next tells the user what to do; what and args format the message.
 func usage(next, what string, args ...any) error {
 	return &failure{exitUsage, fmt.Errorf(what, args...), next}
 }
 
-// failed is any other error with a next step.
+// failed returns an error with the general exit code 1. next tells the user what to do, and may be empty.
 func failed(next, what string, args ...any) error {
 	return &failure{exitFailed, fmt.Errorf(what, args...), next}
 }
 
-// permanent is an error that a restart will not fix.
+// permanent returns an error that a restart will not fix. next tells the user what to do.
 func permanent(next, what string, args ...any) error {
 	return &failure{exitPermanent, fmt.Errorf(what, args...), next}
 }
@@ -74,8 +74,8 @@ func (p *program) report(err error) int {
 	return f.code
 }
 
-// explain finds the exit code and the next step for an error. All errors are printed here, and
-// nowhere below.
+// explain determines the exit code and the next step for an error. Commands return their errors instead of printing them, so every
+// error passes through here.
 func explain(err error) *failure {
 	var f *failure
 	var problem *api.Problem
@@ -94,22 +94,23 @@ func explain(err error) *failure {
 		return &failure{exitPermanent, err, ""} // each problem names its own next step
 	case isRemoved(err):
 		return &failure{exitPermanent, err, "usher leave --purge clears the data directory, so that the machine can join again"}
-	case diskFull(err): // before isPermanent: there may be room again
-		return &failure{exitFailed, err, "make room on that file system: usher doctor shows how much is free"}
+	case diskFull(err): // checked before isPermanent, because space may be freed
+		return &failure{exitFailed, err, "free up space on that file system; usher doctor shows how much is left"}
 	case isDamaged(err):
-		return &failure{exitPermanent, err, "look at the disk; then on another server usher join-token create --replace NODE, and here usher leave --purge and join with it: docs/runbook.md, A node's state is damaged"}
+		return &failure{exitPermanent, err, "check the disk; then run usher join-token create --replace NODE on another node, run " +
+			"usher leave --purge here, and join with that token; see docs/runbook.md, A node's state is damaged"}
 	case isRolledBack(err):
-		return &failure{exitFailed, err, "start the agent again: it sets the old state aside and gets the cluster's"}
-	case portBusy(err): // before isPermanent: the port may become free
-		return &failure{exitFailed, err, "stop the program that has the port, or choose another one"}
+		return &failure{exitFailed, err, "start the agent again: it will set its old state aside and fetch the current state from the cluster"}
+	case portBusy(err): // checked before isPermanent, because the port may become free
+		return &failure{exitFailed, err, "stop the program that is using the port, or choose another port"}
 	case portForbidden(err):
-		return &failure{exitPermanent, err, "ports below 1024 need a privilege: install.sh --low-ports gives it to the service; or choose another port"}
+		return &failure{exitPermanent, err, "ports below 1024 require a privilege; grant it to the service with install.sh --low-ports, or choose another port"}
 	case isPermanent(err):
-		return &failure{exitPermanent, err, "correct that, then start again; usher agent --print-config shows where each value comes from"}
+		return &failure{exitPermanent, err, "fix the problem and start again; usher agent --print-config shows where each value comes from"}
 	case errors.Is(err, api.ErrUnreachable) && errors.Is(err, fs.ErrPermission):
-		return &failure{exitDenied, err, "the agent's socket is for root and the agent's user: use sudo, or --address with a token in USHER_TOKEN"}
+		return &failure{exitDenied, err, "only root and the agent's user may use the agent's socket: use sudo, or --address with a token in USHER_TOKEN"}
 	case errors.Is(err, api.ErrUnreachable):
-		return &failure{exitUnreachable, err, "is the agent running? start it with usher agent, or name another one with --address"}
+		return &failure{exitUnreachable, err, "is the agent running? start it with usher agent, or connect to another one with --address"}
 	case errors.Is(err, context.Canceled):
 		return &failure{exitFailed, errors.New("interrupted"), ""}
 	}
@@ -121,10 +122,10 @@ func explainProblem(err error, p *api.Problem) *failure {
 	switch p.Code {
 	case api.CodeNoQuorum, api.CodeNotLeader:
 		f.code = exitNoQuorum
-		f.defaultNext("most servers must be up: see usher status")
+		f.defaultNext("a majority of the voters must be up; see usher status")
 	case api.CodeUnauthenticated:
 		f.code = exitDenied
-		f.defaultNext("give a token: set USHER_TOKEN, or --token-file FILE")
+		f.defaultNext("provide a token with USHER_TOKEN or --token-file FILE")
 	case api.CodeDenied, api.CodeCrossOrigin:
 		f.code = exitDenied
 		f.defaultNext("use a token with a higher role: see usher token list")
@@ -132,27 +133,26 @@ func explainProblem(err error, p *api.Problem) *failure {
 		f.code = exitUnreachable
 		f.defaultNext("see usher node list")
 	case api.CodeUnknownOutcome, api.CodeTimeout:
-		f.defaultNext("check whether it was done before you repeat it")
+		f.defaultNext("check whether the change took effect before you try again")
 	case api.CodeNotFound:
-		f.defaultNext("check the name: the list commands show what there is")
+		f.defaultNext("check the name with the corresponding list command")
 	case api.CodePrecondition, api.CodeConflict:
-		f.defaultNext("somebody else has changed it: read it again, then repeat")
+		f.defaultNext("someone else changed it in the meantime; check its current state, then try again")
 	case api.CodeInvalid:
-		f.defaultNext("correct the value, then repeat")
+		f.defaultNext("correct the value and try again")
 	case api.CodeClosing, api.CodeBehind, api.CodeTooMany:
-		f.defaultNext("try again in a moment, or ask another node with --address")
+		f.defaultNext("try again in a moment, or connect to another node with --address")
 	case api.CodeNoSpace:
-		f.defaultNext("make room on that node: usher library clean forgets past versions")
+		f.defaultNext("free up disk space on that node; usher library clean deletes past versions of files")
 	case api.CodeInternal:
-		f.defaultNext("read the log of the agent that answered")
-	default: // a refusal by the state, which gives the reason
-		f.defaultNext("see usher status, correct that, then repeat")
+		f.defaultNext("check the log of the agent that returned this error")
+	default: // the state machine rejected the command, and its message gives the reason
+		f.defaultNext("check usher status, fix the problem and try again")
 	}
 	return f
 }
 
-// withNextStep adds a next step that fits the command to a refusal with this code, unless the API
-// gave one.
+// withNextStep attaches next to err if err is an API error with the given code and has no next step of its own.
 func withNextStep(err error, code api.Code, next string) error {
 	var p *api.Problem
 	if errors.As(err, &p) && p.Code == code && p.Next == "" {

@@ -10,10 +10,11 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// barTime is how long each bar of a table of figures stands for: 48 for a day.
+// barTime is the period that one bar in the statistics table covers, which gives 48 bars per day.
 const barTime = 30 * time.Minute
 
-// day prints the last 24 hours of a node, or of the cluster for "". In JSON there is a value for each minute.
+// day prints the statistics of the last 24 hours for a node, or for the cluster if node is "". JSON output has one value per
+// minute.
 func (c *call) day(node string) error {
 	fetch := func(step time.Duration) (api.Figures, error) {
 		return callAPI(c, func(ctx context.Context) (api.Figures, error) {
@@ -31,11 +32,11 @@ func (c *call) day(node string) error {
 	return c.emit(c.cli, minutes, func(o *printer) { o.figures(merged, minutes) })
 }
 
-// figures draws the bars of f. A bar keeps only one extreme of its minutes, so the numbers beside it come from m, which has all
-// minutes. Requests and failures are sums, and stay those of a bar.
+// figures prints the statistics table. f has one value per bar, and m has one per minute. The lowest, highest and last values come
+// from m, because a bar keeps only one extreme of its minutes. Requests and failures are sums, so their values are per bar.
 func (o *printer) figures(f, m api.Figures) {
 	if !slices.ContainsFunc(f.Nodes, isKnown) {
-		o.line("no figures yet: the first come after a minute or two")
+		o.line("no statistics yet; the first ones appear after a minute or two")
 		return
 	}
 	number := func(n int) string { return fmt.Sprint(n) }
@@ -65,10 +66,10 @@ func (o *printer) figures(f, m api.Figures) {
 		rows = append(rows, []string{r.name, bars(r.bars), r.text(slices.Min(known)), r.text(slices.Max(known)), r.text(known[len(known)-1])})
 	}
 	if f.Node != nil {
-		rows = rows[:len(rows)-1] // it was alive wherever there are figures
+		rows = rows[:len(rows)-1] // omit "nodes alive": a single node was alive whenever it has statistics
 	}
 	o.table([]string{"FIGURE", "LAST 24 HOURS", "LOWEST", "HIGHEST", "LAST"}, rows)
-	o.line("\nEach bar is %s. The last one ends %s.", formatDuration(f.Step.D()), formatTime(f.From.Add(f.Step.D()*time.Duration(len(f.Nodes)))))
+	o.line("\nEach bar covers %s. The last one ends at %s.", formatDuration(f.Step.D()), formatTime(f.From.Add(f.Step.D()*time.Duration(len(f.Nodes)))))
 	if len(f.Absences) > 0 {
 		o.line("")
 		o.absences(f.Absences)
@@ -92,7 +93,8 @@ func (o *printer) absences(all []api.Absence) {
 
 func isKnown(n int) bool { return n != api.Unknown }
 
-// bars draws values from nothing to the highest one. Where nothing is known there is a dot, so that columns stay where they are.
+// bars draws values as a sparkline scaled from zero to the maximum. An unknown value is drawn as a dot, to keep the columns
+// aligned.
 func bars(values []int) string {
 	highest := max(slices.Max(values), 1)
 	var b strings.Builder

@@ -14,40 +14,43 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-const aboutPlaces = "A place that ends with / is a folder that takes things under their own names; otherwise it is the new name."
+const aboutPlaces = "If the destination ends with /, the source is placed in that folder under its current name. Otherwise the " +
+	"destination is the new name."
 
 func (p *program) fileCommand() *cli.Command {
-	dry := func() cli.Flag { return boolFlag("dry-run", "show what would change, and change nothing") }
+	dry := func() cli.Flag { return boolFlag("dry-run", "show what would change, without changing anything") }
 	return &cli.Command{
-		Name: "file", Usage: "read and change the files of libraries",
+		Name: "file", Usage: "upload, download and manage files in libraries",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the files of a library", ArgsUsage: "LIBRARY[/PREFIX]",
-				Flags:  []cli.Flag{boolFlag("folders", "only what is in this folder, with one line for each folder in it"), boolFlag("deleted", "deleted files whose past versions can be restored, too")},
+				Flags:  []cli.Flag{boolFlag("folders", "list only this folder, with one line for each subfolder"), boolFlag("deleted", "include deleted files that can still be restored")},
 				Action: p.action(exactly(1), (*call).fileList),
 			},
 			{
-				Name: "history", Usage: "list the versions of a file, the newest first", ArgsUsage: "LIBRARY/PATH",
+				Name: "history", Usage: "list the versions of a file, newest first", ArgsUsage: "LIBRARY/PATH",
 				Action: p.action(exactly(1), (*call).fileHistory),
 			},
 			{
 				Name: "get", Usage: "copy a file or folder from a library to this machine", ArgsUsage: "LIBRARY[/PATH][@REVISION] [FILE|DIR|-]",
 				Description: "For example:\n  usher file get documents/sales.qvw\n  usher file get documents/sales.qvw@812 old.qvw\n  usher file get documents/reports /srv/reports\n  usher file get documents/rates.csv - | head\n" +
-					aboutPlaces + " Files that are the same already are not read.",
+					aboutPlaces + " Files that are already identical are not downloaded.",
 				Flags: []cli.Flag{dry(), boolFlag("force", "replace files that differ")}, Action: p.action(between(1, 2), (*call).fileGet),
 			},
 			{
 				Name: "put", Usage: "copy a file or directory from this machine into a library", ArgsUsage: "FILE|DIR|- LIBRARY[/PATH]",
 				Description: "For example:\n  usher file put sales.qvw documents/\n  usher file put /srv/reports documents/reports --delete --dry-run\n  mysqldump shop | usher file put - documents/shop.sql\n" +
-					aboutPlaces + " Unchanged files are not sent. All changes take effect together, 10,000 at most, or none of them.\nOf a directory, files that somebody writes to just now are left for the next time: the exit code is then 6. At the end it says whether both have the same files.",
+					aboutPlaces + " Unchanged files are not uploaded. Either all changes (at most 10,000) take effect, or none do.\n" +
+					"When you upload a directory, files that are being written are skipped, and the exit code is 6. At the " +
+					"end, the command reports whether the directory and the library have the same files.",
 				Flags: []cli.Flag{
-					dry(), boolFlag("delete", "delete files from the library's folder that the directory does not have"),
-					boolFlag("in-parts", "let changes take effect bit by bit, not together: for more than 10,000, or so much that nobody wants to begin anew"), yesFlag(),
+					dry(), boolFlag("delete", "delete files from the destination folder that are not in the source directory"),
+					boolFlag("in-parts", "apply the changes in batches instead of all at once; use it for more than 10,000 changes, or for uploads too large to restart"), yesFlag(),
 				},
 				Action: p.action(exactly(2), (*call).filePut),
 			},
 			{
-				Name: "copy", Usage: "copy a file or folder within a library; no bytes are sent", ArgsUsage: "LIBRARY/PATH[@REVISION] LIBRARY/PATH",
+				Name: "copy", Usage: "copy a file or folder within a library, without transferring its contents", ArgsUsage: "LIBRARY/PATH[@REVISION] LIBRARY/PATH",
 				Description: aboutPlaces, Flags: []cli.Flag{dry()}, Action: p.action(exactly(2), (*call).fileCopy),
 			},
 			{
@@ -55,14 +58,14 @@ func (p *program) fileCommand() *cli.Command {
 				Description: aboutPlaces, Flags: []cli.Flag{dry()}, Action: p.action(exactly(2), (*call).fileMove),
 			},
 			{
-				Name: "restore", Usage: "make a past version of a file the present one", ArgsUsage: "LIBRARY/PATH@REVISION",
-				Description: "usher file history shows the revisions. The version that is replaced stays restorable, too.",
+				Name: "restore", Usage: "restore a past version of a file", ArgsUsage: "LIBRARY/PATH@REVISION",
+				Description: "usher file history shows the revisions. The version that you replace can be restored later.",
 				Action:      p.action(exactly(1), (*call).fileRestore),
 			},
 			{
 				Name: "remove", Usage: "delete files from a library", ArgsUsage: "LIBRARY/PATH...",
 				Description: "Their past versions can be restored for a while.",
-				Flags:       []cli.Flag{boolFlag("recursive", "folders with all that they hold, too"), dry(), yesFlag()},
+				Flags:       []cli.Flag{boolFlag("recursive", "also delete folders and their contents"), dry(), yesFlag()},
 				Action:      p.action(arity{1, -1}, (*call).fileRemove),
 			},
 		},
@@ -72,7 +75,7 @@ func (p *program) fileCommand() *cli.Command {
 func (c *call) fileList() error {
 	library, prefix, _ := strings.Cut(c.arg(0), "/")
 	if library == "" {
-		return usage("usher library list shows them", "%q does not begin with the name of a library", c.arg(0))
+		return usage("usher library list shows the libraries", "%q does not begin with the name of a library", c.arg(0))
 	}
 	if c.cli.Bool("folders") {
 		return c.folderList(library, prefix)
@@ -123,11 +126,11 @@ func (c *call) fileHistory() error {
 		return err
 	}
 	if p.path == "" {
-		return usage("write it like "+p.library+"/sales.qvw", "name a file of library %s", p.library)
+		return usage("write it like "+p.library+"/sales.qvw", "specify a file in library %s", p.library)
 	}
 	all, err := callAPI(c, func(ctx context.Context) (api.FileVersions, error) { return c.api.FileVersions(ctx, p.library, p.path) })
 	if err != nil {
-		return withNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows what there is")
+		return withNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows the existing files")
 	}
 	stale := c.staleNotice(all.Meta)
 	return c.emit(c.cli, all, func(o *printer) {
@@ -142,7 +145,7 @@ func (c *call) fileHistory() error {
 		}
 		o.table([]string{"REVISION", "SIZE", "PUBLISHED", "BY", "ON"}, rows)
 		if len(all.Aside) > 0 {
-			o.line("\nSaved, but set aside because another version came first:")
+			o.line("\nConflicting copies, set aside because another version was published first:")
 			rows = nil
 			for _, a := range all.Aside {
 				rows = append(rows, []string{nodeName(a.Node), bytesText(uint64(a.Size)), formatTime(a.At), a.Kept})
@@ -152,7 +155,7 @@ func (c *call) fileHistory() error {
 	})
 }
 
-// What a change does.
+// Kinds of file changes.
 const (
 	doesAdd     = "add"
 	doesReplace = "replace"
@@ -160,7 +163,7 @@ const (
 	doesDelete  = "delete"
 )
 
-// fileChange is a line of what a command changes, or would.
+// fileChange describes a change to one file, which a command has made or would make.
 type fileChange struct {
 	Does string `json:"does"`
 	Path string `json:"path"`
@@ -170,25 +173,25 @@ type fileChange struct {
 	changes []api.FileChange
 }
 
-// filesChanged is what the commands that write print as JSON.
+// filesChanged is the JSON output of the commands that change files in a library.
 type filesChanged struct {
 	Library   string         `json:"library"`
 	DryRun    bool           `json:"dry_run,omitempty"`
 	Changes   []fileChange   `json:"changes"`
 	Unchanged int            `json:"unchanged,omitempty"`
-	Published *api.Published `json:"published,omitempty"` // null: nothing was to be changed
-	Ignored   []string       `json:"ignored,omitempty"`   // names on this machine that the library does not take
-	Busy      []busyFile     `json:"busy,omitempty"`      // left for the next time
-	Equal     *equalFiles    `json:"equal,omitempty"`     // afterwards, for a directory
+	Published *api.Published `json:"published,omitempty"` // nil if nothing was published
+	Ignored   []string       `json:"ignored,omitempty"`   // local files that match the library's ignore patterns
+	Busy      []busyFile     `json:"busy,omitempty"`      // files that were skipped because they were in use
+	Equal     *equalFiles    `json:"equal,omitempty"`     // comparison after the upload; only for a directory
 }
 
-// busyFile is one of this machine that could not be read as a whole.
+// busyFile is a local file that could not be read completely.
 type busyFile struct {
 	File string `json:"file"`
 	Why  string `json:"why"`
 }
 
-// publish carries changes out together, or with --dry-run shows them.
+// publish applies out.Changes atomically and prints the result. With --dry-run it only prints them.
 func (c *call) publish(out filesChanged) error {
 	all := out.Changes
 	out.Changes = nil
@@ -198,7 +201,7 @@ func (c *call) publish(out filesChanged) error {
 	return c.emitChanged(out)
 }
 
-// change carries changes out together, unless it is a dry run, and adds them to what was done before.
+// change appends a batch of changes to out and, unless this is a dry run, applies them to the library.
 func (c *call) change(out *filesChanged, all []fileChange) error {
 	out.Changes = append(append([]fileChange{}, out.Changes...), all...) // in JSON it is never null
 	if out.DryRun = c.cli.Bool("dry-run"); out.DryRun || len(all) == 0 {
@@ -245,19 +248,19 @@ func (o *printer) published(out filesChanged) {
 	slices.Sort(nodes)
 	o.line("%s, on %s", out.counts("added", "replaced", "moved", "deleted"), strings.Join(nodes, ", "))
 	if len(nodes) < out.Published.Copies {
-		o.line("the library wants %d copies, and has %d until other nodes have caught up: usher library status %s", out.Published.Copies, len(nodes), out.Library)
+		o.line("the library is configured for %d copies, but has %d until other nodes catch up; see usher library status %s", out.Published.Copies, len(nodes), out.Library)
 	}
 }
 
-// changeFiles lets changes take effect together.
+// changeFiles applies changes atomically, and shows the progress of their replication.
 func (c *call) changeFiles(library string, changes []api.FileChange) (api.Published, error) {
 	m := c.newMeter("copying to other nodes:", len(changes), 0)
 	done, err := c.api.ChangeFiles(c.ctx, library, changes, m.set)
 	m.done()
 	if c.ctx.Err() != nil {
-		return done, failed("usher file list "+library+" shows which", "interrupted while the nodes agreed: all of the changes took effect, or none")
+		return done, failed("usher file list "+library+" shows whether they did", "interrupted while the changes were being committed: either all of them took effect, or none")
 	}
-	return done, withNextStep(err, api.Code(fsm.CodeLimit), "usher library show "+library+" tells its size and quota")
+	return done, withNextStep(err, api.Code(fsm.CodeLimit), "usher library show "+library+" shows its size and quota")
 }
 
 func (o *printer) wouldChange(out filesChanged) {
@@ -277,7 +280,7 @@ func (o *printer) wouldChange(out filesChanged) {
 	o.line("\n%s; nothing was changed", out.counts("to add", "to replace", "to move", "to delete"))
 }
 
-// counts says how many files are added, replaced, moved and deleted.
+// counts summarizes how many files are added, replaced, moved and deleted, using the given labels.
 func (f filesChanged) counts(added, replaced, moved, deleted string) string {
 	var parts []string
 	for _, k := range [][2]string{{doesAdd, added}, {doesReplace, replaced}, {doesMove, moved}, {doesDelete, deleted}} {
@@ -297,16 +300,16 @@ func (f filesChanged) counts(added, replaced, moved, deleted string) string {
 	return strings.Join(parts, ", ")
 }
 
-// checkCount refuses more changes than can take effect together, unless they need not.
+// checkCount returns an error if there are too many changes to apply atomically, unless --in-parts is set.
 func (c *call) checkCount(changes int) error {
 	if changes <= fsm.MaxPublished || c.cli.Bool("in-parts") {
 		return nil
 	}
-	next := "do it folder by folder"
+	next := "run the command for one folder at a time"
 	if c.cli.Command.Name == "put" {
 		next += ", or add --in-parts"
 	}
-	return failed(next, "this takes %d changes, and at most %d take effect together; nothing was changed", changes, fsm.MaxPublished)
+	return failed(next, "this needs %d changes, but at most %d can be applied at once; nothing was changed", changes, fsm.MaxPublished)
 }
 
 func deletion(f api.File) fileChange {
@@ -328,11 +331,11 @@ func (c *call) copyFiles(move bool) error {
 	}
 	switch {
 	case from.library != to.library:
-		return usage("get it with usher file get, and put it with usher file put", "%s and %s are in different libraries", from, to)
+		return usage("download it with usher file get, then upload it with usher file put", "%s and %s are in different libraries", from, to)
 	case move && from.revision:
-		return usage("usher file copy does that", "a past version cannot be moved")
+		return usage("use usher file copy instead", "a past version cannot be moved")
 	case move && from.path == "":
-		return usage("name one of its folders", "a whole library cannot be moved")
+		return usage("specify one of its folders", "a whole library cannot be moved")
 	}
 	if !from.folder && to.path == "" {
 		to.into = true
@@ -378,7 +381,7 @@ func (c *call) fileRestore() error {
 		return err
 	}
 	if !f.revision {
-		return usage("usher file history LIBRARY/PATH shows the revisions", "say which version, as in %s@812", f.place)
+		return usage("usher file history LIBRARY/PATH shows the revisions", "specify a version, as in %s@812", f.place)
 	}
 	now, err := c.findPresent(f.place)
 	if err != nil {

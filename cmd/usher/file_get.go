@@ -18,9 +18,9 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// gottenFile is a line of what usher file get does, or would.
+// gottenFile describes one file that usher file get downloads, or would download.
 type gottenFile struct {
-	Does string `json:"does"` // add, replace
+	Does string `json:"does"` // "add" or "replace"
 	Path string `json:"path"` // in the library
 	File string `json:"file"` // on this machine
 	Size int64  `json:"size"`
@@ -35,7 +35,7 @@ type filesGotten struct {
 	Files     []gottenFile `json:"files"`
 	Unchanged int          `json:"unchanged,omitempty"`
 
-	dirs []string // to create even if no file goes into them
+	dirs []string // directories to create even if they stay empty
 }
 
 func (c *call) fileGet() error {
@@ -57,7 +57,7 @@ func (c *call) fileGet() error {
 	case os.IsPathSeparator(target[len(target)-1]), err == nil && info.IsDir() && !from.folder:
 		target = filepath.Join(target, name)
 	case err == nil && !info.IsDir() && from.folder:
-		return usage("name a directory", "%s is a file, and %s a folder", target, from)
+		return usage("specify a directory", "%s is a file, but %s is a folder", target, from)
 	}
 	out, err := c.compareLocal(from, target)
 	if err != nil {
@@ -101,7 +101,7 @@ func (o *printer) gotten(out filesGotten, target string) {
 // getStream writes one file to standard output.
 func (c *call) getStream(from found) error {
 	if from.folder {
-		return usage("name one of its files", "%s is a folder, and standard output takes one file", from)
+		return usage("specify one of its files", "%s is a folder; only a single file can be written to standard output", from)
 	}
 	f := from.files[0]
 	m := c.newMeter("read", 1, f.Size)
@@ -109,7 +109,7 @@ func (c *call) getStream(from found) error {
 	return c.read(c.ctx, from.library, f, c.stdout, m)
 }
 
-// read copies a version's bytes, and checks that they are its own.
+// read downloads one version of a file to a writer, and verifies its checksum.
 func (c *call) read(ctx context.Context, library string, f api.File, to io.Writer, m *meter) error {
 	body, _, err := c.api.OpenFile(ctx, library, f.Path, f.Revision)
 	if err != nil {
@@ -124,12 +124,12 @@ func (c *call) read(ctx context.Context, library string, f api.File, to io.Write
 	case err != nil:
 		return fmt.Errorf("get %s: %w", f.Path, err)
 	case sum.ID().String() != f.Content:
-		return failed("repeat it; if it happens again, ask another node with --address", "get %s: other bytes arrived than the library has", f.Path)
+		return failed("try again; if the problem persists, connect to another node with --address", "get %s: the downloaded data does not match the library's checksum", f.Path)
 	}
 	return nil
 }
 
-// compareLocal says what becomes of the files on this machine. Those that are the same already are left out.
+// compareLocal plans a download: it returns the local files to add or replace, and omits those that are already identical.
 func (c *call) compareLocal(from found, target string) (filesGotten, error) {
 	out := filesGotten{Library: from.library, Files: []gottenFile{}}
 	all := make([]gottenFile, 0, len(from.files))
@@ -138,7 +138,7 @@ func (c *call) compareLocal(from found, target string) (filesGotten, error) {
 		if from.folder {
 			rel, err := filepath.Localize(from.relative(f))
 			if err != nil {
-				return out, failed("get it on another system", "%s cannot be a file's name here", f.Path)
+				return out, failed("download it on another operating system", "%s is not a valid file name on this system", f.Path)
 			}
 			if one.File = spelledThere(target, rel); isDirectory(f) {
 				out.dirs = append(out.dirs, filepath.Dir(one.File))
@@ -153,11 +153,12 @@ func (c *call) compareLocal(from found, target string) (filesGotten, error) {
 	return out, err
 }
 
-// spelledThere is the path of a file as the disk has it: macOS, and what it has written, spells ä as a with an accent of its own.
+// spelledThere joins dir and rel, using the Unicode form of any name that already exists on disk. macOS writes names in decomposed
+// form, with ä as an a followed by a combining accent.
 func spelledThere(dir, rel string) string {
 	for name := range strings.SplitSeq(rel, string(filepath.Separator)) {
 		if _, err := os.Lstat(filepath.Join(dir, name)); errors.Is(err, fs.ErrNotExist) && !norm.NFD.IsNormalString(name) {
-			there, _ := os.ReadDir(dir) //nolint:errcheck // then it is made
+			there, _ := os.ReadDir(dir) //nolint:errcheck // a missing directory is created later
 			for _, e := range there {
 				if norm.NFC.String(e.Name()) == name {
 					name = e.Name()
@@ -170,7 +171,7 @@ func spelledThere(dir, rel string) string {
 	return dir
 }
 
-// compareGotten are those of some files that are not on this machine as they should be.
+// compareGotten returns the files whose local copy is missing or different.
 func (c *call) compareGotten(all []gottenFile) ([]gottenFile, error) {
 	m := c.newMeter("compared", len(all), 0)
 	defer m.done()
@@ -183,7 +184,7 @@ func (c *call) compareGotten(all []gottenFile) ([]gottenFile, error) {
 		case err != nil:
 			return unreadable(err)
 		case info.IsDir():
-			return failed("name another place", "%s is a directory, and the library has a file there", f.File)
+			return failed("choose another destination", "%s is a directory here, but a file in the library", f.File)
 		case !info.Mode().IsRegular():
 			return notRegularFile(f.File)
 		case info.Size() != f.Size:
@@ -212,10 +213,10 @@ func (c *call) checkReplaced(files []gottenFile) error {
 	if n == 0 || c.cli.Bool("force") {
 		return nil
 	}
-	return failed("name another place, or add --force to replace what is there; nothing was changed", "%s already exists and differs%s", first, andMore(n-1))
+	return failed("choose another destination, or add --force to replace existing files; nothing was changed", "%s already exists and differs%s", first, andMore(n-1))
 }
 
-// fetch reads files, several at a time. Each gets its name when it is whole.
+// fetch downloads files in parallel. Each is written under a temporary name and renamed when it is complete.
 func (c *call) fetch(out filesGotten) error {
 	for _, dir := range out.dirs {
 		if err := c.makeDir(dir); err != nil {
@@ -251,12 +252,12 @@ func (c *call) fetch(out filesGotten) error {
 
 func unwritable(err error) error {
 	if errors.Is(err, fs.ErrPermission) && !errors.Is(err, api.ErrUnreachable) {
-		return failed("name a directory that you may write to", "%w", err)
+		return failed("choose a directory that you can write to", "%w", err)
 	}
 	return err
 }
 
-// makeDir makes a directory and those above it as the user's umask has it.
+// makeDir creates a directory and its parents, with the permissions that the user's original umask allows.
 func (p *program) makeDir(dir string) error {
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		return nil
@@ -266,10 +267,10 @@ func (p *program) makeDir(dir string) error {
 			return err
 		}
 	}
-	err := os.Mkdir(dir, 0o777) //nolint:gosec // as for any file that the user makes: see below
+	err := os.Mkdir(dir, 0o777) //nolint:gosec // the user's umask is applied below
 	if errors.Is(err, fs.ErrExist) {
 		if info, statErr := os.Stat(dir); statErr == nil && info.IsDir() {
-			return nil // another file's, meanwhile
+			return nil // a parallel download has just created it
 		}
 	}
 	if err != nil {

@@ -14,16 +14,16 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// place is what LIBRARY/PATH names: a file, a folder or, without a path, the whole library.
+// place is a parsed LIBRARY/PATH argument. It refers to a file, a folder or, without a path, the whole library.
 type place struct {
 	library string
-	path    string // without / at its end
-	into    bool   // it was written with / at its end: a folder that takes things under their own names
+	path    string // without a trailing slash
+	into    bool   // the argument ended with a slash, so sources go into this folder under their own names
 }
 
 func (p place) String() string { return path.Join(p.library, p.path) }
 
-// takes is where something with a name goes: into the place if that is a folder, else the place is its new name.
+// takes returns the destination for a source with the given name: p/name if p ended with a slash, and otherwise p itself.
 func (p place) takes(name string) place {
 	if !p.into {
 		return p
@@ -47,26 +47,26 @@ func parsePlace(text string) (place, error) {
 	return p, nil
 }
 
-// found is what a place holds.
+// found is a location in a library together with the files that it contains.
 type found struct {
 	place
-	files    []api.File // the file itself, or all below the folder
-	folder   bool       // the place is a folder, or the library
-	revision bool       // a version was named
+	files    []api.File // the file itself, or all files under the folder
+	folder   bool       // the location is a folder or the whole library
+	revision bool       // the argument specified a revision
 }
 
-// isDirectory reports whether a row of a library only stands for the directory that contains it.
+// isDirectory reports whether a library entry is only a placeholder for the directory that contains it.
 func isDirectory(f api.File) bool { return folder.IsDirEntry(f.Path) }
 
-// relative is a file's path below the place; of the file itself its name.
+// relative returns a file's path relative to f. If f is a single file, it returns the base name.
 func (f found) relative(file api.File) string {
 	if !f.folder {
 		return path.Base(file.Path)
 	}
-	return strings.TrimPrefix(file.Path[len(f.path):], "/") // however its letters are written
+	return strings.TrimPrefix(file.Path[len(f.path):], "/") // cut by length, because the case may differ
 }
 
-// byPath finds files however their letters are written.
+// byPath indexes the files by their case-folded paths.
 func (f found) byPath() map[string]*api.File {
 	out := make(map[string]*api.File, len(f.files))
 	for i := range f.files {
@@ -75,18 +75,18 @@ func (f found) byPath() map[string]*api.File {
 	return out
 }
 
-// accepts refuses a folder in place of a file, and a file in place of a folder.
+// accepts returns an error if a folder would replace a file at f, or a file would replace a folder.
 func (f found) accepts(folder bool) error {
 	switch {
 	case len(f.files) == 0 || f.folder == folder:
 		return nil
 	case folder:
-		return usage("choose another name", "%s is a file, and cannot be a folder, too", f.place)
+		return usage("choose another name", "%s is a file and cannot be replaced by a folder", f.place)
 	}
-	return usage("write "+shellQuote(f.String()+"/")+" to put it in there", "%s is a folder", f.place)
+	return usage("write "+shellQuote(f.String()+"/")+" to put the file into that folder", "%s is a folder", f.place)
 }
 
-// find reads what LIBRARY/PATH or LIBRARY/PATH@REVISION names. There is at least one file.
+// find looks up a LIBRARY/PATH or LIBRARY/PATH@REVISION argument. It returns an error if no file matches.
 func (c *call) find(text string) (found, error) {
 	if at := strings.LastIndexByte(text, '@'); at > 0 && isNumber(text[at+1:]) {
 		return c.findVersion(text, text[:at], text[at+1:])
@@ -107,14 +107,14 @@ func isNumber(text string) bool {
 	return err == nil
 }
 
-// findVersion finds a past version, unless a file has the whole text as its name.
+// findVersion looks up a past version. A file whose name actually ends in @REVISION takes precedence.
 func (c *call) findVersion(whole, text, revision string) (found, error) {
 	p, err := parsePlace(text)
 	if err != nil {
 		return found{}, err
 	}
 	if p.path == "" {
-		return found{}, usage("name one of its files", "%s has no versions: only files have", p.library)
+		return found{}, usage("specify one of its files", "%s is a library, and only files have versions", p.library)
 	}
 	if same, err := parsePlace(whole); err == nil {
 		if f, err := c.findPresent(same); err != nil || len(f.files) > 0 {
@@ -130,10 +130,10 @@ func (c *call) findVersion(whole, text, revision string) (found, error) {
 			return found{place: p, files: []api.File{v}, revision: true}, nil
 		}
 	}
-	return found{}, failed("usher file history "+shellQuote(p.String())+" shows those that there are", "%s has no version %s", p, revision)
+	return found{}, failed("usher file history "+shellQuote(p.String())+" shows the available versions", "%s has no version %s", p, revision)
 }
 
-// findPresent finds what is at a place now: nothing is no error.
+// findPresent looks up the current files at p. Finding none is not an error.
 func (c *call) findPresent(p place) (found, error) {
 	l, err := listAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
 		return c.api.Files(ctx, p.library, append(opts, api.Below(p.path))...)
@@ -154,24 +154,24 @@ func (c *call) findPresent(p place) (found, error) {
 			f.files = append(f.files, file)
 		}
 	}
-	if f.folder = len(f.files) > 0; f.folder { // as the library writes it
+	if f.folder = len(f.files) > 0; f.folder { // use the library's capitalization of the path
 		f.path = strings.Join(strings.Split(f.files[0].Path, "/")[:strings.Count(p.path, "/")+1], "/")
 	}
 	return f, nil
 }
 
-// nothingAt explains why there is nothing at a place.
+// nothingAt returns an error that explains why there are no files at p.
 func (c *call) nothingAt(p place) error {
 	if p.path == "" {
 		return failed("put files into it with usher file put FILE "+p.library+"/", "library %s is empty", p.library)
 	}
 	all, err := callAPI(c, func(ctx context.Context) (api.FileVersions, error) { return c.api.FileVersions(ctx, p.library, p.path) })
 	if err != nil {
-		return withNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows what there is")
+		return withNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows the existing files")
 	}
 	next := "usher file history " + shellQuote(p.String()) + " shows its past versions"
 	if i := slices.IndexFunc(all.Items, func(v api.File) bool { return !v.Deleted }); i >= 0 {
-		next = "usher file restore " + shellQuote(p.String()) + "@" + strconv.FormatUint(all.Items[i].Revision, 10) + " brings it back"
+		next = "usher file restore " + shellQuote(p.String()) + "@" + strconv.FormatUint(all.Items[i].Revision, 10) + " restores it"
 	}
 	return failed(next, "%s was deleted", p)
 }

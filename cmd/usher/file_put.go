@@ -26,25 +26,25 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// localFile is one that may go into a library.
+// localFile is a local file that is a candidate for upload.
 type localFile struct {
 	name string // on this machine
 	path string // in the library
 	info fs.FileInfo
-	old  *api.File // what the library has there
-	same bool      // it has the same bytes
+	old  *api.File // the library's current file at path, if any
+	same bool      // the content equals that of old
 	sent api.Upload
-	busy string // why it is left for the next time
+	busy string // why the file was skipped, if it was
 }
 
-// putting is what one command puts into a library.
+// putting describes the work of one usher file put command.
 type putting struct {
 	there   found
 	library api.Library
 	files   []localFile
-	dir     string     // the directory that they are from; "" for a single file, which cannot be left for the next time
-	gone    []api.File // that the library is to lose
-	ignored []string   // names on this machine
+	dir     string     // the source directory, or "" for a single file, which is never skipped as busy
+	gone    []api.File // files to delete from the library
+	ignored []string   // local files that match the library's ignore patterns
 }
 
 func (c *call) filePut() error {
@@ -69,9 +69,9 @@ func (c *call) filePut() error {
 		defer f.Close()
 		return c.putStream(f, to, source+" is a pipe")
 	case !info.IsDir() && !info.Mode().IsRegular():
-		return usage("name a file or a directory", "%s is neither", source)
+		return usage("specify a file or a directory", "%s is neither a regular file nor a directory", source)
 	case !info.IsDir() && c.cli.Bool("delete"):
-		return usage("leave out --delete", "--delete is for directories, and %s is a file", source)
+		return usage("omit --delete", "--delete works only with directories, but %s is a file", source)
 	}
 	if to.path == "" && !info.IsDir() {
 		to.into = true
@@ -89,17 +89,17 @@ func (c *call) filePut() error {
 		return err
 	}
 	l, err := callAPI(c, func(ctx context.Context) (api.Library, error) { return c.api.Library(ctx, to.library) })
-	if err != nil && !isCode(err, api.CodeDenied) { // a token for some files may not ask
+	if err != nil && !isCode(err, api.CodeDenied) { // a token that is limited to certain files may not read the library's settings
 		return err
 	}
 	if info.IsDir() {
 		return c.putDir(source, there, l)
 	}
 	if err := fsm.CheckPath(to.path); err != nil {
-		return usage("name it in the library, as in "+to.library+"/name", "%w", err)
+		return usage("give the file another name in the library, as in "+to.library+"/name", "%w", err)
 	}
 	if ignores(l, to.path) {
-		return failed("usher library show "+to.library+" tells which", "library %s ignores files such as %s", to.library, to.path)
+		return failed("usher library show "+to.library+" lists the ignore patterns", "library %s ignores files such as %s", to.library, to.path)
 	}
 	return c.putFiles(putting{there: there, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
 }
@@ -112,7 +112,7 @@ func unreadable(err error) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		next = "check the name"
 	case errors.Is(err, fs.ErrPermission):
-		next = "run this as a user who may read it"
+		next = "run the command as a user who can read it"
 	}
 	var at *fs.PathError
 	if errors.As(err, &at) {
@@ -121,13 +121,13 @@ func unreadable(err error) error {
 	return failed(next, "%w", err)
 }
 
-// putStream sends what has neither a name nor a size.
+// putStream uploads a stream, which has no name and no known size.
 func (c *call) putStream(from io.Reader, to place, why string) error {
 	if to.path == "" || to.into {
-		return usage("name the file in the library, as in "+to.library+"/shop.sql", "%s, and %s is a folder", why, to)
+		return usage("specify the destination file name, as in "+to.library+"/shop.sql", "%s, and %s is a folder", why, to)
 	}
 	if c.cli.Bool("dry-run") || c.cli.Bool("delete") {
-		return usage("leave them out", "--dry-run and --delete are for files and directories")
+		return usage("omit these flags", "--dry-run and --delete work only with files and directories")
 	}
 	there, err := c.findPresent(to)
 	if err != nil {
@@ -149,7 +149,7 @@ func (c *call) putStream(from io.Reader, to place, why string) error {
 	return c.publish(filesChanged{Library: to.library, Changes: []fileChange{ch}})
 }
 
-// putDir puts the files of a directory in place of those of a folder.
+// putDir uploads a local directory to a folder in a library.
 func (c *call) putDir(source string, there found, l api.Library) error {
 	w := walker{source: source, folder: there.path, library: l, spelled: map[string]string{}, left: map[string]bool{}, seen: map[string]string{}, fitting: map[string]int{}}
 	for _, f := range there.files {
@@ -161,13 +161,13 @@ func (c *call) putDir(source string, there found, l api.Library) error {
 		return err
 	}
 	if w.bad = slices.Compact(w.bad); len(w.bad) > 0 {
-		return failed("rename or move what cannot be in a library, then repeat; nothing was changed", "%s cannot be in a library:\n  %s", plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
+		return failed("rename or move these files, then try again; nothing was changed", "%s cannot be used in a library:\n  %s", plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
 	}
 	if len(w.links) > 0 {
-		fmt.Fprintf(c.stderr, "left out, because a library holds ordinary files alone: %s%s\n", printable(w.links[0]), andMore(len(w.links)-1))
+		fmt.Fprintf(c.stderr, "skipped, because a library holds only regular files: %s%s\n", printable(w.links[0]), andMore(len(w.links)-1))
 	}
 	if len(w.ignored) > 0 {
-		fmt.Fprintf(c.stderr, "left out, because library %s ignores them: %s\n", there.library, w.ignoredText())
+		fmt.Fprintf(c.stderr, "skipped, because library %s ignores them: %s\n", there.library, w.ignoredText())
 	}
 	p := putting{there: there, library: l, files: w.files, dir: source, ignored: w.ignored}
 	if c.cli.Bool("delete") {
@@ -178,8 +178,8 @@ func (c *call) putDir(source string, there found, l api.Library) error {
 		}
 	}
 	if len(w.files) == 0 && len(p.gone) > 0 {
-		return failed("mount it; or delete them with usher file remove "+shellQuote(there.String())+" --recursive",
-			"%s has no files, and %s would lose all %d: is it mounted?", source, there.place, len(p.gone))
+		return failed("mount the directory; or delete the files with usher file remove "+shellQuote(there.String())+" --recursive",
+			"%s is empty, so %s would lose all of its files (%d): is it mounted?", source, there.place, len(p.gone))
 	}
 	return c.putFiles(p)
 }
@@ -195,15 +195,15 @@ func andMore(n int) string {
 type walker struct {
 	source, folder string
 	library        api.Library
-	spelled        map[string]string // folders of the library as it writes them, by folded path
+	spelled        map[string]string // the library's capitalization of each folder, by case-folded path
 
 	files   []localFile
-	seen    map[string]string // names of files, by folded path in the library
-	left    map[string]bool   // folded paths of what was left out
+	seen    map[string]string // local file names, by case-folded library path
+	left    map[string]bool   // case-folded paths of skipped entries, which --delete must keep
 	links   []string
 	ignored []string
-	fitting map[string]int // how many of them there are for each pattern
-	bad     []string       // why names cannot be in a library; a folder's once for each of its files, in a row
+	fitting map[string]int // number of ignored files for each pattern
+	bad     []string       // errors for invalid names; a folder's error repeats for each of its files
 }
 
 func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
@@ -216,7 +216,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		return unreadable(err)
 	}
 	if d.IsDir() {
-		if rel == fsm.OwnFolder { // the directory is a library's folder itself
+		if rel == fsm.OwnFolder { // the source is itself a library folder, so skip its metadata
 			return fs.SkipDir
 		}
 		w.left[fsm.FoldPath(folder.DirEntryOf(path.Join(w.folder, norm.NFC.String(rel))))] = true
@@ -234,7 +234,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		w.links, w.left[folded] = append(w.links, name), true
 		return nil
 	case other != "":
-		w.bad = append(w.bad, printable(other+" and "+name+" are one file on Windows"))
+		w.bad = append(w.bad, printable(other+" and "+name+" would be the same file on Windows"))
 		return nil
 	}
 	if err := checkNames(to); err != nil {
@@ -242,7 +242,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		return nil
 	}
 	info, err := d.Info()
-	if errors.Is(err, fs.ErrNotExist) { // deleted since, or the share went away: the next time tells
+	if errors.Is(err, fs.ErrNotExist) { // just deleted, or the share was unmounted; leave it to the next run
 		w.left[folded] = true
 		return nil
 	} else if err != nil {
@@ -253,16 +253,16 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	return nil
 }
 
-// ignoredText says what was ignored: people miss some kinds of files, and others not.
+// ignoredText counts the ignored files by pattern, so that the user can tell whether any of them matter.
 func (w *walker) ignoredText() string {
 	var kinds []string
 	for _, pattern := range slices.Sorted(maps.Keys(w.fitting)) {
-		kinds = append(kinds, plural(w.fitting[pattern], "file")+" like "+printable(pattern))
+		kinds = append(kinds, plural(w.fitting[pattern], "file")+" matching "+printable(pattern))
 	}
 	return strings.Join(kinds, ", ")
 }
 
-// checkNames is fsm.CheckPath, but blames a folder for its own name, not each file in it.
+// checkNames is like fsm.CheckPath, but if a folder's name is invalid, the error names the folder instead of the file in it.
 func checkNames(to string) error {
 	for i, r := range to {
 		if r == '/' {
@@ -274,7 +274,7 @@ func checkNames(to string) error {
 	return fsm.CheckPath(to)
 }
 
-// spell writes the folders of a path as the library does.
+// spell rewrites the folders in a path with the capitalization that they already have in the library.
 func (w *walker) spell(to string) string {
 	for dir := path.Dir(to); dir != "."; dir = path.Dir(dir) {
 		if as, ok := w.spelled[fsm.FoldPath(dir)]; ok {
@@ -284,7 +284,7 @@ func (w *walker) spell(to string) string {
 	return to
 }
 
-// putFiles sends what the library does not have, and lets all changes take effect together.
+// putFiles uploads new and changed files, and then publishes all changes atomically, or in batches with --in-parts.
 func (c *call) putFiles(p putting) error {
 	out := filesChanged{Library: p.there.library, Ignored: p.ignored}
 	if err := c.compare(p); err != nil {
@@ -304,7 +304,7 @@ func (c *call) putFiles(p putting) error {
 	}
 	dry := c.cli.Bool("dry-run")
 	if len(p.gone) > 0 && !dry {
-		if err := c.confirm("delete %s of %s that %s does not have, such as %s", plural(len(p.gone), "file"), p.there.place, c.arg(0), p.gone[0].Path); err != nil {
+		if err := c.confirm("delete %s from %s that %s does not contain, such as %s", plural(len(p.gone), "file"), p.there.place, c.arg(0), p.gone[0].Path); err != nil {
 			return err
 		}
 	}
@@ -336,7 +336,7 @@ func (c *call) putFiles(p putting) error {
 	return c.putResult(p, out)
 }
 
-// partsOf divides files so that an interruption costs no more than one part. There is at least one.
+// partsOf splits files into batches, so that an interruption loses at most one batch. It always returns at least one.
 func partsOf(files []*localFile) [][]*localFile {
 	const most = 8 << 30 // bytes
 	var out [][]*localFile
@@ -352,7 +352,7 @@ func partsOf(files []*localFile) [][]*localFile {
 	return append(out, part)
 }
 
-// putResult says what was done, whether a directory and the library are equal now, and what is left for the next time.
+// putResult prints what was uploaded, whether the directory and the library now match, and which files were skipped.
 func (c *call) putResult(p putting, out filesChanged) error {
 	var busy []string
 	for i := range p.files {
@@ -365,27 +365,27 @@ func (c *call) putResult(p putting, out filesChanged) error {
 	if p.dir != "" && (out.Published != nil || len(out.Changes) == 0) {
 		now, err := c.findPresent(p.there.place)
 		if err != nil {
-			return fmt.Errorf("compare %s with %s afterwards: %w", p.there.place, p.dir, err)
+			return fmt.Errorf("compare %s with %s after the upload: %w", p.there.place, p.dir, err)
 		}
 		out.Equal = p.equal(now)
 	}
 	if err := c.emitChanged(out); err != nil || len(busy) == 0 {
 		return err
 	}
-	return &failure{exitIncomplete, fmt.Errorf("%s left for the next time:%s", plural(len(busy), "file"), strings.Join(busy, "")), "repeat this when nobody writes to them"}
+	return &failure{exitIncomplete, fmt.Errorf("%s skipped:%s", plural(len(busy), "file"), strings.Join(busy, "")), "run the command again when these files are no longer in use"}
 }
 
-// equalFiles says how far a directory and a library's folder are equal, by their bytes.
+// equalFiles is the result of comparing the contents of a local directory and a library folder.
 type equalFiles struct {
 	Place  string `json:"place"` // LIBRARY or LIBRARY/PATH
 	Dir    string `json:"dir"`
-	Files  int    `json:"files"` // that both have
+	Files  int    `json:"files"` // files that are identical in both
 	Bytes  int64  `json:"bytes"`
-	Differ int    `json:"differ"` // those of the directory that the library has not, or otherwise
-	Others int    `json:"others"` // that the library alone has
+	Differ int    `json:"differ"` // local files that are missing or different in the library
+	Others int    `json:"others"` // files that exist only in the library
 }
 
-// equal compares what was read with what the library has now.
+// equal compares the local files, as they were read, with the library's current files.
 func (p putting) equal(now found) *equalFiles {
 	e := equalFiles{Place: p.there.String(), Dir: p.dir}
 	there := now.byPath()
@@ -408,7 +408,7 @@ func (p putting) equal(now found) *equalFiles {
 	return &e
 }
 
-// equalFiles says whether all has arrived.
+// equalFiles prints whether the library now matches the directory.
 func (o *printer) equalFiles(e *equalFiles) {
 	size := plural(e.Files, "file") + ", " + bytesText(uint64(e.Bytes))
 	if e.Differ+e.Others == 0 {
@@ -424,7 +424,7 @@ func (o *printer) equalFiles(e *equalFiles) {
 	}
 }
 
-// checkQuota refuses what would not fit, before anything is sent.
+// checkQuota returns an error if the upload would exceed the library's quota. It runs before anything is sent.
 func checkQuota(l api.Library, send []*localFile, gone []api.File) error {
 	after := l.Bytes
 	for _, f := range send {
@@ -438,12 +438,12 @@ func checkQuota(l api.Library, send []*localFile, gone []api.File) error {
 	if l.Quota == 0 || after <= l.Quota || after <= l.Bytes {
 		return nil
 	}
-	return failed("delete files from it, or change it with usher library set "+l.Name+" --quota SIZE; nothing was changed",
-		"library %s would have %s, and its quota is %s", l.Name, bytesText(uint64(after)), bytesText(uint64(l.Quota)))
+	return failed("delete files from the library, or raise the quota with usher library set "+l.Name+" --quota SIZE; nothing was changed",
+		"library %s would grow to %s, but its quota is %s", l.Name, bytesText(uint64(after)), bytesText(uint64(l.Quota)))
 }
 
 func (f *localFile) executable() bool {
-	if runtime.GOOS == "windows" { // which does not know
+	if runtime.GOOS == "windows" { // Windows has no executable bit, so keep the library's
 		return f.old != nil && f.old.Executable
 	}
 	return f.info.Mode()&0o100 != 0
@@ -459,17 +459,17 @@ func (f *localFile) change() fileChange {
 	return out
 }
 
-// busyNow says why a file of a directory is left for the next time, or "" if the error ends the command.
+// busyNow returns the reason for skipping a file of a directory after err, or "" if err should end the command.
 func (p putting) busyNow(err error) string {
-	sharing, locked := syscall.Errno(32), syscall.Errno(33) // of Windows
+	sharing, locked := syscall.Errno(32), syscall.Errno(33) // Windows error codes
 	switch {
-	case p.dir == "", errors.Is(err, api.ErrUnreachable): // whose reasons are those of a socket
+	case p.dir == "", errors.Is(err, api.ErrUnreachable): // errors from the API socket can look like file errors
 		return ""
 	case errors.Is(err, errFileChanged):
 		return "changed while it was read"
 	case errors.Is(err, fs.ErrNotExist):
 		return "was deleted meanwhile"
-	case errors.Is(err, fs.ErrPermission): // a file server also says so of a part that is locked
+	case errors.Is(err, fs.ErrPermission): // file servers also return this for a locked byte range
 		return "cannot be read by this user, or is locked"
 	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY), runtime.GOOS == "windows" && (errors.Is(err, sharing) || errors.Is(err, locked)):
 		return "is open in another program"
@@ -479,12 +479,12 @@ func (p putting) busyNow(err error) string {
 
 var errFileChanged = errors.New("it changed while it was read")
 
-// unchanged reports whether a file is as it was before it was read.
+// unchanged reports whether a file still has the same size and modification time.
 func unchanged(before, now fs.FileInfo) bool {
 	return now.Size() == before.Size() && now.ModTime().Equal(before.ModTime())
 }
 
-// compare finds the files whose bytes the library has. Only those of the same size are read.
+// compare marks the local files that are identical to the library's. It reads a file only if the sizes match.
 func (c *call) compare(p putting) error {
 	var equal []*localFile
 	var bytes int64
@@ -519,7 +519,7 @@ func (c *call) compare(p putting) error {
 	})
 }
 
-// sum names the bytes of a file on this machine.
+// sum returns the content hash of a local file.
 func (c *call) sum(name string, m *meter) (string, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -530,7 +530,7 @@ func (c *call) sum(name string, m *meter) (string, error) {
 	return id.String(), err
 }
 
-// interruptedReader ends when its context does.
+// interruptedReader is a reader that fails once its context is canceled.
 type interruptedReader struct {
 	ctx context.Context
 	io.Reader
@@ -544,7 +544,7 @@ func (r *interruptedReader) Read(b []byte) (int, error) {
 	return r.Reader.Read(b)
 }
 
-// send sends files, several at a time, the largest first.
+// send uploads files in parallel, largest first.
 func (c *call) send(p putting, files []*localFile) error {
 	var all []*localFile
 	var bytes int64
@@ -586,7 +586,7 @@ func (c *call) sendFile(ctx context.Context, library string, f *localFile, m *me
 		return ctx.Err()
 	}
 	if now, statErr := file.Stat(); statErr == nil && !unchanged(f.info, now) {
-		return failed("repeat this when nobody writes to it; nothing was changed in the library", "%s: %w", f.name, errFileChanged)
+		return failed("try again when the file is no longer being written; nothing was changed in the library", "%s: %w", f.name, errFileChanged)
 	}
 	if unread := body.failed.Load(); unread != nil {
 		return unreadable(*unread)
@@ -594,12 +594,12 @@ func (c *call) sendFile(ctx context.Context, library string, f *localFile, m *me
 	return err
 }
 
-// sentFile is a file whose bytes a meter counts. It may be read again.
+// sentFile reports the bytes read from a file to a meter. It can be rewound and read again.
 type sentFile struct {
 	*os.File
 	m      *meter
 	n      int64
-	failed atomic.Pointer[error] // why it could not be read
+	failed atomic.Pointer[error] // the read error, if any
 }
 
 // Read implements io.Reader.
@@ -613,7 +613,7 @@ func (f *sentFile) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// WriteTo hides that of os.File, which would not be counted.
+// WriteTo overrides os.File.WriteTo, which would bypass the meter.
 func (f *sentFile) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, struct{ io.Reader }{f}) }
 
 // Seek implements io.Seeker.

@@ -25,21 +25,21 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// fakeLibrary is the library documents of a cluster with one node, in memory.
+// fakeLibrary serves an in-memory library named "documents", as a single-node cluster would.
 type fakeLibrary struct {
 	*httptest.Server
 	mu       sync.Mutex
 	spec     api.Library
 	files    map[string]api.File
 	past     []api.File
-	bytes    map[string]string // by content
+	bytes    map[string]string // file contents, by hash
 	uploads  int
 	reads    int
 	changes  []api.FileChanges
 	revision uint64
 
-	receiving func(context.Context, string) // called when an upload has arrived; its context ends when the client goes
-	sends     func(text string) string      // what is sent in place of a file
+	receiving func(context.Context, string) // called after each upload; the context is canceled when the client disconnects
+	sends     func(text string) string      // transforms a file's contents before they are downloaded
 }
 
 func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
@@ -164,7 +164,7 @@ func writeFiles(t *testing.T, dir string, files map[string]string) string {
 	return dir
 }
 
-// readFiles is all that is in a directory, temporary files included.
+// readFiles returns the contents of all files under dir, including temporary ones.
 func readFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -245,7 +245,7 @@ func TestPutLeavesNothingHalfDone(t *testing.T) {
 	}
 }
 
-// A share that is in use moves file by file: what somebody writes just now comes with the next run.
+// A share can be migrated while it is in use: files that are being written are skipped, and uploaded by the next run.
 func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "a new", "b.csv": "b", "CalData.PGO": "x"})
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "gone.csv": "x"})
@@ -285,7 +285,7 @@ func TestBusyNow(t *testing.T) {
 		{in(fs.ErrNotExist), true},
 		{in(fs.ErrPermission), true},
 		{in(syscall.EIO), false},
-		{fmt.Errorf("%w: %w", api.ErrUnreachable, fs.ErrNotExist), false}, // the agent's socket
+		{fmt.Errorf("%w: %w", api.ErrUnreachable, fs.ErrNotExist), false}, // the missing file is the agent's socket
 	} {
 		if why := (putting{dir: "share"}).busyNow(tt.err); (why != "") != tt.busy {
 			t.Errorf("%v: %q", tt.err, why)
@@ -313,7 +313,7 @@ func TestPutInParts(t *testing.T) {
 	}
 }
 
-// sized is a file of which only the size matters.
+// sized is an fs.FileInfo that provides only a size.
 type sized struct {
 	fs.FileInfo
 	size int64
@@ -378,7 +378,7 @@ func TestGetDirectory(t *testing.T) {
 	}
 }
 
-// TestDirectoryEntries checks that the rows which stand for directories are not taken for files.
+// TestDirectoryEntries checks that directory placeholders are not treated as files.
 func TestDirectoryEntries(t *testing.T) {
 	have := map[string]string{"full/a": "one", "full/.usher-directory": "", "inbox/.usher-directory": ""}
 	f, l, dir := newFixture(t), newFakeLibrary(t, have), t.TempDir()
@@ -401,7 +401,7 @@ func TestDirectoryEntries(t *testing.T) {
 	}
 }
 
-// What does not arrive whole gets no name.
+// A corrupt or incomplete download leaves no file behind.
 func TestGetLeavesNothingHalfDone(t *testing.T) {
 	for name, sends := range map[string]func(string) string{
 		"other bytes": func(string) string { return "1,3" },
@@ -497,7 +497,7 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// TestSpelledThere: a file that macOS has named is replaced, and gets no second one beside it.
+// TestSpelledThere checks that a file with a decomposed Unicode name, as macOS writes it, is replaced rather than duplicated.
 func TestSpelledThere(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "Ma\u0308rz", "u\u0308ber.qvw")

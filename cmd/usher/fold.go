@@ -5,14 +5,14 @@ import (
 	"unicode/utf8"
 )
 
-// readableWidth is for tables that hold sentences, where the terminal's width is not known.
+// readableWidth is the width for tables with long text when the terminal's width is unknown.
 const readableWidth = 120
 
-// below stands for a cell that has nothing in a further line of its row: an empty one is shown as "-".
+// below fills an unused cell in a continuation line of a wrapped row. An empty string would be printed as "-".
 const below = " "
 
-// folded breaks the cells of a table between words and after commas, so that it fits into the width if it can. The widest
-// column that has gaps gives way first. A row then takes several lines. What has no gap stays whole: people copy it.
+// folded wraps a table's cells at spaces and commas so that the table fits in width, if possible. It narrows the widest wrappable
+// column first, and returns several lines for each wrapped row. Words are never split, because users copy them.
 func folded(head []string, rows [][]string, width int) [][]string {
 	columns, least := columnWidths(head, rows)
 	for total(columns) > width {
@@ -34,7 +34,7 @@ func folded(head []string, rows [][]string, width int) [][]string {
 	return out
 }
 
-// columnWidths are how wide the columns are as they stand, and when every gap is used.
+// columnWidths returns each column's width without wrapping, and its minimum width with wrapping.
 func columnWidths(head []string, rows [][]string) (whole, least []int) {
 	whole, least = make([]int, len(head)), make([]int, len(head))
 	for _, row := range append([][]string{head}, rows...) {
@@ -73,7 +73,7 @@ func foldRow(row []string, columns []int) [][]string {
 	return lines
 }
 
-// foldText breaks a text into lines. There is at least one.
+// foldText wraps text to width. It returns at least one line.
 func foldText(text string, width int) []string {
 	if utf8.RuneCountInString(text) <= width {
 		return []string{text}
@@ -89,7 +89,7 @@ func foldText(text string, width int) []string {
 	return append(lines, strings.TrimSpace(line))
 }
 
-// parts are the pieces between which a text may be broken, each with the space or comma at its end.
+// parts splits text after each space and comma, which is where it may be wrapped.
 func parts(text string) []string {
 	var out []string
 	for text != "" {

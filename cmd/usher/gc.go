@@ -11,12 +11,12 @@ import (
 // collected dozens of times a second under load.
 const minHeapGrowth = 16 << 20 // bytes
 
-// gcTuner adjusts GOGC to minHeapGrowth after each collection: with the setting for a small heap, a
-// fast-growing one would take several times the memory that it needs.
+// gcTuner recalculates GOGC after each collection so that the heap may grow by at least minHeapGrowth. If the high percentage for a
+// small heap stayed in effect, a fast-growing heap would use several times the memory that it needs.
 type gcTuner struct {
 	set     func(percent int)
 	stopped atomic.Bool
-	percent int // in force
+	percent int // the current GOGC value
 }
 
 // tuneGC starts the tuner; stop ends it.
@@ -37,14 +37,14 @@ func (*gcTuner) afterGC(p *gcTuner) {
 		p.set(n)
 		p.percent = n
 	}
-	marker := new([64]byte) // smaller objects are collected together with others, or never
+	marker := new([64]byte) // The runtime batches smaller objects, so their cleanup might never run.
 	runtime.AddCleanup(marker, p.afterGC, p)
 }
 
 // worthChanging reports whether a change from old to p justifies the pause that it costs.
 func worthChanging(p, old int) bool { return p > old+old/8 || p < old-old/8 }
 
-// gcPercent is the percentage by which a heap of live bytes may grow.
+// gcPercent returns the GOGC value for a heap with the given number of live bytes.
 func gcPercent(live uint64) int {
 	return int(max(minHeapGrowth*100/max(live, 1<<20), 100))
 }
@@ -54,7 +54,7 @@ func liveHeapBytes() uint64 {
 	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(s)
 	if s[0].Value.Kind() != metrics.KindUint64 {
-		return minHeapGrowth // unknown: gives Go's default
+		return minHeapGrowth // the size is unknown; this value yields Go's default GOGC
 	}
 	return s[0].Value.Uint64()
 }

@@ -27,15 +27,15 @@ func TestGCPercent(t *testing.T) {
 }
 
 func TestTuneGC(t *testing.T) {
-	runtime.GC() // of what other tests have left
+	runtime.GC() // collect the garbage of other tests
 	set := make(chan int, 100)
 	p := tuneGC(func(percent int) { set <- percent })
 	defer p.stop()
 	if got := <-set; got <= 100 {
 		t.Errorf("a small heap is collected at %d %%", got)
 	}
-	grown := make([]byte, 2*minHeapGrowth)                    // the room of a small heap is too much for this one
-	for got, collections := 0, 0; got != 100; collections++ { // the tuner misses one that goes on while it makes its marker
+	grown := make([]byte, 2*minHeapGrowth)                    // large enough that GOGC must drop to its default
+	for got, collections := 0, 0; got != 100; collections++ { // the tuner misses a collection that runs while it allocates its marker
 		if collections == 1000 {
 			t.Fatalf("a heap of %d MiB is collected at %d %%", len(grown)>>20, got)
 		}

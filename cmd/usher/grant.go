@@ -17,30 +17,34 @@ import (
 
 func (p *program) grantCommand() *cli.Command {
 	return &cli.Command{
-		Name: "grant", Usage: "say who may open which documents",
-		Description: "Any grant that fits admits. The first grant of an application closes it to everybody whom no grant names. See docs/grants.md.",
+		Name: "grant", Usage: "control who may open which documents",
+		Description: "Any matching grant allows access. Once an application has a grant, users without a matching grant are denied. " +
+			"See docs/grants.md.",
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "let users open documents or paths", ArgsUsage: "[NAME]",
 				Description: "For example:\n  usher grant add --document 'Finance*' --to group:finance\n  usher grant add --application wiki --to group:staff\nWith --application and neither --document nor --path, the grant is for the whole application. Without NAME it is named after its documents, or after the application.",
-				Flags:       append(grantFlags(), withDefault(stringFlag("application", "NAME", "application that has them"), fsm.DefaultApplication), yesFlag()),
+				Flags:       append(grantFlags(), withDefault(stringFlag("application", "NAME", "application that the documents or paths belong to"), fsm.DefaultApplication), yesFlag()),
 				Action:      p.action(between(0, 1), (*call).grantAdd),
 			},
 			{
-				Name: "set", Usage: "change a grant; what is not given stays", ArgsUsage: "NAME",
-				Description: "What is given with --to replaces all that there is. What users have open and may open no longer ends within two seconds.",
-				Flags:       append(grantFlags(), yesFlag()), Action: p.action(exactly(1), (*call).grantSet),
+				Name: "set", Usage: "change a grant; omitted flags keep their values", ArgsUsage: "NAME",
+				Description: "--to replaces the whole list of users and groups. Users who lose access to something that they have " +
+					"open are disconnected from it within two seconds.",
+				Flags: append(grantFlags(), yesFlag()), Action: p.action(exactly(1), (*call).grantSet),
 			},
 			{
 				Name: "list", Usage: "list the grants",
-				Description: "--search also finds the grants of a document by its name:\n  usher grant list --search Finance2026\n  usher grant list --search group:finance",
-				Flags:       findFlags("name or application", ""), Action: p.action(exactly(0), (*call).grantList),
+				Description: "--search also finds the grants that match a document name:\n  usher grant list --search Finance2026\n" +
+					"  usher grant list --search group:finance",
+				Flags: findFlags("name or application", ""), Action: p.action(exactly(0), (*call).grantList),
 			},
 			{Name: "show", Usage: "show one grant", ArgsUsage: "NAME", Action: p.action(exactly(1), (*call).grantShow)},
 			{
 				Name: "remove", Usage: "remove a grant", ArgsUsage: "NAME",
-				Description: "What users have open because of it ends within two seconds. The application stays closed to everybody whom no grant names.",
-				Flags:       []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).grantRemove),
+				Description: "Users who depend on this grant lose access within two seconds. The application stays closed to users " +
+					"without a matching grant.",
+				Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).grantRemove),
 			},
 		},
 	}
@@ -48,9 +52,9 @@ func (p *program) grantCommand() *cli.Command {
 
 func grantFlags() []cli.Flag {
 	return []cli.Flag{
-		stringFlag("document", "PATTERN", "names of documents, with * and ?"),
-		stringFlag("path", "PATTERN", "or paths, such as /reports/*"),
-		repeatedFlag("to", "WHO", "who may: user:NAME, group:NAME, signed-in, or anyone"),
+		stringFlag("document", "PATTERN", "document names, with the wildcards * and ?"),
+		stringFlag("path", "PATTERN", "paths instead of documents, such as /reports/*"),
+		repeatedFlag("to", "WHO", "who gets access: user:NAME, group:NAME, signed-in, or anyone"),
 	}
 }
 
@@ -58,7 +62,7 @@ func (c *call) grants() named[api.Grant, api.GrantSpec] {
 	return named[api.Grant, api.GrantSpec]{c, "grant", c.api.Grant, c.api.PutGrant, c.api.RemoveGrant, c.grantPrint}
 }
 
-// grantSpec changes what the command line gives.
+// grantSpec updates s with the flags that are set on the command line.
 func (c *call) grantSpec(s *api.GrantSpec) error {
 	if c.cli.IsSet("document") || c.cli.IsSet("path") {
 		s.Document, s.Path = c.cli.String("document"), c.cli.String("path")
@@ -79,9 +83,9 @@ func (c *call) grantAdd() error {
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
-		return usage("usher grant add --document 'Finance*' --to group:finance; for a whole application give only --application NAME and --to", "a grant needs a --document or a --path")
+		return usage("usher grant add --document 'Finance*' --to group:finance; for a whole application give only --application NAME and --to", "a grant needs either --document or --path")
 	case len(spec.To) == 0:
-		return usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone", "say who may")
+		return usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone", "a grant needs --to, which says who gets access")
 	}
 	if err := c.confirmFirstGrant(spec); err != nil {
 		return err
@@ -102,7 +106,8 @@ func (c *call) grantAdd() error {
 	return failed("change it with usher grant set, or choose another name", "there is already a grant %s", names[len(names)-1])
 }
 
-// confirmFirstGrant asks before an application is closed, and says to what.
+// confirmFirstGrant asks for confirmation before an application's first grant, which locks out everyone else. The question names
+// the documents that become inaccessible.
 func (c *call) confirmFirstGrant(spec api.GrantSpec) error {
 	if c.cli.Bool("yes") {
 		return nil
@@ -112,7 +117,7 @@ func (c *call) confirmFirstGrant(spec api.GrantSpec) error {
 		return err
 	}
 	if spec.Document == "*" {
-		return c.confirm("this is the first grant of application %s, and closes it to everybody but %s. Go on", spec.Application, strings.Join(spec.To, ", "))
+		return c.confirm("this is the first grant of application %s, so it denies access to everyone except %s. Continue", spec.Application, strings.Join(spec.To, ", "))
 	}
 	documents, err := listAll(c, c.api.Documents)
 	if err != nil {
@@ -130,11 +135,12 @@ func (c *call) confirmFirstGrant(spec api.GrantSpec) error {
 		names = append(names, a.Name)
 	}
 	closed := grant.Closed(spec.Application, spec.Document, keys, names)
-	return c.confirm("this is the first grant of application %s, and closes it to everybody but %s. Until you grant more, nobody can open %s. What is open there ends once. Go on",
+	return c.confirm("this is the first grant of application %s, so it denies access to everyone except %s. Until you add more "+
+		"grants, no one can open %s. Open connections to the application are closed once. Continue",
 		spec.Application, strings.Join(spec.To, ", "), closedText(closed))
 }
 
-// closedText names a few documents.
+// closedText lists up to ten document names for the confirmation question.
 func closedText(names []string) string {
 	const most = 10
 	switch {

@@ -49,7 +49,7 @@ func golden(t *testing.T, name, got string) {
 
 func testNow() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 
-// fixture is a program with fake surroundings.
+// fixture is a program with a fake environment.
 type fixture struct {
 	*program
 	out, err bytes.Buffer
@@ -110,7 +110,7 @@ func refusingAddress(t *testing.T) string {
 	return conn.LocalAddr().String()
 }
 
-// fakeAPI answers admin API requests from a table.
+// fakeAPI responds to admin API requests from a table.
 type fakeAPI struct {
 	*httptest.Server
 	mu      sync.Mutex
@@ -132,7 +132,7 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	return api
 }
 
-// on sets the answers to one kind of request: one after the other, then the last one forever.
+// on sets the responses to a request. They are returned in order, and the last one repeats.
 func (a *fakeAPI) on(request string, answers ...any) {
 	n := 0
 	a.answers[request] = func(*http.Request) answer {
@@ -195,17 +195,17 @@ func stale(body any) answer {
 	return answer{status: 200, body: body, header: map[string]string{"X-Usher-Stale": "true", "X-Usher-Age": "42"}}
 }
 
-// fakeMachine replaces package agent.
+// fakeMachine fakes the operations on the local node.
 type fakeMachine struct {
 	mu      sync.Mutex
 	has     bool
 	id      peer.ID
 	initial setup.InitResult
-	err     error // of every call
+	err     error // returned by every call
 	joined  []setup.JoinOptions
 	cfg     config.Config
 	runs    *fakeRun
-	held    int // so many purges find an agent running
+	held    int // the number of purges that fail because an agent is still running
 	joining func(context.Context) error
 	purged  string
 
@@ -328,7 +328,7 @@ func node1() api.Node {
 
 const drainedAt = 812
 
-// drained is node1 after a drain, with its own answer.
+// drained returns node1 in the draining state, with the session count that the node itself reports.
 func drained(own *api.Count) api.Node {
 	n := node1()
 	n.State, n.Modified, n.Count = peer.StateDraining, drainedAt, own
@@ -403,7 +403,7 @@ func occurrence(state string) *api.Occurrence {
 	return &o
 }
 
-// retried is an occurrence whose first node was lost.
+// retried returns a run that was retried after its first node was lost.
 func retried() api.Occurrence {
 	o := *occurrence("succeeded")
 	o.Asked, o.Claimed, o.Started, o.Renewed, o.Attempt, o.Fence = o.Due, ago(33*time.Minute), ago(33*time.Minute), ago(33*time.Minute), 2, 17
@@ -411,7 +411,7 @@ func retried() api.Occurrence {
 	return o
 }
 
-// rotating is a replacement of the CA that waits for nodes, or is over.
+// rotating returns a CA rotation in the given phase that is waiting for the given nodes.
 func rotating(phase string, waits ...api.Ref) api.Authority {
 	old, next := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
 	a := api.Authority{
@@ -425,7 +425,7 @@ func rotating(phase string, waits ...api.Ref) api.Authority {
 	return a
 }
 
-// fill sets answers for everything that a healthy cluster is asked.
+// fill sets the responses of a healthy cluster for all requests.
 func (a *fakeAPI) fill() {
 	a.fillLicense()
 	a.fillLibraries()
@@ -468,7 +468,7 @@ func (a *fakeAPI) fill() {
 	a.fillTokens()
 }
 
-// fillNode answers what is asked of another node.
+// fillNode sets the responses to requests about another node.
 func (a *fakeAPI) fillNode() {
 	day := api.Figures{From: ago(4 * time.Hour), Step: api.Duration(30 * time.Minute), Sessions: []int{0, 7, -1, 412}, Users: []int{0, 6, -1, 398}, Requests: []int{0, 80, -1, 8123}, Failures: []int{0, 0, -1, 3},
 		AnswerP50: []int{0, 12, -1, 20}, AnswerP95: []int{0, 40, -1, 84}, CPU: []int{20, 100, -1, 380}, Memory: []int{300, 300, -1, 610}, Running: []int{0, 1, -1, 0}, Failed: []int{0, 0, -1, 1}, Nodes: []int{3, 3, -1, 2}}

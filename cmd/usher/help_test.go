@@ -35,7 +35,7 @@ func TestCompletionGolden(t *testing.T) {
 	}
 }
 
-// The script also works in bash.
+// TestBashCompletes runs the completion script in a real bash.
 func TestBashCompletes(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {

@@ -17,14 +17,17 @@ import (
 
 func (p *program) importCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Usage: "import the configuration of another system",
+		Name: "import", Usage: "import the configuration of QlikView or Qlik Sense",
 		Subcommands: []*cli.Command{{
 			Name: "qlikview", Usage: "import a cluster's name, strategy, weights and authentication from QlikView's web server",
-			Description: "Shows the changes first, and asks. What cannot be imported is listed with its line in the file and what to do instead. You can repeat it, for instance when more machines have joined. See docs/migration.md.",
+			Description: "Shows the changes and asks for confirmation. Anything that cannot be imported is listed with its line " +
+				"number and what to do instead. You can run the import again, for example after more machines have joined. See " +
+				"docs/migration.md.",
 			Flags: []cli.Flag{
 				stringFlag("config", "FILE", "the web server's config.xml"),
 				stringFlag("cluster", "NAME", "which cluster to import, if the file has several"),
-				&cli.StringSliceFlag{Name: "scan", Usage: "`PATH` also list which shares (\\\\server\\share) a file names, or the scripts, logs and settings in a directory; may be repeated"},
+				&cli.StringSliceFlag{Name: "scan", Usage: "`PATH` also list the file shares (\\\\server\\share) mentioned in this file, " +
+					"or in the scripts, logs and settings in this directory; may be repeated"},
 				boolFlag("dry-run", "only show what would be changed"),
 				yesFlag(),
 			},
@@ -38,9 +41,9 @@ type importAnswer struct {
 	File    string             `json:"file"`
 	DryRun  bool               `json:"dry_run"` // nothing was changed
 	Changes []qlikview.Change  `json:"changes"`
-	Missing []qlikview.Missing `json:"missing"` // machines that are no nodes yet
-	Left    []qlikview.Left    `json:"left"`    // what is not taken over
-	Shares  []qlikview.Share   `json:"shares"`  // folders of file servers that the files name
+	Missing []qlikview.Missing `json:"missing"` // machines that have not joined the cluster yet
+	Left    []qlikview.Left    `json:"left"`    // settings that were not imported
+	Shares  []qlikview.Share   `json:"shares"`  // file shares that the files refer to
 }
 
 func (c *call) importQlikView() error {
@@ -78,14 +81,14 @@ func (c *call) importQlikView() error {
 	return c.emit(c.cli, out, func(o *printer) { o.importResult(out) })
 }
 
-// readQlikView reads the file and selects the cluster, before any other step. It also returns the shares that the file names.
+// readQlikView parses the configuration file and returns the selected cluster and the file shares that the file refers to.
 func (c *call) readQlikView(path string) (qlikview.Cluster, []qlikview.Value, error) {
 	if path == "" {
 		return qlikview.Cluster{}, nil, usage(`it is usually in C:\ProgramData\QlikTech\WebServer`, "--config FILE is missing")
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return qlikview.Cluster{}, nil, failed("name a copy of the web server's config.xml", "read configuration: %w", err)
+		return qlikview.Cluster{}, nil, failed("specify a copy of the web server's config.xml", "read configuration: %w", err)
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, qlikview.MaxSize+1))
@@ -98,24 +101,24 @@ func (c *call) readQlikView(path string) (qlikview.Cluster, []qlikview.Value, er
 	}
 	from, err := cfg.Pick(c.cli.String("cluster"))
 	if err != nil {
-		return from, nil, usage("name one of them with --cluster", "%s: %w", path, err)
+		return from, nil, usage("select one of them with --cluster", "%s: %w", path, err)
 	}
 	return from, cfg.Shares, nil
 }
 
-// mustBeAdmin refuses whoever cannot make all changes, before the first one.
+// mustBeAdmin returns an error unless the caller is an admin, so that an import does not fail halfway for lack of permission.
 func (c *call) mustBeAdmin() error {
 	who, err := callAPI(c, func(ctx context.Context) (api.Whoami, error) { return c.api.Whoami(ctx) })
 	if err != nil {
 		return err
 	}
 	if !fsm.Role(who.Role).Includes(fsm.RoleAdmin) {
-		return &failure{exitDenied, fmt.Errorf("this needs the role admin, and you have the role %s", who.Role), "use sudo on a node, or an admin's token"}
+		return &failure{exitDenied, fmt.Errorf("this command requires the role admin, but you have the role %s", who.Role), "use sudo on a node, or an admin's token"}
 	}
 	return nil
 }
 
-// importState is the cluster's current configuration, with that of users if it matters.
+// importState fetches the cluster's current configuration. If users is true, it includes the settings that identify users.
 func (c *call) importState(users bool) (qlikview.State, error) {
 	s := qlikview.State{ValidName: peer.ValidName}
 	if err := c.mustBeAdmin(); err != nil {
@@ -155,31 +158,31 @@ func (c *call) importState(users bool) (qlikview.State, error) {
 	s.Cluster, s.Strategy = row.Name, strategy.Value
 	for _, n := range nodes.Items {
 		s.Nodes = append(s.Nodes, qlikview.Node{Name: n.Name, Addresses: []string{n.ClusterAddr, n.Door, n.PublicName}, Weight: n.Weight})
-		if s.Contact == "" || n.Self { // the node that answers is up
+		if s.Contact == "" || n.Self { // prefer the responding node, which is known to be up
 			s.Contact = n.ClusterAddr
 		}
 	}
 	return s, nil
 }
 
-// importChanges asks, and then makes one change after the other.
+// importChanges asks for confirmation, and then applies the changes one by one.
 func (c *call) importChanges(cluster string, all []qlikview.Change) error {
 	if !c.cli.Bool("yes") {
 		preview := &printer{}
 		preview.importTable(all)
 		fmt.Fprint(c.stderr, preview.b.String())
 	}
-	if err := c.confirm("change this in cluster %s", cluster); err != nil {
+	if err := c.confirm("apply these changes to cluster %s", cluster); err != nil {
 		return err
 	}
 	for i, ch := range all {
 		if _, err := callAPI(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.importChange(ctx, ch) }); err != nil {
-			return fmt.Errorf("%d of %s are made, and the same command continues from there; %s %s: %w", i, plural(len(all), "change"), ch.What, ch.Name, err)
+			return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i, plural(len(all), "change"), ch.What, ch.Name, err)
 		}
 		if c.cli.String("output") == formatJSON {
-			continue // they are in the one document at the end
+			continue // JSON output lists all changes at the end
 		}
-		if err := c.emit(c.cli, nil, func(o *printer) { o.line("%s is %s, was %s", oneLine(ch.What+" "+ch.Name), ch.Then, ch.Now) }); err != nil {
+		if err := c.emit(c.cli, nil, func(o *printer) { o.line("%s is now %s (was %s)", oneLine(ch.What+" "+ch.Name), ch.Then, ch.Now) }); err != nil {
 			return err
 		}
 	}
@@ -212,7 +215,8 @@ func (o *printer) importResult(a importAnswer) {
 		o.line("nothing was changed: this was a dry run")
 	}
 	if len(a.Missing) > 0 {
-		o.line("\nnot yet nodes: create a token with usher join-token create --quiet > join.token, join them, then repeat this import")
+		o.line("\nthese machines are not nodes yet; create a token with usher join-token create --quiet > join.token, join them, then " +
+			"run this import again:")
 		var rows [][]string
 		for _, m := range a.Missing {
 			rows = append(rows, []string{strconv.Itoa(m.Line), m.Machine, m.Run})

@@ -17,13 +17,12 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qlikview"
 )
 
-// scripts are the kinds of files in which a directory is searched for names of shares: scripts of documents, what reloads
-// log of them, and configurations.
+// scripts returns the extensions of the files that are scanned for share paths: load scripts, reload logs and configuration files.
 func scripts() []string {
 	return []string{".qvs", ".txt", ".log", ".ini", ".xml", ".config", ".bat", ".cmd", ".ps1", ".vbs"}
 }
 
-// scanShares finds names of shares in files, and in the scripts of directories.
+// scanShares finds share paths in the named files, and in the scripts under the named directories.
 func (c *call) scanShares(names []string) ([]qlikview.Share, error) {
 	var out []qlikview.Share
 	for _, name := range names {
@@ -52,7 +51,7 @@ func (c *call) scanShares(names []string) ([]qlikview.Share, error) {
 	return out, nil
 }
 
-// sharesOf finds each share of a file once.
+// sharesOf returns the distinct share paths that a file mentions.
 func sharesOf(name string) ([]qlikview.Share, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -88,13 +87,13 @@ func sharesOf(name string) ([]qlikview.Share, error) {
 	}
 }
 
-// adviseShares says what to write instead of each share.
+// adviseShares fills in the library path that should replace each share path.
 func (c *call) adviseShares(all []qlikview.Share) error {
 	if len(all) == 0 {
 		return nil
 	}
 	l, err := listAll(c, c.api.Libraries)
-	if err != nil && !isCode(err, api.CodeNotFound) { // servers that know no libraries
+	if err != nil && !isCode(err, api.CodeNotFound) { // older agents do not support libraries
 		return err
 	}
 	var libraries []qlikview.Library
@@ -112,13 +111,13 @@ func (o *printer) shares(all []qlikview.Share) {
 	if len(all) == 0 {
 		return
 	}
-	o.line("\nthese name a folder of a file server:")
+	o.line("\nreferences to file shares:")
 	var rows [][]string
 	for _, s := range all[:min(len(all), maxListed)] {
 		rows = append(rows, []string{s.File, strconv.Itoa(s.Line), s.Path, s.Instead})
 	}
 	o.table([]string{"FILE", "LINE", "NAMES", "WRITE INSTEAD"}, rows)
 	if more := len(all) - maxListed; more > 0 {
-		o.line("and %d more: --output json has all", more)
+		o.line("and %d more; --output json lists them all", more)
 	}
 }

@@ -16,10 +16,13 @@ import (
 
 func (p *program) importSenseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "qliksense", Usage: "import virtual proxies and load-balancing rules that were saved from Qlik Sense", ArgsUsage: "FILE...",
-		Description: "Shows what would be changed, and what cannot be imported; --yes makes the changes. Each FILE is the repository's answer to /qrs/virtualproxyconfig/full, /qrs/systemrule/full or /qrs/proxyservice/full. For example:\n  usher import qliksense *.json --domain bi.example.com\nYou can repeat it. See docs/migration.md.",
-		Flags:       []cli.Flag{stringFlag("domain", "HOST", "where users will come to: the virtual proxy sales becomes an application at sales.HOST, the default one at HOST"), yesFlag()},
-		Action:      p.action(between(1, maxImportFiles), (*call).importSense),
+		Name: "qliksense", Usage: "import virtual proxies and load-balancing rules exported from Qlik Sense", ArgsUsage: "FILE...",
+		Description: "Shows what would change and what cannot be imported; --yes applies the changes. Each FILE is the repository's " +
+			"response to /qrs/virtualproxyconfig/full, /qrs/systemrule/full or /qrs/proxyservice/full. For example:\n" +
+			"  usher import qliksense *.json --domain bi.example.com\n" +
+			"You can run the import more than once. See docs/migration.md.",
+		Flags:  []cli.Flag{stringFlag("domain", "HOST", "host name that users will visit: the default virtual proxy becomes an application at HOST, and one named sales at sales.HOST"), yesFlag()},
+		Action: p.action(between(1, maxImportFiles), (*call).importSense),
 	}
 }
 
@@ -29,7 +32,7 @@ const maxImportFiles = 100
 type senseAnswer struct {
 	DryRun  bool               `json:"dry_run"` // nothing was changed
 	Changes []qliksense.Change `json:"changes"`
-	Left    []qliksense.Left   `json:"left"` // what a person has to do, or look at
+	Left    []qliksense.Left   `json:"left"` // items that need manual work or review
 }
 
 func (c *call) importSense() error {
@@ -42,9 +45,9 @@ func (c *call) importSense() error {
 	domain := c.cli.String("domain")
 	switch {
 	case domain != "" && !peer.ValidName(domain):
-		return usage("write it as in --domain bi.example.com", "--domain: %s is no host name in lower case", domain)
+		return usage("write it as in --domain bi.example.com", "--domain: %s is not a lowercase host name", domain)
 	case domain == "" && export.HasProxies():
-		return usage("with --domain bi.example.com the virtual proxy sales becomes an application at sales.bi.example.com", "--domain is missing: usher tells applications apart by host, not by path")
+		return usage("with --domain bi.example.com the virtual proxy sales becomes an application at sales.bi.example.com", "--domain is missing: the import gives each virtual proxy its own host name")
 	}
 	now, err := c.senseState()
 	if err != nil {
@@ -58,7 +61,7 @@ func (c *call) importSense() error {
 			if _, err := callGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
 				return struct{}{}, c.senseChange(ctx, ch, widen)
 			}); err != nil {
-				return fmt.Errorf("%d of %s are made, and the same command continues from there; %s %s: %w", i, plural(len(out.Changes), "change"), ch.What, ch.Name, err)
+				return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i, plural(len(out.Changes), "change"), ch.What, ch.Name, err)
 			}
 		}
 	}
@@ -68,7 +71,7 @@ func (c *call) importSense() error {
 func addSenseFile(export *qliksense.Export, path string) error {
 	f, err := os.Open(path)
 	if err != nil {
-		return failed("name files that were saved from the repository of Qlik Sense", "read export: %w", err)
+		return failed("specify files that were exported from the Qlik Sense repository", "read export: %w", err)
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, qliksense.MaxSize+1))
@@ -81,7 +84,7 @@ func addSenseFile(export *qliksense.Export, path string) error {
 	return nil
 }
 
-// senseState is what the cluster has now.
+// senseState fetches the cluster's current nodes, applications, rules and providers.
 func (c *call) senseState() (qliksense.State, error) {
 	s := qliksense.State{
 		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: applicationPresets()["qliksense"],
@@ -144,15 +147,15 @@ func (o *printer) senseResult(a senseAnswer) {
 		}
 		o.table([]string{"WHAT", "NAME", "NOW", "THEN"}, rows)
 		if a.DryRun {
-			o.line("nothing was changed: --yes makes these changes")
+			o.line("nothing was changed; add --yes to apply these changes")
 		} else {
-			o.line("%s made", plural(len(a.Changes), "change"))
+			o.line("%s applied", plural(len(a.Changes), "change"))
 		}
 	}
 	if len(a.Left) == 0 {
 		return
 	}
-	o.line("\nleft to you:")
+	o.line("\nmanual steps:")
 	var rows [][]string
 	for _, l := range a.Left {
 		rows = append(rows, []string{l.Of, l.What, l.Instead})

@@ -43,7 +43,8 @@ func TestImportSenseGolden(t *testing.T) {
 			if out := f.out.String(); out != "" && !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			shown := strings.ReplaceAll(people+programs, `"secret":"canary"`, `"secret":"..."`) // which goes to the cluster, to be sealed
+			// the request must contain the secret, which the cluster encrypts
+			shown := strings.ReplaceAll(people+programs, `"secret":"canary"`, `"secret":"..."`)
 			if strings.Contains(shown, "canary") {
 				t.Error("a secret is shown")
 			}

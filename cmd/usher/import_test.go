@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// importable sets answers for an administrator of a cluster called prod.
+// importable sets the responses that an administrator of a cluster named prod would get.
 func importable(a *fakeAPI) {
 	a.fill()
 	a.on("GET /v1/whoami", api.Whoami{Kind: "local", ID: "root", Role: "admin"})

@@ -25,10 +25,12 @@ func (p *program) initCommand() *cli.Command {
 	flags := append([]cli.Flag{withDefault(stringFlag("cluster-name", "NAME", "name of the cluster"), "usher")},
 		configFlags("data-dir", "name", "bind", "advertise")...)
 	return &cli.Command{
-		Name: "init", Usage: "make a cluster with this machine as its first node",
-		Description: "Writes the node's identity and the cluster's first state into the data directory, and prints what is never shown again: the admin token, the join token and the recovery key. Run it once per cluster; the other machines join.",
-		Flags:       flags,
-		Action:      p.initRun,
+		Name: "init", Usage: "create a cluster with this machine as its first node",
+		Description: "Writes the node's identity and the cluster's initial state to the data directory. It prints the admin token, " +
+			"the join token and the recovery key, which are never shown again. Run it once per cluster; all other machines " +
+			"join.",
+		Flags:  flags,
+		Action: p.initRun,
 	}
 }
 
@@ -45,11 +47,11 @@ type initAnswer struct {
 	JoinToken      string    `json:"join_token"`
 	JoinUses       int       `json:"join_uses"`
 	JoinExpires    time.Time `json:"join_expires"`
-	RecoveryKey    string    `json:"recovery_key,omitempty"` // absent after a restore: it stays
+	RecoveryKey    string    `json:"recovery_key,omitempty"` // absent after a restore, which keeps the old key
 	JoinCommand    string    `json:"join_command"`
 	ConsoleLink    string    `json:"console_link,omitempty"`
 
-	Libraries []setup.Library `json:"libraries,omitempty"` // whose files were restored without their bytes
+	Libraries []setup.Library `json:"libraries,omitempty"` // libraries whose file lists were restored without the contents
 
 	HeldTasks []scheduler.Repeat `json:"held_tasks,omitempty"` // paused by a restore
 }
@@ -76,10 +78,10 @@ func (p *program) initRun(c *cli.Context) error {
 
 // printNewCluster prints the secrets and next steps for a new cluster.
 func (p *program) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult) error {
-	p.survive(syscall.SIGPIPE) // to clean up below
+	p.survive(syscall.SIGPIPE) // if the output fails, the cleanup below must still run
 	file, err := saveAdminToken(cfg.DataDir, r.AdminToken)
 	if err != nil {
-		fmt.Fprintf(p.stderr, "usher: the admin token could not be saved, write it down now: %v\n", err)
+		fmt.Fprintf(p.stderr, "usher: the admin token could not be saved, so write it down now: %v\n", err)
 	}
 	answer := initAnswer{
 		ClusterID: r.ClusterID, ClusterName: r.ClusterName, NodeID: string(r.NodeID), NodeName: r.NodeName, ClusterAddr: r.Advertise,
@@ -95,7 +97,7 @@ func (p *program) printNewCluster(c *cli.Context, cfg config.Config, r setup.Ini
 	if perr := p.machine.Purge(cfg.DataDir); perr != nil {
 		return permanent("usher leave --purge, then usher init again", "the recovery key is lost, so the cluster in %s must be removed: %w", cfg.DataDir, errors.Join(err, perr))
 	}
-	return failed("repeat it where its output can be written", "no cluster was made, because its recovery key cannot be shown: %w", err)
+	return failed("run the command again with a writable standard output", "no cluster was created, because its recovery key could not be printed: %w", err)
 }
 
 func (o *printer) initAnswer(p *program, c *cli.Context, a initAnswer) {
@@ -110,35 +112,36 @@ func (o *printer) initAnswer(p *program, c *cli.Context, a initAnswer) {
 	o.line("\nStart this node:\n\n  %s", p.startCommand(c))
 	o.line("\nJoin other machines (for %s, expires %s):\n\n  %s", plural(a.JoinUses, "machine"), p.relativeTime(a.JoinExpires), a.JoinCommand)
 	if a.ConsoleLink != "" {
-		o.line("\nOnce it runs, this signs a browser on this machine in to the console. It is good once, for an hour:\n\n  %s", a.ConsoleLink)
+		o.line("\nWhen the node is running, open this link on this machine to sign in to the console. It can be used once, within an "+
+			"hour:\n\n  %s", a.ConsoleLink)
 	}
-	if a.RecoveryKey == "" { // restored
-		o.line("\nThe recovery key stays the same: it also opens this cluster's snapshots.")
+	if a.RecoveryKey == "" { // the cluster was restored from a snapshot
+		o.line("\nThe recovery key is unchanged, and also decrypts this cluster's snapshots.")
 		if len(a.Libraries) > 0 {
 			o.lackBytes(a.Libraries)
 		}
 		o.heldTasks(a.HeldTasks)
 		return
 	}
-	o.line("\nThe recovery key opens snapshots when all servers are lost. It is only shown now:\n\n  %s", a.RecoveryKey)
-	o.line("\nnext: keep the recovery key somewhere else, not on these machines")
+	o.line("\nYou need the recovery key to restore a snapshot if all nodes are lost. It is shown only once:\n\n  %s", a.RecoveryKey)
+	o.line("\nnext: store the recovery key in a safe place outside these machines")
 }
 
-// lackBytes says which files may have to come from a backup of their own.
+// lackBytes lists the libraries whose file contents may have to be restored from a separate backup.
 func (o *printer) lackBytes(all []setup.Library) {
-	o.line("\nThe snapshot lists files of libraries, without their bytes:\n")
+	o.line("\nThe snapshot lists the files of these libraries, but does not include their contents:\n")
 	var rows [][]string
 	for _, l := range all {
 		rows = append(rows, []string{l.Name, strconv.Itoa(l.Files), bytesText(uint64(l.Bytes))})
 	}
 	o.table([]string{"LIBRARY", "FILES", "SIZE"}, rows)
-	o.line("\nOnce the nodes are up, see which of them no disk has:\n\n  usher library status %s", all[0].Name)
+	o.line("\nWhen the nodes are up, check which files are missing:\n\n  usher library status %s", all[0].Name)
 }
 
-// startService starts the node of the installation, now and with the machine.
+// startService is the command that starts the installed service now and at every boot.
 const startService = "systemctl enable --now usher"
 
-// isService reports whether this command line's node is the one that systemd runs here.
+// isService reports whether the command line refers to the node that systemd runs on this machine.
 func (p *program) isService(c *cli.Context) bool {
 	path, _ := p.configFile(c)
 	if path == "" || path != p.defaultConfig {
@@ -148,8 +151,8 @@ func (p *program) isService(c *cli.Context) bool {
 	return unit != nil && unit.Load == "loaded"
 }
 
-// startCommand starts the node: as a service, or with the flags of this command line, which are not stored in the data
-// directory.
+// startCommand returns the command that starts the node. Unless the node is a service, the command repeats the current flags,
+// because the data directory does not store them.
 func (p *program) startCommand(c *cli.Context) string {
 	if p.isService(c) {
 		return startService
@@ -161,7 +164,7 @@ func (p *program) startCommand(c *cli.Context) string {
 	}
 	line := givenFlags(c)
 	for _, f := range config.Fields() {
-		if f.Flag == "name" || f.Flag == "join-token-file" { // only used once
+		if f.Flag == "name" || f.Flag == "join-token-file" { // needed only to create the node
 			continue
 		}
 		for _, v := range line[f.Flag] {
@@ -171,10 +174,11 @@ func (p *program) startCommand(c *cli.Context) string {
 	return "usher agent" + strings.Join(flags, "")
 }
 
-// checkClusterName runs first: a later error would seem to be about the directory or the snapshot.
+// checkClusterName validates a cluster name. Commands call it first, because a later failure would look like a problem with the
+// directory or the snapshot.
 func checkClusterName(name string) error {
 	if !peer.ValidName(name) {
-		return usage("use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q cannot be a cluster's name", name)
+		return usage("use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q is not a valid cluster name", name)
 	}
 	return nil
 }
@@ -182,15 +186,15 @@ func checkClusterName(name string) error {
 func initFailure(cfg config.Config, err error) error {
 	switch {
 	case isLocked(err):
-		return failed("stop the agent, or name another directory with --data-dir", "%w", err)
+		return failed("stop the agent, or choose another directory with --data-dir", "%w", err)
 	case errors.Is(err, config.ErrAdvertise):
-		return permanent("give --advertise ADDRESS", "%w", err)
+		return permanent("add --advertise ADDRESS", "%w", err)
 	case isPermanent(err) && !errors.Is(err, pki.ErrHasIdentity):
-		return permanent("correct that, or name another directory with --data-dir", "%w", err)
+		return permanent("fix the problem, or choose another directory with --data-dir", "%w", err)
 	case isPermanent(err):
-		return permanent("start the existing node with usher agent, or name another directory with --data-dir", "%w", err)
+		return permanent("start the existing node with usher agent, or choose another directory with --data-dir", "%w", err)
 	}
-	return fmt.Errorf("make a cluster in %s: %w", cfg.DataDir, err)
+	return fmt.Errorf("create a cluster in %s: %w", cfg.DataDir, err)
 }
 
 // saveAdminToken saves the first admin token in a file that only the directory's owner can read.

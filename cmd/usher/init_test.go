@@ -60,7 +60,7 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// Without the recovery key nobody could open the cluster's snapshots.
+// If the recovery key cannot be printed, no one could decrypt the cluster's snapshots, so init must undo its work.
 func TestInitThatCannotPrintMakesNoCluster(t *testing.T) {
 	f := newFixture(t)
 	f.stdout = fullDisk{}
@@ -81,7 +81,7 @@ func TestLocalFailures(t *testing.T) {
 		vars map[string]string
 		args []string
 		code int
-		want string // in stderr
+		want string // expected in standard error
 	}{
 		{"init twice", fmt.Errorf("%w: %w", config.ErrPermanent, pki.ErrHasIdentity), false, nil, []string{"init"}, exitPermanent, "next: start the existing node"},
 		{"init, a directory that others may read", perm("mode 0777"), false, nil, []string{"init"}, exitPermanent, "next: correct that"},
@@ -123,8 +123,7 @@ func TestLocalFailures(t *testing.T) {
 	}
 }
 
-// A node with a missing certificate is not taken for an empty directory, and does not join as a new
-// node.
+// A node with a missing certificate is not mistaken for an empty directory, and does not join as a new node.
 func TestLostCertificate(t *testing.T) {
 	tests := []struct {
 		name  string

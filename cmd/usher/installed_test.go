@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-// installed writes the configuration of an installation, whose node is in dir.
+// installed writes an installed configuration file, and returns the data directory that it names.
 func (f *fixture) installed(t *testing.T, more string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -24,7 +24,7 @@ func (f *fixture) installed(t *testing.T, more string) (dir string) {
 	return dir
 }
 
-// What an operator types in an emergency works on the node that the service runs.
+// Without any flags, the recovery commands act on the node that the service runs.
 func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 	key, err := pki.NewRecoveryKey(rand.Reader)
 	if err != nil {
@@ -46,7 +46,7 @@ func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 			how  string
 			args []string
 			env  string
-			want string // the node's name; "" is the machine's
+			want string // the node's name, or "" for the host name
 		}{
 			{"nothing", nil, "", "installed"},
 			{"--config", []string{"--config", other}, "", "other"},
@@ -78,7 +78,7 @@ func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 	}
 }
 
-// The commands that ask an agent find the one of the installation, wherever it listens.
+// API commands find the installed agent, wherever it listens.
 func TestClientFindsTheInstalledAgent(t *testing.T) {
 	f := newFixture(t)
 	client := newFakeAPI(t)
@@ -89,7 +89,7 @@ func TestClientFindsTheInstalledAgent(t *testing.T) {
 	}
 }
 
-// Under systemd the next step is the service, not a process of root's.
+// Under systemd, the suggested next step is to start the service, not to run an agent as root.
 func TestNextStepIsTheService(t *testing.T) {
 	for _, tt := range []struct {
 		unit *doctor.Unit

@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// A file that only the service's group may read is no reason to work on another node.
+// If the installed configuration is unreadable, commands must not fall back to another node.
 func TestInstalledConfigurationOfOthers(t *testing.T) {
-	if os.Geteuid() == 0 { // who may read everything
+	if os.Geteuid() == 0 { // root can read any file
 		runAsNobody(t)
 		return
 	}
@@ -28,16 +28,16 @@ func TestInstalledConfigurationOfOthers(t *testing.T) {
 	}
 }
 
-// runAsNobody runs the test of root's once more, in a process without root's rights.
+// runAsNobody reruns the current test in a child process without root privileges.
 func runAsNobody(t *testing.T) {
 	t.Helper()
 	if runtime.GOOS != "linux" {
 		t.Skip("root may read everything: run it as another user")
 	}
 	const nobody = 65534
-	// The link leads to this program also where its directory is closed to others, as that of go test is.
+	// /proc/self/exe works even though other users cannot enter the directory of the test binary.
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
-	cmd.Env = append(os.Environ(), "TMPDIR=/tmp") // root's may be closed, too
+	cmd.Env = append(os.Environ(), "TMPDIR=/tmp") // root's temporary directory may be inaccessible too
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	if said, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(said), "--- PASS: "+t.Name()) {
 		t.Errorf("as another user: %v\n%s", err, said)

@@ -13,10 +13,11 @@ import (
 
 func (p *program) joinCommand() *cli.Command {
 	return &cli.Command{
-		Name: "join", Usage: "make this machine a node of a cluster, without starting it", ArgsUsage: "HOST[:PORT]...",
-		Description: "The join token comes from --join-token-file or USHER_JOIN_TOKEN, never from an argument. The command retries until a member admits this machine. usher agent --join does the same and then starts.",
-		Flags:       configFlags("data-dir", "name", "bind", "advertise", "door", "join-token-file"),
-		Action:      p.joinRun,
+		Name: "join", Usage: "join this machine to a cluster, without starting the agent", ArgsUsage: "HOST[:PORT]...",
+		Description: "The join token comes from --join-token-file or USHER_JOIN_TOKEN, never from an argument. The command retries " +
+			"until a member admits this machine. usher agent --join does the same, and then starts the agent.",
+		Flags:  configFlags("data-dir", "name", "bind", "advertise", "door", "join-token-file"),
+		Action: p.joinRun,
 	}
 }
 
@@ -46,14 +47,14 @@ func (p *program) joinRun(c *cli.Context) error {
 	case err != nil:
 		return err
 	case has:
-		return permanent("start it with "+p.startCommand(c)+", or name another directory with --data-dir", "there is already a node in %s", cfg.DataDir)
+		return permanent("start it with "+p.startCommand(c)+", or choose another directory with --data-dir", "there is already a node in %s", cfg.DataDir)
 	}
 	g := &progress{p: p}
 	defer g.done()
 	a, err := p.join(c.Context, cfg, func(line string) { g.show("%s", line) })
 	g.done()
-	if config.IsAddressMissing(err) { // only an agent has a supervisor that tries again
-		return permanent("give an address of this machine with --advertise and --bind", "%w", err)
+	if config.IsAddressMissing(err) { // permanent here: unlike the agent, this command is not retried by a service manager
+		return permanent("specify an address of this machine with --advertise and --bind", "%w", err)
 	}
 	if err != nil {
 		return err
@@ -68,7 +69,7 @@ func (p *program) joinRun(c *cli.Context) error {
 	})
 }
 
-// join finds the token and joins.
+// join reads the join token and joins the cluster.
 func (p *program) join(ctx context.Context, cfg config.Config, say func(string)) (pki.JoinAnswer, error) {
 	ctx, cancel := p.untilSignal(ctx)
 	defer cancel()
@@ -92,7 +93,7 @@ func (p *program) joinToken(ctx context.Context, cfg config.Config) (string, err
 	return token, nil
 }
 
-// joinFailure finds the exit code and next step for a refused join.
+// joinFailure determines the exit code and the next step for a rejected join.
 func joinFailure(err error, refused *pki.JoinError) *failure {
 	f := &failure{exitFailed, err, refused.Next}
 	switch {

@@ -13,14 +13,14 @@ import (
 
 func (p *program) joinTokenCommand() *cli.Command {
 	return &cli.Command{
-		Name: "join-token", Usage: "manage the tokens with which machines join",
+		Name: "join-token", Usage: "manage the tokens that machines use to join the cluster",
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", Usage: "create a join token and show it once",
 				Flags: []cli.Flag{
 					inRange(intFlag("uses", "how many machines may join with it, 1 to 1000 (default 10, with --replace 1)"), 1, 1000),
-					durationInRange(durationFlag("ttl", "until it expires, at most 8760h (default 24h)"), 365*24*time.Hour),
-					stringFlag("replace", "NODE", "the machine takes this node's place and name"),
+					durationInRange(durationFlag("ttl", "time until the token expires, at most 8760h (default 24h)"), 365*24*time.Hour),
+					stringFlag("replace", "NODE", "let the new machine replace this node and take its name"),
 					boolFlag("quiet", "print only the token"),
 				},
 				Action: p.action(exactly(0), (*call).joinTokenCreate),
@@ -28,7 +28,7 @@ func (p *program) joinTokenCommand() *cli.Command {
 			{Name: "list", Usage: "list the join tokens, without their secrets", Action: p.action(exactly(0), (*call).joinTokenList)},
 			{
 				Name: "revoke", Usage: "revoke a join token", ArgsUsage: "ID",
-				Description: "Nodes that joined with it remain.",
+				Description: "Nodes that have already joined with the token stay in the cluster.",
 				Action:      p.action(exactly(1), (*call).joinTokenRevoke),
 			},
 		},
@@ -47,7 +47,7 @@ func (c *call) joinTokenCreate() error {
 			return
 		}
 		service := c.isService(c.cli)
-		o.line("\nfor %s, expires %s; on the new machine:\n", plural(t.Uses, "machine"), c.relativeTime(t.Expires))
+		o.line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", plural(t.Uses, "machine"), c.relativeTime(t.Expires))
 		o.line("  %s", joinLine(t.Token, t.Contacts, service))
 		if !service {
 			o.line("\nIf usher is installed there as a service, run usher join ADDRESS as root instead, then %s.", startService)
@@ -55,7 +55,7 @@ func (c *call) joinTokenCreate() error {
 	})
 }
 
-// joinLine is the command with which a machine joins: as a service, or in the foreground. The token goes through the
+// joinLine returns the command that joins a machine and starts it, as a service or in the foreground. The token is passed in the
 // environment, because process lists show arguments.
 func joinLine(token string, contacts []string, service bool) string {
 	line, flag, then := "USHER_JOIN_TOKEN="+token+" usher agent", " --join ", ""

@@ -10,14 +10,14 @@ import (
 	"unsafe"
 )
 
-// labClockVariable names a file with the offset of this agent's wall clock: a Go duration, in whole
-// seconds. It may change at any time.
+// labClockVariable is the environment variable that names a file with an offset for this agent's wall clock. The offset is a Go
+// duration in whole seconds, and may change at any time.
 const labClockVariable = "USHER_LAB_CLOCK"
 
-// labClockLook is how soon a change is noticed.
+// labClockLook is how often the offset file is read.
 const labClockLook = 100 * time.Millisecond
 
-// wallClock is this machine's clock with the offset that the lab has set.
+// wallClock returns this machine's clock, shifted by the offset that a lab test has set.
 func wallClock(env func(string) (string, bool)) func() time.Time {
 	file, ok := env(labClockVariable)
 	if !ok || file == "" {
@@ -26,7 +26,7 @@ func wallClock(env func(string) (string, bool)) func() time.Time {
 	return (&labClock{file: file}).now
 }
 
-// labClock reads the offset again from time to time. It is safe for concurrent use.
+// labClock is a clock that periodically rereads its offset from a file. It is safe for concurrent use.
 type labClock struct {
 	file string
 
@@ -40,7 +40,7 @@ func (c *labClock) now() time.Time {
 	return stepped(t, c.offset(t))
 }
 
-// offset keeps the last value if the file is missing or malformed.
+// offset returns the current offset. It keeps the previous one if the file is missing or malformed.
 func (c *labClock) offset(now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,10 +56,9 @@ func (c *labClock) offset(now time.Time) time.Duration {
 	return c.ahead
 }
 
-// stepped returns a reading of a clock that was set forward by whole seconds: the wall time
-// differs, but not the monotonic time. Package time cannot do that, as Add moves both. So the words
-// of the reading are changed (a flag, 33 bits of seconds, 30 bits of nanoseconds; then the
-// monotonic time); if they have another format, Add is used.
+// stepped shifts the wall time of t by whole seconds without changing its monotonic reading, as setting the system clock would.
+// Time.Add shifts both, so stepped edits the internal representation: a flag, 33 bits of seconds and 30 bits of nanoseconds,
+// followed by the monotonic reading. If t has another layout, it falls back to Add.
 func stepped(t time.Time, by time.Duration) time.Time {
 	if by == 0 {
 		return t
@@ -79,11 +78,11 @@ func stepped(t time.Time, by time.Duration) time.Time {
 	return t.Add(by)
 }
 
-// labReloadVariable, DOCUMENT=DURATION, makes reloads of that document by the built-in engine last
-// at least that long, so that faults meet running tasks.
+// labReloadVariable is an environment variable of the form DOCUMENT=DURATION. The built-in engine takes at least that long to
+// reload the document, so that injected faults hit running tasks.
 const labReloadVariable = "USHER_LAB_RELOAD"
 
-// reloadDelay is nil if the variable is missing or malformed.
+// reloadDelay returns the delay that labReloadVariable configures, or nil if the variable is missing or malformed.
 func reloadDelay(env func(string) (string, bool)) func(document string) time.Duration {
 	text, _ := env(labReloadVariable)
 	slow, lasts, _ := strings.Cut(text, "=")
@@ -108,5 +107,5 @@ func noDetection(env func(string) (string, bool)) bool {
 	return text == "off"
 }
 
-// logBudget is small, so that the laboratory does not spend minutes on filling the log before a snapshot.
+// logBudget is a small size for the Raft log, so that lab tests reach a snapshot without spending minutes filling the log.
 const logBudget = 8 << 20

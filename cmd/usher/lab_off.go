@@ -4,15 +4,13 @@ package main
 
 import "time"
 
-// wallClock is this machine's clock. In a build with the tag lab it can be set wrong.
+// wallClock returns this machine's clock. A build with the lab tag can skew it.
 func wallClock(func(string) (string, bool)) func() time.Time { return time.Now }
 
-// reloadDelay is nil: the built-in engine reloads as fast as it can. In a build with the tag lab a
-// document can take longer.
+// reloadDelay returns nil, so the built-in engine reloads at full speed. A build with the lab tag can slow it down.
 func reloadDelay(func(string) (string, bool)) func(document string) time.Duration { return nil }
 
-// noDetection is false: crashed leaders are detected. In a build with the tag lab that can be
-// turned off.
+// noDetection returns false, so crashed leaders are detected. A build with the lab tag can turn detection off.
 func noDetection(func(string) (string, bool)) bool { return false }
 
 // logBudget selects the default size of the Raft log. A build with the tag lab has a smaller one.

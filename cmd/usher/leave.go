@@ -14,10 +14,12 @@ import (
 func (p *program) leaveCommand() *cli.Command {
 	return &cli.Command{
 		Name: "leave", Usage: "remove this machine from its cluster permanently",
-		Description: "The cluster removes the node, and its agent ends. --purge also deletes its identity, log and caches, so that the machine can join again; other files in the data directory stay. --purge also works without a running agent, for a node that was removed from another machine.",
+		Description: "The cluster removes the node, and its agent stops. --purge also deletes the node's identity, log and caches, " +
+			"so that the machine can join again; other files in the data directory are kept. --purge also works without a " +
+			"running agent, for a node that has already been removed with usher node remove.",
 		Flags: append([]cli.Flag{
 			boolFlag("purge", "remove the node's files from the data directory"),
-			boolFlag("force", "even if the remaining servers are not a majority"),
+			boolFlag("force", "leave even if the cluster would lose its quorum"),
 			yesFlag(),
 		}, configFlags("data-dir")...),
 		Action: p.actionHere(exactly(0), (*call).leave),
@@ -28,7 +30,7 @@ func (p *program) leaveCommand() *cli.Command {
 type leaveAnswer struct {
 	NodeID   string `json:"node_id,omitempty"`
 	NodeName string `json:"node_name,omitempty"`
-	Removed  bool   `json:"removed"` // from the cluster, by this call
+	Removed  bool   `json:"removed"` // this command removed the node from the cluster
 	Purged   string `json:"purged,omitempty"`
 }
 
@@ -48,7 +50,7 @@ func (c *call) leave() error {
 	what := ""
 	if purge {
 		if id, err := c.machine.NodeID(cfg.DataDir); err != nil || id != s.Node.ID {
-			return failed("name the directory of the node that answers with --data-dir, or leave --purge out",
+			return failed("specify that node's directory with --data-dir, or omit --purge",
 				"the agent at %s is node %s, which is not the node in %s", c.api.Address(), s.Node.Name, cfg.DataDir)
 		}
 		what = " and remove its files in " + cfg.DataDir
@@ -70,7 +72,7 @@ func (c *call) leave() error {
 		out.Purged = cfg.DataDir
 	}
 	return c.emit(c.cli, out, func(o *printer) {
-		o.line("%s is no member of %s any more", s.Node.Name, s.Cluster.Name)
+		o.line("%s is no longer a member of %s", s.Node.Name, s.Cluster.Name)
 		o.purged(out)
 	})
 }
@@ -78,10 +80,10 @@ func (c *call) leave() error {
 func (c *call) purgeOnly(cfg config.Config) error {
 	has, err := c.machine.HasIdentity(cfg.DataDir)
 	if err == nil && !has {
-		return failed("name the node's directory with --data-dir", "there is no node in %s", cfg.DataDir)
+		return failed("specify the node's directory with --data-dir", "there is no node in %s", cfg.DataDir)
 	}
-	// A damaged identity is a reason to purge, not to refuse.
-	fmt.Fprintln(c.stderr, "no agent answers: if a cluster still lists this node, remove it there with usher node remove")
+	// Continue after an error: a damaged identity is a good reason to purge.
+	fmt.Fprintln(c.stderr, "no agent is responding; if a cluster still lists this node, remove it there with usher node remove")
 	if err := c.confirm("remove this node's files in %s", cfg.DataDir); err != nil {
 		return err
 	}
@@ -94,24 +96,24 @@ func (c *call) purgeOnly(cfg config.Config) error {
 
 func (o *printer) purged(a leaveAnswer) {
 	if a.Purged != "" {
-		o.line("its files in %s are removed", a.Purged)
+		o.line("removed the node's files from %s", a.Purged)
 	}
 }
 
-// purge waits until an agent that was just removed has unlocked its directory.
+// purge deletes the node's files. It retries while the agent that was just removed still holds the directory's lock.
 func (c *call) purge(cfg config.Config) error {
 	tries := 0
 	return c.pollUntil(func(g *progress) (bool, error) {
 		err := c.machine.Purge(cfg.DataDir)
 		if tries++; isLocked(err) && tries <= maxPurgeTries {
-			g.show("waiting for the agent to end")
+			g.show("waiting for the agent to stop")
 			return false, nil
 		}
 		if err != nil {
-			return false, failed("stop the agent, then repeat usher leave --purge", "%w", err)
+			return false, failed("stop the agent, then run usher leave --purge again", "%w", err)
 		}
 		return true, nil
 	})
 }
 
-const maxPurgeTries = 60 // polls
+const maxPurgeTries = 60 // one per polling interval

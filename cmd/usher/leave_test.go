@@ -61,8 +61,7 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// TestPurgeLeavesOtherFiles checks that purging removes all files of the agent, except those that
-// people keep, and no others.
+// TestPurgeLeavesOtherFiles checks that a purge removes the agent's files, except those marked to stay, and nothing else.
 func TestPurgeLeavesOtherFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d, err := pki.OpenDir(dir)

@@ -18,41 +18,49 @@ import (
 
 func (p *program) libraryCommand() *cli.Command {
 	return &cli.Command{
-		Name: "library", Usage: "manage folders of files that nodes keep equal",
+		Name: "library", Usage: "manage libraries: folders that are replicated across nodes",
 		Subcommands: []*cli.Command{
 			{
-				Name: "add", Usage: "create a library, with a folder on each node that carries it", ArgsUsage: "NAME",
-				Description: "For example:\n  usher library add documents\n  usher file put sales.qvw documents/\nEvery server with an engine gets a folder and a full copy, or with --tag those that have one of the tags.\nWith --preset it makes the libraries that take the place of such a site's file share. Then NAME can be left out; else their names begin with NAME-.",
-				Flags:       append(libraryFlags(true), stringFlag("preset", "SITE", "qlikview or qliksense: all libraries that such a site needs")),
-				Action:      p.action(between(0, 1), (*call).libraryAdd),
+				Name: "add", Usage: "create a library, with a folder on each node that replicates it", ArgsUsage: "NAME",
+				Description: "For example:\n  usher library add documents\n  usher file put sales.qvw documents/\n" +
+					"Every node with an engine gets a folder with a full copy. With --tag, only nodes that have one of the " +
+					"tags do.\n" +
+					"--preset creates the libraries that replace a product's file share. NAME is then optional, and adds the " +
+					"prefix NAME- to their names.",
+				Flags:  append(libraryFlags(true), stringFlag("preset", "SITE", "create all libraries that a site needs: qlikview or qliksense")),
+				Action: p.action(between(0, 1), (*call).libraryAdd),
 			},
 			{
-				Name: "set", Usage: "change a library; what is not given stays", ArgsUsage: "NAME",
-				Description: "An empty --tag or --ignore removes those that there are: --tag ''.",
+				Name: "set", Usage: "change a library; omitted flags keep their values", ArgsUsage: "NAME",
+				Description: "An empty value clears the list of tags or ignore patterns, as in --tag ''.",
 				Flags:       libraryFlags(false), Action: p.action(exactly(1), (*call).librarySet),
 			},
 			{Name: "list", Usage: "list the libraries", Action: p.action(exactly(0), (*call).libraryList)},
 			{Name: "show", Usage: "show a library's settings and size", ArgsUsage: "NAME", Action: p.action(exactly(1), (*call).libraryShow)},
 			{
-				Name: "status", Usage: "show how far each copy of a library is", ArgsUsage: "NAME",
-				Description: "Of the node that answers it also shows which files are missing, and what others had put into the folder and was set aside.",
+				Name: "status", Usage: "show the replication status of each copy of a library", ArgsUsage: "NAME",
+				Description: "For the responding node, it also lists missing files, and conflicting files that were found in the folder and set aside.",
 				Action:      p.action(exactly(1), (*call).libraryStatus),
 			},
 			{
-				Name: "confirm", Usage: "let this node use a folder that it left alone, or delete what is gone from one", ArgsUsage: "NAME",
-				Description: "A node leaves a folder alone that is not empty, or empty although it had files: its disk may not be mounted. Files in it that differ from the library's are set aside.\nWhen half of the files are gone from a folder that people write to, the library keeps them until this command deletes them there, too, or brings them back.",
-				Flags:       []cli.Flag{&cli.BoolFlag{Name: "put-back", Usage: "bring back the files that are gone"}, yesFlag()}, Action: p.actionHere(exactly(1), (*call).libraryConfirm),
+				Name: "confirm", Usage: "let this node use a library folder that it has suspended, or confirm a mass deletion", ArgsUsage: "NAME",
+				Description: "A node does not use a new folder that already contains files, or a folder that is unexpectedly empty, " +
+					"because its disk may not be mounted. After you confirm, files that differ from the library's are set " +
+					"aside.\n" +
+					"If half of the files disappear from a writable folder, the library keeps them until you confirm the " +
+					"deletion with this command, or restore them with --put-back.",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "put-back", Usage: "restore the files that disappeared, instead of deleting them from the library"}, yesFlag()}, Action: p.actionHere(exactly(1), (*call).libraryConfirm),
 			},
 			{
-				Name: "clean", Usage: "forget past versions of files to free room", ArgsUsage: "NAME",
-				Flags:  []cli.Flag{stringFlag("older", "AGE", "those that were replaced or deleted longer ago, such as 30d or 12h; 0s for all"), yesFlag()},
+				Name: "clean", Usage: "delete past versions of files to free disk space", ArgsUsage: "NAME",
+				Flags:  []cli.Flag{stringFlag("older", "AGE", "delete versions that were replaced or deleted longer ago than this, such as 30d or 12h; 0s for all"), yesFlag()},
 				Action: p.action(exactly(1), (*call).libraryClean),
 			},
 			p.libraryBackupCommand(), p.libraryRestoreCommand(),
 			p.libraryPrepareCommand(),
 			{
 				Name: "remove", Usage: "remove a library; its files stay in the folders", ArgsUsage: "NAME",
-				Description: "The nodes no longer keep the folders equal, and past versions cannot be restored.",
+				Description: "The nodes stop synchronizing the folders, and past versions can no longer be restored.",
 				Flags:       []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).libraryRemove),
 			},
 		},
@@ -60,8 +68,8 @@ func (p *program) libraryCommand() *cli.Command {
 }
 
 func libraryFlags(add bool) []cli.Flag {
-	mode := "publish: files change by usher alone; folder: also by whoever writes to a folder of the library"
-	copies, least := "copies that a change waits for", "copies without which a change is refused"
+	mode := "publish: files can be changed only through usher; folder: also by writing to a node's folder"
+	copies, least := "number of copies that a change waits for", "minimum number of copies; a change is rejected if fewer can be stored"
 	if add {
 		mode, copies, least = mode+" (default publish)", copies+" (default 2)", least+" (default 1)"
 	}
@@ -69,13 +77,13 @@ func libraryFlags(add bool) []cli.Flag {
 		stringFlag("mode", "MODE", mode),
 		intFlag("copies", copies),
 		intFlag("least", least),
-		stringFlag("quota", "SIZE", "most room for its files, without past versions, such as 500GiB; 0: no limit"),
-		&cli.StringSliceFlag{Name: "tag", Usage: "`TAG` only nodes with this tag carry it; may be repeated"},
-		&cli.StringSliceFlag{Name: "ignore", Usage: "`PATTERN` files that it does not take, with * and ?, such as '*.tmp'; may be repeated"},
+		stringFlag("quota", "SIZE", "size limit for the files, excluding past versions, such as 500GiB; 0 means no limit"),
+		&cli.StringSliceFlag{Name: "tag", Usage: "`TAG` replicate only to nodes with this tag; may be repeated"},
+		&cli.StringSliceFlag{Name: "ignore", Usage: "`PATTERN` files to ignore, with the wildcards * and ?, such as '*.tmp'; may be repeated"},
 	}
 }
 
-// librarySpec changes what the command line gives.
+// librarySpec updates s with the flags that are set on the command line.
 func (c *call) librarySpec(s *api.LibrarySpec) error {
 	for name, to := range map[string]**int{"copies": &s.Copies, "least": &s.Least} {
 		if c.cli.IsSet(name) {
@@ -111,12 +119,12 @@ func parseSize(text string) (int64, error) {
 	}
 	unit, known := units[strings.ToUpper(strings.TrimSpace(text[len(digits):]))]
 	if err != nil || !known || !(n >= 0) || n*unit >= math.MaxInt64 {
-		return 0, fmt.Errorf("%.32q is no size", text)
+		return 0, fmt.Errorf("%.32q is not a valid size", text)
 	}
 	return int64(n * unit), nil
 }
 
-// foldersWait is how long a new library's folders are waited for.
+// foldersWait is how long a command waits for the nodes to set up a library's folders.
 const foldersWait = 10 * time.Second
 
 func (c *call) libraryAdd() error {
@@ -145,14 +153,14 @@ func (c *call) libraryAdd() error {
 		o.carriers(c.program, l)
 		switch {
 		case slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool { return n.Folder != "" }):
-			o.line("\nput files into it with usher file put FILE %s/%s", name, orFolder(l))
+			o.line("\nadd files with usher file put FILE %s/%s", name, orFolder(l))
 		case len(l.Carriers) > 0:
-			o.line("\nif the folders are there from before, let each node use its own: usher library confirm %s", name)
+			o.line("\nif the folders already existed, run this on each node to use them: usher library confirm %s", name)
 		}
 	})
 }
 
-// orFolder is the other way to put files into a library, if there is one.
+// orFolder returns a hint that files can be written directly to the folders, or "" if the library's mode does not allow that.
 func orFolder(l api.Library) string {
 	if l.Mode != fsm.ModeFolder {
 		return ""
@@ -160,7 +168,7 @@ func orFolder(l api.Library) string {
 	return ", or write to one of these folders, which keep a second copy of every file; they ignore " + strings.Join(l.Ignore, ", ")
 }
 
-// awaitFolders waits a while until the nodes have made their folders, so that files can be put into them.
+// awaitFolders waits up to foldersWait for the nodes to create their folders, and returns the updated library.
 func (c *call) awaitFolders(l api.Library) (api.Library, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, foldersWait)
 	defer cancel()
@@ -222,7 +230,7 @@ func (c *call) libraryPrint(l api.Library) error {
 			"files", strconv.Itoa(l.Files),
 			"size", bytesText(uint64(l.Bytes)),
 			"quota", quota,
-			"copies", fmt.Sprintf("a change waits for %d, and is refused with fewer than %d", l.Copies, l.Least),
+			"copies", fmt.Sprintf("a change waits for %d, and is rejected with fewer than %d", l.Copies, l.Least),
 			"tags", strings.Join(l.Tags, ", "),
 			"ignores", strings.Join(l.Ignore, ", "),
 			"nodes", strings.Join(nodes, ", "),
@@ -231,14 +239,14 @@ func (c *call) libraryPrint(l api.Library) error {
 	})
 }
 
-// carriers shows the copies of a library.
+// carriers prints the state of each replica of a library.
 func (o *printer) carriers(p *program, l api.Library) {
 	if len(l.Carriers) == 0 {
 		tagged := ""
 		if len(l.Tags) > 0 {
 			tagged = " and one of the tags " + strings.Join(l.Tags, ", ")
 		}
-		o.line("no node carries library %s: that takes an engine%s", l.Name, tagged)
+		o.line("no node replicates library %s: a node needs an engine%s", l.Name, tagged)
 		return
 	}
 	var rows [][]string
@@ -248,7 +256,7 @@ func (o *printer) carriers(p *program, l api.Library) {
 		case n.Problem != "":
 			state = n.Problem
 		case n.Folder == "":
-			state = "no folder yet: usher library status " + l.Name + " on that node says why"
+			state = "no folder yet: usher library status " + l.Name + " on that node shows why"
 		case n.Warning != "" && n.Missing > 0:
 			state = plural(n.Missing, "file") + " missing; " + n.Warning
 		case n.Warning != "":
@@ -262,18 +270,18 @@ func (o *printer) carriers(p *program, l api.Library) {
 	}
 	o.table([]string{"NODE", "FOLDER", "COPY", "REPORTED"}, rows)
 	if _, same := folderOf(l); !same {
-		o.line("the folders have different paths: scripts and connections that name one work on some of the nodes only")
+		o.line("the folders have different paths, so scripts and data connections that use one of them work only on some nodes")
 	}
 }
 
 // libraryStatus is what usher library status prints as JSON.
 type libraryStatus struct {
 	api.Library
-	Here    *api.LibraryFolder `json:"here,omitempty"`    // of the node that answers, if it has a copy and the caller may know
-	Missing *missingFiles      `json:"missing,omitempty"` // on all nodes; null: nothing is missing here
+	Here    *api.LibraryFolder `json:"here,omitempty"`    // the responding node's folder, if it has one and the caller may see it
+	Missing *missingFiles      `json:"missing,omitempty"` // files that no node has; nil if the responding node lacks none
 }
 
-// maxListed is how many files are listed for people where a number says the rest.
+// maxListed is the maximum number of files in a text listing. The rest are only counted.
 const maxListed = 20
 
 func (c *call) libraryStatus() error {
@@ -318,7 +326,7 @@ func (o *printer) libraryFolder(f api.LibraryFolder) {
 	o.line("\nOn this node:")
 	o.facts("folder", f.Folder, "room left", free, "problem", f.Problem)
 	if len(f.Missing) > 0 {
-		why := "their bytes are still on their way, or a program has the old version open"
+		why := "they are still being transferred, or a program has the old version open"
 		if f.Problem != "" {
 			why = "of that problem"
 		}
@@ -331,7 +339,7 @@ func (o *printer) libraryFolder(f api.LibraryFolder) {
 		}
 	}
 	if len(f.Refused) > 0 {
-		o.line("\nIn the folder, and not in the library:")
+		o.line("\nIn the folder, but not in the library:")
 		var rows [][]string
 		for _, r := range f.Refused[:min(len(f.Refused), maxListed)] {
 			rows = append(rows, []string{r.Path, r.Why})
@@ -342,7 +350,7 @@ func (o *printer) libraryFolder(f api.LibraryFolder) {
 		}
 	}
 	if len(f.Aside) > 0 {
-		o.line("\nSet aside, because somebody else had put it where the library has a file:")
+		o.line("\nSet aside, because they conflicted with files of the library:")
 		var rows [][]string
 		for _, a := range f.Aside[:min(len(f.Aside), maxListed)] {
 			rows = append(rows, []string{a.Path, bytesText(uint64(a.Size)), formatTime(a.At), a.Kept})
@@ -365,14 +373,14 @@ func (c *call) libraryConfirm() error {
 		return c.emit(c.cli, f, func(o *printer) { o.line("there is nothing to confirm: library %s uses %s", name, f.Folder) })
 	}
 	spec := api.ConfirmSpec{PutBack: c.cli.Bool("put-back")}
-	why, _, _ := strings.Cut(f.Problem, "; ") // then comes this command
+	why, _, _ := strings.Cut(f.Problem, "; ") // drop the advice to run this very command
 	switch {
 	case f.Gone > 0 && !spec.PutBack:
-		err = c.confirm("delete %s in library %s on all nodes, because they are gone from %s", plural(f.Gone, "file"), name, f.Folder)
+		err = c.confirm("delete %s in library %s on all nodes, because they have disappeared from %s", plural(f.Gone, "file"), name, f.Folder)
 	case f.Gone == 0 && spec.PutBack:
-		return usage("see usher library status "+name, "there are no files to put back")
+		return usage("see usher library status "+name, "there are no files to restore")
 	case f.Gone == 0:
-		err = c.confirm("%s: let library %s use it, and set aside what differs", why, name)
+		err = c.confirm("%s: let library %s use the folder, and set aside the files that differ", why, name)
 	}
 	if err != nil {
 		return err
@@ -393,7 +401,7 @@ func (c *call) libraryConfirm() error {
 			return c.ctx.Err()
 		}
 	}
-	return failed("usher library status "+name+" shows how it goes on", "the folder is not in use yet: %s", f.Problem)
+	return failed("usher library status "+name+" shows the progress", "the folder is not in use yet: %s", f.Problem)
 }
 
 func (c *call) libraryClean() error {
@@ -415,9 +423,9 @@ func (c *call) libraryClean() error {
 		return err
 	}
 	if would.Versions == 0 {
-		return c.emit(c.cli, would, func(o *printer) { o.line("library %s has no past versions that are so old", name) })
+		return c.emit(c.cli, would, func(o *printer) { o.line("library %s has no past versions that old", name) })
 	}
-	if err := c.confirm("forget %s of files in library %s for good, which frees up to %s on each node", plural(would.Versions, "past version"), name, bytesText(uint64(would.Bytes))); err != nil {
+	if err := c.confirm("permanently delete %s of files in library %s, freeing up to %s on each node", plural(would.Versions, "past version"), name, bytesText(uint64(would.Bytes))); err != nil {
 		return err
 	}
 	done, err := clean(false)
@@ -425,11 +433,11 @@ func (c *call) libraryClean() error {
 		return err
 	}
 	return c.emit(c.cli, done, func(o *printer) {
-		o.line("%s forgotten: the nodes free up to %s each within minutes", plural(done.Versions, "past version"), bytesText(uint64(done.Bytes)))
+		o.line("%s deleted; each node will free up to %s within a few minutes", plural(done.Versions, "past version"), bytesText(uint64(done.Bytes)))
 	})
 }
 
-// parseAge reads the duration of a flag, which may be in days.
+// parseAge parses a flag's value as a Go duration or as a number of days, such as 30d.
 func parseAge(flag, text string) (time.Duration, error) {
 	var age time.Duration
 	var err error
@@ -441,7 +449,7 @@ func parseAge(flag, text string) (time.Duration, error) {
 		age, err = time.ParseDuration(text)
 	}
 	if err != nil || age < 0 {
-		return 0, usage("write it like 30d or 12h", "--%s: %q cannot be used", flag, text)
+		return 0, usage("write it like 30d or 12h", "--%s: invalid value %q", flag, text)
 	}
 	return age, nil
 }

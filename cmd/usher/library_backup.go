@@ -20,11 +20,12 @@ import (
 func (p *program) libraryBackupCommand() *cli.Command {
 	return &cli.Command{
 		Name: "backup", Usage: "copy the files of a library to a directory", ArgsUsage: "NAME DIRECTORY",
-		Description: "The directory gets plain files, and their list in manifest.json. The next backup into it copies only what has changed, and deletes what the library has no more. " +
-			"An interrupted backup leaves the one before as it was, and the next one goes on from there. usher library restore takes files from it.",
+		Description: "The backup consists of plain files and a list of them in manifest.json. The next backup to the same directory " +
+			"copies only what has changed, and deletes files that are no longer in the library. If a backup is interrupted, " +
+			"the previous one stays intact and the next one resumes the work. Use usher library restore to restore files.",
 		Flags: []cli.Flag{
-			boolFlag("past", "past versions, too"),
-			boolFlag("verify", "read what is in the directory, and copy again what is damaged"),
+			boolFlag("past", "include past versions"),
+			boolFlag("verify", "verify the existing backup, and copy damaged files again"),
 			yesFlag(),
 		},
 		Action: p.action(exactly(2), (*call).libraryBackup),
@@ -35,10 +36,10 @@ func (p *program) libraryBackupCommand() *cli.Command {
 type backedUp struct {
 	Library     string `json:"library"`
 	Directory   string `json:"directory"`
-	Revision    uint64 `json:"revision"` // of the cluster's state that it shows
+	Revision    uint64 `json:"revision"` // the cluster revision that the backup reflects
 	Files       int    `json:"files"`
 	Bytes       int64  `json:"bytes"`
-	Copied      int    `json:"copied"` // files
+	Copied      int    `json:"copied"` // number of files copied
 	CopiedBytes int64  `json:"copied_bytes"`
 	Lacking     int    `json:"lacking,omitempty"` // past versions that no node has
 }
@@ -76,7 +77,8 @@ func (c *call) libraryBackup() error {
 		if !isCode(err, api.CodeNotFound) || try == listTries {
 			return err
 		}
-		// A file was saved so often meanwhile that the version has gone. What was copied stays, so the next try is short.
+		// A file was saved so often during the backup that the listed version no longer exists. List the files again; the retry is
+		// quick, because copied files are kept.
 		if l, files, err = c.filesAtOnce(name, opts...); err != nil {
 			return err
 		}
@@ -95,16 +97,16 @@ func (c *call) libraryBackup() error {
 		stale(o)
 		o.line("%s, %s in %s; %s copied, %s", plural(out.Files, "file"), bytesText(uint64(out.Bytes)), dir, plural(out.Copied, "file"), bytesText(uint64(out.CopiedBytes)))
 		if out.Lacking > 0 {
-			o.line("without %s that no node has", plural(out.Lacking, "past version"))
+			o.line("skipped %s that no node has", plural(out.Lacking, "past version"))
 		}
 	})
 }
 
-// notInLibrary refuses a directory that is itself carried to all nodes.
+// notInLibrary returns an error if dir is inside a library's folder, where a backup would be replicated to all nodes.
 func notInLibrary(dir string) error {
 	for at := dir; ; at = filepath.Dir(at) {
 		if _, err := os.Lstat(filepath.Join(at, fsm.OwnFolder, "library")); err == nil {
-			return failed("name a directory elsewhere", "%s is in the folder of a library", dir)
+			return failed("choose a directory outside the library", "%s is in the folder of a library", dir)
 		}
 		if at == filepath.Dir(at) {
 			return nil
@@ -112,7 +114,7 @@ func notInLibrary(dir string) error {
 	}
 }
 
-// bring copies files that the backup does not have, and returns those that it will have.
+// bring downloads the files that the backup lacks. It returns all files that the new backup will contain.
 func (c *call) bring(out *backedUp, to *archive.Archive, files []api.File) ([]api.File, error) {
 	get, err := c.toBring(to, files)
 	if err != nil {
@@ -133,16 +135,16 @@ func (c *call) bring(out *backedUp, to *archive.Archive, files []api.File) ([]ap
 	return slices.DeleteFunc(files, func(f api.File) bool { return lacking[idOfVersion(f)] }), nil
 }
 
-// archived is a version as a manifest lists it.
+// archived converts a file version to a manifest entry.
 func archived(f api.File) archive.File {
-	id, _ := content.Parse(f.Content) // the zero ID is no file's
+	id, _ := content.Parse(f.Content) // an error yields the zero ID, which matches no file
 	return archive.File{Path: f.Path, Revision: f.Revision, Past: f.Etag == "", Content: id, Size: f.Size, Changed: f.Changed, Executable: f.Executable}
 }
 
-// listTries is how often a library is listed that changes meanwhile.
+// listTries is the maximum number of attempts to list a library that keeps changing.
 const listTries = 10
 
-// filesAtOnce lists files as they were at one moment: changes that took effect together are in it, or none of them.
+// filesAtOnce returns a consistent listing of a library's files: it never reflects only part of an atomic change.
 func (c *call) filesAtOnce(name string, opts ...api.Option) (api.Library, []api.File, error) {
 	for range listTries {
 		before, err := c.libraries().one()
@@ -159,33 +161,35 @@ func (c *call) filesAtOnce(name string, opts ...api.Option) (api.Library, []api.
 			return after, files.Items, err
 		}
 	}
-	return api.Library{}, nil, failed("repeat it when less is published", "library %s changes faster than its files can be listed", name)
+	return api.Library{}, nil, failed("try again when the library is less busy", "library %s changes faster than its files can be listed", name)
 }
 
-// changeArchive opens the directory of a backup, or makes one.
+// changeArchive opens a backup directory for writing, and creates it if necessary.
 func (c *call) changeArchive(library, dir string) (*archive.Archive, error) {
 	a, err := archive.Create(dir, c.makeDir)
 	switch {
 	case errors.Is(err, archive.ErrForeign):
-		return nil, failed("name an empty or a new directory", "%w", err)
+		return nil, failed("specify an empty or new directory", "%w", err)
 	case err != nil:
 		return nil, unwritable(err)
 	case a.Library != "" && a.Library != library:
-		return nil, failed("name another directory", "%s has the backup of library %s", dir, a.Library)
+		return nil, failed("choose another directory", "%s already contains a backup of library %s", dir, a.Library)
 	}
 	return a, nil
 }
 
-// Of so many files a backup does not lose more than half without a question.
+// manyFiles is a threshold: deleting at least this many files from a backup needs confirmation if they are more than half of it.
 const manyFiles = 20
 
-// confirmReplacing asks before a backup loses what may be needed yet: the next one by a schedule must not undo the last good one.
+// confirmReplacing asks for confirmation before a backup loses files that may still be needed, so that a scheduled backup cannot
+// destroy the last good one.
 func (c *call) confirmReplacing(to *archive.Archive, l api.Library, revision uint64, files []api.File) error {
 	if to.Library == "" {
 		return nil
 	}
 	if to.Revision < l.Restored || to.Revision > revision {
-		return c.confirm("the backup is from before the cluster was restored or made anew, and may have files that library %s lacks, which usher library restore --all brings back: replace it", l.Name)
+		return c.confirm("this backup was made before the cluster was restored or recreated, and may have files that library %s "+
+			"lacks (usher library restore --all restores them): replace it", l.Name)
 	}
 	stays := map[string]bool{}
 	for _, f := range files {
@@ -203,10 +207,10 @@ func (c *call) confirmReplacing(to *archive.Archive, l api.Library, revision uin
 	if gone < manyFiles || gone <= all/2 {
 		return nil
 	}
-	return c.confirm("library %s has lost %d of the %d files in the backup: delete them there, too", l.Name, gone, all)
+	return c.confirm("library %s has lost %d of the %d files in the backup: delete them from the backup too", l.Name, gone, all)
 }
 
-// versionID tells a version from all others of a library.
+// versionID uniquely identifies a file version within a library.
 type versionID struct {
 	path     string
 	revision uint64
@@ -214,7 +218,7 @@ type versionID struct {
 
 func idOfVersion(f api.File) versionID { return versionID{f.Path, f.Revision} }
 
-// lacking are the past versions among some files that no node has: a backup can be whole without them alone.
+// lacking returns the past versions in get that no node has. They are the only files that a complete backup may omit.
 func (c *call) lacking(library string, get []gottenFile) (map[versionID]bool, error) {
 	isPast := func(f gottenFile) bool { return f.version.Etag == "" }
 	if !slices.ContainsFunc(get, isPast) {
@@ -236,7 +240,7 @@ func (c *call) lacking(library string, get []gottenFile) (map[versionID]bool, er
 	return out, nil
 }
 
-// toBring are the files that have to be copied.
+// toBring returns the files that must be downloaded into the backup.
 func (c *call) toBring(to *archive.Archive, files []api.File) ([]gottenFile, error) {
 	damaged := map[string]bool{}
 	if c.cli.Bool("verify") {
@@ -253,10 +257,10 @@ func (c *call) toBring(to *archive.Archive, files []api.File) ([]gottenFile, err
 		}
 		get = append(get, gottenFile{Path: f.Path, File: to.Bring(as), Size: f.Size, version: f})
 	}
-	return c.compareGotten(get) // some have come with a backup that was interrupted
+	return c.compareGotten(get) // an interrupted backup may have downloaded some already
 }
 
-// damaged reads all that is in a backup, and returns the names of files whose bytes are not those that they had.
+// damaged reads the whole backup, and returns the names of the files that are unreadable or fail their checksum.
 func (c *call) damaged(in *archive.Archive) (map[string]bool, error) {
 	type check struct {
 		archive.File

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// savedFiles are what a backup has beside its manifest.
+// savedFiles returns the files in a backup, without the manifest.
 func savedFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := readFiles(t, dir)
@@ -35,7 +35,7 @@ func (l *fakeLibrary) change(path, text string) {
 	l.put(api.FileChange{Path: path, Content: l.keep(text)})
 }
 
-// TestBackup makes one after the other into the same directory: each copies only what has changed.
+// TestBackup makes several backups to the same directory, and checks that each copies only what has changed.
 func TestBackup(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "2030/jan.csv": "1,2"})
 	dir := filepath.Join(t.TempDir(), "new", "backup")
@@ -65,7 +65,7 @@ func TestBackup(t *testing.T) {
 		}, 1},
 		{"some that no node has", func() {
 			l.change("a.csv", "e")
-			delete(l.bytes, l.past[3].Content) // here as the present one
+			delete(l.bytes, l.past[3].Content) // the backup already has this content, from when it was the current version
 			l.past = append(l.past, api.File{Path: "x", Revision: 99, Content: strings.Repeat("ab", 32)})
 		}, []string{"--past"}, map[string]string{
 			"files/a.csv": "e", "files/2030/jan.csv": "1,3", "past/1/2030/jan.csv": "1,2", "past/2/a.csv": "a", "past/7/a.csv": "c", "past/8/a.csv": "d",
@@ -82,7 +82,8 @@ func TestBackup(t *testing.T) {
 	}
 }
 
-// TestBackupLeavesNothingHalfDone: one that is cut short leaves the backup before it as it was, and the next goes on.
+// TestBackupLeavesNothingHalfDone checks that an interrupted backup leaves the previous one intact, and that the next one resumes
+// it.
 func TestBackupLeavesNothingHalfDone(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a", "b.csv": "b"})
 	dir := t.TempDir()
@@ -100,7 +101,8 @@ func TestBackupLeavesNothingHalfDone(t *testing.T) {
 	if diff := cmp.Diff(before, got); code != exitFailed || diff != "" || !strings.Contains(err, "b.csv") {
 		t.Errorf("exit %d, %s(-want +got):\n%s", code, err, diff)
 	}
-	writeFiles(t, dir, map[string]string{"incoming/3/a.csv": "aa", "incoming/2/old": "x"}) // the first may have come or not
+	// the interrupted backup may or may not have downloaded a.csv
+	writeFiles(t, dir, map[string]string{"incoming/3/a.csv": "aa", "incoming/2/old": "x"})
 	l.sends, l.reads = func(text string) string { return text }, 0
 	if code, _, err := l.run(f, "library", "backup", "documents", dir); code != 0 || l.reads != 1 || !cmp.Equal(savedFiles(t, dir), map[string]string{"files/a.csv": "aa", "files/b.csv": "bb"}) {
 		t.Errorf("exit %d, %d files read: %s%v", code, l.reads, err, savedFiles(t, dir))
@@ -127,7 +129,7 @@ func TestBackupVerifies(t *testing.T) {
 	}
 }
 
-// TestBackupKeepsWhatMayBeNeeded asks before it loses what the library may have lost by accident.
+// TestBackupKeepsWhatMayBeNeeded checks that a backup asks before it drops files that the library may have lost by accident.
 func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 	many := map[string]string{}
 	for i := range manyFiles {
@@ -140,7 +142,8 @@ func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 			l.spec.Restored = l.revision
 			l.change("new", "x")
 		},
-		"may have files that library documents lacks": func(l *fakeLibrary) { l.spec.Latest = 3 }, // of a new cluster
+		// a low revision, as in a recreated cluster
+		"may have files that library documents lacks": func(l *fakeLibrary) { l.spec.Latest = 3 },
 	} {
 		f, l := newFixture(t), newFakeLibrary(t, many)
 		dir := t.TempDir()
@@ -152,7 +155,7 @@ func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != exitUsage || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), before) {
 			t.Errorf("exit %d, want %q: %s", code, says, err)
 		}
-		for _, flags := range [][]string{{"--yes"}, nil} { // the next one has nothing to ask
+		for _, flags := range [][]string{{"--yes"}, nil} { // the second backup needs no confirmation
 			if code, _, err := l.run(f, append([]string{"library", "backup", "documents", dir}, flags...)...); code != 0 {
 				t.Errorf("%v: exit %d: %s", flags, code, err)
 			}
@@ -174,7 +177,7 @@ func TestBackupIntoOtherDirectories(t *testing.T) {
 	}
 }
 
-// TestRestore brings back the bytes that are missing, and with --all what the state does not know.
+// TestRestore checks that missing contents are restored and, with --all, files that exist only in the backup.
 func TestRestore(t *testing.T) {
 	start := map[string]string{"a.csv": "a", "copy.csv": "a", "b.csv": "b", "deleted.csv": "x", "unknown.csv": "u"}
 	tests := []struct {
@@ -201,7 +204,7 @@ func TestRestore(t *testing.T) {
 			l.files["deleted.csv"] = api.File{Path: "deleted.csv", Revision: l.revision, Deleted: true}
 			l.change("changed.csv", "after")
 			l.change("late.csv", "late")
-			delete(l.files, "unknown.csv") // the state is from before it
+			delete(l.files, "unknown.csv") // the cluster's state predates this file
 			l.past = nil
 			for id, text := range l.bytes {
 				if text != "newer" {
@@ -238,7 +241,7 @@ func TestRestoreFromADamagedBackup(t *testing.T) {
 	}
 }
 
-// TestNotInLibrary: a backup below a library's folder would be carried to all nodes.
+// TestNotInLibrary checks that a backup inside a library's folder is rejected, because it would be replicated to all nodes.
 func TestNotInLibrary(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "documents", ".usher", "library"), 0o700); err != nil {

@@ -8,15 +8,15 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// missingFiles are versions whose bytes no node has that answers.
+// missingFiles lists the file versions whose contents are not on any reachable node.
 type missingFiles struct {
 	Files  int        `json:"files"`
 	Bytes  int64      `json:"bytes"`
 	Items  []api.File `json:"items"`
-	Silent []api.Ref  `json:"silent,omitempty"` // nodes with a copy that do not answer, and may have them
+	Silent []api.Ref  `json:"silent,omitempty"` // replicas that did not respond, and may have the files
 }
 
-// missing asks the nodes of a library what none of them has. To look for many files takes a while.
+// missing finds the files that none of a library's replicas has. It ignores --timeout, because checking many files is slow.
 func (c *call) missing(library string, opts ...api.Option) (missingFiles, error) {
 	l, err := api.All(c.ctx, func(ctx context.Context, page ...api.Option) (api.List[api.File], error) {
 		return c.api.MissingFiles(ctx, library, append(page, opts...)...)
@@ -24,7 +24,7 @@ func (c *call) missing(library string, opts ...api.Option) (missingFiles, error)
 	return missingFiles{Items: l.Items, Silent: l.Missing}.counted(), err
 }
 
-// counted fills in the sums.
+// counted returns m with Files and Bytes computed from Items.
 func (m missingFiles) counted() missingFiles {
 	m.Files, m.Bytes = len(m.Items), 0
 	for _, f := range m.Items {
@@ -33,7 +33,7 @@ func (m missingFiles) counted() missingFiles {
 	return m
 }
 
-// without are those of some paths that are on their way.
+// without returns the paths that are not in m, which some node can therefore still supply.
 func (m missingFiles) without(paths []string) []string {
 	nowhere := map[string]bool{}
 	for _, f := range m.Items {
@@ -42,19 +42,19 @@ func (m missingFiles) without(paths []string) []string {
 	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return nowhere[path] })
 }
 
-// missingFiles shows what can be done about it, too.
+// missingFiles prints the missing files and how to recover them.
 func (o *printer) missingFiles(m missingFiles) {
 	if m.Files == 0 {
 		return
 	}
-	o.line("\nNo node that answers has the bytes of %s, %s:", plural(m.Files, "file"), bytesText(uint64(m.Bytes)))
+	o.line("\nNo reachable node has the contents of %s, %s:", plural(m.Files, "file"), bytesText(uint64(m.Bytes)))
 	var rows [][]string
 	for _, f := range m.Items[:min(m.Files, maxListed)] {
 		rows = append(rows, []string{f.Path, bytesText(uint64(f.Size)), formatTime(f.At)})
 	}
 	o.table([]string{"FILE", "SIZE", "PUBLISHED"}, rows)
 	if more := m.Files - maxListed; more > 0 {
-		o.line("and %d more: --output json lists all", more)
+		o.line("and %d more; --output json lists them all", more)
 	}
 	if len(m.Silent) > 0 {
 		names := make([]string, len(m.Silent))
@@ -63,5 +63,5 @@ func (o *printer) missingFiles(m missingFiles) {
 		}
 		o.line("start %s, which may have them", strings.Join(names, ", "))
 	}
-	o.line("usher library restore takes them from a backup; usher file remove gives them up")
+	o.line("restore them from a backup with usher library restore, or delete them with usher file remove")
 }

@@ -13,13 +13,15 @@ import (
 	"github.com/ushercluster/usher/agent"
 )
 
-// libraryPrepareCommand is what the packages and install.sh call.
+// libraryPrepareCommand returns usher library prepare, which the installation packages and install.sh run.
 func (p *program) libraryPrepareCommand() *cli.Command {
 	return &cli.Command{
-		Name: "prepare", Usage: "make the directory for libraries on this machine", ArgsUsage: "[DIR]",
-		Description: "It is " + agent.SharedLibraryDir + " by default. What is made in it belongs to the group, whose members can read and write it: the agent, and engines that run as other users. The packages do this. A directory that exists stays as it is.",
-		Flags:       []cli.Flag{withDefault(stringFlag("group", "GROUP", "name or number; the agent's user must be in it"), "usher")},
-		Action:      p.libraryPrepare,
+		Name: "prepare", Usage: "create the directory for libraries on this machine", ArgsUsage: "[DIR]",
+		Description: "DIR is " + agent.SharedLibraryDir + " by default. Files created in it belong to the group, so that both the " +
+			"agent and engines that run as other users can read and write them. The installation packages run this command for " +
+			"you. An existing directory is not changed.",
+		Flags:  []cli.Flag{withDefault(stringFlag("group", "GROUP", "group name or ID; the agent's user must be a member"), "usher")},
+		Action: p.libraryPrepare,
 	}
 }
 
@@ -41,26 +43,26 @@ func (p *program) libraryPrepare(c *cli.Context) error {
 	}
 	switch info, err := os.Stat(dir); {
 	case err == nil && !info.IsDir():
-		return failed("name another directory, and set library.dir to it", "%s is no directory", dir)
+		return failed("choose another directory, and set library.dir to it", "%s is not a directory", dir)
 	case err == nil:
-		fmt.Fprintf(p.stderr, "%s exists and stays as it is\n", dir)
+		fmt.Fprintf(p.stderr, "%s already exists and was not changed\n", dir)
 		return nil
 	}
 	switch err := makeSharedDir(dir, group); {
 	case errors.Is(err, os.ErrPermission):
-		return failed("repeat it with sudo", "make %s: %w", dir, err)
+		return failed("run the command with sudo", "create %s: %w", dir, err)
 	case errors.Is(err, os.ErrNotExist):
-		return failed(fmt.Sprintf("mount the disk at %[1]s, or make %[1]s, and repeat it", filepath.Dir(dir)), "make %s: there is no %s", dir, filepath.Dir(dir))
+		return failed(fmt.Sprintf("mount the disk at %[1]s or create %[1]s, then try again", filepath.Dir(dir)), "create %s: %s does not exist", dir, filepath.Dir(dir))
 	case errors.Is(err, errors.ErrUnsupported):
-		return failed("name a directory on another file system, and set library.dir to it", "make %s: this system or its file system has no POSIX access control lists: %w", dir, err)
+		return failed("choose a directory on another file system, and set library.dir to it", "create %s: this operating system or file system does not support POSIX access control lists: %w", dir, err)
 	case err != nil:
-		return fmt.Errorf("make %s: %w", dir, err)
+		return fmt.Errorf("create %s: %w", dir, err)
 	}
-	fmt.Fprintf(p.stderr, "made %s for libraries; group %s can use them\n", dir, c.String("group"))
+	fmt.Fprintf(p.stderr, "created %s for libraries; group %s can use them\n", dir, c.String("group"))
 	return nil
 }
 
-// groupID is the number of a group that is given by name or number.
+// groupID resolves a group name or number to a group ID.
 func groupID(name string) (int, error) {
 	text := name
 	if g, err := user.LookupGroup(name); err == nil {
@@ -68,7 +70,7 @@ func groupID(name string) (int, error) {
 	}
 	id, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return 0, usage("getent group lists them", "--group %s: there is no such group on this machine", name)
+		return 0, usage("getent group lists the groups", "--group %s: there is no such group on this machine", name)
 	}
 	return int(id), nil
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// makeSharedDir makes a directory for a group: mode 2770 and a default ACL. The first hands the group down, the second the
-// rights, whatever the umask. The directory appears when it is complete.
+// makeSharedDir atomically creates a directory that a group shares. Mode 2770 makes new files inherit the group, and a default ACL
+// gives the group full access to them regardless of the umask.
 func makeSharedDir(dir string, group int) (err error) {
 	temp, err := os.MkdirTemp(filepath.Dir(dir), ".usher-")
 	if err != nil {
@@ -27,13 +27,13 @@ func makeSharedDir(dir string, group int) (err error) {
 	if err := unix.Setxattr(temp, "system.posix_acl_default", defaultACL(), 0); err != nil {
 		return &os.PathError{Op: "setxattr", Path: temp, Err: err}
 	}
-	if err := os.Chmod(temp, os.ModeSetgid|0o770); err != nil { // after the chown, which takes setgid away
+	if err := os.Chmod(temp, os.ModeSetgid|0o770); err != nil { // must follow the chown, which clears the setgid bit
 		return err
 	}
 	return os.Rename(temp, dir)
 }
 
-// defaultACL is user::rwx,group::rwx,other::--- as the kernel takes it: see posix_acl_xattr.h.
+// defaultACL encodes user::rwx,group::rwx,other::--- in the kernel's format; see posix_acl_xattr.h.
 func defaultACL() []byte {
 	const version, owner, group, other, none = 2, 0x01, 0x04, 0x20, ^uint32(0)
 	b := binary.LittleEndian.AppendUint32(nil, version)

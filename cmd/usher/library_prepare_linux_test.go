@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestLibraryPrepare: what is made in the directory belongs to the group, whatever the umask; and an operator's own
-// directory stays.
+// TestLibraryPrepare checks that new files in the directory belong to the group regardless of the umask, and that an existing
+// directory is not changed.
 func TestLibraryPrepare(t *testing.T) {
 	group := os.Getgid()
 	if os.Getuid() == 0 {

@@ -12,27 +12,28 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// presetLibrary is one of the libraries that take the place of a site's file share.
+// presetLibrary is one of the libraries that replace a site's file share.
 type presetLibrary struct {
 	name  string
-	share string // what its folder on the share is usually called
+	share string // the usual name of the corresponding folder on the share
 	holds string
 	spec  api.LibrarySpec
 }
 
-// temporaryFiles are patterns of files that programs make beside those that they save. They name only the lock files of Git
-// and LibreOffice, because uv.lock, renv.lock and the like are part of a project.
+// temporaryFiles returns patterns for the temporary files that programs create while saving. The only lock files that they match
+// are Git's and LibreOffice's, because uv.lock, renv.lock and similar files are part of a project.
 func temporaryFiles() []string {
 	return []string{"*.tmp", "*.git/*.lock", "*.~lock.*#", "~$*", "*/~$*"}
 }
 
-// presetLibraries are what a site needs; "" as prefix is none. Where the site's own programs write, the mode is folder.
+// presetLibraries returns the libraries of a preset, with an optional name prefix. Libraries that the product writes to use folder
+// mode.
 func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 	temporary := []string{"*.tmp", "*.lock", "~$*", "*/~$*"} // Qlik Sense keeps a .lock file for each open app.
 	var all []presetLibrary
 	switch preset {
 	case "qlikview":
-		// Each server keeps its own settings and licences (.pgo), and small databases that one program at a time may
+		// Each QlikView server keeps its own settings and licenses (.pgo), and small databases that only one program at a time may
 		// write (.Shared, .TShared).
 		ignore := append([]string{"*.pgo", "*.Shared", "*.TShared"}, temporary...)
 		all = []presetLibrary{
@@ -41,7 +42,7 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 			{"qvd", "QVD", "data that reloads store for each other", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: temporary}},
 			{"extensions", "Extensions", "extensions, which only an administrator changes", api.LibrarySpec{Mode: fsm.ModePublish, Ignore: temporary}},
 		}
-	case "qliksense": // called as the site calls them, so that the directory around them is its root folder
+	case "qliksense": // The libraries have Qlik Sense's own folder names, so that their parent directory can be its root folder.
 		all = []presetLibrary{
 			{"apps", "Apps", "apps", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: temporary}},
 			{"staticcontent", "StaticContent", "extensions, images and other content", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: temporary}},
@@ -59,13 +60,13 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 	return all, nil
 }
 
-// serves reports whether a library that there is can be the one that the preset would make.
+// serves reports whether an existing library is compatible with the one that the preset would create.
 func (p presetLibrary) serves(l *api.Library) bool {
-	ignored := func(pattern string) bool { return rules.Ignores(l.Ignore, pattern) } // every pattern fits itself
+	ignored := func(pattern string) bool { return rules.Ignores(l.Ignore, pattern) } // every pattern matches itself
 	return l.Mode == p.spec.Mode && !slices.ContainsFunc(p.spec.Ignore, func(i string) bool { return !ignored(i) })
 }
 
-// libraryAddPreset makes the libraries of a preset that are not there yet.
+// libraryAddPreset creates the libraries of a preset that do not exist yet.
 func (c *call) libraryAddPreset(preset, prefix string) error {
 	all, err := presetLibraries(preset, prefix)
 	if err != nil {
@@ -89,8 +90,8 @@ func (c *call) libraryAddPreset(preset, prefix string) error {
 			p.spec.Ignore = slices.Concat(ignore, p.spec.Ignore)
 		}
 		if l := old[p.name]; l != nil && !p.serves(l) {
-			return failed("usher library add NAME --preset "+preset+" makes libraries whose names begin with NAME-",
-				"there is already a library %s, and its mode or what it ignores does not fit; nothing was made", p.name)
+			return failed("usher library add NAME --preset "+preset+" creates libraries whose names begin with NAME-",
+				"library %s already exists, and its mode or ignore patterns do not match the preset; nothing was created", p.name)
 		}
 	}
 	out := api.List[api.Library]{}
@@ -107,7 +108,7 @@ func (c *call) libraryAddPreset(preset, prefix string) error {
 		}
 		out.Items = append(out.Items, *l)
 	}
-	for i, l := range out.Items { // the nodes make their folders at the same time
+	for i, l := range out.Items { // wait only now, so that the nodes create all folders concurrently
 		if out.Items[i], err = c.awaitFolders(l); err != nil {
 			return err
 		}
@@ -115,24 +116,24 @@ func (c *call) libraryAddPreset(preset, prefix string) error {
 	return c.emit(c.cli, out, func(o *printer) { o.presetMade(all, out.Items) })
 }
 
-// presetMade says what was made, where, and how it is filled.
+// presetMade prints the preset's libraries, their folders, and how to fill them.
 func (o *printer) presetMade(all []presetLibrary, made []api.Library) {
 	var rows [][]string
 	for i, l := range made {
 		folder, same := folderOf(l)
 		if !same {
-			folder += ", elsewhere on other nodes"
+			folder += ", different on other nodes"
 		}
 		rows = append(rows, []string{l.Name, cmp.Or(folder, "none yet: usher library status "+l.Name), strconv.Itoa(len(l.Carriers)), l.Mode, all[i].holds})
 	}
 	o.table([]string{"LIBRARY", "FOLDER", "NODES", "MODE", "FOR"}, rows)
 	o.line("\nin mode %s programs may write to the folders, and each keeps a second copy of every file", fsm.ModeFolder)
-	o.line("files that are never taken: %s", strings.Join(all[0].spec.Ignore, ", "))
-	o.line("\nfill them from the old share, on one of the nodes, as often as you like while the share is in use:")
+	o.line("ignored files: %s", strings.Join(all[0].spec.Ignore, ", "))
+	o.line("\nto copy the files from the old share, run these commands on one node; you can repeat them while the share is in use:")
 	for _, p := range all {
 		o.line("  usher file put /mnt/share/%s %s --delete", p.share, p.name)
 	}
-	o.line("docs/migration.md tells how to go on")
+	o.line("see docs/migration.md for the next steps")
 }
 
 // folderOf is the path of a library's folder, and whether it is the same on all nodes that have one.

@@ -15,23 +15,25 @@ import (
 
 func (p *program) libraryRestoreCommand() *cli.Command {
 	return &cli.Command{
-		Name: "restore", Usage: "bring back bytes that no node has any more, from a backup", ArgsUsage: "NAME DIRECTORY",
-		Description: "It is for the time after all disks were lost: usher library status shows which files are missing. They come back as the library lists them, and nothing else changes.\n\n" +
-			"With --all the library also gets the files of the backup that it does not know, and the backup's version of each file that is still missing.",
+		Name: "restore", Usage: "restore from a backup the files that no node has anymore", ArgsUsage: "NAME DIRECTORY",
+		Description: "Use this after all disks were lost; usher library status shows which files are missing. The command restores " +
+			"the versions that the library lists, and changes nothing else.\n\n" +
+			"With --all it also adds files that exist only in the backup, and replaces each file that is still missing with " +
+			"the backup's version.",
 		Flags: []cli.Flag{
-			boolFlag("all", "files that the library does not know, and other versions of those that are missing, too"),
-			boolFlag("dry-run", "show what would come back, and change nothing"),
+			boolFlag("all", "also restore files that exist only in the backup, and other versions of missing files"),
+			boolFlag("dry-run", "show what would be restored, without changing anything"),
 		},
 		Action: p.action(exactly(2), (*call).libraryRestore),
 	}
 }
 
-// What a restore does beside adding and replacing.
+// doesRestore is the kind of change that supplies the contents of a version that the library already lists.
 const doesRestore = "restore"
 
-// restoredFile is a line of what usher library restore does, or would.
+// restoredFile describes one file that usher library restore restores, or would restore.
 type restoredFile struct {
-	Does string `json:"does"` // restore: the version that the library lists; add, replace: the backup's
+	Does string `json:"does"` // "restore" for the version that the library lists; "add" or "replace" for the backup's version
 	Path string `json:"path"`
 	Size int64  `json:"size"`
 
@@ -44,15 +46,15 @@ type filesRestored struct {
 	Library string         `json:"library"`
 	DryRun  bool           `json:"dry_run,omitempty"`
 	Files   []restoredFile `json:"files"`
-	Damaged []string       `json:"damaged,omitempty"` // files of the backup that are not what they were
-	Missing missingFiles   `json:"missing"`           // present ones that still are
+	Damaged []string       `json:"damaged,omitempty"` // files in the backup that are missing or corrupt
+	Missing missingFiles   `json:"missing"`           // current files that are still missing after the restore
 }
 
 func (c *call) libraryRestore() error {
 	name, dir := c.arg(0), c.arg(1)
 	from, err := archive.Open(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return failed("name a directory that usher library backup wrote", "%s has no backup", dir)
+		return failed("specify a directory written by usher library backup", "%s does not contain a backup", dir)
 	} else if err != nil {
 		return unreadable(err)
 	}
@@ -73,7 +75,7 @@ func (c *call) libraryRestore() error {
 	if err := c.emit(c.cli, r.out, func(o *printer) { o.restored(r.out, dir) }); err != nil || len(r.out.Damaged) == 0 {
 		return err
 	}
-	return failed("take them from another backup", "%s is not what was saved%s", r.out.Damaged[0], andMore(len(r.out.Damaged)-1))
+	return failed("restore these files from another backup", "%s is damaged%s", r.out.Damaged[0], andMore(len(r.out.Damaged)-1))
 }
 
 func (o *printer) restored(out filesRestored, dir string) {
@@ -88,22 +90,22 @@ func (o *printer) restored(out filesRestored, dir string) {
 		o.line("%s has nothing that library %s needs", dir, out.Library)
 	case out.DryRun:
 		o.table([]string{"DOES", "SIZE", "FILE"}, rows)
-		o.line("\n%s to bring back, %s; nothing was changed", plural(len(rows), "file"), bytesText(uint64(bytes)))
+		o.line("\n%s to restore, %s; nothing was changed", plural(len(rows), "file"), bytesText(uint64(bytes)))
 	default:
-		o.line("%s brought back, %s: the nodes put them in place within minutes", plural(len(rows), "file"), bytesText(uint64(bytes)))
+		o.line("%s restored, %s; the nodes will update their folders within a few minutes", plural(len(rows), "file"), bytesText(uint64(bytes)))
 	}
 	o.missingFiles(out.Missing)
 }
 
-// restore is one under way.
+// restore holds the state of a running usher library restore.
 type restore struct {
 	*call
 	from *archive.Archive
 	out  filesRestored
 }
 
-// bringBack sends the bytes of versions that the library lists: the nodes put them in place by themselves. It returns the
-// present ones that are still missing.
+// bringBack uploads the contents of missing versions from the backup, after which the nodes update their folders automatically. It
+// returns the current versions that are still missing.
 func (r *restore) bringBack(missing []api.File) (still []api.File, err error) {
 	saved := map[string]archive.File{}
 	for _, f := range r.from.Files {
@@ -125,8 +127,8 @@ func (r *restore) bringBack(missing []api.File) (still []api.File, err error) {
 	return slices.DeleteFunc(missing, func(f api.File) bool { return f.Etag == "" || back[f.Content] }), nil
 }
 
-// publishOthers publishes files that the library does not know, and the backup's versions of those that are missing. It
-// returns what still is. A file that was deleted after the backup stays deleted.
+// publishOthers publishes the files that exist only in the backup, and the backup's versions of missing files. It returns the files
+// that are still missing. A file that was deleted after the backup stays deleted.
 func (r *restore) publishOthers(missing []api.File) (still []api.File, err error) {
 	l, files, err := r.filesAtOnce(r.out.Library, api.WithDeleted())
 	if err != nil {
@@ -182,11 +184,12 @@ func (r *restore) publishArchived(some []restoredFile) error {
 	return err
 }
 
-// bring sends files of the backup, each content once, and notes which came back. Damaged ones are left out.
+// bring uploads files from the backup, sending identical contents only once. It records and returns the restored files, and skips
+// damaged ones.
 func (r *restore) bring(all []restoredFile) ([]restoredFile, error) {
 	whole := map[string]bool{}
 	var send []*localFile
-	var contents []string // of send
+	var contents []string // the expected hash of each file in send
 	for _, f := range all {
 		id := f.from.Content.String()
 		if _, known := whole[id]; known {

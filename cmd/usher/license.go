@@ -17,18 +17,22 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-// licenseCommands are those about the license as a whole.
+// licenseCommands returns the subcommands that manage the license itself, as opposed to its seats.
 func (p *program) licenseCommands() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "apply", Usage: "apply a license file on every node", ArgsUsage: "FILE",
-			Description: "Shows what the license changes. If this would take something away, such as an active node, the command asks first. Applying the same license again changes nothing. For example:\n  usher license apply site.lef --serial '1600 0123' --control-file control.txt\nSerial and control number are given separately: they are stored but not checked, and the control number is encrypted. FILE - is standard input; docs/licensing.md has the format.",
-			Flags:       append(licenseFileFlags(), yesFlag()),
-			Action:      p.action(exactly(1), (*call).licenseApply),
+			Description: "Shows what the license changes. If you would lose something, such as an active node, the command asks for " +
+				"confirmation. Applying the same license again changes nothing. For example:\n" +
+				"  usher license apply site.lef --serial '1600 0123' --control-file control.txt\n" +
+				"The serial number and the control number are stored but not checked, and the control number is encrypted. If " +
+				"FILE is -, the license is read from standard input. See docs/licensing.md for the format.",
+			Flags:  append(licenseFileFlags(), yesFlag()),
+			Action: p.action(exactly(1), (*call).licenseApply),
 		},
 		{
-			Name: "check", Usage: "show what a license file would change; nothing is changed", ArgsUsage: "FILE",
-			Description: "Losses are marked. Exit code 1 only if the file would be refused.",
+			Name: "check", Usage: "show what a license file would change, without applying it", ArgsUsage: "FILE",
+			Description: "Anything that you would lose is marked LOST. The exit code is 1 only if the file would be rejected.",
 			Flags:       licenseFileFlags(),
 			Action:      p.action(exactly(1), (*call).licenseCheck),
 		},
@@ -38,31 +42,32 @@ func (p *program) licenseCommands() []*cli.Command {
 			Flags: []cli.Flag{limitFlag()}, Action: p.action(exactly(0), (*call).licenseHistory),
 		},
 		{
-			Name: "turned-away", Usage: "list who got no session in the last day, and why",
+			Name: "turned-away", Usage: "list the users who were denied a session in the last day, and why",
 			Action: p.action(exactly(0), (*call).turnedAway),
 		},
 		{
-			Name: "days", Usage: "show how many seats users took on each day and still have",
+			Name: "days", Usage: "show how many of the seats now held were taken on each day",
 			Action: p.action(exactly(0), (*call).seatDays),
 		},
 		{
 			Name: "export", Usage: "print the license file as it was applied",
-			Description: "For example:\n  usher license export >site.lef\n--output json also has the serial and, for the role license, the control number.",
-			Action:      p.action(exactly(0), (*call).licenseExport),
+			Description: "For example:\n  usher license export >site.lef\n" +
+				"--output json also includes the serial number and, if you have the role license, the control number.",
+			Action: p.action(exactly(0), (*call).licenseExport),
 		},
 		{
 			Name: "remove", Usage: "remove the license",
-			Description: "Without a license there are no limits, unless license.required is set: then no session opens.",
+			Description: "Without a license there are no limits. However, if license.required is set, no sessions can be opened.",
 			Flags:       []cli.Flag{yesFlag()}, Action: p.action(exactly(0), (*call).licenseRemove),
 		},
 	}
 }
 
-// licenseFileFlags are for the data that comes with a license file.
+// licenseFileFlags returns the flags for a license's serial number and control number.
 func licenseFileFlags() []cli.Flag {
 	return []cli.Flag{
-		stringFlag("serial", "TEXT", "serial of the license"),
-		stringFlag("control", "TEXT", "its control number; others on this machine can see it here"),
+		stringFlag("serial", "TEXT", "the license's serial number"),
+		stringFlag("control", "TEXT", "the license's control number; other users can see it in the process list"),
 		stringFlag("control-file", "FILE", "read the control number from this file"),
 	}
 }
@@ -72,22 +77,23 @@ func (c *call) licenseSpec() (api.LicenseSpec, error) {
 	s := api.LicenseSpec{Serial: c.cli.String("serial"), Control: c.cli.String("control")}
 	if file := c.cli.String("control-file"); file != "" {
 		if s.Control != "" || file == "-" && c.arg(0) == "-" {
-			return s, usage("leave one of them out", "--control-file, --control and FILE cannot all be read")
+			return s, usage("omit one of them", "--control-file cannot be combined with --control, or share standard input with FILE")
 		}
 		var err error
 		if s.Control, err = pki.ReadSecret(file, "", c.stdinReader(c.ctx)); err != nil {
-			return s, failed("name the file that holds the control number", "control number: %w", err)
+			return s, failed("specify the file that contains the control number", "control number: %w", err)
 		}
 	}
 	b, err := c.readLicense(c.ctx, c.arg(0))
 	if err != nil {
 		return s, err
 	}
-	if s.Text, err = license.Text(b); err == nil && !utf8.ValidString(s.Text) { // JSON would change it
+	// JSON encoding would alter invalid UTF-8, so report it here
+	if s.Text, err = license.Text(b); err == nil && !utf8.ValidString(s.Text) {
 		_, err = license.Parse(b)
 	}
 	if err != nil {
-		return s, failed("save it as plain text in UTF-8, or ask for it again", "%s cannot be read, and nothing was changed:\n%w", c.arg(0), err)
+		return s, failed("save the file as plain text in UTF-8, or request a new copy", "%s cannot be read, and nothing was changed:\n%w", c.arg(0), err)
 	}
 	return s, nil
 }
@@ -140,7 +146,7 @@ func (c *call) licenseApply() error {
 	})
 }
 
-// confirmLosses asks before something is lost.
+// confirmLosses lists what a new license would take away, if anything, and asks for confirmation.
 func (c *call) confirmLosses(losses []string) error {
 	if len(losses) == 0 {
 		return nil
@@ -162,7 +168,7 @@ func (o *printer) licenseChange(a api.LicenseChange, is string) {
 		rows = append(rows, []string{ch.Field, ch.Before, ch.After})
 	}
 	if len(rows) == 0 {
-		o.line("the file differs, but grants the same")
+		o.line("the file differs, but its terms are the same")
 		return
 	}
 	o.table([]string{"WHAT", "WAS", is}, rows)
@@ -215,7 +221,7 @@ func (c *call) licenseExport() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, f, func(o *printer) { o.b.WriteString(f.Text) }) // unchanged, for use in a file
+	return c.emit(c.cli, f, func(o *printer) { o.b.WriteString(f.Text) }) // printed verbatim, so that it can be saved to a file
 }
 
 func (p *program) licenseCommand() *cli.Command {
@@ -225,14 +231,14 @@ func (p *program) licenseCommand() *cli.Command {
 	}
 }
 
-// readLicense reads a license file, or standard input for "-", up to one byte more than the
-// maximum.
+// readLicense reads a license file, or standard input if path is "-". It stops one byte past the size limit, so that the parser can
+// detect an oversized file.
 func (p *program) readLicense(ctx context.Context, path string) ([]byte, error) {
 	in := p.stdinReader(ctx)
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return nil, failed("name a license file that you may read", "read license: %w", err)
+			return nil, failed("specify a readable license file", "read license: %w", err)
 		}
 		defer f.Close()
 		in = f
@@ -260,7 +266,7 @@ func (c *call) licenseShow() error {
 		stale(o)
 		if l.Standing == noLicense {
 			if !l.Limited {
-				o.line("there is no license: nothing is limited")
+				o.line("there is no license, so no limits apply")
 			}
 			o.line("%s", now)
 		} else {
@@ -270,7 +276,7 @@ func (c *call) licenseShow() error {
 	})
 }
 
-// noLicense is the standing without a license.
+// noLicense is the value of api.License.Standing when no license is applied.
 const noLicense = "none"
 
 // currentUse counts sessions and users, to help choose a license.
@@ -287,13 +293,13 @@ func (c *call) currentUse() (string, error) {
 	}
 	text := fmt.Sprintf("now: %s, %s", plural(len(l.Items), "session"), plural(len(users), "known user"))
 	for _, n := range l.Missing {
-		text += "; no answer from " + nodeName(n)
+		text += "; no response from " + nodeName(n)
 	}
 	return text, nil
 }
 
 func (c *call) licenseFacts(o *printer, l api.License) {
-	signer := "nobody: an unsigned file"
+	signer := "no one (the file is unsigned)"
 	if l.Signer != "" {
 		signer = l.Signer
 	}
@@ -330,7 +336,7 @@ func (c *call) licenseFacts(o *printer, l api.License) {
 	o.section([]string{"LINES THAT ARE KEPT AND COUNT NOTHING"}, rows)
 }
 
-// section prints a table and an empty line, or nothing without rows.
+// section prints a table followed by a blank line. It prints nothing if there are no rows.
 func (o *printer) section(head []string, rows [][]string) {
 	if len(rows) > 0 {
 		o.table(head, rows)
@@ -338,7 +344,8 @@ func (o *printer) section(head []string, rows [][]string) {
 	}
 }
 
-// formatMinute is a point in time, or "". It is absolute, like the dates in license files.
+// formatMinute formats t in UTC to the minute, or returns "" for the zero time. Times are absolute, like the dates in license
+// files.
 func formatMinute(t time.Time) string {
 	if t.IsZero() {
 		return ""

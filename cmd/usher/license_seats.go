@@ -14,31 +14,33 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// csvCommands are those that support --output csv.
+// csvCommands returns the commands that support --output csv.
 func csvCommands() []string { return []string{"license seats", "license quarantine", "audit access"} }
 
-// seatCommands are those about the seats of the license.
+// seatCommands returns the subcommands that manage license seats.
 func (p *program) seatCommands() []*cli.Command {
 	filters := func() []cli.Flag {
 		return []cli.Flag{
-			stringFlag("user", "NAME", "only those of this user"), stringFlag("kind", "KIND", "only named, document, session or usage"),
-			stringFlag("node", "NODE", "only those with sessions on this node"), stringFlag("document", "DOCUMENT", "only those for this document"),
+			stringFlag("user", "NAME", "filter by user"), stringFlag("kind", "KIND", "filter by kind of seat: named, document, session or usage"),
+			stringFlag("node", "NODE", "only seats with sessions on this node"), stringFlag("document", "DOCUMENT", "only seats for this document"),
 		}
 	}
 	return []*cli.Command{
 		{
 			Name: "seats", Usage: "list the seats in use",
-			Description: "For example, for a spreadsheet:\n  usher license seats --kind named --output csv >seats.csv\nIn CSV, a ' stands before what a spreadsheet would run as a formula. With names that are not ASCII, the file begins with a byte order mark, as Excel needs it.",
-			Flags:       filters(), Action: p.action(exactly(0), (*call).seatList),
+			Description: "For example, to export to a spreadsheet:\n  usher license seats --kind named --output csv >seats.csv\n" +
+				"In CSV, text that a spreadsheet would run as a formula is prefixed with '. If any name is not ASCII, the file " +
+				"begins with a byte order mark, which Excel needs.",
+			Flags: filters(), Action: p.action(exactly(0), (*call).seatList),
 		},
 		{
 			Name: "quarantine", Usage: "list released seats that are not free yet, and when they will be",
 			Flags: filters(), Action: p.action(exactly(0), (*call).seatQuarantine),
 		},
 		{
-			Name: "assign", Usage: "assign a named seat, or a seat for a document, to a user, or named seats to a group", ArgsUsage: "[USER]",
+			Name: "assign", Usage: "assign a named seat or a document seat to a user, or named seats to a group", ArgsUsage: "[USER]",
 			Description: "For example:\n  usher license assign 'CORP\\ada' --document sales\n  usher license assign --group finance",
-			Flags:       []cli.Flag{stringFlag("document", "DOCUMENT", "a seat for only this document"), stringFlag("group", "GROUP", "named seats for its members as they sign in, until they have left it")},
+			Flags:       []cli.Flag{stringFlag("document", "DOCUMENT", "assign a seat for this document only"), stringFlag("group", "GROUP", "give each member of this group a named seat at sign-in, until they leave the group")},
 			Action:      p.action(between(0, 1), (*call).seatAssign),
 		},
 		{
@@ -47,9 +49,12 @@ func (p *program) seatCommands() []*cli.Command {
 		},
 		{
 			Name: "release", Usage: "release a user's seat, or all seats for a deleted document", ArgsUsage: "[USER]",
-			Description: "Open sessions continue. The seat becomes free after its quarantine: see usher license quarantine. Seats for a deleted document have none:\n  usher license release --document sales --deleted\nWith --group the members of a group get no more seats, and lose those that it has brought. This asks first.",
-			Flags:       []cli.Flag{stringFlag("document", "DOCUMENT", "the seat for this document instead of the named one"), boolFlag("deleted", "the document was deleted: free all its seats immediately"), stringFlag("group", "GROUP", "give its members no more seats, and take back theirs"), yesFlag()},
-			Action:      p.action(between(0, 1), (*call).seatRelease),
+			Description: "Open sessions continue. The seat becomes free after a quarantine period: see usher license quarantine. " +
+				"Seats for a deleted document become free immediately:\n  usher license release --document sales --deleted\n" +
+				"With --group, the group's members stop getting seats and lose those that they got through the group. This " +
+				"asks for confirmation.",
+			Flags:  []cli.Flag{stringFlag("document", "DOCUMENT", "release the user's seat for this document instead of the named seat"), boolFlag("deleted", "the document was deleted: free all its seats immediately"), stringFlag("group", "GROUP", "stop assigning seats to this group, and release the seats assigned through it"), yesFlag()},
+			Action: p.action(between(0, 1), (*call).seatRelease),
 		},
 	}
 }
@@ -119,11 +124,11 @@ func (c *call) seatCSV(seats []api.Seat) error {
 	return writeSpreadsheet(c.stdout, rows)
 }
 
-// groupArg is --group of assign and release, "" without it.
+// groupArg returns the value of --group, or "" if it is not set. It rejects --group together with a user or a document.
 func (c *call) groupArg() (string, error) {
 	group := c.cli.String("group")
 	if c.cli.IsSet("group") && (strings.TrimSpace(group) == "" || c.arg(0) != "" || c.cli.String("document") != "" || c.cli.Bool("deleted")) {
-		return "", usage("--group is for the named seats of all who are in it", "name either a user or a --group")
+		return "", usage("--group applies to the named seats of all members of a group", "specify either a user or --group")
 	}
 	return group, nil
 }
@@ -134,7 +139,7 @@ func (c *call) seatAssignGroup(group string) error {
 		return err
 	}
 	return c.emit(c.cli, g, func(o *printer) {
-		o.line("members of %s get a named seat as they sign in, while some are free", g.Group)
+		o.line("members of %s now get a named seat when they sign in, as long as seats are free", g.Group)
 		for _, w := range g.Warnings {
 			o.line("warning: %s", w)
 		}
@@ -147,15 +152,16 @@ func (c *call) seatReleaseGroup(group string) error {
 		return err
 	}
 	name := grant.Group(group)
-	if i := slices.IndexFunc(all.Items, func(g api.SeatGroup) bool { return g.Group == name }); i >= 0 { // else the answer says so
+	// an unknown group is reported by the request below
+	if i := slices.IndexFunc(all.Items, func(g api.SeatGroup) bool { return g.Group == name }); i >= 0 {
 		g := all.Items[i]
-		if err := c.confirm("members of %s get no more seats, and %s lose theirs (%d in use, until their sessions end). Go on", g.Group, plural(g.Users, "user"), g.InUse); err != nil {
+		if err := c.confirm("members of %s will get no more seats, and %s will lose theirs (%d in use, until their sessions end). Continue", g.Group, plural(g.Users, "user"), g.InUse); err != nil {
 			return err
 		}
 	}
 	g, err := callAPI(c, func(ctx context.Context) (api.SeatGroup, error) { return c.api.RemoveSeatGroup(ctx, group) })
 	if err != nil {
-		return withNextStep(err, api.CodeNotFound, "usher license groups shows them")
+		return withNextStep(err, api.CodeNotFound, "usher license groups lists the groups")
 	}
 	return c.emit(c.cli, g, func(o *printer) {
 		o.line("members of %s get no more seats; %s released: usher license quarantine shows those that are not free yet", g.Group, plural(g.Users, "seat"))
@@ -185,7 +191,7 @@ func (c *call) seatAssign() error {
 	case group != "":
 		return c.seatAssignGroup(group)
 	case c.arg(0) == "":
-		return usage("usher license assign USER, or --group GROUP", "name who gets the seat")
+		return usage("usher license assign USER, or --group GROUP", "specify who gets the seat")
 	}
 	s, err := callAPI(c, func(ctx context.Context) (api.Seat, error) {
 		return c.api.AssignSeat(ctx, api.SeatSpec{User: c.arg(0), Document: c.cli.String("document")})
@@ -213,7 +219,7 @@ func (c *call) seatRelease() error {
 	user, document := c.arg(0), c.cli.String("document")
 	if c.cli.Bool("deleted") {
 		if user != "" || document == "" {
-			return usage("write usher license release --document DOCUMENT --deleted", "--deleted is for all seats of one document")
+			return usage("write usher license release --document DOCUMENT --deleted", "--deleted releases all seats for one document, so it needs --document and no USER")
 		}
 		_, err := callAPI(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.api.FreeDocument(ctx, document) })
 		if err != nil {
@@ -222,18 +228,18 @@ func (c *call) seatRelease() error {
 		return c.emit(c.cli, struct{}{}, func(o *printer) { o.line("the seats for %s are free", document) })
 	}
 	if user == "" {
-		return usage("usher license seats shows who has seats", "name the USER whose seat to release, or a --document that was --deleted")
+		return usage("usher license seats shows who has seats", "specify the USER whose seat to release, or use --document with --deleted")
 	}
 	s, err := callAPI(c, func(ctx context.Context) (api.Seat, error) { return c.api.ReleaseSeat(ctx, user, document) })
 	if err != nil {
-		return withNextStep(err, api.Code(fsm.CodeState), "usher license quarantine shows when somebody else may have it")
+		return withNextStep(err, api.Code(fsm.CodeState), "usher license quarantine shows when the seat becomes free")
 	}
 	return c.emit(c.cli, s, func(o *printer) {
 		switch {
 		case s.State == api.SeatReleased:
-			o.line("the %s of %s is released; %s on it, and its quarantine begins when the last has ended", seatName(s), s.User, plural(s.Sessions, "session"))
+			o.line("the %s of %s is released, but still used by %s; its quarantine begins when the last session ends", seatName(s), s.User, plural(s.Sessions, "session"))
 		case s.Free.After(c.now()):
-			o.line("the %s of %s is released; somebody else may have it %s", seatName(s), s.User, c.relativeTime(s.Free))
+			o.line("the %s of %s is released; it becomes free %s", seatName(s), s.User, c.relativeTime(s.Free))
 		default:
 			o.line("the %s of %s is free", seatName(s), s.User)
 		}

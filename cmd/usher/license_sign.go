@@ -11,19 +11,20 @@ import (
 
 func (p *program) licenseKeygenCommand() *cli.Command {
 	return &cli.Command{
-		Name: "keygen", Usage: "create a key to sign licenses with; needs no cluster",
-		Description: "For vendors of engines. Whoever has the private key can sign licenses in your name. The public key, which begins with usher-license-signer-, is for your customers. Without --out both are printed.",
-		Flags:       []cli.Flag{stringFlag("out", "FILE", "write the private key to this file, readable only for you, and print the public one"), replaceFile()},
-		Action:      p.licenseKeygen,
+		Name: "keygen", Usage: "create a key for signing licenses; works without a cluster",
+		Description: "This command is for engine vendors. Anyone who has the private key can sign licenses in your name. Give your " +
+			"customers the public key, which begins with usher-license-signer-. Without --out, both keys are printed.",
+		Flags:  []cli.Flag{stringFlag("out", "FILE", "write the private key to this file, readable only by you, and print the public key"), replaceFile()},
+		Action: p.licenseKeygen,
 	}
 }
 
 func (p *program) licenseSignCommand() *cli.Command {
 	return &cli.Command{
-		Name: "sign", Usage: "sign a license file; needs no cluster", ArgsUsage: "FILE",
+		Name: "sign", Usage: "sign a license file; works without a cluster", ArgsUsage: "FILE",
 		Description: "FILE holds plain license lines, ATTRIBUTE;VALUE;VALID_FROM;VALID_TO; - is standard input. See docs/licensing.md. Without --out the signed license is printed.",
 		Flags: []cli.Flag{
-			stringFlag("key", "FILE", "private key, as usher license keygen --out wrote it; - for standard input"),
+			stringFlag("key", "FILE", "private key file written by usher license keygen --out; - for standard input"),
 			stringFlag("out", "FILE", "write the signed license to this file"), replaceFile(),
 		},
 		Action: p.licenseSign,
@@ -35,7 +36,7 @@ func replaceFile() cli.Flag { return boolFlag("force", "replace an existing file
 // licenseKeyAnswer is what keygen prints as JSON.
 type licenseKeyAnswer struct {
 	PublicKey  string `json:"public_key"`
-	PrivateKey string `json:"private_key,omitempty"` // unless it is in File
+	PrivateKey string `json:"private_key,omitempty"` // empty if the key was written to File
 	File       string `json:"file,omitempty"`
 }
 
@@ -56,7 +57,7 @@ func (p *program) licenseKeygen(c *cli.Context) error {
 	}
 	return p.emit(c, a, func(o *printer) {
 		o.facts("public key", a.PublicKey, "private key", a.PrivateKey, "saved in", a.File)
-		o.line("\nnext: keep the private key and a copy of it where only you can read them: it exists nowhere else")
+		o.line("\nnext: store the private key and a backup where only you can read them; there is no other copy")
 	})
 }
 
@@ -85,11 +86,11 @@ func (p *program) licenseSign(c *cli.Context) error {
 	}
 	signed, err := license.Sign(lines, private)
 	if err != nil {
-		return failed("correct the file, then sign it again: docs/licensing.md has the format", "sign %s: %w", path, err)
+		return failed("correct the file, then sign it again; see docs/licensing.md for the format", "sign %s: %w", path, err)
 	}
-	f, err := license.Parse(signed) // as the customer's cluster will
+	f, err := license.Parse(signed) // check that the customer's cluster will be able to parse it
 	if err != nil {
-		return fmt.Errorf("read what was signed: %w", err)
+		return fmt.Errorf("parse the signed license: %w", err)
 	}
 	if out != "" {
 		if err := writePrivateFile(c, out, string(signed)); err != nil {
@@ -102,7 +103,7 @@ func (p *program) licenseSign(c *cli.Context) error {
 			fmt.Fprintln(p.stderr, "note: "+note)
 		}
 		if out == "" {
-			o.b.Write(signed) // unchanged, for use in a file
+			o.b.Write(signed) // printed verbatim, so that it can be saved to a file
 			return
 		}
 		o.facts("license", out, "signed by", a.Signer)
@@ -113,10 +114,10 @@ func (p *program) licenseSign(c *cli.Context) error {
 func (p *program) licenseKey(c *cli.Context) (string, error) {
 	file := c.String("key")
 	if file == "" {
-		return "", usage("give --key FILE; usher license keygen --out FILE creates one", "a license is signed with a private key")
+		return "", usage("add --key FILE; usher license keygen --out FILE creates a key", "signing a license requires a private key")
 	}
 	if file == "-" && c.Args().First() == "-" {
-		return "", usage("name a file for one of them", "standard input cannot be the key and the license")
+		return "", usage("use a file for one of them", "the key and the license cannot both be read from standard input")
 	}
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
@@ -125,7 +126,7 @@ func (p *program) licenseKey(c *cli.Context) (string, error) {
 		_, err = license.PublicOf(private)
 	}
 	if err != nil {
-		return "", failed("name the file that usher license keygen --out wrote", "license key in %s: %w", file, err)
+		return "", failed("specify the file written by usher license keygen --out", "license key in %s: %w", file, err)
 	}
 	return private, nil
 }

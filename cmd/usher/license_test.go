@@ -17,8 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestLicenseSignGolden has a vendor's work: a key, a license, and errors. The licenses are
-// synthetic.
+// TestLicenseSignGolden covers a vendor's workflow: creating a key, signing a license, and the errors. The licenses are synthetic.
 func TestLicenseSignGolden(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
@@ -98,7 +97,7 @@ func TestLicenseKeyFile(t *testing.T) {
 	}
 }
 
-// licenseLines are the license commands for a healthy cluster.
+// licenseLines returns the test cases for license commands in a healthy cluster.
 func licenseLines() []commandLine {
 	const file = "testdata/site.lef"
 	return []commandLine{
@@ -120,7 +119,7 @@ func licenseLines() []commandLine {
 	}
 }
 
-// licenseMistakes are errors with licenses and seats, and a cluster without a license.
+// licenseMistakes returns the error cases for licenses and seats, and those for a cluster without a license.
 func licenseMistakes() []errorCase {
 	const file = "testdata/site.lef"
 	same := licenseChange()

@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
-// login is what usher login has left for the commands that follow: where they go, and by which token.
+// login holds the address and the token that usher login saves for later commands.
 type login struct {
 	Address string    `json:"address"`
 	Token   string    `json:"token"`
@@ -32,17 +32,18 @@ type login struct {
 
 func (p *program) loginCommand() *cli.Command {
 	return &cli.Command{
-		Name: "login", Usage: "sign in with the company's account, for 8 hours", ArgsUsage: "[ADDRESS]",
-		Description: "Open the address that it prints in a browser, sign in, and paste what the page shows. Until usher logout, commands then go to ADDRESS with your rights, unless --address, USHER_ADDRESS or a token says otherwise.",
-		Action:      p.login,
+		Name: "login", Usage: "sign in with your company account, for 8 hours", ArgsUsage: "[ADDRESS]",
+		Description: "Open the printed address in a browser, sign in, and paste the code that the page shows. Until you run usher " +
+			"logout, commands then go to ADDRESS with your permissions, unless you specify --address, USHER_ADDRESS or a token.",
+		Action: p.login,
 	}
 }
 
 func (p *program) logoutCommand() *cli.Command {
-	return &cli.Command{Name: "logout", Usage: "end what usher login began, and forget it", Action: p.logout}
+	return &cli.Command{Name: "logout", Usage: "sign out and delete the saved login", Action: p.logout}
 }
 
-// loginFile is where the login of this user is; "" for nowhere.
+// loginFile returns the path of this user's saved login, or "" if the user has no configuration directory.
 func (p *program) loginFile() string {
 	if p.configDir == "" {
 		return ""
@@ -50,7 +51,7 @@ func (p *program) loginFile() string {
 	return filepath.Join(p.configDir, "usher", "login.json")
 }
 
-// savedLogin is the login of this user; nil if there is none.
+// savedLogin returns this user's saved login, even if it has expired, or nil if there is none.
 func (p *program) savedLogin() (*login, error) {
 	b, err := os.ReadFile(p.loginFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -68,7 +69,7 @@ func (p *program) savedLogin() (*login, error) {
 
 func (l *login) holds(now time.Time) bool { return now.Before(l.Expires) }
 
-// presentLogin is the login of this user while it holds.
+// presentLogin returns this user's saved login, or nil if there is none or it has expired.
 func (p *program) presentLogin() (*login, error) {
 	l, err := p.savedLogin()
 	if err != nil || l == nil || !l.holds(p.now()) {
@@ -102,20 +103,20 @@ func (p *program) login(c *cli.Context) error {
 		return err
 	}
 	if offer.Provider == "" {
-		return failed("an administrator can add it to sign_in.consoles; until then use a token", "nobody can sign in with the company's account at %s", address)
+		return failed("an administrator can add this address to sign_in.consoles; until then, use a token", "sign-in with a company account is not enabled at %s", address)
 	}
 	secret := rand.Text() + rand.Text()
 	hash := sha256.Sum256([]byte(secret))
 	about := strings.Join([]string{base64.RawURLEncoding.EncodeToString(hash[:]), strings.ReplaceAll(p.facts.Hostname, ",", ""), p.now().UTC().Format(time.RFC3339)}, ",")
-	fmt.Fprintf(p.stderr, "Open this address in a browser, and sign in with %s:\n\n  %s/console/?login=%s\n\nThen paste here what it shows: ", printable(offer.Provider), address, url.QueryEscape(about))
+	fmt.Fprintf(p.stderr, "Open this address in a browser, and sign in with %s:\n\n  %s/console/?login=%s\n\nThen paste the code from that page here: ", printable(offer.Provider), address, url.QueryEscape(about))
 	text, err := bufio.NewReader(p.stdinReader(ctx)).ReadString('\n')
 	if text = strings.TrimSpace(text); text == "" {
-		return failed("run usher login again", "nothing was pasted: %w", errors.Join(err, errors.New("nobody is signed in")))
+		return failed("run usher login again", "nothing was pasted: %w", errors.Join(err, errors.New("you are not signed in")))
 	}
 	return l.finishLogin(address, agent, api.LoginPrefix+text+"."+secret)
 }
 
-// checkLoginAddress refuses an address to which a token would travel in the clear.
+// checkLoginAddress rejects an address to which the token would be sent unencrypted over the network.
 func checkLoginAddress(address string) error {
 	u, err := url.Parse(address)
 	if err == nil && u.Host != "" && u.Path == "" {
@@ -124,10 +125,10 @@ func checkLoginAddress(address string) error {
 			return nil
 		}
 	}
-	return usage("usher login https://HOST:14748; http is for this machine alone", "%q is no address to sign in at", address)
+	return usage("usher login https://HOST:14748; http is allowed only for this machine", "%q is not a valid sign-in address", address)
 }
 
-// finishLogin tries the token and keeps it.
+// finishLogin verifies the token and saves it.
 func (c *call) finishLogin(address, agent, token string) error {
 	client, err := api.NewClient(api.ClientConfig{Address: address, Token: token, UserAgent: agent})
 	if err != nil {
@@ -144,7 +145,7 @@ func (c *call) finishLogin(address, agent, token string) error {
 	}
 	path := c.loginFile()
 	if path == "" {
-		return failed("set HOME", "there is no place to keep the login")
+		return failed("set HOME", "cannot save the login: this user has no configuration directory")
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -153,7 +154,7 @@ func (c *call) finishLogin(address, agent, token string) error {
 		return err
 	}
 	return c.emit(c.cli, who, func(o *printer) {
-		o.line("you are %s at %s, with the role %s, %s", who.Name, address, who.Role, c.expiryOf(api.Token{Expires: who.Expires}))
+		o.line("you are %s at %s, with the role %s; the login expires %s", who.Name, address, who.Role, c.expiryOf(api.Token{Expires: who.Expires}))
 	})
 }
 
@@ -166,7 +167,7 @@ func (p *program) logout(c *cli.Context) error {
 		return err
 	}
 	if l == nil {
-		return p.emit(c, struct{}{}, func(o *printer) { o.line("there is no login") })
+		return p.emit(c, struct{}{}, func(o *printer) { o.line("you are not logged in") })
 	}
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
@@ -183,7 +184,7 @@ func (p *program) logout(c *cli.Context) error {
 		return errors.Join(err, gone)
 	}
 	if err != nil {
-		return failed("an administrator can end it at once: usher user sign-out", "the login is forgotten here, but a copy of it holds until %s: %w", l.Expires.UTC().Format(time.RFC3339), err)
+		return failed("an administrator can revoke it immediately with usher user sign-out", "the login was deleted here, but could not be revoked, so any copy of it stays valid until %s: %w", l.Expires.UTC().Format(time.RFC3339), err)
 	}
 	return p.emit(c, struct{}{}, func(o *printer) { o.line("you are logged out of %s", l.Address) })
 }

@@ -78,7 +78,7 @@ func TestLoginRefused(t *testing.T) {
 	}
 }
 
-// saveLogin leaves a login as usher login does.
+// saveLogin writes a login file, as usher login does.
 func (f *fixture) saveLogin(t *testing.T, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(f.loginFile()), 0o700); err != nil {
@@ -89,7 +89,7 @@ func (f *fixture) saveLogin(t *testing.T, text string) {
 	}
 }
 
-// TestThisMachineDespiteLogin: what is about this machine is not done to the node where its user has logged in.
+// TestThisMachineDespiteLogin checks that commands for the local node are not sent to the cluster of a saved login.
 func TestThisMachineDespiteLogin(t *testing.T) {
 	f, own, other := newFixture(t), newFakeAPI(t), newFakeAPI(t)
 	own.fill()
@@ -110,7 +110,7 @@ func TestThisMachineDespiteLogin(t *testing.T) {
 	}
 }
 
-// TestBrokenLogin: a file that cannot be read keeps nobody from the socket, or from using a token.
+// TestBrokenLogin checks that a corrupt login file does not prevent the use of the socket or a token.
 func TestBrokenLogin(t *testing.T) {
 	f, own := newFixture(t), newFakeAPI(t)
 	own.fill()

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// machine is what commands do to this machine's part of a cluster.
+// machine is the set of operations on the local node. Tests replace it with a fake.
 type machine interface {
 	HasIdentity(dataDir string) (bool, error)
 	Init(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error)
@@ -27,12 +27,12 @@ type machine interface {
 	Open(cfg config.Config, o agent.Options) (runningAgent, error)
 	Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error)
 	Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error)
-	// NodeID is the node that the data directory belongs to.
+	// NodeID returns the ID of the node that the data directory belongs to.
 	NodeID(dataDir string) (peer.ID, error)
 	Purge(dataDir string) error
 }
 
-// runningAgent is an agent that is open. Run works until its context ends.
+// runningAgent is an agent that has been opened. Run blocks until its context is canceled.
 type runningAgent interface {
 	Run(ctx context.Context) error
 	Ready() <-chan struct{}
@@ -41,18 +41,18 @@ type runningAgent interface {
 	Addrs() agent.Addrs
 }
 
-// systemMachine is the real one. What root creates in a data directory belongs to the directory's owner, the user that
-// the agent runs as.
+// systemMachine operates on the real node. Files that root creates in a data directory are given to the directory's owner, which is
+// the user that the agent runs as.
 type systemMachine struct{ version string }
 
-// givingFiles does work on a data directory as root may do it for another user.
+// givingFiles runs work so that the files in dataDir end up belonging to the directory's owner, even if this process runs as root.
 func givingFiles[T any](dataDir string, work func() (T, error)) (T, error) {
 	if err := pki.CreateAsOwner(dataDir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		var none T
 		return none, err
 	}
 	v, err := work()
-	return v, errors.Join(err, pki.ChownToOwner(dataDir)) // what root made there before
+	return v, errors.Join(err, pki.ChownToOwner(dataDir)) // also fixes files that root created earlier
 }
 
 func (systemMachine) HasIdentity(dataDir string) (bool, error) { return setup.HasIdentity(dataDir) }
@@ -71,7 +71,7 @@ func (m systemMachine) Open(cfg config.Config, o agent.Options) (runningAgent, e
 	return givingFiles(cfg.DataDir, func() (runningAgent, error) {
 		a, err := agent.New(cfg, o)
 		if err != nil {
-			return nil, err // not a nil agent in an interface
+			return nil, err // avoid wrapping a nil pointer in the interface
 		}
 		return a, nil
 	})
@@ -122,8 +122,8 @@ func (systemMachine) Purge(dataDir string) error {
 	return nil
 }
 
-// missingCertificate is the path of the node's certificate if that is missing although a node has
-// run or was made here; else "". A join in progress has none yet.
+// missingCertificate returns the path of the node's certificate if the directory holds a node whose certificate is missing, and
+// otherwise "". An unfinished join is not reported, because it has no certificate yet.
 func missingCertificate(dataDir string) string {
 	there := func(name string) bool {
 		_, err := os.Stat(filepath.Join(dataDir, name))
@@ -135,25 +135,25 @@ func missingCertificate(dataDir string) string {
 	return ""
 }
 
-// isRemoved reports whether the cluster removed this node.
+// isRemoved reports whether err means that the cluster has removed this node.
 func isRemoved(err error) bool { return errors.Is(err, agent.ErrRemoved) }
 
-// isDamaged reports whether the node's state lacks something that it had acknowledged.
+// isDamaged reports whether err means that the node has lost data that it had acknowledged.
 func isDamaged(err error) bool { return errors.Is(err, setup.ErrDamaged) }
 
-// isRolledBack reports whether the cluster knows a later start of this node.
+// isRolledBack reports whether err means that the node's data is older than its last start that the cluster knows of.
 func isRolledBack(err error) bool { return errors.Is(err, agent.ErrRolledBack) }
 
 // isPermanent reports whether a restart will not fix the error.
 func isPermanent(err error) bool { return errors.Is(err, config.ErrPermanent) }
 
-// portForbidden reports whether this user may not listen on the port.
+// portForbidden reports whether err means that this user may not listen on a TCP port.
 func portForbidden(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "listen" && strings.HasPrefix(op.Net, "tcp") && errors.Is(err, fs.ErrPermission)
 }
 
-// isLocked reports whether an agent is running on the data directory.
+// isLocked reports whether err means that a running agent has locked the data directory.
 func isLocked(err error) bool {
 	var locked *pki.LockedError
 	return errors.As(err, &locked)

@@ -1,6 +1,6 @@
 // Command usher is the whole product in one binary: the agent that runs beside
 // session servers, the commands that operate a cluster of them, and a
-// demonstration that needs nothing else.
+// demo that needs nothing else.
 //
 // There is a file for each command. They hold flags, printing and exit codes, and no
 // logic. Everything that a command takes from its surroundings is a field of
@@ -30,7 +30,7 @@ import (
 )
 
 func main() {
-	umask := restrictUmask() // before the first file: some libraries create theirs 0644
+	umask := restrictUmask() // before any file is created, because some dependencies use mode 0644
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, stopSignals()...)
 	p := systemProgram(signals)
@@ -40,8 +40,7 @@ func main() {
 	os.Exit(p.run(os.Args[1:]))
 }
 
-// program is one run of the command with everything that it takes from its
-// surroundings.
+// program holds everything that a command takes from its environment, so that tests can replace it.
 type program struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
@@ -50,25 +49,25 @@ type program struct {
 	facts          config.Facts
 	now            func() time.Time
 	signals        <-chan os.Signal
-	catch          func(os.Signal) // see survive; may be nil
+	catch          func(os.Signal) // installs a signal handler that does nothing; may be nil
 	daemon         *daemon         // see becomeDaemon; nil for other commands
-	machine        machine         // this machine's part of a cluster
-	executable     string          // what the demonstration runs its agents with
+	machine        machine         // operations on the local node
+	executable     string          // path of this binary, which the demo runs as its agents
 	build          build
 	poll           time.Duration // interval of pollUntil
 	examiner       localExaminer
-	defaultConfig  string      // the configuration file that doctor reads if none is named
+	defaultConfig  string      // path of the installed configuration file
 	systemSocket   string      // where an installed agent listens
-	configDir      string      // of this user; "" for none
-	cacheDir       string      // of this user; "" for none
-	umask          os.FileMode // the user's, for files that the user asked for
+	configDir      string      // the user's configuration directory, or ""
+	cacheDir       string      // the user's cache directory, or ""
+	umask          os.FileMode // the original umask, which applies to downloaded files
 }
 
-// terminals says which streams are terminals.
+// terminals records which of the standard streams are terminals.
 type terminals struct {
 	in, out, err bool
-	readSecret   func(context.Context) (string, error) // a line of in that is not shown
-	width        int                                   // of out, in columns; 0: it is not known
+	readSecret   func(context.Context) (string, error) // reads a line from standard input without echo
+	width        int                                   // width of standard output in columns, or 0 if unknown
 }
 
 const (
@@ -76,16 +75,16 @@ const (
 	leastTimeout = 10 * time.Millisecond
 )
 
-// systemProgram takes everything from the operating system.
+// systemProgram returns a program that uses the real operating system.
 func systemProgram(signals <-chan os.Signal) *program {
 	executable, err := os.Executable()
 	if err != nil {
-		executable = os.Args[0] // only the demonstration needs it, and says so
+		executable = os.Args[0] // only the demo needs the path, and it reports a wrong one
 	}
 	b := readBuild()
 	configDir, _ := os.UserConfigDir()
 	cacheDir, _ := os.UserCacheDir()
-	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 for what is no terminal
+	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if standard output is not a terminal
 	return &program{
 		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr,
 		terminal: terminals{
@@ -100,7 +99,7 @@ func systemProgram(signals <-chan os.Signal) *program {
 	}
 }
 
-// readHidden reads a line of standard input, which the terminal does not show.
+// readHidden reads a line from the terminal without echoing it.
 func readHidden(ctx context.Context) (string, error) {
 	type result struct {
 		text []byte
@@ -112,7 +111,7 @@ func readHidden(ctx context.Context) (string, error) {
 		return "", err
 	}
 	got := make(chan result, 1)
-	go func() { // a read from a terminal cannot be cancelled
+	go func() { // a read from a terminal cannot be canceled
 		text, err := term.ReadPassword(fd)
 		got <- result{text, err}
 	}()
@@ -120,13 +119,13 @@ func readHidden(ctx context.Context) (string, error) {
 	case r := <-got:
 		return string(r.text), r.err
 	case <-ctx.Done():
-		_ = term.Restore(fd, before) // or it would show nothing that is typed from now on
+		_ = term.Restore(fd, before) // turn echo back on
 		return "", errInterrupted
 	}
 }
 
-// systemFacts are the facts that the configuration's defaults depend on. Unknown ones stay empty,
-// and Validate asks for the value.
+// systemFacts returns the properties of this machine that configuration defaults depend on. Unknown ones stay empty, and validation
+// then asks the user for a value.
 func systemFacts(env func(string) (string, bool)) config.Facts {
 	f := config.Facts{Windows: runtime.GOOS == "windows", Root: os.Geteuid() == 0}
 	f.Hostname, _ = os.Hostname()
@@ -169,8 +168,7 @@ func (p *program) run(args []string) int {
 	return p.report(err)
 }
 
-// app is the command tree for the flag parser. Help, suggestions and errors are
-// ours: see parseLine, help.go and exit.go.
+// app configures the flag library. Its help, suggestions and error output are turned off, because this package provides its own.
 func (p *program) app() *cli.App {
 	return &cli.App{
 		Name: "usher", Flags: p.globals(), Commands: p.commands(),
@@ -178,7 +176,7 @@ func (p *program) app() *cli.App {
 		Reader: p.stdin, Writer: p.stdout, ErrWriter: p.stderr,
 		DisableSliceFlagSeparator: true,
 		OnUsageError:              flagError,
-		ExitErrHandler:            func(*cli.Context, error) {}, // reported once, in run
+		ExitErrHandler:            func(*cli.Context, error) {}, // the caller reports errors
 		Before:                    checkGlobals,
 	}
 }
@@ -193,12 +191,12 @@ func (p *program) commands() []*cli.Command {
 	}
 	for _, c := range all {
 		finish(c, "usher "+c.Name)
-		c.HelpName = c.Name // the library puts the program's name before it
+		c.HelpName = c.Name // the flag library prepends the program's name
 	}
 	return all
 }
 
-// finish sets what all commands have in common; name is the command's full name.
+// finish applies the common options to c and its subcommands. name is the command's full name.
 func finish(c *cli.Command, name string) {
 	c.HideHelp, c.HideHelpCommand, c.OnUsageError, c.HelpName = true, true, flagError, name
 	for _, sub := range c.Subcommands {
@@ -209,17 +207,17 @@ func finish(c *cli.Command, name string) {
 	}
 }
 
-// globals are the flags that may stand anywhere on the line.
+// globals returns the flags that may appear anywhere on the command line.
 func (p *program) globals() []cli.Flag {
 	return []cli.Flag{
-		stringFlag("address", "ADDRESS", "admin API to ask: unix:/path, http://host:port or https://host:port; by default this machine's own [$USHER_ADDRESS]"),
+		stringFlag("address", "ADDRESS", "address of the admin API: unix:/path, http://host:port or https://host:port; by default the local agent's [$USHER_ADDRESS]"),
 		stringFlag("token-file", "FILE", "file that holds the API token, - for standard input [$USHER_TOKEN holds the token itself]"),
-		withDefault(stringFlag("output", "FORMAT", "table for people, json for programs; csv for usher license seats and quarantine"), formatTable),
-		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION` for each call to the admin API", Value: 15 * time.Second},
+		withDefault(stringFlag("output", "FORMAT", "output format: table or json; license seats, license quarantine and audit access also support csv"), formatTable),
+		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION` time limit for each request to the admin API", Value: 15 * time.Second},
 	}
 }
 
-// checkGlobals refuses values that are wrong for every command.
+// checkGlobals validates the global flags.
 func checkGlobals(c *cli.Context) error {
 	switch f := c.String("output"); f {
 	case formatTable, formatJSON:
@@ -230,10 +228,10 @@ func checkGlobals(c *cli.Context) error {
 			return usage("use --output json", "only usher %s and usher %s print CSV", strings.Join(names[:last], ", usher "), names[last])
 		}
 	default:
-		return usage("use --output table or --output json", "--output %q is not a format", f)
+		return usage("use --output table or --output json", "--output %q is not a valid format", f)
 	}
 	if d := c.Duration("timeout"); d < leastTimeout {
-		return usage("give a time such as --timeout 10s, at least "+leastTimeout.String(), "--timeout %s is too short for an answer", d)
+		return usage("use a duration such as --timeout 10s, at least "+leastTimeout.String(), "--timeout %s is too short", d)
 	}
 	return nil
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// named are things with names, such as applications, which commands add, change, list and remove alike. T is one of them, and
-// S what an operator says of it.
+// named implements the add, set, show and remove commands for a kind of named resource, such as applications. T is the resource as
+// the API returns it, and S is the specification that is sent to change it.
 type named[T, S any] struct {
 	*call
 	noun   string // as in usher NOUN add
@@ -18,7 +18,7 @@ type named[T, S any] struct {
 	print  func(T) error
 }
 
-// one is the one that the command line names.
+// one fetches the resource named by the first argument.
 func (n named[T, S]) one() (T, error) {
 	return callAPI(n.call, func(ctx context.Context) (T, error) { return n.get(ctx, n.arg(0)) })
 }
@@ -31,7 +31,7 @@ func (n named[T, S]) show() error {
 	return n.print(one)
 }
 
-// add makes one whose name nobody has yet.
+// add creates a resource. It fails if the name is taken.
 func (n named[T, S]) add(name string, spec S) (T, error) {
 	one, err := callGuarded(n.call, func(ctx context.Context, widen api.Option) (T, error) {
 		return n.put(ctx, name, spec, api.IfAbsent(), widen)
@@ -42,7 +42,7 @@ func (n named[T, S]) add(name string, spec S) (T, error) {
 	return one, err
 }
 
-// set changes in spec what the command line gives, and writes it unless somebody else has changed it since.
+// set calls change to apply the flags to spec, and stores the result. It fails if the resource no longer has the given ETag.
 func (n named[T, S]) set(name, etag string, spec S, change func(*S) error) error {
 	if n.cli.NumFlags() == 0 {
 		return usage("see usher "+n.noun+" set --help", "there is nothing to change")
@@ -59,7 +59,7 @@ func (n named[T, S]) set(name, etag string, spec S, change func(*S) error) error
 	return n.print(one)
 }
 
-// delete removes one, unless somebody has changed it since it was read.
+// delete removes a resource. It fails if the resource no longer has the given ETag.
 func (n named[T, S]) delete(name, etag string, one T) error {
 	_, err := callGuarded(n.call, func(ctx context.Context, widen api.Option) (struct{}, error) {
 		return struct{}{}, n.remove(ctx, name, api.IfMatch(etag), widen)
@@ -77,7 +77,7 @@ func withArticle(noun string) string {
 	return "a " + noun
 }
 
-// printList prints a whole list as a table; more are rows that the API does not have.
+// printList fetches a whole collection and prints it as a table or as JSON. The rows in more are appended to the table only.
 func printList[T any](c *call, list lister[T], head []string, cells func(T) []string, more ...[]string) error {
 	l, err := listAll(c, list)
 	if err != nil {

@@ -14,32 +14,33 @@ import (
 )
 
 func (p *program) nodeCommand() *cli.Command {
-	reason := stringFlag("reason", "TEXT", "reason, for the record")
+	reason := stringFlag("reason", "TEXT", "reason to record with the change")
 	engine := stringFlag("engine", "ENGINE", "only this engine of the node")
-	self := boolFlag("self", "the node that answers, instead of NODE: run on a node's own machine, that node")
+	self := boolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine")
 	return &cli.Command{
 		Name: "node", Usage: "list, change, drain and remove nodes",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the nodes", Action: p.action(exactly(0), (*call).nodeList)},
 			{Name: "show", Usage: "show one node with its engines", ArgsUsage: "NODE",
-				Flags:  []cli.Flag{boolFlag("day", "its last 24 hours in figures instead")},
+				Flags:  []cli.Flag{boolFlag("day", "show the node's statistics for the last 24 hours instead")},
 				Action: p.action(exactly(1), (*call).nodeShow)},
 			{
 				Name: "set", Usage: "change a node's weight, priority, tags or public name", ArgsUsage: "NODE",
 				Flags: []cli.Flag{
 					inRange(intFlag("weight", "share of new sessions, 1 to 1000; 100 is normal"), 1, 1000),
-					inRange(intFlag("priority", "order of activation from standby, 0 to 1000; the lowest first"), 0, 1000),
+					inRange(intFlag("priority", "order of activation from standby, 0 to 1000; lower numbers go first"), 0, 1000),
 					stringFlag("tags", "A,B", `tags for tasks; "" removes all`),
-					stringFlag("public-name", "NAME", `name by which users reach its door; "" removes it`),
-					stringFlag("engine", "ENGINE", "change the weight of this engine beside the others of the node"),
+					stringFlag("public-name", "NAME", `host name at which users reach the node's door; "" removes it`),
+					stringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines"),
 				},
 				Action: p.action(exactly(1), (*call).nodeSet),
 			},
 			{
 				Name: "drain", Usage: "stop sending new sessions and tasks to a node", ArgsUsage: "NODE",
-				Description: "Waits until the node's last session and its last run of a task have ended, and shows what is left. Fails if the node does not answer: its sessions may be lost, or the node may only be cut off.",
+				Description: "Waits until all sessions and task runs on the node have ended, and shows how many remain. The command " +
+					"fails if the node does not respond: its sessions may be lost, or it may only be unreachable.",
 				Flags: []cli.Flag{
-					durationInRange(durationFlag("deadline", "after which the remaining sessions are moved and runs are no longer waited for, at most 720h; none by default"), maxDrain), reason, detachFlag(), self,
+					durationInRange(durationFlag("deadline", "after this time, move the remaining sessions and stop waiting for task runs; at most 720h, and no limit by default"), maxDrain), reason, detachFlag(), self,
 					engine, boolFlag("then-standby", "put the node on standby when it is drained, whether this command waits or not"),
 				},
 				Action: p.action(between(0, 1), (*call).nodeDrain),
@@ -58,26 +59,30 @@ func (p *program) nodeCommand() *cli.Command {
 				Action: p.action(between(0, 1), func(c *call) error { return c.nodeState(c.api.Standby) }),
 			},
 			{
-				Name: "log", Usage: "print the end of what a node logged", ArgsUsage: "NODE",
-				Description: "From any node, without secrets. The audit says who read it.",
+				Name: "log", Usage: "print the last lines of a node's log", ArgsUsage: "NODE",
+				Description: "Works from any node. Secrets are removed, and the audit log records who read the log.",
 				Flags: []cli.Flag{
-					stringFlag("level", "LEVEL", "only this level and worse: debug, info, warn or error"),
-					stringFlag("search", "TEXT", "only lines in which each of these words stands, in any case"),
-					stringFlag("since", "TIME", "only lines after this time, such as 2030-01-31T06:00:00Z, or from this long ago, such as 24h"),
-					inRange(withDefaultInt(intFlag("lines", "print at most N, the last ones, 1 to 2000"), 200), 1, 2000),
+					stringFlag("level", "LEVEL", "minimum severity: debug, info, warn or error"),
+					stringFlag("search", "TEXT", "only lines that contain all of these words, ignoring case"),
+					stringFlag("since", "TIME", "only lines after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
+					inRange(withDefaultInt(intFlag("lines", "print at most the last N lines, 1 to 2000"), 200), 1, 2000),
 				},
 				Action: p.action(exactly(1), (*call).nodeLog),
 			},
 			{
-				Name: "doctor", Usage: "find out what is wrong with a node, from any other", ArgsUsage: "NODE",
-				Description: "The checks of usher doctor, by the agent of that node.",
+				Name: "doctor", Usage: "diagnose problems with a node remotely", ArgsUsage: "NODE",
+				Description: "Asks that node's agent to run the checks of usher doctor.",
 				Action:      p.action(exactly(1), (*call).nodeDoctor),
 			},
 			{
 				Name: "remove", Usage: "remove a node from the cluster permanently", ArgsUsage: "NODE",
-				Description: "The node does not need to be up: a dead one can be removed without --force as long as most of the servers are up. Its sessions are lost; their users get new ones on other nodes with their next request. The node can never return with the same identity; after usher leave --purge the machine can join again with a new one. Without a quorum no node can be removed: restart the servers, or use usher recover on a remaining one if most are permanently lost.",
-				Flags:       []cli.Flag{boolFlag("force", "even if the remaining servers are not a majority: nothing can be changed until the others return"), yesFlag()},
-				Action:      p.action(exactly(1), (*call).nodeRemove),
+				Description: "The node does not need to be up: you can remove a failed node without --force as long as a majority of " +
+					"the voters is up. Its sessions are lost, and their users get new sessions on other nodes with their next " +
+					"request. The node can never return with the same identity, but after usher leave --purge the machine can " +
+					"join again with a new one. Removing a node requires a quorum. If there is none, restart the voters or, if " +
+					"most of them are permanently lost, run usher recover on a survivor.",
+				Flags:  []cli.Flag{boolFlag("force", "remove the node even if the cluster would lose its quorum; nothing can then be changed until the other voters return"), yesFlag()},
+				Action: p.action(exactly(1), (*call).nodeRemove),
 			},
 		},
 	}
@@ -86,13 +91,13 @@ func (p *program) nodeCommand() *cli.Command {
 // maxDrain is the longest deadline that the cluster accepts.
 const maxDrain = 30 * 24 * time.Hour
 
-// nodeOrSelf is the argument NODE, or with --self the node that answers.
+// nodeOrSelf returns the NODE argument or, with --self, the ID of the responding node.
 func (c *call) nodeOrSelf() (string, error) {
 	if !c.cli.Bool("self") {
 		return c.arg(0), exactly(1).check(c.cli)
 	}
 	if name := c.arg(0); name != "" {
-		return "", usage("leave out one of them", "NODE (%s) and --self cannot both be given", name)
+		return "", usage("omit one of them", "NODE (%s) and --self cannot both be given", name)
 	}
 	s, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx, api.Stale()) })
 	return string(s.Node.ID), err
@@ -110,7 +115,7 @@ func (c *call) nodeList() error {
 	})
 }
 
-// nodes prints the table of nodes, with a star at the one that answered.
+// nodes prints the table of nodes, and marks the responding node with an asterisk.
 func (o *printer) nodes(all []api.Node) {
 	var rows [][]string
 	for _, n := range all {
@@ -138,7 +143,7 @@ func (o *printer) nodes(all []api.Node) {
 	o.table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "LOAD"}, rows)
 }
 
-// usageText is an engine's load with the signal that determined it, or "" if it is unknown.
+// usageText formats an engine's load and the signal that determined it. It returns "" if the load is unknown.
 func usageText(u api.Usage) string {
 	switch {
 	case u.Signal == "":
@@ -223,7 +228,7 @@ func (o *printer) engines(all []api.Engine) {
 	var rows [][]string
 	for _, e := range all {
 		load := usageText(e.Usage)
-		if load == "" && e.LoadPermille != nil { // an older agent
+		if load == "" && e.LoadPermille != nil { // older agents report only LoadPermille
 			load = percent(*e.LoadPermille)
 		}
 		health := string(e.Health)
@@ -259,7 +264,7 @@ func (c *call) nodeSet() error {
 		u.PublicName = &name
 	}
 	if u == (api.NodeUpdate{}) {
-		return usage("give --weight, --priority, --tags or --public-name", "there is nothing to set")
+		return usage("add --weight, --priority, --tags or --public-name", "there is nothing to set")
 	}
 	n, err := callAPI(c, func(ctx context.Context) (api.Node, error) { return c.api.UpdateNode(ctx, c.arg(0), u) })
 	if err != nil {
@@ -309,24 +314,26 @@ func (c *call) nodeRemove() error {
 	return c.emit(c.cli, n, func(o *printer) {
 		o.line("%s (%s) is removed", n.Name, string(n.ID))
 		o.line("its sessions are lost: their users get new ones on other nodes with their next request")
-		o.line("next: it can never return with this identity; to use the machine again, run there: usher leave --purge, then usher join with a new join token")
+		o.line("next: the node can never return with this identity; to reuse the machine, run usher leave --purge on it, then usher " +
+			"join with a new join token")
 	})
 }
 
-// removalQuestion asks for a removal and names its consequences.
+// removalQuestion returns the confirmation question for removing a node, which states the consequences.
 func removalQuestion(n api.Node, force bool) string {
 	what := "its sessions are already lost"
 	if n.Status == peer.StatusAlive {
-		what = "its " + plural(n.Load.Sessions, "session") + " and its agent end"
+		what = "its " + plural(n.Load.Sessions, "session") + " will end, its agent will stop"
 	}
 	q := fmt.Sprintf("remove node %s (%s, %s) from the cluster permanently: %s, and it can never return with this identity", n.Name, n.ID.Short(), n.Status, what)
 	if force && n.Voter {
-		q += "; with --force even if the remaining servers are not a majority, and then nothing can be changed until the others return"
+		q += "; with --force the cluster may lose its quorum, and then nothing can be changed until the other voters return"
 	}
 	return q
 }
 
-// signInsEnd is what the question before a removal has to add where users sign in. A cluster that cannot tell has none who do.
+// signInsEnd returns a warning that removing a node signs everyone out, for the confirmation question. It returns "" if sign-in is
+// not configured, or if the setting cannot be read.
 func (c *call) signInsEnd() string {
 	if c.cli.Bool("yes") {
 		return ""
@@ -337,20 +344,21 @@ func (c *call) signInsEnd() string {
 	if s.Value == "" {
 		return ""
 	}
-	return "; all users and administrators who are signed in have to sign in again, because it knows the keys"
+	return "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
 }
 
 // withoutQuorum is the next step if a node cannot be removed without a quorum.
 func withoutQuorum(force bool) string {
-	next := "start the missing servers: usher status names them; if most of the servers and their disks are permanently lost: usher recover on a remaining one"
+	next := "start the missing voters, which usher status lists; if most of the voters and their disks are permanently lost, run " +
+		"usher recover on a survivor"
 	if force {
 		next = "--force does not help without a quorum; " + next
 	}
 	return next
 }
 
-// maxSilentPolls is how many polls in a row may pass without an answer from the node, unless gossip
-// reports it as lost.
+// maxSilentPolls is the number of consecutive polls for which a draining node may fail to respond. If gossip reports the node as
+// lost, the wait ends sooner.
 const maxSilentPolls = 15
 
 func (c *call) nodeDrain() error {
@@ -381,7 +389,7 @@ func (c *call) nodeDrain() error {
 	d, began, drained := drainProgress{since: n.Modified}, c.now(), n.Name
 	if after {
 		if d.then = n.StateThen; d.then == "" {
-			return failed("upgrade usher on every node", "%s is draining, but the node that answered does not know --then-standby", n.Name)
+			return failed("upgrade usher on every node", "%s is draining, but the responding node is too old to support --then-standby", n.Name)
 		}
 	}
 	err = c.pollUntil(func(g *progress) (bool, error) {
@@ -399,17 +407,17 @@ func (c *call) nodeDrain() error {
 		return over, err
 	})
 	if err != nil {
-		return unlessInterrupted(err, drained+" goes on draining", "usher node show "+drained+" shows the sessions that are left; usher node activate "+drained+" ends the draining")
+		return unlessInterrupted(err, drained+" is still draining", "usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
 	}
 	is := ""
-	if n.State != peer.StateDraining { // as requested, or because another node has replaced it
+	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it
 		is = ", and is on " + string(n.State) + " now"
 	}
 	return c.emit(c.cli, n, func(o *printer) {
 		o.line("%s is drained after %s: no session is left%s", n.Name, formatDuration(c.now().Sub(began).Round(time.Second)), is)
 		if len(n.Runs) > 0 {
 			o.line("still running: %s", strings.Join(n.Runs, ", "))
-			o.line("next: wait for that, or stop the node anyway: the attempt then fails, and is repeated if the task has attempts left")
+			o.line("next: wait for these runs, or stop the node anyway; they then fail, and are retried if the task has attempts left")
 		}
 	})
 }
@@ -422,13 +430,12 @@ func leftText(sessions int, runs []string) string {
 	return fmt.Sprintf("%s and %s left (%s)", plural(sessions, "session"), plural(len(runs), "run"), strings.Join(runs, ", "))
 }
 
-// drainProgress evaluates one poll after the other. Load reports do not count: they may be older
-// than the drain, or from a lost node. Only the node's own answer counts, given after its door knew
-// of the drain.
+// drainProgress tracks a drain across polls. It trusts only a session count that the draining node itself reported after it learned
+// of the drain. Load reports are ignored, because they may predate the drain or come from a lost node.
 type drainProgress struct {
 	since   uint64     // revision of the drain
 	then    peer.State // the state that follows the drain; "" for none
-	silent  int        // polls in a row without such an answer
+	silent  int        // consecutive polls without such a count
 	overdue bool       // the deadline has passed: runs are no longer waited for
 }
 
@@ -441,27 +448,27 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	case n.Modified > d.since && d.then != "" && n.State == d.then, n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained:
 		return true, "is drained", nil
 	case n.Modified >= d.since && n.State != peer.StateDraining:
-		return false, "", failed("see usher node show "+n.Name, "%s is %s: somebody has changed its state in the meantime", n.Name, n.State)
+		return false, "", failed("see usher node show "+n.Name, "%s is %s: someone else has changed its state", n.Name, n.State)
 	case n.Modified < d.since && late:
-		return false, "", failed("ask another node with --address", "the node that answers is behind: it does not know of the drain of %s", n.Name)
+		return false, "", failed("connect to another node with --address", "the responding node is behind, and has not received the drain of %s", n.Name)
 	case n.Modified < d.since:
-		return false, "is to be drained: the node that answers does not know yet", nil
+		return false, "will be drained: waiting for the responding node to catch up", nil
 	case n.Count == nil && lost:
 		return false, "", failed("start it again, or remove it with usher node remove "+n.Name,
-			"node %s does not answer and is %s; its sessions are lost, unless it is only cut off", n.Name, n.Status)
+			"node %s does not respond and its status is %s; its sessions are lost, unless it is only unreachable", n.Name, n.Status)
 	case n.Count == nil && late:
-		return false, "", failed("look at the agent on that machine, then repeat", "node %s does not answer: it is not known whether it has sessions", n.Name)
+		return false, "", failed("check the agent on that machine, then try again", "node %s does not respond, so it may still have sessions", n.Name)
 	case n.Count == nil:
-		return false, "is draining: it does not answer now", nil
+		return false, "is draining, but not responding", nil
 	case n.Count.Revision < d.since && late:
-		return false, "", failed("see usher node show "+n.Name, "%s is behind: it does not know of its drain and may get new sessions", n.Name)
+		return false, "", failed("see usher node show "+n.Name, "%s is behind: it has not received the drain request, and may still get new sessions", n.Name)
 	case n.Count.Revision < d.since:
-		return false, "is to be drained: it does not know yet", nil
+		return false, "has not started draining yet", nil
 	}
 	d.silent = 0
 	empty := n.Count.Sessions == 0 && (len(n.Runs) == 0 || d.overdue)
 	if d.then != "" && empty {
-		return false, "is drained: the cluster puts it on " + string(d.then), nil
+		return false, "is drained: waiting for the cluster to put it on " + string(d.then), nil
 	}
 	return empty, "is draining: " + leftText(n.Count.Sessions, n.Runs), nil
 }

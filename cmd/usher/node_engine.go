@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// engineID is the engine that NODE and --engine name.
+// engineID returns the ID of the engine that NODE and --engine select.
 func (c *call) engineID() (peer.EngineID, error) {
 	node, err := c.nodeOrSelf()
 	return peer.MakeEngineID(peer.ID(node), c.cli.String("engine")), err
@@ -28,10 +28,10 @@ func (c *call) engineState(set func(context.Context, peer.EngineID, api.StateCha
 	return c.emit(c.cli, e, func(o *printer) { o.line("%s on %s is %s", e.Name, nodeName(e.Node), string(e.State)) })
 }
 
-// engineDrain waits until the engine has no sessions and no reloads left.
+// engineDrain drains one engine, and waits until its sessions and reloads have ended.
 func (c *call) engineDrain() error {
 	if c.cli.IsSet("deadline") || c.cli.Bool("then-standby") {
-		return usage("leave out --engine, or both", "--deadline and --then-standby are for whole nodes")
+		return usage("omit either --engine or these flags", "--deadline and --then-standby apply only to whole nodes")
 	}
 	if c.cli.Bool("detach") {
 		return c.engineState(c.api.DrainEngine)
@@ -52,27 +52,27 @@ func (c *call) engineDrain() error {
 			return false, err
 		}
 		if e.State != peer.StateDraining && e.Modified == 0 {
-			return false, failed("see usher node show "+nodeName(e.Node), "%s is active: somebody has changed its state in the meantime", what)
+			return false, failed("see usher node show "+nodeName(e.Node), "%s is active: someone else has changed its state", what)
 		}
 		g.show("%s is draining: %s, %s", what, leftText(e.Sessions, e.Runs), formatDuration(c.now().Sub(began)))
 		polls++
 		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, nil
 	})
 	if err != nil {
-		return unlessInterrupted(err, what+" goes on draining", "usher node activate "+nodeName(e.Node)+" --engine "+e.Name+" ends it")
+		return unlessInterrupted(err, what+" is still draining", "usher node activate "+nodeName(e.Node)+" --engine "+e.Name+" cancels it")
 	}
 	return c.emit(c.cli, e, func(o *printer) {
 		o.line("%s is drained after %s: no session is left", what, formatDuration(c.now().Sub(began).Round(time.Second)))
 	})
 }
 
-// settledPolls is how often an engine is looked at before no session means that none will come: doors and load reports
-// follow within a second or two.
+// settledPolls is the minimum number of polls before an engine without sessions is considered drained. Doors and load reports take
+// a second or two to reflect the drain.
 const settledPolls = 4
 
 func (c *call) engineSet() error {
 	if !c.cli.IsSet("weight") {
-		return usage("give --weight", "of an engine only the weight can be set")
+		return usage("add --weight", "only the weight can be set for an engine")
 	}
 	weight := c.cli.Int("weight")
 	e, err := callAPI(c, func(ctx context.Context) (api.Engine, error) {

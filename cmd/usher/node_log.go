@@ -37,7 +37,7 @@ func (c *call) nodeDoctor() error {
 		return err
 	}
 	if n := api.Tally(d.Checks)[api.VerdictFailed]; n > 0 {
-		return failed("do what stands behind next: above", "%s failed", plural(n, "check"))
+		return failed("follow the next steps above", "%s failed", plural(n, "check"))
 	}
 	return nil
 }

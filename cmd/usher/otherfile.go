@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/yamlfile"
 )
 
-// otherFile is the error for a file that is no configuration, but one that another command reads and checks;
-// nil if it is neither.
+// otherFile detects that usher validate was given a file meant for another command, and returns an error that names that command.
+// It returns nil if it does not recognize the file.
 func otherFile(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -26,18 +26,18 @@ func otherFile(path string) error {
 	case "tasks":
 		what, next = "tasks", "usher task import "+shellQuote(path)+" --dry-run"
 	case "settings":
-		what, next = "settings of a cluster", "usher setting import "+shellQuote(path)
+		what, next = "cluster settings", "usher setting import "+shellQuote(path)
 	case "license":
 		what, next = "a license", "usher license check "+shellQuote(path)
 	case "xml":
-		what, next = "XML, as the configuration of QlikView's web server is", "usher import qlikview --config "+shellQuote(path)+" --dry-run"
+		what, next = "XML, perhaps from a QlikView web server", "usher import qlikview --config "+shellQuote(path)+" --dry-run"
 	default:
 		return nil
 	}
-	return failed(next+" checks it, and needs a cluster", "%s: this is no configuration of a node, but %s", path, what)
+	return failed(next+" checks such a file, and needs a running cluster", "%s is not a node configuration: it contains %s", path, what)
 }
 
-// firstWord tells files apart by how they begin: by the first key of YAML, or by what it is instead.
+// firstWord classifies a file. It returns "xml", the first key of a YAML file, "license", or "" if the format is unknown.
 func firstWord(file []byte) string {
 	text, err := charset.Decode(file)
 	if err != nil {

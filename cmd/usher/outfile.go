@@ -31,23 +31,24 @@ func (t *progressWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// notRegularFile refuses to replace a device, a pipe or a socket: --force with /dev/null would
-// remove it for the whole machine.
+// notRegularFile returns the error for an output path that is a device, a pipe or a socket. These are never replaced: --force with
+// /dev/null would otherwise remove it for the whole machine.
 func notRegularFile(path string) error {
-	return failed("name an ordinary file", "%s is not an ordinary file: it is not replaced, even with --force", path)
+	return failed("specify a regular file", "%s is not a regular file and cannot be replaced, even with --force", path)
 }
 
 // writeAtomically writes a temporary file that only this user can read, and renames it when it is
 // complete and on disk.
 func writeAtomically(path string, write func(*os.File) error) error {
 	base := filepath.Base(path)
-	f, err := os.CreateTemp(filepath.Dir(path), "."+strings.ToValidUTF8(base[:min(len(base), 200)], "")+"-") // names have at most 255 bytes
+	// file names are limited to 255 bytes
+	f, err := os.CreateTemp(filepath.Dir(path), "."+strings.ToValidUTF8(base[:min(len(base), 200)], "")+"-")
 	if err != nil {
 		var in *fs.PathError
-		if errors.As(err, &in) { // without the temporary name
+		if errors.As(err, &in) { // keep the temporary name out of the message
 			err = in.Err
 		}
-		return failed("make the directory, or name a file elsewhere", "write %s: %w", path, err)
+		return failed("create the directory, or choose another location", "write %s: %w", path, err)
 	}
 	err = write(f)
 	if err == nil {
@@ -57,7 +58,7 @@ func writeAtomically(path string, write func(*os.File) error) error {
 		err = durable.Rename(f.Name(), path)
 	}
 	var in *fs.PathError
-	if errors.As(err, &in) && in.Path == f.Name() { // replace the temporary name
+	if errors.As(err, &in) && in.Path == f.Name() { // report the final name instead of the temporary one
 		err = fmt.Errorf("%s %s: %w", in.Op, path, in.Err)
 	}
 	if err != nil {
@@ -79,16 +80,16 @@ func writePrivateFile(c *cli.Context, path, content string) error {
 		case err != nil:
 			return fmt.Errorf("check output file: %w", err)
 		case info.IsDir():
-			return failed("name a file in it", "%s is a directory", path)
+			return failed("specify a file in that directory", "%s is a directory", path)
 		case !info.Mode().IsRegular():
 			return notRegularFile(path)
 		case !c.Bool("force"):
-			return failed("name another file, or add --force", "%s already exists", path)
+			return failed("choose another file, or add --force", "%s already exists", path)
 		}
 		return nil
 	}
 	if path == "-" {
-		return usage("leave out --out to print it", "--out takes the name of a file")
+		return usage("omit --out to print to standard output", "--out takes the name of a file")
 	}
 	if err := vacant(); err != nil {
 		return err

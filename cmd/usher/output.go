@@ -22,7 +22,7 @@ const (
 	formatCSV   = "csv" // see csvCommands
 )
 
-// emit prints v as JSON, or calls people to print it as text.
+// emit prints a command's result: v with --output json, and otherwise whatever the callback writes to the printer.
 func (p *program) emit(c *cli.Context, v any, people func(*printer)) error {
 	if c.String("output") == formatJSON {
 		return p.emitJSON(v)
@@ -35,19 +35,19 @@ func (p *program) emit(c *cli.Context, v any, people func(*printer)) error {
 	return nil
 }
 
-// emitToken is emit for a new token, whose secret is shown only once. If it cannot be printed, the token is revoked, so that
-// no valid token remains that nobody has.
+// emitToken prints a new token, whose secret is shown only once. If printing fails, it revokes the token, so that no valid token is
+// left that no one has.
 func emitToken[T any](c *call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error), people func(*printer)) error {
 	c.survive(syscall.SIGPIPE)
 	err := c.emit(c.cli, v, people)
 	if err == nil {
 		return nil
 	}
-	const next = "create another token where the output can be written"
+	const next = "create another token with a writable standard output"
 	if _, rerr := callAPI(c, func(ctx context.Context) (T, error) { return revoke(ctx, id) }); rerr != nil {
-		return failed("revoke it, then "+next, "the new token %s cannot be shown and is still valid: %w", id, errors.Join(err, rerr))
+		return failed("revoke it, then "+next, "the new token %s could not be printed and is still valid: %w", id, errors.Join(err, rerr))
 	}
-	return failed(next, "the new token was revoked, because it cannot be shown: %w", err)
+	return failed(next, "the new token was revoked, because it could not be printed: %w", err)
 }
 
 func (p *program) emitJSON(v any) error {
@@ -60,7 +60,7 @@ func (p *program) emitJSON(v any) error {
 	return nil
 }
 
-// emitJSONLine is for streams: one value per line.
+// emitJSONLine prints v as one line of JSON, for commands that stream their output.
 func (p *program) emitJSONLine(v any) error {
 	enc := json.NewEncoder(p.stdout)
 	enc.SetEscapeHTML(false)
@@ -70,8 +70,7 @@ func (p *program) emitJSONLine(v any) error {
 	return nil
 }
 
-// colour reports whether to use colours: on terminals, unless the user disables them
-// (https://no-color.org).
+// colour reports whether to color the output. Only terminals get color, and NO_COLOR disables it (https://no-color.org).
 func (p *program) colour() bool {
 	no, _ := p.env("NO_COLOR")
 	kind, _ := p.env("TERM")
@@ -82,7 +81,7 @@ func (p *program) colour() bool {
 type printer struct {
 	b      strings.Builder
 	colour bool
-	width  int // of the terminal; 0: tables are as wide as they are, with a line for each row
+	width  int // the width at which tables wrap, or 0 for no wrapping
 }
 
 func (o *printer) line(format string, args ...any) {
@@ -107,8 +106,7 @@ func (o *printer) facts(pairs ...string) {
 	}
 }
 
-// table prints rows under a header. Cells are aligned by their visible width, so colours are added
-// last.
+// table prints rows under a header. Cells are aligned by their visible width, so colors are added last.
 func (o *printer) table(head []string, rows [][]string) {
 	if o.width > 0 {
 		rows = folded(head, rows, o.width)
@@ -147,7 +145,7 @@ const (
 	plain  = "\x1b[0m"
 )
 
-// colourWord colours words that describe a state.
+// colourWord colors a word if it names a state.
 func (o *printer) colourWord(word string) string {
 	if !o.colour {
 		return word
@@ -166,7 +164,7 @@ func (o *printer) colourWord(word string) string {
 	return colour + word + plain
 }
 
-// formatDuration is a duration in its two largest units.
+// formatDuration formats d in its two largest units, such as 3h12m.
 func formatDuration(d time.Duration) string {
 	d = max(d, 0)
 	units := []struct {
@@ -188,7 +186,7 @@ func formatDuration(d time.Duration) string {
 	return ""
 }
 
-// relativeTime is how long ago a time was, or how far away it is; "" for never.
+// relativeTime formats t as "5m ago" or "in 5m". It returns "" for the zero time.
 func (p *program) relativeTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -200,10 +198,10 @@ func (p *program) relativeTime(t time.Time) string {
 	return formatDuration(d) + " ago"
 }
 
-// formatTime is a time in UTC, for tables.
+// formatTime formats t in UTC, to the second.
 func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
 
-// bytesText is a size in binary units.
+// bytesText formats a size in binary units.
 func bytesText(n uint64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	v, i := float64(n), 0
@@ -218,7 +216,7 @@ func bytesText(n uint64) string {
 
 func percent(permille int) string { return fmt.Sprintf("%d%%", (permille+5)/10) }
 
-// plural is a number of things.
+// plural formats a count with its noun, as in "1 file" or "2 files".
 func plural(n int, thing string) string {
 	if n == 1 {
 		return "1 " + thing

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-// The last file that root's init writes also belongs to the agent's user.
+// When root runs init, the admin token, which is written last, also belongs to the agent's user.
 func TestAdminTokenIsTheOwners(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")

@@ -9,10 +9,11 @@ import (
 	"github.com/ushercluster/usher/agent/door/branding"
 )
 
-// maxPictureFile is more than any picture may have: whoever names a larger one hears what is possible.
+// maxPictureFile is how many bytes of a logo file are read. It exceeds the size limit for logos, so that validation can report an
+// oversized file.
 const maxPictureFile = 1 << 20
 
-// readLogo is the value of site.logo for a file; "" is none.
+// readLogo converts an image file to a value for site.logo. An empty path yields an empty value.
 func (c *call) readLogo(path string) (string, error) {
 	in := c.stdinReader(c.ctx)
 	switch path {
@@ -22,7 +23,7 @@ func (c *call) readLogo(path string) (string, error) {
 	default:
 		f, err := os.Open(path)
 		if err != nil {
-			return "", failed("name a PNG, JPEG or SVG file", "read a logo: %w", err)
+			return "", failed("specify a PNG, JPEG or SVG file", "read a logo: %w", err)
 		}
 		defer f.Close()
 		in = f
@@ -33,17 +34,17 @@ func (c *call) readLogo(path string) (string, error) {
 	}
 	value, err := branding.ReadLogo(b)
 	if err != nil {
-		return "", failed("use a PNG, JPEG or SVG picture of at most 32 KiB", "%s: %w", path, err)
+		return "", failed("use a PNG, JPEG or SVG image of at most 32 KiB", "%s: %w", path, err)
 	}
 	return value, nil
 }
 
-// settingText is a setting's value for people: a picture is not spelled out.
+// settingText formats a setting's value for display. An image is shown by its size and type.
 func settingText(value string) string {
 	kind, text, ok := strings.Cut(value, ";base64,")
 	kind, picture := strings.CutPrefix(kind, "data:image/")
 	if !ok || !picture {
 		return value
 	}
-	return fmt.Sprintf("a picture of %s (%s)", bytesText(uint64(len(text)*3/4-strings.Count(text, "="))), kind) //nolint:gosec // not negative
+	return fmt.Sprintf("an image of %s (%s)", bytesText(uint64(len(text)*3/4-strings.Count(text, "="))), kind) //nolint:gosec // not negative
 }

@@ -7,15 +7,13 @@ import (
 	"golang.org/x/text/width"
 )
 
-// joiner makes one character of two, such as a family of emoji, or letters of Persian words (with
-// nonJoiner the opposite).
+// The zero-width joiner and non-joiner control whether adjacent characters combine, as in family emoji and Persian words.
 const (
 	joiner    = '\u200D'
 	nonJoiner = '\u200C'
 )
 
-// printable replaces control characters, and signs that change the direction of text, so that other
-// people's names cannot move the cursor or look like something else.
+// printable replaces control characters and text direction marks, so that untrusted text cannot move the cursor or disguise itself.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if isPrintable(r) {
@@ -25,7 +23,7 @@ func printable(s string) string {
 	}, s)
 }
 
-// printableLines is printable, but keeps line ends and tabs.
+// printableLines is like printable, but keeps newlines and tabs.
 func printableLines(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' || isPrintable(r) {
@@ -42,8 +40,8 @@ func isPrintable(r rune) bool {
 	return unicode.IsPrint(r) || unicode.Is(unicode.Zs, r) || r == joiner || r == nonJoiner
 }
 
-// columnsOf is how many columns of a terminal a text takes: accents none, Chinese characters and emoji two,
-// and joined ones as many as one of them.
+// columnsOf returns the width of s in terminal columns. Combining accents take none, Chinese characters and emoji take two, and a
+// joined sequence is as wide as its first character.
 func columnsOf(s string) int {
 	n, last := 0, rune(0)
 	for _, r := range s {

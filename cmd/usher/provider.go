@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-// Kinds of providers beside OpenID Connect. With ldap and local, the door takes passwords.
+// Provider kinds other than OpenID Connect. With ldap and local, users enter their passwords at the door.
 const (
 	ldapKind  = "ldap"
 	localKind = "local"
@@ -23,38 +23,45 @@ const (
 
 func (p *program) providerCommand() *cli.Command {
 	return &cli.Command{
-		Name: "provider", Usage: "manage the providers that sign users in",
+		Name: "provider", Usage: "manage the identity providers that sign users in",
 		Subcommands: []*cli.Command{
 			{
-				Name: "add", Usage: "add a provider by OpenID Connect or SAML, a directory, or the cluster's own users", ArgsUsage: "NAME",
-				Description: "For example:\n  usher provider add corp --issuer https://login.corp.example --client-id usher --secret-file secret.txt --allow group:analysts\n" +
-					"  usher provider add corp --kind ldap --url ldaps://dc1.corp.example --bind-user usher@corp.example --secret-file secret.txt --allow group:analysts\n" +
+				Name: "add", Usage: "add an identity provider: OpenID Connect, SAML, an LDAP directory, or local users", ArgsUsage: "NAME",
+				Description: "For example:\n" +
+					"  usher provider add corp --issuer https://login.corp.example --client-id usher --secret-file secret.txt " +
+					"--allow group:analysts\n" +
+					"  usher provider add corp --kind ldap --url ldaps://dc1.corp.example --bind-user usher@corp.example " +
+					"--secret-file secret.txt --allow group:analysts\n" +
 					"  usher provider add corp --saml https://login.corp.example/metadata.xml --allow group:analysts\n" +
 					"  usher provider add own --kind local\n" +
-					"A directory says itself whether it is Active Directory, and where its users are.",
+					"usher detects whether a directory is Active Directory, and where its users are.",
 				Flags: providerFlags(), Action: p.action(exactly(1), (*call).providerAdd),
 			},
 			{
-				Name: "set", Usage: "change a provider; what is not given stays", ArgsUsage: "NAME",
-				Description: "Users sign in again if others may come in than before, or under other names. What is given with --allow or --scope replaces all that there is.",
-				Flags:       providerFlags(), Action: p.action(exactly(1), (*call).providerSet),
+				Name: "set", Usage: "change a provider; omitted flags keep their values", ArgsUsage: "NAME",
+				Description: "Users must sign in again if the change affects who may sign in or what their user names are. --allow " +
+					"and --scope replace the current lists.",
+				Flags: providerFlags(), Action: p.action(exactly(1), (*call).providerSet),
 			},
 			{Name: "list", Usage: "list the providers", Action: p.action(exactly(0), (*call).providerList)},
 			{Name: "show", Usage: "show one provider", ArgsUsage: "NAME", Action: p.action(exactly(1), (*call).providerShow)},
 			{
-				Name: "remove", Usage: "remove a provider that signs nobody in", ArgsUsage: "NAME",
+				Name: "remove", Usage: "remove a provider that is not in use", ArgsUsage: "NAME",
 				Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).providerRemove),
 			},
 			{
-				Name: "metadata", Usage: "print what a provider by SAML has to know of this cluster", ArgsUsage: "NAME",
-				Description: "Save it in a file, and give that to the provider. Once the provider is in use, the cluster also serves it below sign_in.url, at /usher/sign-in/metadata.",
-				Action:      p.action(exactly(1), (*call).providerMetadata),
+				Name: "metadata", Usage: "print this cluster's SAML metadata", ArgsUsage: "NAME",
+				Description: "Save the metadata to a file and give it to the identity provider. Once the provider is in use, the " +
+					"cluster also serves the metadata under sign_in.url, at /usher/sign-in/metadata.",
+				Action: p.action(exactly(1), (*call).providerMetadata),
 			},
 			{
-				Name: "test", Usage: "ask a provider whether it knows this cluster", ArgsUsage: "NAME",
-				Description: "The node that you ask reads what the provider says of itself, and tries client ID and secret. It signs nobody in. A directory tells each step. With --user it is asked for somebody, and on a terminal you can type their password. " +
-					"For OpenID Connect and SAML it also shows the last sign-in at any node, and fails if that went wrong.",
-				Flags:  []cli.Flag{stringFlag("user", "NAME", "somebody whom a directory should find")},
+				Name: "test", Usage: "test the connection to a provider", ArgsUsage: "NAME",
+				Description: "The responding node fetches the provider's metadata and tests the client ID and secret, without " +
+					"signing anyone in. For a directory, the command reports each step; --user also looks up a user and, on a " +
+					"terminal, lets you test their password. For OpenID Connect and SAML, it also shows the latest sign-in at " +
+					"any node, and fails if that sign-in failed.",
+				Flags:  []cli.Flag{stringFlag("user", "NAME", "user to look up in the directory")},
 				Action: p.action(exactly(1), (*call).providerTest),
 			},
 		},
@@ -63,26 +70,27 @@ func (p *program) providerCommand() *cli.Command {
 
 func providerFlags() []cli.Flag {
 	return []cli.Flag{
-		stringFlag("issuer", "URL", "address of the provider, as its tokens name it; by SAML the entity ID, where the metadata names several"),
-		stringFlag("client-id", "ID", "name by which the provider knows this cluster (default by SAML: the address of its metadata)"),
-		stringFlag("saml", "FILE|URL", "metadata of a provider by SAML; from an address it is read again and again"),
-		stringFlag("secret-file", "FILE", "file with the client's secret, or the password of --bind-user; - is standard input"),
-		repeatedFlag("allow", "WHO", "who may come in: domain:corp.example, group:NAME, or everybody who has an account at the provider"),
-		stringFlag("kind", "KIND", "ldap for a directory, also Active Directory; local for users whom usher user add makes (default: by OpenID Connect)"),
-		repeatedFlag("url", "URL", "server of a directory, such as ldaps://dc1.corp.example; ldap:// has to know StartTLS"),
-		stringFlag("bind-user", "NAME", "account that searches the directory, which should be allowed nothing else"),
-		stringFlag("ca-file", "FILE", "certificates of who signs those of the directory (default: whom the nodes trust)"),
-		stringFlag("keytab", "FILE", "keys of Kerberos, so that browsers in the directory's domain sign in without a password; '' removes them"),
-		boolFlag("keytab-rc4", "take its keys for RC4, too, although that is weak"),
-		stringFlag("base-dn", "DN", "where the directory's users are (default: the directory says so)"),
-		stringFlag("filter", "FILTER", "how a user is found by what they type, such as '(mail={name})'"),
-		repeatedFlag("scope", "SCOPE", "scope to request in addition to openid; it replaces the default (email and profile), so name those too"),
-		stringFlag("name-claim", "CLAIM", "claim that names the user (default: preferred_username); of a directory an attribute (sAMAccountName or uid), and by SAML, too (the NameID)"),
-		stringFlag("groups-claim", "CLAIM", "claim, or attribute by SAML, with the user's groups, such as realm_access.roles; '' for none (default: groups)"),
+		stringFlag("issuer", "URL", "issuer URL, as it appears in the provider's tokens; for SAML, the entity ID if the metadata contains several"),
+		stringFlag("client-id", "ID", "this cluster's client ID at the provider (default for SAML: the URL of the cluster's metadata)"),
+		stringFlag("saml", "FILE|URL", "metadata of a SAML provider; a URL is fetched again periodically"),
+		stringFlag("secret-file", "FILE", "file that contains the client secret, or the password of --bind-user; - is standard input"),
+		repeatedFlag("allow", "WHO", "who may sign in: domain:corp.example, group:NAME, or everybody (all accounts at the provider)"),
+		stringFlag("kind", "KIND", "ldap for a directory, including Active Directory; local for users created with usher user add (default: OpenID Connect)"),
+		repeatedFlag("url", "URL", "LDAP server, such as ldaps://dc1.corp.example; ldap:// requires StartTLS"),
+		stringFlag("bind-user", "NAME", "account for searching the directory; it should have no other permissions"),
+		stringFlag("ca-file", "FILE", "CA certificates for verifying the LDAP server (default: the nodes' system CAs)"),
+		stringFlag("keytab", "FILE", "Kerberos keytab, so that browsers in the directory's domain sign in without a password; '' removes it"),
+		boolFlag("keytab-rc4", "also accept the keytab's RC4 keys, which are weak"),
+		stringFlag("base-dn", "DN", "base DN for user searches (default: detected from the directory)"),
+		stringFlag("filter", "FILTER", "LDAP filter that finds a user by the name that they enter, such as '(mail={name})'"),
+		repeatedFlag("scope", "SCOPE", "scope to request in addition to openid; replaces the defaults (email and profile), so list those too"),
+		stringFlag("name-claim", "CLAIM", "claim or attribute that holds the user name (default: preferred_username; for LDAP "+
+			"sAMAccountName or uid; for SAML the NameID)"),
+		stringFlag("groups-claim", "CLAIM", "claim or SAML attribute that holds the user's groups, such as realm_access.roles; '' for none (default: groups)"),
 	}
 }
 
-// providerChange changes what the command line gives.
+// providerChange updates s with the flags that are set on the command line.
 func (c *call) providerChange(s *api.ProviderChange) error {
 	for name, to := range map[string]*string{
 		"issuer": &s.Issuer, "client-id": &s.ClientID, "name-claim": &s.NameClaim, "groups-claim": &s.GroupsClaim,
@@ -145,13 +153,13 @@ func (c *call) providerAdd() error {
 	name := c.arg(0)
 	switch {
 	case change.Kind == ldapKind && len(change.URLs) == 0:
-		return usage("see the example in usher provider add --help", "a directory needs a --url")
+		return usage("see the example in usher provider add --help", "an LDAP provider needs --url")
 	case change.Kind == samlKind && change.MetadataURL+change.MetadataXML == "":
-		return usage("see the example in usher provider add --help", "a provider by SAML needs its metadata: --saml")
+		return usage("see the example in usher provider add --help", "a SAML provider needs its metadata in --saml")
 	case change.Kind == "" && (change.Issuer == "" || change.ClientID == ""):
-		return usage("see the example in usher provider add --help", "a provider needs an --issuer and a --client-id")
+		return usage("see the example in usher provider add --help", "an OpenID Connect provider needs --issuer and --client-id")
 	case len(change.Allow) == 0 && change.Kind != localKind:
-		return usage("use --allow domain:corp.example, --allow group:NAME, or --allow everybody for all who have an account at the provider", "say who may come in")
+		return usage("use --allow domain:corp.example, --allow group:NAME, or --allow everybody for all who have an account at the provider", "a provider needs --allow, which says who may sign in")
 	}
 	p, err := c.providers().add(name, change)
 	if err != nil {
@@ -175,7 +183,7 @@ func (c *call) providerSet() error {
 
 func (c *call) providerList() error {
 	return printList(c, c.api.Providers, []string{"PROVIDER", "ISSUER", "ALLOWS", "IN USE"}, func(p api.Provider) []string {
-		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL, "the cluster's own users"), strings.Join(p.Allow, ", "), yesNo(p.InUse)}
+		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL, "local users"), strings.Join(p.Allow, ", "), yesNo(p.InUse)}
 	})
 }
 
@@ -186,7 +194,7 @@ func (c *call) providerPrint(p api.Provider) error {
 	if p.Kind == localKind {
 		return c.emit(c.cli, p, func(o *printer) {
 			stale(o)
-			o.facts("provider", p.Name, "in use", yesNo(p.InUse), "has", "the cluster's own users", "changed", c.relativeTime(p.At)+" by "+p.By)
+			o.facts("provider", p.Name, "in use", yesNo(p.InUse), "has", "local users", "changed", c.relativeTime(p.At)+" by "+p.By)
 		})
 	}
 	if p.Kind == ldapKind {
@@ -199,7 +207,7 @@ func (c *call) providerPrint(p api.Provider) error {
 				"searches as", cmp.Or(p.BindName, "nobody"),
 				"password", yesNo(p.HasSecret),
 				"allows", strings.Join(p.Allow, ", "),
-				"users below", cmp.Or(p.BaseDN, "what the directory says"),
+				"users below", cmp.Or(p.BaseDN, "detected from the directory"),
 				"finds them by", cmp.Or(p.Filter, "their user name"),
 				"name from", cmp.Or(p.NameClaim, "sAMAccountName or uid"),
 				"own CA", yesNo(p.CA != ""),
@@ -216,7 +224,7 @@ func (c *call) providerPrint(p api.Provider) error {
 				"provider", p.Name,
 				"in use", yesNo(p.InUse),
 				"metadata", cmp.Or(p.MetadataURL, "from a file"),
-				"entity ID", cmp.Or(p.Issuer, "what the metadata says"),
+				"entity ID", cmp.Or(p.Issuer, "taken from the metadata"),
 				"allows", strings.Join(p.Allow, ", "),
 				"name from", cmp.Or(p.NameClaim, "NameID"),
 				"groups from", cmp.Or(p.GroupsClaim, "no attribute"),
@@ -276,7 +284,7 @@ func (c *call) providerTest() error {
 		password := ""
 		if c.program.terminal.in {
 			var err error
-			if password, err = c.program.askSecret(c.ctx, "password of "+user+" (empty: only look)"); err != nil {
+			if password, err = c.program.askSecret(c.ctx, "password of "+user+" (leave empty to only look up the user)"); err != nil {
 				return err
 			}
 		}
@@ -288,11 +296,11 @@ func (c *call) providerTest() error {
 	if err != nil {
 		return err
 	}
-	if t.OK || len(t.Steps)+len(t.HostProblems) > 0 { // what was found, also where it came to nothing in the end
+	if t.OK || len(t.Steps)+len(t.HostProblems) > 0 { // print the findings even if the test failed
 		err = c.emit(c.cli, t, func(o *printer) {
 			if t.OK && t.Callback != "" {
-				o.line("provider %s answers as it should", c.arg(0))
-				o.line("it must also know this address, to which it sends users back: %s", t.Callback)
+				o.line("provider %s responds correctly", c.arg(0))
+				o.line("make sure that this redirect URI is registered with the provider: %s", t.Callback)
 			}
 			for _, step := range t.Steps {
 				o.line("%s", step)
@@ -303,7 +311,7 @@ func (c *call) providerTest() error {
 		})
 	}
 	if err == nil && !t.OK {
-		return failed("usher provider show "+c.arg(0)+" lists what this cluster knows of it", "%s", t.Problem)
+		return failed("usher provider show "+c.arg(0)+" shows the provider's configuration", "%s", t.Problem)
 	}
 	return err
 }

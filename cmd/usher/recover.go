@@ -16,12 +16,12 @@ import (
 
 func (p *program) recoverCommand() *cli.Command {
 	return &cli.Command{
-		Name: "recover", Usage: "make this server a cluster of one, after the majority was lost permanently",
-		Description: `For when most servers' disks are lost, so that the cluster cannot agree on anything. Run it on one survivor, the one whose state is newest, with its agent stopped. It shows the state of this server and who else answers, makes a copy of the state, and makes this server a cluster of one. All other nodes are permanently removed: to use their machines again, run usher leave --purge there and join again.
+		Name: "recover", Usage: "rebuild the cluster from this node after most voters are permanently lost",
+		Description: `Use this when the disks of most voters are lost, so that the cluster cannot regain a quorum. Run it on the survivor with the newest state, while its agent is stopped. It shows this node's state and which other nodes respond, backs up the state, and turns this node into a single-node cluster. All other nodes are permanently removed. To reuse their machines, run usher leave --purge on them and join again.
 
-Acknowledged changes are on the disks of a majority; those that never reached this server are lost. The command refuses if a majority answers without this node (then use usher node remove for the lost nodes), if another survivor that answers has a longer log, or if another one has already been recovered. Stop the other survivors, or keep them from starting, until this one runs: otherwise two of them could continue as the old cluster.`,
+Acknowledged changes are stored on a majority of the voters; any that never reached this node are lost. The command refuses to run if a majority responds without this node (use usher node remove for the lost nodes instead), if another responding survivor has a longer log, or if another one has already been recovered. Keep the other survivors stopped until this node is running. Otherwise two of them could continue as the old cluster.`,
 		Flags: append([]cli.Flag{
-			&cli.StringSliceFlag{Name: "ignore", Usage: "`NODE` that does not count as answering, because something else has its address or its disk cannot be trusted; may be repeated"},
+			&cli.StringSliceFlag{Name: "ignore", Usage: "`NODE` treat this node as lost, because another machine has its address or its disk cannot be trusted; may be repeated"},
 			yesFlag(),
 		}, configFlags("data-dir")...),
 		Action: p.recoverRun,
@@ -49,7 +49,7 @@ type otherServer struct {
 	Voter    bool   `json:"voter"`
 	Answers  bool   `json:"answers"`
 	Revision uint64 `json:"revision,omitempty"`
-	// Where its log ends.
+	// The position of the last entry in the node's Raft log.
 	LastIndex uint64 `json:"last_index,omitempty"`
 	LastTerm  uint64 `json:"last_term,omitempty"`
 	Error     string `json:"error,omitempty"`
@@ -65,14 +65,14 @@ func (p *program) recoverRun(c *cli.Context) error {
 	}
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
-	fmt.Fprintln(p.stderr, "reading this server's log and asking the others ...")
+	fmt.Fprintln(p.stderr, "reading this node's log and contacting the other nodes ...")
 	r, err := p.machine.Recover(ctx, cfg, setup.RecoverOptions{
 		Now: p.now, By: p.user(), Ignore: c.StringSlice("ignore"),
 		Confirm: func(r setup.Recovery) error {
 			before := &printer{}
 			before.recovery(p, r)
 			fmt.Fprint(p.stderr, before.b.String())
-			return p.confirm(ctx, c, "make %s a cluster of one and remove %s permanently", r.Node, plural(len(r.Others), "other server"))
+			return p.confirm(ctx, c, "make %s a single-node cluster and remove %s permanently", r.Node, plural(len(r.Others), "other node"))
 		},
 	})
 	if err != nil {
@@ -84,9 +84,10 @@ func (p *program) recoverRun(c *cli.Context) error {
 		})
 	}
 	return p.emit(c, answerOf(r), func(o *printer) {
-		o.line("%s is a cluster of one", r.Node)
+		o.line("%s is now a single-node cluster", r.Node)
 		o.facts("state as it was found", r.Backup)
-		o.line("\nnext: start the agent with %s; on every machine that should rejoin: usher leave --purge, and join with a token of usher join-token create", p.startCommand(c))
+		o.line("\nnext: start the agent with %s; on every machine that should rejoin, run usher leave --purge and join with a token "+
+			"from usher join-token create", p.startCommand(c))
 	})
 }
 
@@ -126,9 +127,9 @@ func (o *printer) recovery(p *program, r setup.Recovery) {
 	}
 	o.line("")
 	o.table([]string{"OTHER SERVER", "ADDRESS", "ROLE", "ANSWERS", "SEEN"}, rows)
-	o.line("\nWhat was acknowledged after revision %d, and came only to servers that are lost, is lost.", r.Revision)
+	o.line("\nAcknowledged changes after revision %d are lost if they reached only the lost nodes.", r.Revision)
 	if r.Voters == 1 {
-		o.line("This server is already the only voter: it can lead alone, so there may be nothing to recover.")
+		o.line("This node is already the only voter and can run alone, so there may be nothing to recover.")
 	}
 }
 
@@ -142,14 +143,15 @@ func yesNo(b bool) string {
 func (p *program) recoverFailure(dir string, r setup.Recovery, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && r.Node == "", errors.Is(err, pki.ErrNoIdentity):
-		return permanent("name the agent's own directory with --data-dir, or its configuration with --config", "%s: %w", dir, err)
+		return permanent("specify the agent's directory with --data-dir, or its configuration with --config", "%s: %w", dir, err)
 	case isLocked(err):
 		return failed("stop the agent on this machine first", "%w", err)
 	case errors.Is(err, setup.ErrQuorumAnswers):
 		who := &printer{}
 		who.recovery(p, r)
 		fmt.Fprint(p.stderr, who.b.String())
-		return permanent("the cluster is not lost: start this agent, and remove lost nodes with usher node remove NODE; if something else has a lost server's address, name that server with --ignore", "%w", err)
+		return permanent("the cluster is not lost: start this agent, and remove lost nodes with usher node remove NODE; if another "+
+			"machine has a lost node's address, exclude that node with --ignore", "%w", err)
 	case errors.Is(err, setup.ErrNoOther):
 		var names []string
 		for _, s := range r.Others {
@@ -157,16 +159,17 @@ func (p *program) recoverFailure(dir string, r setup.Recovery, err error) error 
 		}
 		return usage("--ignore takes one of: "+strings.Join(names, ", "), "%w", err)
 	case errors.Is(err, setup.ErrNewerSurvivor):
-		return permanent("recover on that server, with its agent stopped; if its disk cannot be trusted, name it with --ignore", "%w", err)
+		return permanent("run usher recover on that node, with its agent stopped; if its disk cannot be trusted, exclude it with --ignore", "%w", err)
 	case errors.Is(err, setup.ErrDisowned):
-		return permanent("usher leave --purge clears the data directory, so that this machine can join there; if that other cluster is the wrong one, name it with --ignore", "%w", err)
+		return permanent("run usher leave --purge so that this machine can join the recovered cluster; if that cluster is the wrong "+
+			"one, exclude its node with --ignore", "%w", err)
 	case isDamaged(err):
 		return permanent("recover on another survivor, or restore a snapshot: usher snapshot restore FILE", "%w", err)
 	}
 	return err
 }
 
-// user is the name of the user who runs the command, for the audit.
+// user returns the name of the user who runs the command, for the audit log.
 func (p *program) user() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username

@@ -25,9 +25,9 @@ import (
 
 var release = flag.Bool("release", false, "add what is new to testdata/released: before a release, never to make a test pass")
 
-// TestReleased compares what programs, scripts and dashboards rely on with what was released: more
-// may come, but nothing may go or change. Help and descriptions are for people, and not part of it.
-// An indented line belongs to the one above that is not.
+// TestReleased compares the interfaces that programs, scripts and dashboards rely on with the released ones. Additions are allowed,
+// but removals and changes are not. Help texts and descriptions are not covered. In the golden files, an indented line belongs to
+// the nearest unindented line above it.
 func TestReleased(t *testing.T) {
 	for name, now := range map[string]func(*testing.T) []string{
 		"commands": releasedCommands, "output": releasedOutput, "api": releasedAPI, "metrics": releasedMetrics, "config": releasedConfig, "codes": releasedCodes, "license": releasedLicense,
@@ -65,7 +65,7 @@ func TestReleased(t *testing.T) {
 // optionalLast matches a command with an optional last argument, which a released command may gain.
 var optionalLast = regexp.MustCompile(`^(usher [^\n]*) \[[A-Z]+\](\n|$)`)
 
-// withOptional is a line about a command whose argument need not be there any more.
+// withOptional rewrites a command's line so that its last argument is optional.
 func withOptional(line string) string {
 	command, rest, _ := strings.Cut(line, "\n")
 	if at := strings.LastIndexByte(command, ' '); at >= 0 {
@@ -74,7 +74,7 @@ func withOptional(line string) string {
 	return strings.TrimSuffix(command+"\n"+rest, "\n")
 }
 
-// isNeeded reports whether a request without a field is refused. The items of a list are needed only if the list is.
+// isNeeded reports whether a request is rejected without the field. The fields of list items are required only if the list is.
 func isNeeded(all map[string]bool, group, field string) bool {
 	name, ok := strings.CutPrefix(field, "  takes ")
 	if !ok || !strings.HasSuffix(field, " required") {
@@ -93,7 +93,7 @@ func isNeeded(all map[string]bool, group, field string) bool {
 	return true
 }
 
-// whole puts the line that an indented one belongs to in front of it.
+// whole returns the lines as a set, with each indented line prefixed by the line that it belongs to.
 func whole(lines []string) map[string]bool {
 	out, group := map[string]bool{}, ""
 	for _, line := range lines {
@@ -123,7 +123,7 @@ func write(t *testing.T, path string, lines map[string]bool) {
 	}
 }
 
-// releasedCommands are the commands with what they take, and their flags with types and defaults.
+// releasedCommands lists the commands with their arguments, and their flags with types and defaults.
 func releasedCommands(t *testing.T) []string {
 	p := newFixture(t).program
 	out := []string{"usher"}
@@ -150,8 +150,7 @@ func releasedCommands(t *testing.T) []string {
 	return out
 }
 
-// releasedOutput is what commands print with --output json: the fields that the golden files of
-// this package hold, by command.
+// releasedOutput lists the fields of each command's JSON output, as found in this package's golden files.
 func releasedOutput(t *testing.T) []string {
 	all := newFixture(t).commands()
 	var out []string
@@ -192,7 +191,7 @@ func releasedOutput(t *testing.T) []string {
 	return out
 }
 
-// values are the fields of a JSON document with their types.
+// values lists the fields of a JSON document with their types.
 func values(name string, v any) []string {
 	var out []string
 	switch v := v.(type) {
@@ -211,9 +210,10 @@ func values(name string, v any) []string {
 	return out
 }
 
-// releasedAPI are the routes with all that they take and give.
+// releasedAPI lists the API routes with their parameters, request fields and response fields.
 func releasedAPI(t *testing.T) []string {
-	b, err := os.ReadFile(filepath.Join("..", "..", "agent", "admin", "testdata", "openapi.json")) // which is compared with the code there
+	// a test in that package keeps this file up to date
+	b, err := os.ReadFile(filepath.Join("..", "..", "agent", "admin", "testdata", "openapi.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func releasedAPI(t *testing.T) []string {
 			}
 			out = append(out, doc.fields("  takes ", op.RequestBody.Content, op.RequestBody.Required)...)
 			for status, answer := range op.Responses {
-				if out = append(out, "  gives "+status); status != "default" { // which is a Problem everywhere
+				if out = append(out, "  gives "+status); status != "default" { // the default response is always a Problem
 					out = append(out, doc.fields("  gives ", answer.Content, true)...)
 				}
 			}
@@ -242,7 +242,7 @@ func releasedAPI(t *testing.T) []string {
 	return out
 }
 
-// document is as much of an OpenAPI document as programs depend on.
+// document holds the parts of an OpenAPI document that programs depend on.
 type document struct {
 	Paths map[string]map[string]struct {
 		Role        string `json:"x-usher-role"`
@@ -290,7 +290,7 @@ func (d *document) fields(indent string, bodies contentTypes, required bool) []s
 	return out
 }
 
-// field is a line for a value and one for each that is in it; a schema that is in itself ends at some depth.
+// field returns one line for a value and one for each nested value. A depth limit ends recursive schemas.
 func (d *document) field(name string, s schema, required bool, depth int) []string {
 	if s.Ref != "" {
 		s = d.Components.Schemas[base(s.Ref)]
@@ -329,9 +329,9 @@ func need(required bool) string {
 
 var metricRow = regexp.MustCompile("(?m)^\\| `(usher_[a-z_0-9]+)` \\| ([a-z]+) \\| ([^|]*) \\|")
 
-// releasedMetrics are their names, types and labels.
+// releasedMetrics lists the metrics with their types and labels.
 func releasedMetrics(t *testing.T) []string {
-	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "metrics.md")) // which is compared with the code
+	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "metrics.md")) // another test keeps this file up to date
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -342,7 +342,7 @@ func releasedMetrics(t *testing.T) []string {
 	return out
 }
 
-// releasedConfig are the keys of the configuration file, with their flags, variables and defaults.
+// releasedConfig lists the configuration keys with their flags, environment variables and defaults.
 func releasedConfig(*testing.T) []string {
 	defaults := config.Defaults(config.Facts{})
 	var out []string
@@ -352,7 +352,7 @@ func releasedConfig(*testing.T) []string {
 	return out
 }
 
-// releasedCodes are the exit codes, and the codes of errors with the exit codes that they become.
+// releasedCodes lists the exit codes, and the exit code for each API error code.
 func releasedCodes(*testing.T) []string {
 	var out []string
 	for name, code := range map[string]int{
@@ -371,7 +371,7 @@ func releasedCodes(*testing.T) []string {
 	return out
 }
 
-// releasedLicense are the tags of license files that count something.
+// releasedLicense lists the license file tags that define a limit.
 func releasedLicense(*testing.T) []string {
 	var out []string
 	for tag, kind := range license.Defaults() {

@@ -24,11 +24,10 @@ import (
 
 const (
 	reloadsAtOnce = 10
-	reloadedRows  = 400_000 // a second of one core, so that none of the reloads ends before all have begun
+	reloadedRows  = 400_000 // takes a second of CPU time, so that no reload ends before all have started
 )
 
-// reloadTest has three agents, each with an engine in its own process, which outlives the agent and
-// keeps counting.
+// reloadTest has three agents. Each one's engine is a separate process, so its reload counters survive when the agent is killed.
 type reloadTest struct {
 	*cluster.Cluster
 	engines []string // URLs
@@ -36,7 +35,7 @@ type reloadTest struct {
 
 func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "r") // short: a socket's name has 107 bytes
+	dir, err := os.MkdirTemp("", "r") // a short name, because socket paths are limited to 107 bytes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +53,7 @@ func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 	for i, addr := range free {
 		r.openEngine(t, self, dir, fmt.Sprintf("engine-%d", i+1), addr)
 	}
-	patient := []string{"--election-timeout", "2s"} // the reloads take all processors
+	patient := []string{"--election-timeout", "2s"} // the reloads keep all CPUs busy
 	if r.Cluster, err = cluster.Open(ctx, cluster.Config{Binary: self, Dir: dir, Nodes: 3, Engines: r.engines, Flags: patient}); err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +65,7 @@ func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 	return r
 }
 
-// openEngine returns when the engine listens.
+// openEngine starts an engine and waits until it is listening.
 func (r *reloadTest) openEngine(t *testing.T, self, dir, name, addr string) {
 	t.Helper()
 	p := &cluster.Process{Name: name, Args: []string{self, "engine", "--documents", dir, "--listen", addr}, Log: filepath.Join(dir, name+".log")}
@@ -85,7 +84,7 @@ func (r *reloadTest) openEngine(t *testing.T, self, dir, name, addr string) {
 	r.engines = append(r.engines, "http://"+addr)
 }
 
-// writeLarge makes the documents: one file under ten names.
+// writeLarge creates ten documents with the same large content.
 func writeLarge(t *testing.T, dir string) {
 	t.Helper()
 	first := filepath.Join(dir, "large-0.csv")
@@ -111,11 +110,11 @@ func writeLarge(t *testing.T, dir string) {
 	}
 }
 
-// TestReloadsWhileTheCentralNodeIsKilled: ten tasks come due at the same moment on three nodes. When all ten
-// engines' reloads have begun and none has ended, the central node, which runs some of them, is killed with -9.
+// TestReloadsWhileTheCentralNodeIsKilled runs ten tasks that are due at the same moment on three nodes. While all ten reloads are
+// in progress, it kills the central node, which is running some of them, with SIGKILL.
 //
-// Each due time ends in one record, succeeded, and what the engines counted is what the records say: no
-// attempt was begun twice, and none that nobody knows of.
+// Each task must end with exactly one successful run, and the engines' counters must match the history: no attempt started twice,
+// and none went unrecorded.
 func TestReloadsWhileTheCentralNodeIsKilled(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes, and waits 45 seconds for a lease to expire")
 	t.Setenv(stubEnv, "real")
@@ -164,7 +163,7 @@ func (r *reloadTest) killCentral(t *testing.T, back bool) {
 		t.Errorf("how often the engines began each attempt (-by the records +by their counters):\n%s", diff)
 	}
 	for i, a := range r.Agents {
-		if i != central { // which has begun to count anew, if it is there
+		if i != central { // the killed node is either down or has reset its counters
 			checkCalls(ctx, t, a, all)
 		}
 	}
@@ -203,7 +202,7 @@ func (r *reloadTest) comeDue(ctx context.Context, t *testing.T, client *api.Clie
 	if _, err := client.SetSetting(ctx, "scheduler.parallel", strconv.Itoa(reloadsAtOnce)); err != nil {
 		t.Fatal(err)
 	}
-	due := time.Now().Add(10 * time.Second) // a task that is stored after that first runs tomorrow
+	due := time.Now().Add(10 * time.Second) // a task stored after this time would first run tomorrow
 	for i := range reloadsAtOnce {
 		name := fmt.Sprintf("large-%d", i)
 		if _, err := client.PutTask(ctx, name, api.TaskSpec{Document: name, Every: api.Duration(24 * time.Hour), Start: due}); err != nil {
@@ -212,15 +211,15 @@ func (r *reloadTest) comeDue(ctx context.Context, t *testing.T, client *api.Clie
 	}
 }
 
-// begun is how often each attempt was begun, and how often it got to its end.
+// begun counts how often each attempt started and how often it completed.
 type begun map[string]builtin.Reloads
 
 func attemptName(task string, due time.Time, attempt int, fence uint64) string {
 	return fmt.Sprintf("%s@%s attempt %d fence %d", task, due.UTC().Format(time.RFC3339Nano), attempt, fence)
 }
 
-// recorded is what the engines must have counted, by the records of tasks that were due once: each attempt
-// was begun once, and the last one of each task got to its end, after the node was killed.
+// recorded derives the expected engine counters from the history of tasks that were due once: every attempt started once, and each
+// task's last attempt completed after the node was killed.
 func recorded(t *testing.T, all []api.Occurrence, killed time.Time) begun {
 	t.Helper()
 	if len(all) != reloadsAtOnce {
@@ -243,7 +242,7 @@ func recorded(t *testing.T, all []api.Occurrence, killed time.Time) begun {
 	return out
 }
 
-// begun asks the engines.
+// begun fetches the counters from the engines.
 func (r *reloadTest) begun(ctx context.Context, t *testing.T) begun {
 	t.Helper()
 	out := begun{}

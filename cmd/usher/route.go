@@ -13,14 +13,15 @@ import (
 
 func (p *program) routeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "route", Usage: "show where sessions go",
+		Name: "route", Usage: "explain where sessions are placed",
 		Subcommands: []*cli.Command{{
-			Name: "explain", Usage: "show where a session would go: every node, and why it is in, out or chosen",
-			Description: "Asks the door of the node that answers; no session is opened. With --session it shows where that session is, and why it stays or moves.",
+			Name: "explain", Usage: "show where a session would be placed, and why each node is eligible, excluded or chosen",
+			Description: "Queries the responding node's door without opening a session. With --session, it shows where that session " +
+				"is, and why it stays or moves.",
 			Flags: append([]cli.Flag{
-				stringFlag("session", "ID", "an open session: its ID, or the beginning of it"),
-				stringFlag("host", "HOST", "host of the request: it tells the application"),
-				repeatedFlag("group", "GROUP", "group of the user, where the application has grants"),
+				stringFlag("session", "ID", "ID of an open session, or a prefix of the ID"),
+				stringFlag("host", "HOST", "host name of the request, which selects the application"),
+				repeatedFlag("group", "GROUP", "group of the user, for applications with grants"),
 			}, requestFlags()...),
 			Action: p.action(exactly(0), (*call).routeExplain),
 		}},
@@ -72,7 +73,7 @@ func routeRow(e api.RouteEngine) []string {
 	}
 }
 
-// requestFlags describe a hypothetical request.
+// requestFlags returns the flags that describe a hypothetical request.
 func requestFlags() []cli.Flag {
 	return []cli.Flag{
 		stringFlag("document", "DOCUMENT", "key of the requested document"),

@@ -17,7 +17,7 @@ const maxPriority = 1_000_000
 
 func (p *program) ruleCommand() *cli.Command {
 	return &cli.Command{
-		Name: "rule", Usage: "control where sessions may go and tasks may run",
+		Name: "rule", Usage: "control where sessions are placed and where tasks run",
 		Description: "See docs/rules.md for the syntax of conditions.",
 		Subcommands: []*cli.Command{
 			{
@@ -25,24 +25,24 @@ func (p *program) ruleCommand() *cli.Command {
 				Description: "For example:\n  usher rule add --resource 'App_*' --condition 'node.is_central == false'\n  usher rule add batch --action run --resource 'nightly*' --condition \"'batch' in node.tags\"\nWithout NAME the rule is named after its resource.",
 				Flags: []cli.Flag{
 					stringFlag("action", "ACTION", "open: which engines may take new sessions; run: which nodes may run tasks (default open)"),
-					withDefault(stringFlag("resource", "PATTERN", "documents, or with --action run names of tasks, to which it applies, with * and ?"), "*"),
-					stringFlag("condition", "EXPRESSION", "what must hold for an engine or a node, such as \"'fast' in node.tags\""),
+					withDefault(stringFlag("resource", "PATTERN", "documents that the rule applies to, or task names with --action run; * and ? are wildcards"), "*"),
+					stringFlag("condition", "EXPRESSION", "condition that an engine or node must meet, such as \"'fast' in node.tags\""),
 					inRange(intFlag("priority", "if several rules apply, those with the lowest number decide (default 100)"), 0, maxPriority),
-					stringFlag("comment", "TEXT", "reason, for the record"),
+					stringFlag("comment", "TEXT", "reason to record with the change"),
 					boolFlag("replace", "change the rule if it exists"),
 					yesFlag(),
 				},
 				Action: p.action(between(0, 1), (*call).ruleAdd),
 			},
-			{Name: "list", Usage: "list the rules, those that decide first at the top", Action: p.action(exactly(0), (*call).ruleList)},
+			{Name: "list", Usage: "list the rules in order of precedence", Action: p.action(exactly(0), (*call).ruleList)},
 			{Name: "show", Usage: "show one rule", ArgsUsage: "NAME", Action: p.action(exactly(1), (*call).ruleShow)},
 			{
 				Name: "test", Usage: "show which engines a rule allows, or which nodes may run a task; nothing is changed", ArgsUsage: "[NAME]",
 				Description: "Give the NAME of a rule, or the --condition of a new one. With only --action run and a --task, all existing rules are tested. Exit code 1 if nothing is allowed.",
 				Flags: append([]cli.Flag{
 					stringFlag("action", "ACTION", "without NAME: open or run, as in usher rule add (default open)"),
-					stringFlag("resource", "PATTERN", "with --condition: documents or tasks to which it applies (default *)"),
-					stringFlag("condition", "EXPRESSION", "what must hold for an engine or a node"),
+					stringFlag("resource", "PATTERN", "with --condition: documents or tasks that the rule applies to (default *)"),
+					stringFlag("condition", "EXPRESSION", "condition that an engine or node must meet"),
 					stringFlag("task", "TASK", "name of the task, for rules with the action run"),
 				}, requestFlags()...),
 				Action: p.action(between(0, 1), (*call).ruleTest),
@@ -62,7 +62,7 @@ func (c *call) ruleAdd() error {
 		Action: c.cli.String("action"), Resource: c.cli.String("resource"), Condition: c.cli.String("condition"), Comment: c.cli.String("comment"),
 	}
 	if strings.TrimSpace(spec.Condition) == "" {
-		return usage("give --condition, such as 'node.is_central == false'", "a rule needs a condition")
+		return usage("add --condition, such as 'node.is_central == false'", "a rule needs a condition")
 	}
 	if c.cli.IsSet("priority") {
 		n := c.cli.Int("priority")
@@ -144,11 +144,11 @@ func (c *call) ruleTest() error {
 	}
 	switch {
 	case t.Name != "" && t.Action+t.Resource+t.Condition != "":
-		return usage("leave one of them out", "NAME stands for a stored rule, --condition for another")
+		return usage("omit one of them", "NAME selects a stored rule, so it cannot be combined with --condition, --resource or --action")
 	case t.InForce() && t.Action == api.RuleRuns && t.Task == "":
-		return usage("give a --task to test all rules, the NAME of a rule, or --condition", "there is nothing to test")
+		return usage("specify the NAME of a rule, a --condition, or a --task to test against all rules", "there is nothing to test")
 	case t.InForce() && t.Action != api.RuleRuns:
-		return usage("usher rule list shows the names", "give the NAME of a rule, or --condition")
+		return usage("usher rule list shows the names", "specify the NAME of a rule, or --condition")
 	}
 	a, err := callAPI(c, func(ctx context.Context) (api.RuleTested, error) { return c.api.TestRule(ctx, t) })
 	if err != nil {
@@ -214,7 +214,7 @@ func (c *call) ruleRemove() error {
 	return c.emit(c.cli, r, func(o *printer) { o.line("rule %s is removed", r.Name) })
 }
 
-// sortRules puts the rules that decide first at the top.
+// sortRules sorts rules by precedence, lowest priority number first.
 func sortRules(all []api.Rule) {
 	slices.SortStableFunc(all, func(a, b api.Rule) int { return cmp.Compare(a.Priority, b.Priority) })
 }

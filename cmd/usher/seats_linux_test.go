@@ -22,7 +22,7 @@ const (
 	seatsUsers = 200
 )
 
-// seatUser is a user who wants a session, and the outcome.
+// seatUser is a user who requests a session. It records the outcome.
 type seatUser struct {
 	name    string
 	cookies []*http.Cookie
@@ -30,7 +30,7 @@ type seatUser struct {
 	page    string
 }
 
-// come tries the doors in turn until one answers, like a browser whose server died.
+// come tries the doors in turn until one responds, as a browser would after a node has failed.
 func (a *seatUser) come(ctx context.Context, doors []string) error {
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	var last error
@@ -67,10 +67,10 @@ func (a *seatUser) ask(client *http.Client, req *http.Request) error {
 	return nil
 }
 
-// openSeats starts three agents, each the whole program with an engine, that share the seats.
+// openSeats starts a cluster of three real agents, each with an engine, that share the license's seats.
 func openSeats(ctx context.Context, t *testing.T) *cluster.Cluster {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "s") // short: a socket's name has 107 bytes
+	dir, err := os.MkdirTemp("", "s") // a short name, because socket paths are limited to 107 bytes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,12 +96,12 @@ func openSeats(ctx context.Context, t *testing.T) *cluster.Cluster {
 	return u
 }
 
-// TestSeatsWhileTheCentralNodeIsKilled: 200 users come to three doors for 20 seats, half of them at once.
-// When so many are in, the central node is killed with -9, and the other half comes.
+// TestSeatsWhileTheCentralNodeIsKilled has 200 users compete for 20 seats at three doors. Half of them arrive at once. When a given
+// number have been admitted, the central node is killed with SIGKILL, and the other half arrive.
 //
-// With all seats taken by then, exactly 20 get in, and 180 are told why not. Before that, an answer may die
-// on its way, and its seat stays for some minutes with a session that nobody knows: then there may be
-// fewer, never more, and whoever is in has a seat.
+// If all seats were taken before the kill, exactly 20 users are admitted and 180 are told why they were not. If the kill comes
+// earlier, a response may be lost, and its seat stays with an orphaned session for a few minutes. Then fewer users may be admitted,
+// but never more, and every admitted user has a seat.
 func TestSeatsWhileTheCentralNodeIsKilled(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes")
 	testtier.SkipUnderRace(t, "the agents are so slow that users give up waiting for their seats")
@@ -155,8 +155,8 @@ func killAtSeat(t *testing.T, in int) {
 	checkSeats(ctx, t, u.Agents[(central+1)%3].Client, got)
 }
 
-// returning requests again for those who got in, and returns their names. The others were refused
-// for lack of seats.
+// returning sends another request for each admitted user, and returns their names. The other users must have been denied for lack
+// of seats.
 func returning(ctx context.Context, t *testing.T, users []*seatUser, live []string) []string {
 	t.Helper()
 	var in []string
@@ -176,7 +176,7 @@ func returning(ctx context.Context, t *testing.T, users []*seatUser, live []stri
 	return in
 }
 
-// checkSeats asks the cluster who has a seat.
+// checkSeats compares the cluster's seats with the admitted users.
 func checkSeats(ctx context.Context, t *testing.T, client *api.Client, in []string) {
 	t.Helper()
 	taken, err := client.Seats(ctx, api.SeatFilter{})

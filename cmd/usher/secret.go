@@ -12,18 +12,20 @@ import (
 
 func (p *program) secretCommand() *cli.Command {
 	return &cli.Command{
-		Name: "secret", Usage: "manage the secrets that tasks send",
+		Name: "secret", Usage: "manage the secrets that tasks send in HTTP headers",
 		Subcommands: []*cli.Command{
 			{
 				Name: "set", Usage: "set a secret", ArgsUsage: "NAME",
-				Description: "The value is the file's only line. The cluster keeps it encrypted and never shows it; a task sends it in place of ${secret:NAME} in a header:\n" +
-					"  usher secret set hook --file token.txt\n  usher task add tell --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' --trigger 'after nightly failed'",
+				Description: "The file must contain the value as a single line. The cluster stores it encrypted and never shows it. " +
+					"A task substitutes it for ${secret:NAME} in a header:\n  usher secret set hook --file token.txt\n" +
+					"  usher task add notify --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' " +
+					"--trigger 'after nightly failed'",
 				Flags:  []cli.Flag{stringFlag("file", "FILE", "file with the value; - is standard input")},
 				Action: p.action(exactly(1), (*call).secretSet),
 			},
 			{Name: "list", Usage: "list the secrets, without their values", Action: p.action(exactly(0), (*call).secretList)},
 			{
-				Name: "remove", Usage: "delete a secret that no task sends", ArgsUsage: "NAME",
+				Name: "remove", Usage: "delete a secret that no task uses", ArgsUsage: "NAME",
 				Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).secretRemove),
 			},
 		},
@@ -33,7 +35,7 @@ func (p *program) secretCommand() *cli.Command {
 func (c *call) secretSet() error {
 	file := c.cli.String("file")
 	if file == "" {
-		return usage("write the value to a file, and use --file FILE", "--file is missing: everybody on this machine could see a value on the command line")
+		return usage("write the value to a file, and use --file FILE", "--file is required, because other users could see a value on the command line")
 	}
 	value, err := pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 	if err != nil {
@@ -43,7 +45,7 @@ func (c *call) secretSet() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) { o.line("secret %s has its value", s.Name) })
+	return c.emit(c.cli, s, func(o *printer) { o.line("secret %s is set", s.Name) })
 }
 
 func (c *call) secretList() error {

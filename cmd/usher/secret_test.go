@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// TestSecretsAreNotArguments: everybody on a machine sees the arguments of its processes, so a flag whose
-// name speaks of a secret takes a file.
+// TestSecretsAreNotArguments checks that every flag whose name suggests a secret takes a file, because all users of a machine can
+// see a process's arguments.
 func TestSecretsAreNotArguments(t *testing.T) {
 	secret, file := regexp.MustCompile(`(^|-)(token|secret|password|key)(-|$)`), regexp.MustCompile("`FILE`")
 	p, seen := newFixture(t), 0

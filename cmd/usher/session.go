@@ -18,28 +18,31 @@ func (p *program) sessionCommand() *cli.Command {
 			{
 				Name: "list", Usage: "list the sessions",
 				Flags: append([]cli.Flag{
-					stringFlag("node", "NODE", "only those on this node"),
-					stringFlag("engine", "ENGINE", "only those on this engine"),
-					stringFlag("document", "DOCUMENT", "only those on this document"),
-					stringFlag("user", "USER", "only those of this user"),
+					stringFlag("node", "NODE", "filter by node"),
+					stringFlag("engine", "ENGINE", "filter by engine"),
+					stringFlag("document", "DOCUMENT", "filter by document"),
+					stringFlag("user", "USER", "filter by user"),
 				}, findFlags("user, document, node, created, seen or requests", "")...),
 				Action: p.action(exactly(0), (*call).sessionList),
 			},
 			{
 				Name: "show", Usage: "show one session", ArgsUsage: "SESSION",
-				Description: "SESSION is its ID or at least the first 8 digits, as lists, pages and engines show them.",
+				Description: "SESSION is the session ID that lists, pages and engines show, or at least its first 8 digits.",
 				Action:      p.action(exactly(1), (*call).sessionShow),
 			},
 			{
 				Name: "move", Usage: "move a session to another engine", ArgsUsage: "SESSION",
-				Description: "SESSION is its ID or at least the first 8 digits. The user keeps the session, and comes to the new engine with the next request; what the old one holds in memory is lost: selections, and work that is not saved. Without --to, placement.strategy chooses the engine.",
-				Flags:       []cli.Flag{stringFlag("to", "NODE[/ENGINE]", "this engine, or the best of this node"), yesFlag()},
-				Action:      p.action(exactly(1), (*call).sessionMove),
+				Description: "SESSION is the session ID, or at least its first 8 digits. The user keeps the session, and reaches the " +
+					"new engine with the next request. State in the old engine's memory, such as selections and unsaved work, " +
+					"is lost. Without --to, placement.strategy chooses the engine.",
+				Flags:  []cli.Flag{stringFlag("to", "NODE[/ENGINE]", "destination: an engine, or the best engine of a node"), yesFlag()},
+				Action: p.action(exactly(1), (*call).sessionMove),
 			},
 			{
 				Name: "close", Usage: "end a session", ArgsUsage: "SESSION",
-				Description: "SESSION is its ID or at least the first 8 digits. Its data in the engine's memory is lost; the browser gets a new session with its next request.",
-				Action:      p.action(exactly(1), (*call).sessionClose),
+				Description: "SESSION is the session ID, or at least its first 8 digits. The session's data in the engine's memory " +
+					"is lost, and the browser gets a new session with its next request.",
+				Action: p.action(exactly(1), (*call).sessionClose),
 			},
 		},
 	}
@@ -62,7 +65,7 @@ func (c *call) sessionList() error {
 	})
 }
 
-// checkEngine distinguishes an engine without sessions from one that does not exist.
+// checkEngine returns an error if the session list is empty because the named engine does not exist.
 func (c *call) checkEngine(name string, l api.List[api.Session]) error {
 	if name == "" || len(l.Items) > 0 {
 		return nil
@@ -81,9 +84,9 @@ func (c *call) checkEngine(name string, l api.List[api.Session]) error {
 	slices.Sort(names)
 	next := "no node has an engine"
 	if names = slices.Compact(names); len(names) > 0 {
-		next = "there are: " + strings.Join(names, ", ")
+		next = "use one of: " + strings.Join(names, ", ")
 	}
-	return failed(next, "no engine is called %q", name)
+	return failed(next, "there is no engine named %q", name)
 }
 
 func (o *printer) sessions(p *program, all []api.Session) {
@@ -106,7 +109,7 @@ func (o *printer) sessions(p *program, all []api.Session) {
 	o.table(head, rows)
 }
 
-// missing names the nodes that did not answer.
+// missing prints the nodes that did not respond, if there are any.
 func (o *printer) missing(nodes []api.Ref) {
 	if len(nodes) == 0 {
 		return
@@ -115,7 +118,7 @@ func (o *printer) missing(nodes []api.Ref) {
 	for _, n := range nodes {
 		names = append(names, nodeName(n))
 	}
-	o.line("\nno answer, so not listed: %s", strings.Join(names, ", "))
+	o.line("\nthe list omits these nodes, which did not respond: %s", strings.Join(names, ", "))
 }
 
 func (c *call) sessionShow() error {
@@ -149,7 +152,7 @@ func (c *call) sessionShow() error {
 	})
 }
 
-// moveText says from where a session came, and why; "" when it has not moved.
+// moveText describes when, from where and why a session moved. It returns "" if the session has not moved.
 func (c *call) moveText(m *api.Move) string {
 	if m == nil {
 		return ""
@@ -186,7 +189,7 @@ func (c *call) sessionClose() error {
 	return c.emit(c.cli, map[string]string{"id": id, "state": "closed"}, func(o *printer) { o.line("session %s is closed", id) })
 }
 
-// sessionMove asks first, because users may lose work.
+// sessionMove moves a session after asking for confirmation, because its user may lose work.
 func (c *call) sessionMove() error {
 	id, err := c.sessionID(c.arg(0))
 	if err != nil {
@@ -200,7 +203,7 @@ func (c *call) sessionMove() error {
 	if s.User != "" {
 		whose += " of " + s.User
 	}
-	if err := c.confirm("move %s away from %s on %s: %s and %s end there, and what the user has selected or not saved is lost",
+	if err := c.confirm("move %s away from %s on %s: this ends %s and %s, and the user loses their selections and unsaved work",
 		whose, s.Engine.Name(), nodeName(s.Node), plural(s.WebSockets, "open WebSocket"), plural(s.InFlight, "request")); err != nil {
 		return err
 	}
@@ -210,21 +213,23 @@ func (c *call) sessionMove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, m, func(o *printer) { o.line("session %s is on %s on %s", id, m.To.Name(), nodeName(m.Node)) })
+	return c.emit(c.cli, m, func(o *printer) {
+		o.line("session %s is now on engine %s of node %s", id, m.To.Name(), nodeName(m.Node))
+	})
 }
 
-// Digits of a session's ID. Pages and engines show the first half.
+// Lengths of a session ID, in hex digits. Pages and engines show only the first half.
 const (
 	sessionDigits    = 32
 	minSessionDigits = 8
-	maxSessionsShown = 10 // of several with the same beginning
+	maxSessionsShown = 10 // the most IDs that are listed for an ambiguous prefix
 )
 
-// sessionID completes the beginning of a session's ID, if it is unique.
+// sessionID expands a prefix to the full session ID. It fails unless exactly one session matches.
 func (c *call) sessionID(word string) (string, error) {
 	word = strings.ToLower(word)
 	if len(word) < minSessionDigits || len(word) > sessionDigits || strings.Trim(word, "0123456789abcdef") != "" {
-		return "", usage("usher session list shows them", "%q is no session: give at least %d of the %d digits (0-9, a-f) of its ID", word, minSessionDigits, sessionDigits)
+		return "", usage("usher session list shows the session IDs", "%q is not a session ID: specify at least %d of its %d digits (0-9, a-f)", word, minSessionDigits, sessionDigits)
 	}
 	if len(word) == sessionDigits {
 		return word, nil
@@ -242,19 +247,19 @@ func (c *call) sessionID(word string) (string, error) {
 		if len(found) > maxSessionsShown {
 			found, more = found[:maxSessionsShown], ", ..."
 		}
-		return "", failed("give more digits", "several sessions begin with %s: %s%s", word, strings.Join(found, ", "), more)
+		return "", failed("specify more digits", "several sessions begin with %s: %s%s", word, strings.Join(found, ", "), more)
 	case len(l.Missing) > 0:
 		var names []string
 		for _, n := range l.Missing {
 			names = append(names, nodeName(n))
 		}
-		return "", &failure{exitUnreachable, fmt.Errorf("no node that answered has a session that begins with %s; no answer from %s", word, strings.Join(names, ", ")), "try again when they are back"}
+		return "", &failure{exitUnreachable, fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, strings.Join(names, ", ")), "try again when these nodes are reachable"}
 	}
-	return "", failed("usher session list shows them", "there is no session that begins with %s", word)
+	return "", failed("usher session list shows the session IDs", "there is no session that begins with %s", word)
 }
 
-// idsWithPrefix are the distinct IDs with that prefix: a session that has just moved may be in two
-// lists.
+// idsWithPrefix returns the session IDs that have a prefix. It removes duplicates, because two nodes may list a session that has
+// just moved.
 func idsWithPrefix(all []api.Session, word string) []string {
 	var ids []string
 	for _, s := range all {

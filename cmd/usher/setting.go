@@ -24,15 +24,18 @@ func (p *program) settingCommand() *cli.Command {
 			{
 				Name: "list", Usage: "list the settings with their current values", ArgsUsage: "[PREFIX]",
 				Description: "With PREFIX, such as door., it lists only the settings whose keys begin with it, and explains each.",
-				Flags:       []cli.Flag{boolFlag("changed", "only those that do not have their defaults"), boolFlag("long", "also show what each setting accepts and means")},
+				Flags:       []cli.Flag{boolFlag("changed", "only settings that have been changed from their defaults"), boolFlag("long", "also show what each setting accepts and means")},
 				Action:      p.action(between(0, 1), (*call).settingList),
 			},
 			{Name: "get", Usage: "print one setting's value", ArgsUsage: "KEY", Action: p.action(exactly(1), (*call).settingGet)},
 			{
 				Name: "set", Usage: "change a setting on every node", ArgsUsage: "KEY VALUE",
-				Description: "Put -- before a value that begins with -:\n  usher setting set KEY -- -1\nA secret is read from a file, because process lists show arguments. The cluster keeps it encrypted and never shows it:\n  usher setting set user.jwt_secret --file secret.txt\nSo is a picture:\n  usher setting set site.logo --file logo.png",
-				Flags:       []cli.Flag{stringFlag("file", "FILE", "read the value from this file; - is standard input"), yesFlag()},
-				Action:      p.action(between(1, 2), (*call).settingSet),
+				Description: "Put -- before a value that begins with -:\n  usher setting set KEY -- -1\n" +
+					"A secret must be read from a file, because process lists show arguments. The cluster stores it encrypted " +
+					"and never shows it:\n  usher setting set user.jwt_secret --file secret.txt\n" +
+					"An image is also read from a file:\n  usher setting set site.logo --file logo.png",
+				Flags:  []cli.Flag{stringFlag("file", "FILE", "read the value from this file; - is standard input"), yesFlag()},
+				Action: p.action(between(1, 2), (*call).settingSet),
 			},
 			{Name: "unset", Usage: "reset a setting to its default", ArgsUsage: "KEY", Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).settingUnset)},
 			{
@@ -41,10 +44,12 @@ func (p *program) settingCommand() *cli.Command {
 				Action: p.action(exactly(0), (*call).settingExport),
 			},
 			{
-				Name: "import", Usage: "import settings from a file, all or none", ArgsUsage: "FILE",
-				Description: "FILE is an export, as YAML or JSON; - is standard input. One without settings changes nothing, or with --reset resets all settings. A pause of the scheduler and closed engines stay as they are, and --reset does not switch grants off.",
-				Flags:       []cli.Flag{boolFlag("reset", "reset settings that the file does not name"), yesFlag()},
-				Action:      p.action(exactly(1), (*call).settingImport),
+				Name: "import", Usage: "import settings from a file, in one atomic change", ArgsUsage: "FILE",
+				Description: "FILE is an export, as YAML or JSON; - is standard input. An export with no settings changes nothing, " +
+					"or resets all settings if you use --reset. The import does not affect a paused scheduler or closed " +
+					"engines, and --reset does not turn grants off.",
+				Flags:  []cli.Flag{boolFlag("reset", "reset the settings that are not in the file"), yesFlag()},
+				Action: p.action(exactly(1), (*call).settingImport),
 			},
 			{
 				Name: "watch", Usage: "print changes as they happen", ArgsUsage: "[KEY...]",
@@ -63,7 +68,7 @@ func limitFlag() cli.Flag {
 	return inRange(withDefaultInt(intFlag("limit", "show at most N, 1 to 1000, newest first"), 50), 1, 1000)
 }
 
-// quoteEmpty makes an empty value visible.
+// quoteEmpty formats a setting's value for display, and shows an empty value as a pair of quotes.
 func quoteEmpty(value string) string {
 	if value == "" {
 		return `""`
@@ -82,7 +87,7 @@ func (c *call) settingGet() error {
 func (c *call) settingSet() error {
 	if file := c.cli.String("file"); file != "" {
 		if c.cli.NArg() > 1 {
-			return usage("leave out one of them", "VALUE and --file cannot both be given")
+			return usage("omit one of them", "VALUE and --file cannot both be given")
 		}
 		value, err := c.settingFile(file)
 		if err != nil {
@@ -93,13 +98,13 @@ func (c *call) settingSet() error {
 	if err := exactly(2).check(c.cli); err != nil {
 		return err
 	}
-	// An unknown key gives the same error again below.
+	// An error is ignored here, because the write below reports an unknown key too.
 	if s, err := c.api.Setting(c.ctx, c.arg(0), api.Stale()); err == nil {
 		switch value := c.arg(1); {
 		case s.Type == string(fsm.TypeSecret):
-			return usage("write it to a file, and use --file FILE", "%s is a secret, and everybody on this machine can see arguments", s.Key)
+			return usage("write it to a file, and use --file FILE", "%s is a secret, and other users on this machine can see command-line arguments", s.Key)
 		case s.Type == string(fsm.TypePicture) && value != "" && !strings.HasPrefix(value, "data:"):
-			return usage(fmt.Sprintf("usher setting set %s --file %s", s.Key, shellQuote(value)), "%s is a picture, which is read from a file", s.Key)
+			return usage(fmt.Sprintf("usher setting set %s --file %s", s.Key, shellQuote(value)), "%s is an image, which must be read from a file", s.Key)
 		}
 	}
 	return c.settingSetTo(c.arg(1))
@@ -111,7 +116,7 @@ func (c *call) settingSetTo(value string) error {
 	})
 }
 
-// settingFile is the value that a file has for the setting.
+// settingFile reads the setting's new value from a file.
 func (c *call) settingFile(file string) (string, error) {
 	if s, err := c.api.Setting(c.ctx, c.arg(0), api.Stale()); err == nil && s.Type == string(fsm.TypePicture) {
 		return c.readLogo(file)
@@ -153,7 +158,7 @@ func (c *call) settingExport() error {
 	return c.emit(c.cli, s, func(o *printer) { o.b.Write(text) })
 }
 
-// maxSettingFile bounds a file of settings; the API takes no more.
+// maxSettingFile is the size limit for a settings file in bytes, which matches the API's limit.
 const maxSettingFile = 1 << 20
 
 func (c *call) settingImport() error {
@@ -166,8 +171,8 @@ func (c *call) settingImport() error {
 		if err := c.confirm("%s", resetQuestion(len(s.Settings))); err != nil {
 			return err
 		}
-		others = "; all others have their defaults"
-	} else if len(s.Settings) == 0 { // an export without settings
+		others = "; all others were reset to their defaults"
+	} else if len(s.Settings) == 0 { // there is nothing to import, so only read the current settings
 		send = func(ctx context.Context, _ api.Settings, opts ...api.Option) (api.Settings, error) {
 			return c.api.ExportSettings(ctx, false, opts...)
 		}
@@ -191,7 +196,7 @@ func resetQuestion(named int) string {
 	return fmt.Sprintf("set %s and reset all others to their defaults", plural(named, "setting"))
 }
 
-// readSettings reads an export. YAML includes JSON.
+// readSettings reads an exported settings file. The YAML parser also accepts JSON.
 func (c *call) readSettings(path string) (api.Settings, error) {
 	text, err := c.readImport(path, maxSettingFile)
 	if err != nil {
@@ -199,7 +204,7 @@ func (c *call) readSettings(path string) (api.Settings, error) {
 	}
 	s, err := parseSettings(text)
 	if err != nil {
-		return s, importError(path, "write it as usher setting export does", err)
+		return s, importError(path, "use the format of usher setting export", err)
 	}
 	return s, nil
 }
@@ -224,13 +229,13 @@ func parseSettings(text []byte) (api.Settings, error) {
 		switch k.Key {
 		case "settings":
 			settings = k.Value
-		case "reset", "warnings": // in JSON output; only the flag --reset counts
+		case "reset", "warnings": // JSON output includes these keys; ignore them, because only --reset may cause a reset
 		default:
-			return s, fmt.Errorf("line %d: %.64q is not a key of an export: settings belong below the key settings", k.Line, k.Key)
+			return s, fmt.Errorf("line %d: %.64q is not a key of an export: put settings under the key settings", k.Line, k.Key)
 		}
 	}
 	if settings == nil || settings.Kind != yaml.MappingNode { // it may be empty, but not missing
-		return s, errors.New("there is nothing below the key settings")
+		return s, errors.New("the key settings is missing, or is not a map")
 	}
 	values, err := yamlfile.Pairs(settings)
 	if err != nil {
@@ -263,7 +268,7 @@ func (c *call) settingHistory() error {
 	})
 }
 
-// settingWatch prints changes until it is interrupted, which is not a failure.
+// settingWatch prints changes to settings as they happen. An interrupt ends it without an error.
 func (c *call) settingWatch() error {
 	keys := c.cli.Args().Slice()
 	var before map[string]api.Setting
@@ -307,7 +312,7 @@ func unknownKeys(keys []string, all map[string]api.Setting) error {
 	return nil
 }
 
-// settingChange is a line of the watch.
+// settingChange is one line of the output of usher setting watch.
 type settingChange struct {
 	At     time.Time `json:"at"`
 	Key    string    `json:"key"`
@@ -317,8 +322,8 @@ type settingChange struct {
 	By     string    `json:"by,omitempty"`
 }
 
-// addAuthor finds who unset a setting, and when. The setting has no row any more, but the history
-// has one. revision is that of the answer that shows the change.
+// addAuthor fills in who reset a setting to its default, and when. It searches the history, because an unset setting has no row of
+// its own. revision is the revision at which the change was seen.
 func (c *call) addAuthor(ch settingChange, revision uint64) settingChange {
 	if ch.Source != api.SourceDefault {
 		return ch
@@ -336,7 +341,7 @@ func (c *call) addAuthor(ch settingChange, revision uint64) settingChange {
 	return ch
 }
 
-// settingChanges compares two answers by key; the first answer has no changes.
+// settingChanges returns the differences between two listings, limited to keys if any are given. If before is nil, there are none.
 func settingChanges(before, now map[string]api.Setting, keys []string) []settingChange {
 	var out []settingChange
 	for key, s := range now {

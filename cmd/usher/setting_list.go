@@ -35,7 +35,7 @@ func (c *call) settingList() error {
 			rows = append(rows, []string{s.Key, quoteEmpty(s.Value), s.Source, s.Accepts, s.Help}[:len(head)])
 		}
 		if o.width == 0 {
-			o.width = readableWidth // the key, the value and the source are in the first line of each, for grep
+			o.width = readableWidth // a wrapped row keeps its key, value and source in the first line, for grep
 		}
 		o.table(head, rows)
 		if !long && !changed {

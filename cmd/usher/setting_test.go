@@ -48,7 +48,7 @@ func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
 			return answer{status: 200, body: settings()}
 		}
 		if asked == 3 {
-			f.signal <- os.Interrupt // the user has seen enough
+			f.signal <- os.Interrupt // the user presses Ctrl-C
 		}
 		return answer{status: 200, body: later, header: map[string]string{"X-Usher-Index": "813"}}
 	}
@@ -56,7 +56,7 @@ func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
 	return f.do(append([]string{"setting", "watch"}, args...)...)
 }
 
-// An unset setting has no row; the history has the author.
+// An unset setting has no row, so its author must come from the history.
 func TestSettingWatchShowsWhoUnset(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	unset := settings()

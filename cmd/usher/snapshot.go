@@ -26,22 +26,24 @@ func (p *program) snapshotCommand() *cli.Command {
 		Name: "snapshot", Usage: "save, inspect and restore the cluster's state",
 		Subcommands: []*cli.Command{
 			{
-				Name: "save", Usage: "save the whole state to a file that only the recovery key opens", ArgsUsage: "FILE",
-				Description: "Any node can do this, without interruption. The file contains settings, tasks with their history, tokens, and all secrets; it is verified before it gets its name. Every node also saves snapshots by itself: see the settings snapshot.interval and snapshot.keep.",
+				Name: "save", Usage: "save the cluster's state to a file that only the recovery key can decrypt", ArgsUsage: "FILE",
+				Description: "Any node can save a snapshot without interrupting service. The file contains settings, tasks with " +
+					"their history, tokens, and all secrets. It is verified before it is renamed to FILE. Every node also " +
+					"saves snapshots automatically: see the settings snapshot.interval and snapshot.keep.",
 				Flags: []cli.Flag{
-					boolFlag("stale", "save what the answering node has, even if it may be out of date"),
+					boolFlag("stale", "save the responding node's state, even if it may be out of date"),
 					boolFlag("force", "replace an existing file"),
 				},
 				Action: p.action(exactly(1), (*call).snapshotSave),
 			},
 			{
-				Name: "inspect", Usage: "check a file and show what is in it", ArgsUsage: "FILE",
+				Name: "inspect", Usage: "verify a snapshot file and show its contents", ArgsUsage: "FILE",
 				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole state is decrypted and read.",
 				Flags:       []cli.Flag{recoveryKeyFlag()},
 				Action:      p.snapshotInspect,
 			},
 			{
-				Name: "list", Usage: "list the snapshots that servers have saved by themselves",
+				Name: "list", Usage: "list the snapshots that nodes have saved automatically",
 				Action: p.action(exactly(0), (*call).snapshotList),
 			},
 			p.snapshotRestoreCommand(),
@@ -53,14 +55,14 @@ func recoveryKeyFlag() cli.Flag {
 	return stringFlag("recovery-key-file", "FILE", "file that holds the recovery key, - for standard input [$USHER_RECOVERY_KEY holds the key itself]")
 }
 
-// recoveryKey finds the key; pki.ErrNoSecret if none was given.
+// recoveryKey reads the key from --recovery-key-file or USHER_RECOVERY_KEY. It returns pki.ErrNoSecret if neither is set.
 func (p *program) recoveryKey(ctx context.Context, c *cli.Context) (pki.RecoveryKey, error) {
 	value, _ := p.env("USHER_RECOVERY_KEY")
 	text, err := pki.ReadSecret(c.String("recovery-key-file"), value, p.stdinReader(ctx))
 	if errors.Is(err, pki.ErrNoSecret) {
 		return pki.RecoveryKey{}, err
 	} else if err != nil {
-		return pki.RecoveryKey{}, failed("name the file that holds what usher init printed, and that you may read", "%w", err)
+		return pki.RecoveryKey{}, failed("specify a readable file that contains the recovery key from usher init", "%w", err)
 	}
 	if strings.HasPrefix(text, "{") { // the whole output of usher init --output json
 		var printed initAnswer
@@ -78,8 +80,8 @@ func (p *program) recoveryKey(ctx context.Context, c *cli.Context) (pki.Recovery
 func (p *program) mustRecoveryKey(ctx context.Context, c *cli.Context) (pki.RecoveryKey, error) {
 	key, err := p.recoveryKey(ctx, c)
 	if errors.Is(err, pki.ErrNoSecret) {
-		return key, usage("name its file with --recovery-key-file, - for standard input, or set USHER_RECOVERY_KEY",
-			"this needs the recovery key that usher init printed")
+		return key, usage("pass it with --recovery-key-file (- for standard input) or USHER_RECOVERY_KEY",
+			"this command needs the recovery key that usher init printed")
 	}
 	return key, err
 }
@@ -95,7 +97,7 @@ type snapshotAnswer struct {
 func (o *printer) snapshot(p *program, a snapshotAnswer) {
 	newest := ""
 	if a.Unconfirmed {
-		newest = "not known: no majority answered when it was saved, or none was asked"
+		newest = "unknown: the snapshot was saved without confirmation from a quorum"
 	}
 	o.facts(
 		"file", a.File,
@@ -136,7 +138,7 @@ func (c *call) snapshotList() error {
 		}))
 	})
 	if err == nil && len(l.Failures) > 0 {
-		return &failure{exitIncomplete, fmt.Errorf("incomplete: %s", printable(strings.Join(l.Failures, "; "))), "let the agent's user read that directory, or name another one with --snapshot-dir"}
+		return &failure{exitIncomplete, fmt.Errorf("incomplete: %s", printable(strings.Join(l.Failures, "; "))), "let the agent's user read that directory, or choose another one with --snapshot-dir"}
 	}
 	return err
 }
@@ -144,14 +146,14 @@ func (c *call) snapshotList() error {
 func (c *call) snapshotSave() error {
 	path := c.arg(0)
 	if path == "" || path == "-" {
-		return usage("name a file: it is checked before it gets its name", "a snapshot is not written to %q", path)
+		return usage("specify a file, so that the snapshot can be verified", "a snapshot cannot be written to %q", path)
 	}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		return failed("name a file in it", "%s is a directory", path)
+		return failed("specify a file in that directory", "%s is a directory", path)
 	} else if err == nil && !info.Mode().IsRegular() {
 		return notRegularFile(path)
 	} else if err == nil && !c.cli.Bool("force") {
-		return failed("name another file, or add --force", "%s already exists", path)
+		return failed("choose another file, or add --force", "%s already exists", path)
 	}
 	var opts []api.Option
 	if c.cli.Bool("stale") {
@@ -185,7 +187,8 @@ func (c *call) snapshotSave() error {
 	}
 	return c.emit(c.cli, a, func(o *printer) {
 		o.snapshot(c.program, a)
-		o.line("\nonly the recovery key that usher init printed opens it; check that you have it:\n\n  usher snapshot inspect %s --recovery-key-file FILE", shellQuote(path))
+		o.line("\nonly the recovery key from usher init can decrypt this file; check that you have it:\n\n"+
+			"  usher snapshot inspect %s --recovery-key-file FILE", shellQuote(path))
 	})
 }
 
@@ -211,14 +214,14 @@ func (p *program) snapshotInspect(c *cli.Context) error {
 		o.snapshot(p, a)
 		o.snapshotTables(a)
 		if a.Opened {
-			o.line("\nthe recovery key opens it, and all of it can be read")
+			o.line("\nthe recovery key decrypts the snapshot, and all of it is readable")
 		} else {
-			o.line("\nits checksum is correct; to check that your recovery key opens it, give --recovery-key-file")
+			o.line("\nthe checksum is correct; to check that your recovery key decrypts the snapshot, add --recovery-key-file")
 		}
 	})
 }
 
-// inspect verifies a file; with a key it decrypts all of it.
+// inspect verifies a snapshot file. If key is not nil, it also decrypts the whole file.
 func (p *program) inspect(path string, key *pki.RecoveryKey) (snapshotAnswer, error) {
 	f, err := openSnapshotFile(path)
 	if err != nil {
@@ -261,7 +264,7 @@ func openSnapshotFile(path string) (*os.File, error) {
 		}
 	}
 	if err != nil {
-		return nil, failed("name a file that usher snapshot save wrote, and that you may read", "read snapshot: %w", err)
+		return nil, failed("specify a readable file written by usher snapshot save", "read snapshot: %w", err)
 	}
 	return f, nil
 }
@@ -272,9 +275,9 @@ func unreadableSnapshot(path string, err error) error {
 	case errors.Is(err, snapshot.ErrRecoveryKey):
 		next = "use the key that usher init printed for this cluster"
 	case errors.Is(err, snapshot.ErrTooNew), errors.Is(err, backup.ErrNewer):
-		next = "run this with the usher that the cluster ran"
+		next = "use the version of usher that the cluster was running"
 	case errors.Is(err, backup.ErrNoSnapshot):
-		next = "name a file that usher snapshot save wrote"
+		next = "specify a file written by usher snapshot save"
 	}
 	return failed(next, "%s: %w", path, err)
 }

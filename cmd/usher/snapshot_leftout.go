@@ -18,7 +18,8 @@ type omission struct {
 
 const onlyInFile = "only in the file"
 
-// omittedRows lists the differences in the configuration outside settings and tasks.
+// omittedRows lists the differences between a snapshot and the cluster in everything but settings and tasks, none of which is
+// restored.
 func (c *call) omittedRows(v fsm.View) ([]omission, error) {
 	var out []omission
 	var errs []error

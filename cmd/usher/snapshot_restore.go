@@ -21,16 +21,16 @@ import (
 func (p *program) snapshotRestoreCommand() *cli.Command {
 	flags := []cli.Flag{
 		recoveryKeyFlag(),
-		boolFlag("foreign", "with --over: accept a file of another cluster, such as the one from which this one was restored"),
-		boolFlag("over", "restore settings and tasks in the running cluster, instead of making a new one"),
+		boolFlag("foreign", "with --over: accept a snapshot of another cluster, such as the one that this cluster was restored from"),
+		boolFlag("over", "restore settings and tasks in the running cluster, instead of creating a new cluster"),
 		yesFlag(),
-		stringFlag("cluster-name", "NAME", "name of the new cluster; by default as before"),
+		stringFlag("cluster-name", "NAME", "name of the new cluster (default: the name in the snapshot)"),
 	}
 	return &cli.Command{
-		Name: "restore", Usage: "make a new cluster from a snapshot, or restore settings and tasks in a running one", ArgsUsage: "FILE",
-		Description: `Makes this machine the first node of a new cluster, as usher init does, with the settings, tasks, tokens, secrets and history of the file. The new cluster has its own identity, so that returning machines of the old one do no harm; all other machines join it again. The recovery key stays the same.
+		Name: "restore", Usage: "create a new cluster from a snapshot, or restore settings and tasks in a running one", ArgsUsage: "FILE",
+		Description: `Makes this machine the first node of a new cluster, like usher init, with the snapshot's settings, tasks, tokens, secrets and history. The new cluster has its own identity, so nodes of the old cluster cannot interfere if they return. All other machines must join again. The recovery key stays the same.
 
-With --over a running cluster keeps its nodes, tokens, sessions and history, and gets the file's settings and tasks. The differences are shown before anything is changed, with those that are not restored: applications, grants, rules, providers, users, libraries and secrets.`,
+With --over, a running cluster keeps its nodes, tokens, sessions and history, and gets the snapshot's settings and tasks. The command first shows the differences, including those that it does not restore: applications, grants, rules, providers, users, libraries and secrets.`,
 		Flags:  append(flags, configFlags("data-dir", "name", "bind", "advertise")...),
 		Action: p.snapshotRestore,
 	}
@@ -38,7 +38,7 @@ With --over a running cluster keeps its nodes, tokens, sessions and history, and
 
 func (p *program) snapshotRestore(c *cli.Context) error {
 	if c.Bool("over") && c.IsSet("cluster-name") {
-		return usage("leave out --cluster-name", "with --over the running cluster keeps its name")
+		return usage("omit --cluster-name", "with --over the running cluster keeps its name")
 	}
 	if c.Bool("over") {
 		return p.action(exactly(1), (*call).restoreInPlace)(c)
@@ -133,15 +133,15 @@ func (c *call) restoreInPlace() error {
 		case len(out.LeftOut) > 0:
 			o.line("done: %s; not restored: %s", plural(len(out.Changes), "change"), plural(len(out.LeftOut), "difference"))
 		case len(out.Changes) == 0:
-			o.line("nothing differs: settings and tasks are as in the file")
+			o.line("nothing to restore: the settings and tasks already match the snapshot")
 		default:
 			o.line("done: %s", plural(len(out.Changes), "change"))
 		}
 	})
 }
 
-// applyChanges asks, and makes the changes. Settings come first and change in one step, because a mixture of old and new
-// ones could admit users whom neither does.
+// applyChanges asks for confirmation and applies the changes. Settings are applied first and atomically, because a mix of old and
+// new settings could admit users that neither set allows.
 func (c *call) applyChanges(changes []change, settings map[string]string) error {
 	if len(changes) == 0 {
 		return nil
@@ -161,20 +161,20 @@ func (c *call) applyChanges(changes []change, settings map[string]string) error 
 			continue
 		}
 		if _, err := callAPI(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, ch.apply(ctx) }); err != nil {
-			return failed("repeat the command: it continues with the remaining differences", "%d of %s are made; %s %s: %w",
+			return failed("run the command again to apply the remaining changes", "%d of %s applied; %s %s: %w",
 				i, plural(len(changes), "change"), ch.What, ch.Name, err)
 		}
 	}
 	return nil
 }
 
-// sameCluster refuses another cluster's file without --foreign.
+// sameCluster rejects a snapshot of another cluster, unless --foreign is set.
 func (c *call) sameCluster(s *snapshot.Snapshot) error {
 	st, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx) })
 	if err != nil || st.Cluster.ID == s.Header.ClusterID || c.cli.Bool("foreign") {
 		return err
 	}
-	return failed("is it the right file? --foreign accepts it anyway", "%s is of another cluster, %s (%s): this one is %s (%s)",
+	return failed("is it the right file? --foreign accepts it anyway", "%s belongs to cluster %s (%s), but this is cluster %s (%s)",
 		c.arg(0), s.Header.ClusterName, s.Header.ClusterID, st.Cluster.Name, st.Cluster.ID)
 }
 
@@ -234,7 +234,8 @@ func (c *call) taskDifferences(tasks []api.Task, then fsm.View) []change {
 	return out
 }
 
-// restoredSettings compares the settings, and returns the values that they all have after the restore.
+// restoredSettings compares the current settings with a snapshot's. It returns the differences, and the full set of values to
+// import.
 func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (overAnswer, map[string]string) {
 	var out overAnswer
 	running, values := byKey(now), map[string]string{}
@@ -247,7 +248,8 @@ func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (ove
 		}
 		differs, why := isSet != (row != nil) || isSet && s.Value != value, ""
 		switch {
-		case spec.Type == fsm.TypeSecret: // its value is only a placeholder, and an old secret may have been replaced for a reason
+		// Never restored: the row holds only a placeholder, and the old secret may have been replaced for a reason.
+		case spec.Type == fsm.TypeSecret:
 			if differs || isSet && s.Modified != row.Modified {
 				out.LeftOut = append(out.LeftOut, omission{"setting", key, "a secret stays as it is"})
 			}
@@ -309,7 +311,7 @@ func (c *call) taskChanges(running map[string]api.Task, name string, spec api.Ta
 	}}}
 }
 
-// taskWords is a task's whole definition in one line.
+// taskWords formats a task's whole definition as one line.
 func taskWords(t api.TaskSpec, paused bool) string {
 	words := taskWork(t)
 	fields := taskspec.Fields(t)

@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// saved is a snapshot as an agent sends it, and its recovery key.
+// saved returns a snapshot as an agent would send it, and its recovery key.
 func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	t.Helper()
 	key, err := pki.NewRecoveryKey(rand.Reader)

@@ -9,8 +9,8 @@ import (
 	"unicode"
 )
 
-// writeSpreadsheet prints rows as CSV (RFC 4180) that spreadsheets open as text: without formulas, and if
-// a text is not ASCII with a byte order mark, because Excel takes UTF-8 for something else without one.
+// writeSpreadsheet writes rows as CSV (RFC 4180) that is safe to open in a spreadsheet. It escapes formulas. If the text is not
+// ASCII it adds a byte order mark, without which Excel does not recognize UTF-8.
 func writeSpreadsheet(w io.Writer, rows [][]string) error {
 	var b bytes.Buffer
 	out := csv.NewWriter(&b)
@@ -18,7 +18,7 @@ func writeSpreadsheet(w io.Writer, rows [][]string) error {
 		for i := range row {
 			row[i] = withoutFormulas(row[i])
 		}
-		_ = out.Write(row) // to memory
+		_ = out.Write(row) // writing to a buffer cannot fail
 	}
 	out.Flush()
 	text := b.String()
@@ -31,9 +31,9 @@ func writeSpreadsheet(w io.Writer, rows [][]string) error {
 	return nil
 }
 
-// withoutFormulas puts a ' before whatever a spreadsheet would run as a formula: at the beginning of a
-// cell, and behind each sign at which it may split the cell, because that depends on its country. Users
-// choose some of these texts.
+// withoutFormulas prefixes ' to anything that a spreadsheet would run as a formula, because users control some of this text. It
+// checks the start of the cell and the text after every possible delimiter, since the delimiter depends on the spreadsheet's
+// locale.
 func withoutFormulas(cell string) string {
 	var b strings.Builder
 	for cell != "" {
@@ -50,7 +50,7 @@ func withoutFormulas(cell string) string {
 	return b.String()
 }
 
-// isFormula reports whether a text is one to some spreadsheet, which may ignore spaces and quotes before it.
+// isFormula reports whether a spreadsheet might treat text as a formula. Some ignore leading spaces and quotes.
 func isFormula(text string) bool {
 	text = strings.TrimLeftFunc(text, func(r rune) bool { return r == '"' || unicode.IsSpace(r) || unicode.IsControl(r) })
 	return text != "" && strings.ContainsRune("=+-@＝＋－＠", []rune(text)[0])

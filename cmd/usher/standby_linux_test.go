@@ -13,9 +13,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestLicenseOfProcesses runs three agents as processes on a license for two, kills one that is
-// active with -9, and shrinks the license to one. It tells the times; how long it may take is held
-// in fake time, by clustertest.TestStandbyTakesOver, for this machine may be busy.
+// TestLicenseOfProcesses runs three agent processes with a license for two, kills an active one with SIGKILL, and then reduces the
+// license to one node. It only logs the timings, because the machine may be busy; clustertest.TestStandbyTakesOver enforces them in
+// fake time.
 func TestLicenseOfProcesses(t *testing.T) {
 	testtier.E2E(t, "runs three agents as processes")
 	k := startKillTest(t, "real")
@@ -76,6 +76,6 @@ func TestLicenseOfProcesses(t *testing.T) {
 	if err := k.parent.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	_ = k.parent.Wait() // it says that an agent was killed
+	_ = k.parent.Wait() // the demo reports that an agent was killed
 	k.nothingLeft(t)
 }

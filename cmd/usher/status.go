@@ -13,7 +13,7 @@ import (
 func (p *program) statusCommand() *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show the state of the cluster",
-		Flags:  []cli.Flag{boolFlag("day", "the last 24 hours in figures instead")},
+		Flags:  []cli.Flag{boolFlag("day", "show statistics for the last 24 hours instead")},
 		Action: p.action(exactly(0), (*call).status),
 	}
 }
@@ -29,7 +29,7 @@ func (c *call) status() error {
 	var nodes api.List[api.Node]
 	if c.cli.String("output") == formatTable {
 		list := c.api.Nodes
-		if s.Stale { // no majority answers in time: do not wait for it once more
+		if s.Stale { // the quorum has just timed out, so do not wait for it again
 			list = allowStale(list)
 		}
 		if nodes, err = listAll(c, list); err != nil {
@@ -72,7 +72,7 @@ func taskCounts(n api.Counts) string {
 	return text
 }
 
-// staleNotice prints a line above an answer that no majority has confirmed.
+// staleNotice prints a warning line if the status was not confirmed by a quorum.
 func (o *printer) staleNotice(s api.Status) {
 	if s.Quorum && !s.Stale {
 		return
@@ -81,7 +81,7 @@ func (o *printer) staleNotice(s api.Status) {
 	if s.Starting {
 		text = "this node is starting; " + text
 	} else if !s.Quorum {
-		text = fmt.Sprintf("no quorum: %d of %d servers reachable; %s", s.Servers.Reachable, s.Servers.Voters, text)
+		text = fmt.Sprintf("no quorum: %d of %d voters reachable; %s", s.Servers.Reachable, s.Servers.Voters, text)
 	}
 	if o.colour {
 		text = red + text + plain
@@ -89,8 +89,8 @@ func (o *printer) staleNotice(s api.Status) {
 	o.b.WriteString(text + "\n\n")
 }
 
-// staleNotice returns the function that prints the notice for an answer other than a status. It
-// asks for the numbers, and does without them if there is no answer.
+// staleNotice returns a function that prints a warning line if the response with metadata m is stale. It fetches the status to say
+// how many voters are reachable, and omits that if the request fails.
 func (c *call) staleNotice(m api.Meta) func(*printer) {
 	if !m.Stale {
 		return func(*printer) {}
@@ -103,7 +103,7 @@ func (c *call) staleNotice(m api.Meta) func(*printer) {
 	return func(o *printer) { o.staleNotice(s) }
 }
 
-// formatAge is in seconds for up to two minutes.
+// formatAge formats d in seconds if it is under two minutes, and otherwise like formatDuration.
 func formatAge(d time.Duration) string {
 	if d < 2*time.Minute {
 		return fmt.Sprintf("%d s", int(d.Seconds()))
@@ -118,7 +118,7 @@ func refName(r *api.Ref, none string) string {
 	return nodeName(*r)
 }
 
-// nodeName is the node's name, or its ID if the name is not known any more.
+// nodeName returns a node's name, or its short ID if the name is no longer known.
 func nodeName(r api.Ref) string {
 	if r.Name != "" {
 		return r.Name

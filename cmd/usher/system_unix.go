@@ -10,10 +10,10 @@ import (
 	"syscall"
 )
 
-// restrictUmask keeps files from everybody else, whatever mode a library asks for. It returns what the user had.
+// restrictUmask makes new files private to this user, whatever mode a dependency requests. It returns the previous umask.
 func restrictUmask() os.FileMode { return os.FileMode(syscall.Umask(0o077)) }
 
-// stopSignals end a command; SIGHUP comes when its terminal is closed, which a command under nohup must outlive.
+// stopSignals returns the signals that stop a command. SIGHUP, which a closing terminal sends, is excluded under nohup.
 func stopSignals() []os.Signal {
 	if signal.Ignored(syscall.SIGHUP) {
 		return []os.Signal{os.Interrupt, syscall.SIGTERM}
@@ -21,16 +21,16 @@ func stopSignals() []os.Signal {
 	return []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP}
 }
 
-// ownGroup keeps the terminal's Ctrl-C from a child: its parent stops it in order.
+// ownGroup starts cmd in its own process group, so that Ctrl-C reaches only the parent, which then stops the child gracefully.
 func ownGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// connRefused reports whether nothing listens where somebody once did.
+// connRefused reports whether err is a refused connection.
 func connRefused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
 
-// portBusy reports whether an address could not be bound because another program has it.
+// portBusy reports whether err means that the address is already in use.
 func portBusy(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }
 
-// diskFull reports whether there was no room, or none for this user.
+// diskFull reports whether err means that the disk is full or the user's quota is exceeded.
 func diskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

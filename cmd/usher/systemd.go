@@ -24,7 +24,7 @@ func newNotifier(env func(string) (string, bool)) (*notifier, error) {
 	if socket == "" {
 		return n, nil
 	}
-	conn, err := net.Dial("unixgram", socket) // a leading @ is Linux's abstract name
+	conn, err := net.Dial("unixgram", socket) // a leading @ selects Linux's abstract namespace
 	if err != nil {
 		return n, fmt.Errorf("notify service manager: %w", err)
 	}
@@ -49,8 +49,7 @@ func (n *notifier) Close() {
 	}
 }
 
-// startWatchdog reports to systemd as long as the agent's own API answers. The caller must call
-// stop.
+// startWatchdog sends keep-alive notifications to systemd for as long as the agent's API responds. The caller must call stop.
 func (n *notifier) startWatchdog(ctx context.Context, a agent.Addrs) (stop func()) {
 	if n.watchdog <= 0 {
 		return func() {}
@@ -78,7 +77,7 @@ func (n *notifier) startWatchdog(ctx context.Context, a agent.Addrs) (stop func(
 	}
 }
 
-// agentAnswers asks the agent on its socket. Without a socket, a running process is enough.
+// agentAnswers reports whether the agent responds on its Unix socket. If there is no socket, it returns true.
 func agentAnswers(ctx context.Context, socket string, patience time.Duration) bool {
 	if socket == "" {
 		return true
@@ -90,6 +89,6 @@ func agentAnswers(ctx context.Context, socket string, patience time.Duration) bo
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	_, err = client.Health(ctx) // "no quorum" is an answer too
+	_, err = client.Health(ctx) // a "no quorum" response also shows that the agent is alive
 	return err == nil
 }

@@ -18,21 +18,24 @@ import (
 
 func (p *program) taskCommand() *cli.Command {
 	return &cli.Command{
-		Name: "task", Usage: "schedule reloads, calls and programs",
+		Name: "task", Usage: "schedule reloads, HTTP requests and programs",
 		Subcommands: slices.Concat(p.taskActions(), p.taskReports()),
 	}
 }
 
-// taskActions are the commands that make and run tasks.
+// taskActions returns the subcommands that create, change and run tasks.
 func (p *program) taskActions() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "add", Usage: "create a task", ArgsUsage: "NAME", Flags: taskFlags(),
-			Description: "What it does: reload --document, call --url, or run --program. When: --every or --cron, and any number of --trigger, each of which is one of\n" +
-				"  cron EXPRESSION\n  every DURATION\n  once TIME\n  continuous [DURATION]                  again, so long after it has ended\n" +
-				"  after TASK [succeeded|failed|any]\n  all-of TASK TASK... within DURATION\n  external                               usher task run --external, or a call of the API\n" +
-				"and may end in: from TIME, until TIME, off. For example:\n" +
-				"  usher task add nightly --document sales --cron '30 2 * * 1-5' --zone Europe/Berlin\n  usher task add report --document report --trigger 'after nightly'",
+			Description: "A task reloads a --document, calls a --url, or runs a --program. Schedule it with --every or --cron, and " +
+				"with any number of --trigger flags. A trigger is one of:\n  cron EXPRESSION\n  every DURATION\n  once TIME\n" +
+				"  continuous [DURATION]    run again this long after the previous run ends\n" +
+				"  after TASK [succeeded|failed|any]\n  all-of TASK TASK... within DURATION\n" +
+				"  external                 started by usher task run --external, or through the API\n" +
+				"A trigger may be followed by from TIME, until TIME, or off. For example:\n" +
+				"  usher task add nightly --document sales --cron '30 2 * * 1-5' --zone Europe/Berlin\n" +
+				"  usher task add report --document report --trigger 'after nightly'",
 			Action: p.action(exactly(1), (*call).taskAdd),
 		},
 		{
@@ -44,42 +47,46 @@ func (p *program) taskActions() []*cli.Command {
 		{
 			Name: "run", Usage: "run a task now, in addition to its schedule", ArgsUsage: "NAME",
 			Flags: []cli.Flag{
-				boolFlag("wait", "wait until it has ended; exit code 1 unless it succeeded"),
-				boolFlag("follow", "wait and print its output"),
-				&cli.StringSliceFlag{Name: "value", Usage: "`NAME=VALUE` to pass to the task; may be repeated"},
-				boolFlag("external", "by its external trigger, as calls from outside do"),
-				stringFlag("node", "NODE", "on this node"),
+				boolFlag("wait", "wait for the run to end, and exit with code 1 unless it succeeded"),
+				boolFlag("follow", "wait for the run and print its output"),
+				&cli.StringSliceFlag{Name: "value", Usage: "`NAME=VALUE` value to pass to the task; may be repeated"},
+				boolFlag("external", "start the task through its external trigger, as other systems do"),
+				stringFlag("node", "NODE", "run the task on this node"),
 			},
 			Action: p.action(exactly(1), (*call).taskRun),
 		},
 		{
 			Name: "cancel", Usage: "cancel a task's running and waiting runs", ArgsUsage: "NAME|OCCURRENCE",
-			Description: "An occurrence is named TASK@DUE, with DUE as usher task history shows it; without @DUE all that have not ended are cancelled. The node that runs the task stops within a second, and there is no other attempt.",
-			Flags:       []cli.Flag{stringFlag("reason", "TEXT", "reason, for the record")},
-			Action:      p.action(exactly(1), (*call).taskCancel),
+			Description: "An occurrence is one run of a task. It is written TASK@DUE, where DUE is the due time that usher task " +
+				"history shows. Without @DUE, all unfinished runs are canceled. A canceled run stops within a second and is " +
+				"not retried.",
+			Flags:  []cli.Flag{stringFlag("reason", "TEXT", "reason to record with the change")},
+			Action: p.action(exactly(1), (*call).taskCancel),
 		},
 		{
-			Name: "pause", Usage: "pause a task, or all", ArgsUsage: "[NAME]",
-			Description: "Due times that pass during the pause are not caught up. Attempts in progress continue; waiting runs and retries are held until the task is resumed. usher task run still works. Pausing all tasks needs the role admin.",
-			Flags:       []cli.Flag{stringFlag("reason", "TEXT", "reason, for the record"), boolFlag("all", "pause all tasks; usher status shows the reason")},
-			Action:      p.action(between(0, 1), (*call).taskPause),
+			Name: "pause", Usage: "pause one task or all tasks", ArgsUsage: "[NAME]",
+			Description: "Runs that fall due during the pause are not made up later. Attempts in progress continue; waiting runs and " +
+				"retries are held until the task is resumed. usher task run still works. Pausing all tasks requires the role " +
+				"admin.",
+			Flags:  []cli.Flag{stringFlag("reason", "TEXT", "reason to record with the change"), boolFlag("all", "pause all tasks; usher status shows the reason")},
+			Action: p.action(between(0, 1), (*call).taskPause),
 		},
 		{
-			Name: "resume", Usage: "resume a paused task, or all", ArgsUsage: "[NAME]",
+			Name: "resume", Usage: "resume one paused task or all tasks", ArgsUsage: "[NAME]",
 			Description: "With --all, tasks that were paused individually stay paused, unless usher snapshot restore paused them.",
 			Flags:       []cli.Flag{boolFlag("all", "undo usher task pause --all")},
 			Action:      p.action(between(0, 1), (*call).taskResume),
 		},
 		{
 			Name: "remove", Usage: "delete a task", ArgsUsage: "NAME",
-			Description: "Running occurrences finish, and the history stays.",
+			Description: "Runs in progress finish, and the history is kept.",
 			Flags:       []cli.Flag{yesFlag()},
 			Action:      p.action(exactly(1), (*call).taskRemove),
 		},
 	}
 }
 
-// taskReports are the commands that show, export and import tasks.
+// taskReports returns the subcommands that inspect, export and import tasks.
 func (p *program) taskReports() []*cli.Command {
 	return []*cli.Command{
 		{
@@ -90,37 +97,39 @@ func (p *program) taskReports() []*cli.Command {
 		{
 			Name: "import", Usage: "import tasks from a file", ArgsUsage: "FILE",
 			Description: "FILE is an export; - is standard input. The command shows the changes, and asks before it changes or removes a task. Tasks are changed one by one: after an error, correct the file and import it again.",
-			Flags:       []cli.Flag{boolFlag("dry-run", "show what would change, and change nothing"), boolFlag("remove", "remove the tasks that the file does not name"), yesFlag()},
+			Flags:       []cli.Flag{boolFlag("dry-run", "show what would change, without changing anything"), boolFlag("remove", "remove the tasks that are not in the file"), yesFlag()},
 			Action:      p.action(exactly(1), (*call).taskImport),
 		},
 		{
 			Name: "next", Usage: "show when tasks are due next", ArgsUsage: "[NAME]",
-			Description: "In UTC and in the task's time zone.",
-			Flags:       []cli.Flag{inRange(&cli.IntFlag{Name: "count", Usage: "`N` how many due times, 1 to 100", Value: 10}, 1, 100)},
+			Description: "Times are shown in UTC and in the task's time zone.",
+			Flags:       []cli.Flag{inRange(&cli.IntFlag{Name: "count", Usage: "`N` number of due times to show, 1 to 100", Value: 10}, 1, 100)},
 			Action:      p.action(between(0, 1), (*call).taskNext),
 		},
 		{
-			Name: "explain", Usage: "show each step of one occurrence: when, on which node, and why", ArgsUsage: "NAME|OCCURRENCE",
-			Description: "An occurrence is named TASK@DUE, with DUE as usher task history shows it; without @DUE it is the task's latest.",
-			Action:      p.action(exactly(1), (*call).taskExplain),
+			Name: "explain", Usage: "show each step of one run: when it happened, on which node, and why", ArgsUsage: "NAME|OCCURRENCE",
+			Description: "An occurrence is one run of a task. It is written TASK@DUE, where DUE is the due time that usher task " +
+				"history shows. Without @DUE, the latest run is used.",
+			Action: p.action(exactly(1), (*call).taskExplain),
 		},
 		{
-			Name: "history", Usage: "show past runs, of one task or all", ArgsUsage: "[NAME]",
+			Name: "history", Usage: "show past runs of one task or all tasks", ArgsUsage: "[NAME]",
 			Flags: []cli.Flag{
-				limitFlag(), boolFlag("failed", "only those that failed, were lost or were missed"),
-				stringFlag("since", "TIME", "only those due after this time, such as 2030-01-31T06:00:00Z, or from this long ago, such as 24h"),
+				limitFlag(), boolFlag("failed", "only runs that failed, were lost or were missed"),
+				stringFlag("since", "TIME", "only runs due after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
 			},
 			Action: p.action(between(0, 1), (*call).taskHistory),
 		},
 		{
 			Name: "output", Usage: "print the end of a run's output, 64 KiB at most", ArgsUsage: "NAME|OCCURRENCE",
-			Description: "It is fetched from the node that ran it. An occurrence is named TASK@DUE, with DUE as usher task history shows it; without @DUE it is the task's latest.",
-			Flags:       []cli.Flag{inRange(intFlag("attempt", "the output of this attempt; by default the last"), 1, 100), boolFlag("follow", "keep printing until the run has ended")},
-			Action:      p.action(exactly(1), (*call).taskOutput),
+			Description: "The output is fetched from the node that ran the task. An occurrence is one run of a task. It is written " +
+				"TASK@DUE, where DUE is the due time that usher task history shows. Without @DUE, the latest run is used.",
+			Flags:  []cli.Flag{inRange(intFlag("attempt", "the output of this attempt; by default the last"), 1, 100), boolFlag("follow", "keep printing until the run has ended")},
+			Action: p.action(exactly(1), (*call).taskOutput),
 		},
 		{
-			Name: "graph", Usage: "show which tasks start which",
-			Flags:  []cli.Flag{boolFlag("dot", "for Graphviz: usher task graph --dot | dot -Tsvg >tasks.svg")},
+			Name: "graph", Usage: "show which tasks trigger other tasks",
+			Flags:  []cli.Flag{boolFlag("dot", "print in Graphviz format: usher task graph --dot | dot -Tsvg >tasks.svg")},
 			Action: p.action(exactly(0), (*call).taskGraph),
 		},
 	}
@@ -158,7 +167,7 @@ func (c *call) taskList() error {
 // shownRuns is how many past runs of each task a list shows.
 const shownRuns = 14
 
-// runBars draws a bar for each run, as high as it was long, and x for each that did not succeed.
+// runBars draws a sparkline of the runs' durations, with an x for each run that did not succeed.
 func runBars(runs []api.PastRun) string {
 	took := make([]int, len(runs))
 	for i, r := range runs {
@@ -205,7 +214,7 @@ func schedule(t api.TaskSpec) string {
 	return strings.Join(append(all, t.Triggers...), "; ")
 }
 
-// hasTimes reports whether a task is started by times, and not only by events.
+// hasTimes reports whether a task has a time-based trigger.
 func hasTimes(t api.TaskSpec) bool {
 	return t.Every > 0 || t.Cron != "" || slices.ContainsFunc(t.Triggers, func(text string) bool {
 		kind, _, _ := strings.Cut(text, " ")
@@ -237,11 +246,11 @@ func (c *call) taskShow() error {
 	return c.taskPrint(t, 0)
 }
 
-// shownWhenMade is how many due times of a new task are shown, because an expression may mean something else
-// than its author thinks.
+// shownWhenMade is the number of due times printed for a new task, so that the user can check that its schedule does what they
+// meant.
 const shownWhenMade = 3
 
-// taskPrint shows a task, and up to due of its next due times.
+// taskPrint prints a task, followed by at most due upcoming run times.
 func (c *call) taskPrint(t api.Task, due int) error {
 	stale := c.staleNotice(t.Meta)
 	return c.emit(c.cli, t, func(o *printer) {
@@ -288,7 +297,7 @@ func (c *call) taskPrint(t api.Task, due int) error {
 	})
 }
 
-// printChain shows the tasks before and after one, in the order in which they run.
+// printChain prints the tasks that lead to t and those that t triggers, in the order in which they run.
 func (c *call) printChain(o *printer, t api.Task) {
 	if len(t.Chain) == 0 {
 		return
@@ -338,19 +347,19 @@ func (c *call) taskResume() error {
 	return c.taskWrite(func(ctx context.Context) (api.Task, error) { return c.api.ResumeTask(ctx, c.arg(0)) })
 }
 
-// allTasks reports whether the command is for all tasks; otherwise it names one.
+// allTasks reports whether --all is set. It fails unless the user gave exactly one of --all and a task name.
 func (c *call) allTasks() (bool, error) {
 	switch all, named := c.cli.Bool("all"), c.cli.Args().Len() == 1; {
 	case all && named:
-		return false, usage("leave one of them out", "--all and NAME cannot both be given")
+		return false, usage("omit one of them", "--all and NAME cannot both be given")
 	case !all && !named:
-		return false, usage("name a task, or give --all", "NAME is missing")
+		return false, usage("specify a task, or --all", "NAME is missing")
 	default:
 		return all, nil
 	}
 }
 
-// pauseAll pauses all tasks; "" resumes them.
+// pauseAll pauses all tasks for the given reason, or resumes them if the reason is "".
 func (c *call) pauseAll(why string) error {
 	const key = "scheduler.pause"
 	s, err := callAPI(c, func(ctx context.Context) (api.Setting, error) {
@@ -367,9 +376,9 @@ func (c *call) pauseAll(why string) error {
 	}
 	return c.emit(c.cli, s, func(o *printer) {
 		if why == "" {
-			o.line("tasks run by their schedules")
+			o.line("scheduling has resumed")
 		} else {
-			o.line("no task runs by its schedule: %s", why)
+			o.line("scheduling is paused for all tasks: %s", why)
 		}
 	})
 }
@@ -394,42 +403,45 @@ func taskFlags() []cli.Flag {
 		return &cli.StringSliceFlag{Name: name, Usage: "`" + value + "` " + usage + "; may be repeated"}
 	}
 	return []cli.Flag{
-		stringFlag("document", "DOCUMENT", "document to reload: its name, at most 128 bytes"),
-		many("writes", "LIBRARY/PATH", "file of a library that it writes; * and ? stand for any characters (default: the document, if a library has it)"),
+		stringFlag("document", "DOCUMENT", "name of the document to reload, at most 128 bytes"),
+		many("writes", "LIBRARY/PATH", "library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
 		stringFlag("url", "URL", "URL to call instead of reloading a document"),
-		stringFlag("method", "METHOD", "HTTP method (default GET, with --body POST)"),
-		many("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a value of usher secret set"),
+		stringFlag("method", "METHOD", "HTTP method (default GET, or POST with --body)"),
+		many("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),
 		stringFlag("body", "TEXT", "HTTP body"),
-		&cli.IntSliceFlag{Name: "status", Usage: "`CODE` of an answer that means success (default 200 to 299); may be repeated"},
-		stringFlag("program", "PROGRAM", "program to run instead: a name from --program of the nodes' own configuration"),
+		&cli.IntSliceFlag{Name: "status", Usage: "`CODE` HTTP status that means success (default 200 to 299); may be repeated"},
+		stringFlag("program", "PROGRAM", "program to run instead; it must be defined with --program in the nodes' configuration"),
 		durationInRange(durationFlag("every", "interval, counted from --start, 1s to 87600h"), 10*365*24*time.Hour),
 		stringFlag("cron", "EXPRESSION", "five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
 		many("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
 		stringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin; by default UTC"),
-		stringFlag("start", "TIME", "not before this time, such as 2030-01-31T06:00:00Z; by default now"),
-		many("not-while", "WINDOW", "in which the task does not run, such as '0 22 * * sat for 6h'"),
-		stringFlag("engine", "ENGINE", "name of the engine that runs it; by default any that belongs to no application"),
-		stringFlag("tag", "TAG", "tag of the nodes that may run it; by default all"),
-		stringFlag("spread", "WHERE", "one node or engine; or every engine that holds the document (for calls and programs every node), in-turn or at-once (default one)"),
+		stringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
+		many("not-while", "WINDOW", "period in which the task must not run, such as '0 22 * * sat for 6h'"),
+		stringFlag("engine", "ENGINE", "name of the engine that runs the task (default: any engine that belongs to no application)"),
+		stringFlag("tag", "TAG", "run only on nodes with this tag (default: any node)"),
+		stringFlag("spread", "WHERE", "one: run on one node or engine; in-turn or at-once: run on every engine that has the "+
+			"document, or on every node for URLs and programs (default one)"),
 		inRange(intFlag("priority", "lower numbers run first when tasks wait for a node, 1 to 1000 (default 100)"), 1, 1000),
-		inRange(intFlag("attempts", "attempts for one due time, 1 to 100 (default 3)"), 1, 100),
-		durationInRange(durationFlag("attempt-timeout", "that one try may take, at most 168h; a reload gets 24h at most (default 1h)"), 7*24*time.Hour),
-		durationInRange(durationFlag("catch-up", "that a due time may be late, at most 720h; later it is recorded as missed (default 1h)"), 30*24*time.Hour),
-		stringFlag("overlap", "WHAT", "happens to a due time while an earlier run is not over: skip it; queue-one, the latest waits; allow, up to 10 run at a time; cancel-previous (default skip)"),
-		stringFlag("missed", "WHAT", "happens to due times that passed while no node could run them: run-latest; run-all, the latest ten in order; skip them all (default run-latest)"),
+		inRange(intFlag("attempts", "maximum number of attempts per run, 1 to 100 (default 3)"), 1, 100),
+		durationInRange(durationFlag("attempt-timeout", "time limit for one attempt, at most 168h, or 24h for a reload (default 1h)"), 7*24*time.Hour),
+		durationInRange(durationFlag("catch-up", "how late a run may start before it is recorded as missed, at most 720h (default 1h)"), 30*24*time.Hour),
+		stringFlag("overlap", "WHAT", "what to do if a run is due before the previous one has ended: skip, queue-one (the latest "+
+			"waits), allow (up to 10 at a time) or cancel-previous (default skip)"),
+		stringFlag("missed", "WHAT", "what to do with runs that fell due while no node could run them: run-latest, run-all (the "+
+			"latest ten, in order) or skip (default run-latest)"),
 		many("label", "LABEL", "label for lists and rules"),
 		boolFlag("replace", "change the task if it exists"),
 	}
 }
 
 const (
-	maxDocumentName = 128 // bytes, as in load reports
+	maxDocumentName = 128 // bytes; load reports have the same limit
 
 	// The API refuses times outside of these years.
 	firstYear, lastYear = 1970, 2200
 )
 
-// validDocument reports whether a document can have that name.
+// validDocument reports whether name is a valid document name.
 func validDocument(name string) bool {
 	return len(name) <= maxDocumentName && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
 }
@@ -451,7 +463,7 @@ func (c *call) taskAdd() error {
 	if err != nil {
 		return err
 	}
-	if spec.Document != "" { // whether an engine has the reload call is only known when it is called
+	if spec.Document != "" { // Only check that an engine is available. Whether it supports reloads is unknown until the task runs.
 		p, err := callAPI(c, func(ctx context.Context) (api.TaskPreview, error) { return c.api.PreviewTask(ctx, spec) })
 		if err == nil && len(p.Nodes) == 0 {
 			fmt.Fprintln(c.stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
@@ -460,7 +472,7 @@ func (c *call) taskAdd() error {
 	return c.taskPrint(t, shownWhenMade)
 }
 
-// taskSpec is the task that the flags describe.
+// taskSpec builds and validates a task definition from the flags.
 func (c *call) taskSpec() (api.TaskSpec, error) {
 	spec := api.TaskSpec{
 		Document: c.cli.String("document"), Program: c.cli.String("program"), Engine: c.cli.String("engine"), Tag: c.cli.String("tag"),
@@ -481,15 +493,15 @@ func (c *call) taskSpec() (api.TaskSpec, error) {
 	}
 	switch {
 	case does == 0:
-		return spec, usage("give --document DOCUMENT, --url URL or --program PROGRAM", "the task has nothing to do")
+		return spec, usage("add --document DOCUMENT, --url URL or --program PROGRAM", "the task has nothing to do")
 	case does > 1:
-		return spec, usage("give one of --document, --url and --program, and make another task for the other", "a task does one thing")
+		return spec, usage("use only one of --document, --url and --program, and create a separate task for each action", "a task can have only one action")
 	case !validDocument(spec.Document):
-		return spec, usage("give the name by which its engine knows it", "--document %.64q is not a valid name: use at most %d bytes of text without control characters", spec.Document, maxDocumentName)
+		return spec, usage("use the name that the engine uses for the document", "--document %.64q is not a valid name: use at most %d bytes of text without control characters", spec.Document, maxDocumentName)
 	case spec.Cron != "" && spec.Every != 0:
-		return spec, usage("give one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'", "--cron and --every cannot both be given")
+		return spec, usage("specify one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'", "--cron and --every cannot both be given")
 	case spec.Cron == "" && spec.Every == 0 && len(spec.Triggers) == 0:
-		return spec, usage("give --every 1h, or --cron '0 6 * * *', or --trigger 'after OTHER'", "nothing starts the task")
+		return spec, usage("add --every 1h, --cron '0 6 * * *' or --trigger 'after OTHER'", "the task has no schedule or trigger")
 	}
 	spec.Start, err = c.taskStart()
 	return spec, err
@@ -510,13 +522,13 @@ func (c *call) taskStart() (time.Time, error) {
 	return t, nil
 }
 
-// taskCall is the call that the flags describe; nil for none.
+// taskCall builds a task's HTTP request from the flags. It returns nil if --url is not set.
 func (c *call) taskCall() (*api.HTTPCall, error) {
 	out := &api.HTTPCall{URL: c.cli.String("url"), Method: c.cli.String("method"), Body: c.cli.String("body"), Status: c.cli.IntSlice("status")}
 	headers := c.cli.StringSlice("header")
 	if out.URL == "" {
 		if out.Method+out.Body != "" || len(headers)+len(out.Status) > 0 {
-			return nil, usage("give --url URL, too", "--method, --header, --body and --status are for calls")
+			return nil, usage("add --url URL", "--method, --header, --body and --status require --url")
 		}
 		return nil, nil
 	}

@@ -38,7 +38,7 @@ func (c *call) taskImport() error {
 	}
 	f, err := taskspec.ParseFile(text)
 	if err != nil {
-		return importError(c.arg(0), "write it as usher task export does", err)
+		return importError(c.arg(0), "use the format of usher task export", err)
 	}
 	now, err := listAll(c, c.api.Tasks)
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *call) taskImport() error {
 	if c.cli.Bool("dry-run") || faults > 0 {
 		err := c.emit(c.cli, changes, show)
 		if faults > 0 && err == nil {
-			err = failed("correct the problems listed above, then repeat", "%s: %s cannot be imported, and nothing was changed", c.arg(0), plural(faults, "task"))
+			err = failed("correct the problems listed above, then try again", "%s: %s cannot be imported, and nothing was changed", c.arg(0), plural(faults, "task"))
 		}
 		return err
 	}
@@ -74,13 +74,13 @@ func (c *call) taskImport() error {
 	}
 	for i := range changes {
 		if err := c.importTask(&changes[i], f.Tasks[changes[i].Task]); err != nil {
-			return err // it names the task
+			return err // the error already names the task
 		}
 	}
 	return c.emit(c.cli, changes, show)
 }
 
-// importTask changes one task, unless somebody else has changed it in the meantime.
+// importTask applies one change. It fails if someone else has changed the task in the meantime.
 func (c *call) importTask(ch *taskspec.Change, spec api.TaskSpec) error {
 	based := api.IfAbsent()
 	if ch.Etag != "" {
@@ -102,7 +102,7 @@ func (c *call) importTask(ch *taskspec.Change, spec api.TaskSpec) error {
 	return err
 }
 
-// importError is for a file that cannot be read. The error may have a better next step.
+// importError returns the error for a file that cannot be parsed. If err has its own next step, that replaces next.
 func importError(path, next string, err error) error {
 	var fault *yamlfile.Error
 	if errors.As(err, &fault) {
@@ -111,7 +111,8 @@ func importError(path, next string, err error) error {
 	return failed(next, "%s: %w", path, err)
 }
 
-// maxTaskFile is room for as many tasks as a cluster may have, with calls that say a lot.
+// maxTaskFile is the size limit for a task file in bytes. It is enough for the maximum number of tasks, even with large HTTP
+// requests.
 const maxTaskFile = 64 << 20
 
 // readImport reads an exported file of at most limit bytes; - is standard input.
@@ -120,7 +121,7 @@ func (c *call) readImport(path string, limit int64) ([]byte, error) {
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return nil, failed("name the file that an export wrote", "read an export: %w", err)
+			return nil, failed("specify a file written by the export command", "read an export: %w", err)
 		}
 		defer f.Close()
 		in = f
@@ -130,7 +131,7 @@ func (c *call) readImport(path string, limit int64) ([]byte, error) {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	if int64(len(text)) > limit {
-		return nil, failed("is it the right file?", "%s has over %d bytes", path, limit)
+		return nil, failed("is it the right file?", "%s is larger than %d bytes", path, limit)
 	}
 	return text, nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestAsManyTasksAsThereMayBe imports an export of a full cluster, and foresees that one more does not fit.
+// TestAsManyTasksAsThereMayBe imports the maximum number of tasks, and checks that one more is rejected in advance.
 func TestAsManyTasksAsThereMayBe(t *testing.T) {
 	testtier.SkipUnderRace(t, "it parses 10,000 tasks twice, on one goroutine")
 	all := taskspec.File{Tasks: map[string]api.TaskSpec{}}

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// taskChains lists which tasks start which.
+// taskChains is the graph of tasks that trigger each other.
 type taskChains struct {
 	Tasks []taskChain `json:"tasks"`
 }
@@ -38,7 +38,7 @@ func (c *call) taskGraph() error {
 	})
 }
 
-// chainsOf omits tasks that neither start others nor are started by them.
+// chainsOf builds the trigger graph. It omits tasks that neither trigger another task nor are triggered by one.
 func chainsOf(tasks []api.Task) taskChains {
 	starts := map[string]bool{}
 	for _, t := range tasks {
@@ -55,8 +55,8 @@ func chainsOf(tasks []api.Task) taskChains {
 	return out
 }
 
-// tree starts with the tasks that no other starts. A task that several start is shown below each of
-// them, and what it starts only below the first.
+// tree formats the graph as an indented tree whose roots are the tasks that no other task triggers. A task with several parents
+// appears under each of them, but its children appear only the first time.
 func (g taskChains) tree() string {
 	var b strings.Builder
 	shown := map[string]bool{}
@@ -86,7 +86,7 @@ func (g taskChains) tree() string {
 	return b.String()
 }
 
-// dot is the graph for Graphviz.
+// dot formats the graph for Graphviz.
 func (g taskChains) dot() string {
 	var b strings.Builder
 	b.WriteString("digraph tasks {\n  rankdir=LR\n  node [shape=box]\n")

@@ -14,7 +14,7 @@ import (
 type dueTime struct {
 	Task string    `json:"task"`
 	Due  time.Time `json:"due"`
-	Zone string    `json:"zone"` // of the task's schedule
+	Zone string    `json:"zone"` // the time zone of the task's schedule
 }
 
 func (c *call) taskNext() error {
@@ -80,11 +80,11 @@ func noneDueText(tasks []api.Task) string {
 	return why
 }
 
-// inZone is a due time in the task's time zone.
+// inZone formats a due time in the task's time zone.
 func inZone(d dueTime) string {
 	zone, err := time.LoadLocation(d.Zone)
 	if err != nil {
-		return d.Zone + " is not known here"
+		return d.Zone + " is unknown on this machine"
 	}
 	return d.Due.In(zone).Format("Mon 2006-01-02 15:04:05 MST")
 }
@@ -101,20 +101,20 @@ func (c *call) taskExplain() error {
 	})
 }
 
-// causeText says what started a run that was not due by its schedule.
+// causeText describes what started an unscheduled run.
 func causeText(r api.Occurrence) string {
 	switch r.Cause {
 	case "":
-		return "asked for by hand"
+		return "started manually"
 	case "external":
-		return "asked for from outside"
+		return "triggered externally"
 	case "continuous":
-		return "planned after the run before"
+		return "scheduled after the previous run"
 	}
 	return "started by another task"
 }
 
-// occurrenceSteps are the steps of an occurrence, earliest first.
+// occurrenceSteps returns one table row for each step of a run, earliest first.
 func occurrenceSteps(r api.Occurrence) [][]string {
 	var rows [][]string
 	add := func(at time.Time, what, node string, fence uint64, why string) {
@@ -141,11 +141,11 @@ func occurrenceSteps(r api.Occurrence) [][]string {
 	if r.Node != nil {
 		node = nodeName(*r.Node)
 	}
-	if len(r.History) < r.Attempt { // otherwise the next attempt has not started
-		add(r.Claimed, fmt.Sprintf("attempt %d given to a node", r.Attempt), node, r.Fence, "")
+	if len(r.History) < r.Attempt { // the current attempt is not in the history yet
+		add(r.Claimed, fmt.Sprintf("attempt %d assigned to a node", r.Attempt), node, r.Fence, "")
 		add(r.Started, fmt.Sprintf("attempt %d started", r.Attempt), node, r.Fence, "")
 		if !isTerminal(r) {
-			add(r.Renewed, "last sign of life", node, r.Fence, "")
+			add(r.Renewed, "last heartbeat", node, r.Fence, "")
 		}
 	}
 	if !isTerminal(r) {
@@ -202,7 +202,7 @@ func historyRow(r api.Occurrence) []string {
 	return []string{due, r.State, fmt.Sprint(r.Attempt), node, r.Engine, runTime(r.Took), rows, r.Error}
 }
 
-// runTime is how long a run took; "" if it did not start.
+// runTime formats the duration of a run. It returns "" for a run that did not start.
 func runTime(d api.Duration) string {
 	switch t := d.D(); {
 	case t <= 0:

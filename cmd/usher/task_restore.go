@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// heldTasks lists the tasks that a restore has paused, and says how to go on.
+// heldTasks prints the tasks that a restore has paused, and how to resume them.
 func (o *printer) heldTasks(all []scheduler.Repeat) {
 	if len(all) == 0 {
 		return
@@ -26,10 +26,10 @@ func (o *printer) heldTasks(all []scheduler.Repeat) {
 	}
 	o.line("\nThese tasks are paused, because the old cluster may have run them after the snapshot was taken:\n")
 	o.table([]string{"TASK", "DUE SINCE", "UNFINISHED RUNS"}, rows)
-	o.line("\nFind out what has been done, then:\n")
-	o.line("  usher task run NAME       makes up for a due time; otherwise it is not run")
-	o.line("  usher task cancel NAME    drops the unfinished runs; otherwise they run when the task is resumed")
-	o.line("  usher task resume --all   resumes all of these tasks")
+	o.line("\nCheck which runs have already happened, then use:\n")
+	o.line("  usher task run NAME       to make up a missed run, which is otherwise skipped")
+	o.line("  usher task cancel NAME    to drop unfinished runs, which otherwise start when the task is resumed")
+	o.line("  usher task resume --all   to resume all of these tasks")
 }
 
 // resumeHeldTasks resumes the tasks that a restore has paused.

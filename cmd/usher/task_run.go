@@ -22,7 +22,7 @@ func (c *call) taskRun() error {
 	}
 	if node := c.cli.String("node"); node != "" {
 		if c.cli.Bool("external") {
-			return usage("leave out one of them", "--external and --node cannot both be given")
+			return usage("omit one of them", "--external and --node cannot both be given")
 		}
 		start = func(ctx context.Context, name string, values map[string]string, opts ...api.Option) (api.Occurrence, error) {
 			return c.api.RunTaskOn(ctx, name, node, values, opts...)
@@ -33,11 +33,11 @@ func (c *call) taskRun() error {
 		return err
 	}
 	if !c.cli.Bool("wait") && !c.cli.Bool("follow") {
-		return c.emit(c.cli, o, func(out *printer) { out.line("%s is to run: %s", o.Task, o.ID) })
+		return c.emit(c.cli, o, func(out *printer) { out.line("%s is queued: %s", o.Task, o.ID) })
 	}
 	id := o.ID
 	if o, err = c.awaitRun(o, c.cli.Bool("follow")); c.ctx.Err() != nil {
-		return failed("usher task explain "+id+" shows how it went, usher task cancel "+id+" ends it", "interrupted; the run continues")
+		return failed("usher task explain "+id+" shows its progress; usher task cancel "+id+" cancels it", "interrupted; the run continues")
 	} else if err != nil {
 		return err
 	}
@@ -66,8 +66,7 @@ func pairs(flag string, texts []string) (map[string]string, error) {
 	return out, nil
 }
 
-// awaitRun waits until a run and its siblings have ended. If one of them did not succeed, it
-// returns the first such one.
+// awaitRun waits until a run and its siblings have ended. If any of them did not succeed, it returns the first that did not.
 func (c *call) awaitRun(o api.Occurrence, follow bool) (api.Occurrence, error) {
 	read := outputReader{call: c}
 	err := c.pollUntil(func(g *progress) (bool, error) {
@@ -83,7 +82,7 @@ func (c *call) awaitRun(o api.Occurrence, follow bool) (api.Occurrence, error) {
 		}
 		switch {
 		case o.Waits != "":
-			g.show("%s waits: %s", o.Task, o.Waits)
+			g.show("%s is waiting: %s", o.Task, o.Waits)
 		case !follow:
 			g.show("%s is %s%s, attempt %d", o.Task, o.State, onNode(o), o.Attempt)
 		}
@@ -104,7 +103,7 @@ func (c *call) awaitRun(o api.Occurrence, follow bool) (api.Occurrence, error) {
 	return o, err
 }
 
-// siblingRuns are the other occurrences of a task that runs in several places at once.
+// siblingRuns returns the other runs that belong to first, for a task that runs on several nodes or engines.
 func (c *call) siblingRuns(first api.Occurrence) ([]api.Occurrence, error) {
 	if first.Of != first.ID {
 		return nil, nil
@@ -114,18 +113,17 @@ func (c *call) siblingRuns(first api.Occurrence) ([]api.Occurrence, error) {
 	return slices.DeleteFunc(l.Items, func(o api.Occurrence) bool { return o.Of != first.ID || o.ID == first.ID }), err
 }
 
-// outputReader prints the output of runs while they last.
+// outputReader prints the output of a run as it is produced.
 type outputReader struct {
 	*call
 	id          string
 	attempt     int
 	next        int64
-	midLine     bool // the last line has no end yet
-	unreachable bool // the node does not answer, which has been reported
+	midLine     bool // the output so far does not end with a newline
+	unreachable bool // the user has already been told that the node is unreachable
 }
 
-// readNew prints the new output. It goes on if the node does not answer: the run may continue, or
-// be repeated on another node.
+// readNew prints any new output. An unreachable node is not an error, because the run may continue or be retried on another node.
 func (f *outputReader) readNew(o api.Occurrence) error {
 	if f.id != o.ID || f.attempt != o.Attempt {
 		f.id, f.attempt, f.next, f.unreachable = o.ID, o.Attempt, 0, false
@@ -145,7 +143,7 @@ func (f *outputReader) readNew(o api.Occurrence) error {
 	return nil
 }
 
-// print writes to standard output, or to standard error if standard output is for programs.
+// print writes a run's output to standard output or, with --output json, to standard error.
 func (f *outputReader) print(out api.Output) {
 	w := f.stdout
 	if f.cli.String("output") == formatJSON {
@@ -155,7 +153,7 @@ func (f *outputReader) print(out api.Output) {
 		if f.midLine {
 			fmt.Fprintln(w)
 		}
-		fmt.Fprintf(w, "(%d bytes are gone)\n", out.From-f.next)
+		fmt.Fprintf(w, "(%d bytes of output are no longer available)\n", out.From-f.next)
 	}
 	fmt.Fprint(w, printableLines(out.Text))
 	if f.next = out.Next; out.Text != "" {
@@ -183,7 +181,7 @@ func (c *call) taskOutput() error {
 	err := c.pollUntil(func(*progress) (bool, error) {
 		var err error
 		out, err = withOccurrence(c, name, func(ctx context.Context, id string) (api.Output, error) {
-			name = id // there may be a newer one at the next poll
+			name = id // stay with this run, even if a newer one starts
 			return c.api.Output(ctx, id, read.attempt, read.next)
 		})
 		if err == nil {
@@ -194,7 +192,7 @@ func (c *call) taskOutput() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, out, func(*printer) {}) // the last part, for programs; all output went to standard error
+	return c.emit(c.cli, out, func(*printer) {}) // with --output json, print the last response; the output itself went to standard error
 }
 
 func onNode(o api.Occurrence) string {
@@ -244,7 +242,7 @@ func (c *call) taskCancel() error {
 			if isTerminal(o) {
 				out.line("%s is cancelled", o.ID)
 			} else {
-				out.line("%s is told to stop%s", o.ID, onNode(o))
+				out.line("%s is being stopped%s", o.ID, onNode(o))
 			}
 		}
 	})
@@ -261,9 +259,8 @@ func splitRun(name string) (task, due string, dated bool) {
 	return name, "", false
 }
 
-// withOccurrence calls f for the run that the user names: TASK@DUE, or TASK for its latest. DUE may
-// be as task history shows it, to the second, although runs outside of the schedule have more
-// precise times.
+// withOccurrence calls f with the ID of the run that name refers to: TASK@DUE, or TASK for its latest run. DUE may be truncated to
+// the second, as usher task history shows it, even though unscheduled runs have more precise times.
 func withOccurrence[T any](c *call, name string, f func(ctx context.Context, id string) (T, error)) (T, error) {
 	task, due, dated := splitRun(name)
 	id := task + "@" + strings.Replace(due, " ", "T", 1)
@@ -279,14 +276,13 @@ func withOccurrence[T any](c *call, name string, f func(ctx context.Context, id 
 	switch {
 	case ferr != nil:
 		return out, ferr
-	case found == id: // it exists, but something else was not found
+	case found == id: // the run exists, so the error was about something else
 		return out, err
 	}
 	return callAPI(c, func(ctx context.Context) (T, error) { return f(ctx, found) })
 }
 
-// findOccurrence is the ID of the run of a task that was due in that second, or of its latest run
-// if due is "".
+// findOccurrence returns the ID of the task's run that was due in the given second, or of its latest run if due is "".
 func (c *call) findOccurrence(task, due string) (string, error) {
 	f := api.OccurrenceFilter{Task: task, Since: due}
 	if due == "" {
@@ -315,5 +311,5 @@ func (c *call) findOccurrence(task, due string) (string, error) {
 	case 1:
 		return ids[0], nil
 	}
-	return "", failed("name one of them: "+strings.Join(ids, ", "), "%d runs of task %s were due in that second", len(ids), task)
+	return "", failed("specify one of them: "+strings.Join(ids, ", "), "%d runs of task %s were due in that second", len(ids), task)
 }

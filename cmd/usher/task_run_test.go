@@ -20,7 +20,7 @@ func TestRunsByTheTimesInTheHistory(t *testing.T) {
 	tests := []struct {
 		name string
 		runs []api.Occurrence // latest first
-		ask  string           // the run that is asked for; "" when none can be
+		ask  string           // the ID of the run that must be requested, or "" if none matches
 		err  string
 	}{
 		{"nightly@2030-01-02T03:04:05Z", []api.Occurrence{later, by(7)}, by(7).ID, ""},

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// progress shows how far something is: one line that changes on a terminal, otherwise a line for
-// each change. It writes to standard error, because standard output is for the command's answer.
+// progress displays a status line. On a terminal it updates the line in place; otherwise it prints a new line for each change. It
+// writes to standard error, because standard output is reserved for the command's result.
 type progress struct {
 	p    *program
 	last string
@@ -31,7 +31,7 @@ func (g *progress) show(format string, args ...any) {
 	g.last = text
 }
 
-// done ends the line.
+// done ends the status line.
 func (g *progress) done() {
 	if g.last != "" && g.p.terminal.err {
 		fmt.Fprintln(g.p.stderr)
@@ -39,7 +39,7 @@ func (g *progress) done() {
 	g.last = ""
 }
 
-// stdinReader is standard input until ctx ends: then a waiting read returns errInterrupted.
+// stdinReader returns a reader for standard input whose reads fail with errInterrupted when ctx is canceled.
 func (p *program) stdinReader(ctx context.Context) io.Reader {
 	return &interruptibleReader{ctx, p.stdin}
 }
@@ -49,8 +49,8 @@ type interruptibleReader struct {
 	in  io.Reader
 }
 
-// Read implements io.Reader. An interrupted read leaves its goroutine behind until the process
-// ends, which is next: a read from a terminal cannot be cancelled.
+// Read implements io.Reader. A read from a terminal cannot be canceled, so an interrupted Read leaks its goroutine. That is
+// harmless, because the process is about to exit.
 func (t *interruptibleReader) Read(b []byte) (int, error) {
 	type result struct {
 		text []byte
@@ -70,8 +70,8 @@ func (t *interruptibleReader) Read(b []byte) (int, error) {
 	}
 }
 
-// confirm asks before something that cannot be undone. Without a terminal the command line must
-// have --yes.
+// confirm asks a yes-or-no question before an action that cannot be undone, and returns an error unless the user agrees. --yes
+// skips the question, and is required if there is no terminal.
 func (c *call) confirm(format string, args ...any) error {
 	return c.program.confirm(c.ctx, c.cli, format, args...)
 }
@@ -82,7 +82,7 @@ func (p *program) confirm(ctx context.Context, c *cli.Context, format string, ar
 	}
 	question := printable(fmt.Sprintf(format, args...))
 	if !p.terminal.in {
-		return usage("add --yes to confirm", "%s? cannot ask: standard input is not a terminal", question)
+		return usage("add --yes to confirm", "%s? cannot ask for confirmation: standard input is not a terminal", question)
 	}
 	fmt.Fprintf(p.stderr, "%s? [y/N] ", question)
 	answer, err := bufio.NewReader(p.stdinReader(ctx)).ReadString('\n')
@@ -91,16 +91,16 @@ func (p *program) confirm(ctx context.Context, c *cli.Context, format string, ar
 		return err
 	}
 	if a := strings.ToLower(strings.TrimSpace(answer)); err != nil || a != "y" && a != "yes" {
-		return failed("", "not done")
+		return failed("", "canceled")
 	}
 	return nil
 }
 
-// askSecret reads a line from the terminal, which does not show it.
+// askSecret prompts for a line on the terminal without echoing it.
 func (p *program) askSecret(ctx context.Context, question string) (string, error) {
 	fmt.Fprintf(p.stderr, "%s: ", printable(question))
 	defer fmt.Fprintln(p.stderr)
 	return p.terminal.readSecret(ctx)
 }
 
-func detachFlag() cli.Flag { return boolFlag("detach", "do not wait until it is done") }
+func detachFlag() cli.Flag { return boolFlag("detach", "do not wait for the operation to finish") }

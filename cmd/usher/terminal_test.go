@@ -52,13 +52,13 @@ func TestConfirm(t *testing.T) {
 	}
 }
 
-// The first grant of an application asks, and says what it closes.
+// An application's first grant asks for confirmation, and lists the documents that become inaccessible.
 func TestFirstGrantAsks(t *testing.T) {
 	for _, c := range []struct {
 		in    string
 		flags []string
 		code  int
-		asks  string // "": nothing
+		asks  string // the expected question, or "" for none
 	}{
 		{"n\n", nil, exitFailed, "everybody but group:a. Until you grant more, nobody can open the documents sales."},
 		{"y\n", nil, exitDone, "first grant of application default"},
@@ -82,7 +82,7 @@ func TestInterruptEndsTheWaitForStandardInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, line := range [][]string{
-		{"recover"}, // at its question
+		{"recover"}, // interrupted at its confirmation prompt
 		{"status", "--token-file", "-"},
 		{"setting", "import", "-"},
 		{"join", "10.0.0.1", "--join-token-file", "-", "--advertise", "10.0.0.2"},

@@ -16,9 +16,9 @@ import (
 const (
 	maxTokenTTL = 10 * 365 * 24 * time.Hour
 
-	aboutRoles = `All roles may read everything that is not secret. A runner may start tasks; an operator may also drain nodes, end sessions and move the central role; a scheduler may start, create and change tasks; license is for licenses and seats; an author may read and change files of libraries; an admin may do everything.
+	aboutRoles = `Every role may read everything that is not secret. A runner may start tasks. An operator may also drain nodes, end sessions and move the central role. A scheduler may start, create and change tasks. The role license manages licenses and seats. An author may read and change files in libraries. An admin may do everything.
 
---document, --tag and --task limit the token to a part of the cluster: --document to tasks, sessions, documents and files (LIBRARY/PATH), --tag to nodes and to the tasks and sessions that are bound to them, --task to tasks by name. For example:
+Three flags limit a token to part of the cluster. --document limits it to matching documents and files (LIBRARY/PATH), with their tasks and sessions. --tag limits it to tagged nodes, with the tasks and sessions bound to them. --task limits it to tasks by name. For example:
   usher token create reloads --role runner --document 'sales*' --ttl 30d
   usher token create loader --role runner --task nightly`
 )
@@ -32,9 +32,9 @@ func (p *program) tokenCommand() *cli.Command {
 				Description: aboutRoles,
 				Flags: []cli.Flag{
 					withDefault(stringFlag("role", "ROLE", "viewer, runner, operator, scheduler, license, author or admin"), "viewer"),
-					&cli.StringSliceFlag{Name: "document", Usage: "`PATTERN` limit it to these documents, with * and ?; may be repeated"},
-					&cli.StringSliceFlag{Name: "tag", Usage: "`TAG` limit it to nodes with this tag; may be repeated"},
-					&cli.StringSliceFlag{Name: "task", Usage: "`PATTERN` limit it to tasks with these names, with * and ?; may be repeated"},
+					&cli.StringSliceFlag{Name: "document", Usage: "`PATTERN` limit the token to these documents, with the wildcards * and ?; may be repeated"},
+					&cli.StringSliceFlag{Name: "tag", Usage: "`TAG` limit the token to nodes with this tag; may be repeated"},
+					&cli.StringSliceFlag{Name: "task", Usage: "`PATTERN` limit the token to these tasks, with the wildcards * and ?; may be repeated"},
 					ttlFlag(), boolFlag("quiet", "print only the token"),
 				},
 				Action: p.action(exactly(1), (*call).tokenCreate),
@@ -42,12 +42,12 @@ func (p *program) tokenCommand() *cli.Command {
 			{Name: "list", Usage: "list the API tokens, without their secrets", Action: p.action(exactly(0), (*call).tokenList)},
 			{
 				Name: "show", Usage: "show one API token, without its secret", ArgsUsage: "ID",
-				Description: "Its last use is known to within 5 minutes.",
+				Description: "The time of last use is accurate to within 5 minutes.",
 				Action:      p.action(exactly(1), (*call).tokenShow),
 			},
 			{
 				Name: "rotate", Usage: "replace an API token with a new one, and show the new one once", ArgsUsage: "ID",
-				Description: "The new token has the same name, role and limits as the old one, which ends after the overlap.",
+				Description: "The new token has the same name, role and limits as the old one, which expires after the overlap period.",
 				Flags: []cli.Flag{
 					overlapFlag(), ttlFlag(), boolFlag("quiet", "print only the token"),
 				},
@@ -55,7 +55,7 @@ func (p *program) tokenCommand() *cli.Command {
 			},
 			{
 				Name: "sign-out", Usage: "sign out all browsers that signed in with a token", ArgsUsage: "ID",
-				Description: "The token remains valid. Its owner can do this; for other tokens you need the role admin.",
+				Description: "The token remains valid. You can do this for your own token; other tokens require the role admin.",
 				Action:      p.action(exactly(1), (*call).tokenSignOut),
 			},
 			{Name: "revoke", Usage: "revoke an API token immediately", ArgsUsage: "ID", Action: p.action(exactly(1), (*call).tokenRevoke)},
@@ -63,9 +63,9 @@ func (p *program) tokenCommand() *cli.Command {
 	}
 }
 
-// ttlFlag is how long a token is valid; it also accepts days, and never.
+// ttlFlag returns --ttl, which accepts a Go duration, a number of days, or "never".
 func ttlFlag() cli.Flag {
-	f := withDefault(stringFlag("ttl", "DURATION", "until it expires, such as 12h or 30d, at most 3650d; or never"), "90d")
+	f := withDefault(stringFlag("ttl", "DURATION", "time until the token expires, such as 12h or 30d, at most 3650d; or never"), "90d")
 	f.Action = func(_ *cli.Context, v string) error {
 		_, _, err := parseTTL(v)
 		return err
@@ -86,7 +86,7 @@ func parseTTL(s string) (ttl time.Duration, never bool, err error) {
 	}
 	switch {
 	case err != nil:
-		return 0, false, usage("write it like 12h, 30d or never", "--ttl: %q cannot be used", s)
+		return 0, false, usage("write it like 12h, 30d or never", "--ttl: invalid value %q", s)
 	case ttl < time.Second || ttl > maxTokenTTL:
 		return 0, false, usage("use 1s to 3650d, or never", "--ttl %s is out of range", s)
 	}
@@ -94,7 +94,7 @@ func parseTTL(s string) (ttl time.Duration, never bool, err error) {
 }
 
 func overlapFlag() cli.Flag {
-	f := durationFlag("overlap", "that the old token remains valid, 0s to 87600h (default 1h)")
+	f := durationFlag("overlap", "how long the old token remains valid, 0s to 87600h (default 1h)")
 	f.Action = func(_ *cli.Context, v time.Duration) error {
 		if v < 0 || v > maxTokenTTL {
 			return usage("use 0s to 87600h", "--overlap %s is out of range", api.Duration(v))
@@ -131,11 +131,11 @@ func (c *call) tokenRotate() error {
 	}
 	t, err := callAPI(c, func(ctx context.Context) (api.NewToken, error) { return c.api.RotateToken(ctx, c.arg(0), spec) })
 	if err != nil {
-		return withNextStep(suggestTokenID(err), api.Code(fsm.CodeState), "usher token create creates one")
+		return withNextStep(suggestTokenID(err), api.Code(fsm.CodeState), "create a new token with usher token create")
 	}
-	old := "has ended"
+	old := "has expired"
 	if spec.Overlap > 0 {
-		old = "ends within " + spec.Overlap.String()
+		old = "expires within " + spec.Overlap.String()
 	}
 	if err := c.printToken(t, fmt.Sprintf(" The old one, %s, %s.", c.arg(0), old)); err != nil {
 		return failed(explain(err).next, "%w; the old one, %s, %s", err, c.arg(0), old)
@@ -143,9 +143,9 @@ func (c *call) tokenRotate() error {
 	return nil
 }
 
-// suggestTokenID helps if a name was given: several tokens may have the same one.
+// suggestTokenID adds a hint to a not-found error that tokens are selected by ID, because their names are not unique.
 func suggestTokenID(err error) error {
-	return withNextStep(err, api.CodeNotFound, "give the ID, not the name: usher token list shows both")
+	return withNextStep(err, api.CodeNotFound, "specify the token's ID, not its name; usher token list shows both")
 }
 
 // printToken shows a new token's secret, which is not shown again.
@@ -163,11 +163,11 @@ func (c *call) printToken(t api.NewToken, more string) error {
 		if l := scopeText(t.Token); l != "" {
 			limits = " for " + l
 		}
-		o.line("\n%s has the role %s%s, and %s. The token is only shown now: use it as USHER_TOKEN, or in a file with --token-file.%s", t.Name, t.Role, limits, ends, more)
+		o.line("\n%s has the role %s%s, and %s. The token will not be shown again. Use it as USHER_TOKEN, or in a file with --token-file.%s", t.Name, t.Role, limits, ends, more)
 	})
 }
 
-// scopeText says what a token is limited to; "" for nothing.
+// scopeText describes what a token is limited to. It returns "" for an unrestricted token.
 func scopeText(t api.Token) string {
 	var parts []string
 	if len(t.Documents) > 0 {
@@ -214,7 +214,7 @@ func (c *call) tokenList() error {
 
 func (c *call) warnOfExpiry(o *printer, t api.Token) {
 	if t.EndsSoon(c.now()) {
-		o.line("warning: token %s (%s) ends %s: usher token rotate %s, unless that was done", t.ID, t.Name, c.relativeTime(t.Expires), t.ID)
+		o.line("warning: token %s (%s) expires %s; run usher token rotate %s if you have not replaced it yet", t.ID, t.Name, c.relativeTime(t.Expires), t.ID)
 	}
 }
 
@@ -226,7 +226,7 @@ func (c *call) tokenShow() error {
 	stale := c.staleNotice(t.Meta)
 	return c.emit(c.cli, t, func(o *printer) {
 		stale(o)
-		used := "not as far as the cluster knows"
+		used := "no use recorded"
 		if u := t.LastUse; u != nil {
 			used = fmt.Sprintf("%s, to within 5 minutes, from %s through %s", c.relativeTime(u.At), u.From, nodeName(u.Node))
 		}
@@ -244,7 +244,7 @@ func (c *call) tokenSignOut() error {
 	if err != nil {
 		return suggestTokenID(err)
 	}
-	return c.emit(c.cli, t, func(o *printer) { o.line("browsers that came in with token %s (%s) are signed out", t.ID, t.Name) })
+	return c.emit(c.cli, t, func(o *printer) { o.line("browsers that signed in with token %s (%s) are signed out", t.ID, t.Name) })
 }
 
 func (c *call) tokenRevoke() error {

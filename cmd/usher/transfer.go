@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// meter shows how far something with many files and bytes is, once it has taken longer than a second. It is safe for
-// concurrent use.
+// meter displays the progress of a transfer in files and bytes, once it has taken more than a second. It is safe for concurrent
+// use.
 type meter struct {
 	*program
 	mu              sync.Mutex
@@ -20,21 +20,21 @@ type meter struct {
 	what            string
 	began, shown    time.Time
 	files, allFiles int
-	bytes, allBytes int64 // allBytes 0: unknown
+	bytes, allBytes int64 // allBytes is 0 if the total is unknown
 }
 
-// Intervals between two lines.
+// The delay before the first progress line, and the intervals between updates.
 const (
 	meterAfter    = time.Second
 	meterTerminal = 200 * time.Millisecond
-	meterLog      = 10 * time.Second // where each one stays
+	meterLog      = 10 * time.Second // without a terminal, each update adds a line
 )
 
 func (p *program) newMeter(what string, files int, bytes int64) *meter {
 	return &meter{program: p, line: progress{p: p}, what: what, began: p.now(), allFiles: files, allBytes: bytes}
 }
 
-// add counts what was done.
+// add records additional completed files and bytes.
 func (m *meter) add(files int, bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -42,7 +42,7 @@ func (m *meter) add(files int, bytes int64) {
 	m.show()
 }
 
-// set says how far it is.
+// set replaces the counters with those in p.
 func (m *meter) set(p api.FileProgress) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -61,7 +61,7 @@ func (m *meter) show() {
 	}
 }
 
-// done ends the line.
+// done ends the status line.
 func (m *meter) done() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -84,7 +84,7 @@ func (m *meter) text(took time.Duration) string {
 	return strings.Join(parts, ", ")
 }
 
-// metered is a stream whose bytes a meter counts.
+// metered is a reader that reports the bytes read to a meter.
 type metered struct {
 	io.Reader
 	m *meter
@@ -97,7 +97,8 @@ func (r metered) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// inParallel calls do for each item, several at a time, until one fails. It returns when all that were begun have ended.
+// inParallel calls do for each item, using up to workers goroutines, and stops at the first error. It waits for calls in progress
+// before it returns.
 func inParallel[T any](ctx context.Context, workers int, items []T, do func(context.Context, *T) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

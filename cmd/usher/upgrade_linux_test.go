@@ -37,9 +37,9 @@ const (
 	levelWithSignIn = 9
 )
 
-// TestRollingUpgrade creates a cluster with each release and replaces its agents with this version one at a time, while
-// users keep working. One agent is also downgraded again. After each step, the command lines of both versions write and
-// read, and all servers must have the same state.
+// TestRollingUpgrade creates a cluster with each release and replaces its agents with this version one at a time, while users keep
+// working. One agent is also downgraded again. After each step, the command lines of both versions write and read, and all nodes
+// must have the same state.
 func TestRollingUpgrade(t *testing.T) {
 	forEachRelease(t, func(ctx context.Context, u *upgrade) {
 		users, level := u.users(ctx), u.release.Level
@@ -110,7 +110,7 @@ func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *u
 	if u.new, err = os.Executable(); err != nil {
 		t.Fatal(err)
 	}
-	if u.dir, err = os.MkdirTemp("", "u"); err != nil { // short: a socket's name has 107 bytes
+	if u.dir, err = os.MkdirTemp("", "u"); err != nil { // a short name, because socket paths are limited to 107 bytes
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(u.dir) })
@@ -169,7 +169,7 @@ func (u *upgrade) until(ctx context.Context, what string, is func(context.Contex
 	}
 }
 
-// back waits until all agents say that everything is there.
+// back waits until all agents report that the cluster is healthy.
 func (u *upgrade) back(ctx context.Context) {
 	u.t.Helper()
 	if err := u.Whole(ctx, patience); err != nil {
@@ -177,8 +177,8 @@ func (u *upgrade) back(ctx context.Context) {
 	}
 }
 
-// usher runs a command line of one version against an agent. Without a quorum it is run again: a busy machine may
-// keep a leader from speaking for a moment.
+// usher runs a command with the given binary against an agent. It retries if there is no quorum, because a busy machine can stall
+// the leader for a moment.
 func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, args ...string) string {
 	u.t.Helper()
 	var out, said bytes.Buffer
@@ -252,7 +252,8 @@ func (u *upgrade) fill(ctx context.Context) {
 	}
 }
 
-// check has an agent lead, whatever version it is, and each one write by one version what the next one says by the other.
+// check makes the given agent the leader, whichever version it runs. Then it writes to each agent with one version's binary, and
+// reads the value from the next agent with the other's.
 func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32) {
 	u.t.Helper()
 	u.until(ctx, leads.Name+" leads", func(ctx context.Context) error {
@@ -341,7 +342,7 @@ func (u *upgrade) remembers(ctx context.Context, a *cluster.Agent) {
 	}
 }
 
-// agree waits until all servers have written the state of one revision, of which each says the same.
+// agree waits until all nodes have saved their state at a common revision, and checks that the states are identical.
 func (u *upgrade) agree(ctx context.Context) {
 	u.t.Helper()
 	at, err := u.Agents[0].Client.Status(ctx)
@@ -382,7 +383,7 @@ func (u *upgrade) agree(ctx context.Context) {
 	})
 }
 
-// cache is the state that an agent wrote last, with the chain of all that it applied.
+// cache returns the state that an agent saved last, which includes the hash chain of all applied commands.
 func (u *upgrade) cache(a *cluster.Agent) fsm.View {
 	u.t.Helper()
 	b, err := os.ReadFile(filepath.Join(a.Data(), datadir.Cache))
@@ -418,7 +419,7 @@ func (u *upgrade) readsSnapshots(ctx context.Context) {
 	if err := a.Stop(ctx); err != nil {
 		u.t.Fatal(err)
 	}
-	if said, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // with the modes
+	if said, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // -a preserves the file modes
 		u.t.Fatalf("%v: %s", err, said)
 	}
 	if err := a.Start(); err != nil {

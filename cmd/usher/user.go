@@ -11,60 +11,63 @@ import (
 )
 
 func (p *program) userCommand() *cli.Command {
-	groups := repeatedFlag("group", "NAME", "a group of the user, for grants")
-	password := stringFlag("password-file", "FILE", "file with the password; - is standard input (default: the terminal is asked)")
+	groups := repeatedFlag("group", "NAME", "group that the user belongs to, for grants")
+	password := stringFlag("password-file", "FILE", "file that contains the password; - is standard input (default: prompt for it)")
 	return &cli.Command{
-		Name: "user", Usage: "manage the cluster's own users, and sign users out",
+		Name: "user", Usage: "manage local users, and sign users out",
 		Subcommands: []*cli.Command{
 			{
-				Name: "add", Usage: "add a user with a password of this cluster's own", ArgsUsage: "USER",
-				Description: "They can sign in where a provider of kind local or ldap is in use. The state keeps a hash of the password.",
+				Name: "add", Usage: "add a local user with a password", ArgsUsage: "USER",
+				Description: "Local users can sign in if the active provider is of kind local or ldap. The cluster stores only a hash of the password.",
 				Flags:       []cli.Flag{password, groups}, Action: p.action(exactly(1), (*call).userAdd),
 			},
 			{
-				Name: "set", Usage: "change the groups of one of the cluster's own users", ArgsUsage: "USER",
-				Description: "The groups that you give take the place of those before; --group '' removes them all. They count after sign_in.recheck.",
-				Flags:       []cli.Flag{groups}, Action: p.action(exactly(1), (*call).userSet),
+				Name: "set", Usage: "change a local user's groups", ArgsUsage: "USER",
+				Description: "The groups that you specify replace the current ones; --group '' removes them all. The change takes " +
+					"effect after the interval sign_in.recheck.",
+				Flags: []cli.Flag{groups}, Action: p.action(exactly(1), (*call).userSet),
 			},
 			{
-				Name: "password", Usage: "give one of the cluster's own users another password", ArgsUsage: "USER",
+				Name: "password", Usage: "change a local user's password", ArgsUsage: "USER",
 				Description: "The user is signed out everywhere.",
 				Flags:       []cli.Flag{password}, Action: p.action(exactly(1), (*call).userPassword),
 			},
-			{Name: "list", Usage: "list the cluster's own users", Action: p.action(exactly(0), (*call).userList)},
+			{Name: "list", Usage: "list the local users", Action: p.action(exactly(0), (*call).userList)},
 			{
-				Name: "remove", Usage: "remove one of the cluster's own users", ArgsUsage: "USER", Description: "The user is signed out everywhere.",
+				Name: "remove", Usage: "remove a local user", ArgsUsage: "USER", Description: "The user is signed out everywhere.",
 				Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).userRemove),
 			},
 			{
 				Name: "sign-out", Usage: "sign a user out everywhere", ArgsUsage: "USER",
-				Description: "For users who sign in at the door. Their sessions, WebSockets and streams end within two seconds. The provider may sign them in again without a password: lock the account there.",
-				Flags:       []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).userSignOut),
+				Description: "This applies to users who sign in at the door. Their sessions, WebSockets and streams end within two " +
+					"seconds. The identity provider may sign them in again without asking for a password, so lock the account " +
+					"there too.",
+				Flags: []cli.Flag{yesFlag()}, Action: p.action(exactly(1), (*call).userSignOut),
 			},
 		},
 	}
 }
 
-// newPassword is from a file, or typed twice.
+// newPassword reads a password from --password-file, or prompts for it twice.
 func (c *call) newPassword() (string, error) {
 	if file := c.cli.String("password-file"); file != "" {
 		return pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 	}
 	if !c.program.terminal.in {
-		return "", usage("name a file with --password-file, or - for standard input", "there is no terminal to ask for the password")
+		return "", usage("specify a file with --password-file, or - for standard input", "cannot prompt for the password: standard input is not a terminal")
 	}
-	first, err := c.program.askSecret(c.ctx, "new password of "+c.arg(0))
+	first, err := c.program.askSecret(c.ctx, "new password for "+c.arg(0))
 	if err != nil {
 		return "", err
 	}
-	again, err := c.program.askSecret(c.ctx, "the same again")
+	again, err := c.program.askSecret(c.ctx, "repeat the password")
 	switch {
 	case err != nil:
 		return "", err
 	case first == "":
-		return "", usage("type one", "there is no password")
+		return "", usage("enter a password", "the password is empty")
 	case first != again:
-		return "", usage("try again", "these are two passwords")
+		return "", usage("try again", "the passwords do not match")
 	}
 	return first, nil
 }
@@ -145,7 +148,7 @@ func (c *call) userRemove() error {
 	if err != nil {
 		return err
 	}
-	if err := c.confirm("remove user %s, who is signed out; what they have not saved is lost", u.Name); err != nil {
+	if err := c.confirm("remove user %s and sign them out (their unsaved work will be lost)", u.Name); err != nil {
 		return err
 	}
 	_, err = callGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
@@ -158,7 +161,7 @@ func (c *call) userRemove() error {
 }
 
 func (c *call) userSignOut() error {
-	if err := c.confirm("sign out user %s; what they have not saved is lost", c.arg(0)); err != nil {
+	if err := c.confirm("sign out user %s (their unsaved work will be lost)", c.arg(0)); err != nil {
 		return err
 	}
 	_, err := callAPI(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.api.SignOutUser(ctx, c.arg(0)) })
@@ -168,7 +171,7 @@ func (c *call) userSignOut() error {
 	return c.emit(c.cli, struct{}{}, func(o *printer) {
 		o.line("user %s is signed out", c.arg(0))
 		for _, id := range c.tokensOf(c.arg(0)) {
-			o.line("a program still comes in their name; to end that: usher user-token revoke %s", id)
+			o.line("this user still has a valid token for programs; to revoke it, run usher user-token revoke %s", id)
 		}
 	})
 }

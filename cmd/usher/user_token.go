@@ -9,20 +9,20 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-const aboutUserTokens = `Where users sign in, a program sends it as Authorization: Bearer, and counts as that user at one application. The provider is not asked: the token has the groups that you give, until it expires or you revoke it. For example:
+const aboutUserTokens = `If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. The identity provider is not consulted: the token has the groups that you specify until it expires or you revoke it. For example:
   usher user-token create ada@corp.example --group finance --note 'nightly export' --ttl 30d`
 
 func (p *program) userTokenCommand() *cli.Command {
 	return &cli.Command{
-		Name: "user-token", Usage: "manage the tokens by which programs come to the door",
+		Name: "user-token", Usage: "manage the tokens that let programs access applications as a user",
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", Usage: "create a token for a user's program, and show it once", ArgsUsage: "USER", Description: aboutUserTokens,
 				Flags: []cli.Flag{
-					withDefault(stringFlag("application", "NAME", "at which it counts"), "default"),
-					repeatedFlag("group", "NAME", "a group that the program is in, for grants"),
-					stringFlag("note", "TEXT", "what it is for"),
-					withDefault(stringFlag("ttl", "DURATION", "until it expires, such as 12h or 30d, at most 365d"), "90d"),
+					withDefault(stringFlag("application", "NAME", "application for which the token is valid"), "default"),
+					repeatedFlag("group", "NAME", "group that the token belongs to, for grants"),
+					stringFlag("note", "TEXT", "what the token is for"),
+					withDefault(stringFlag("ttl", "DURATION", "time until the token expires, such as 12h or 30d, at most 365d"), "90d"),
 					boolFlag("quiet", "print only the token"),
 				},
 				Action: p.action(exactly(1), (*call).userTokenCreate),
@@ -40,7 +40,7 @@ func (p *program) userTokenCommand() *cli.Command {
 func (c *call) userTokenCreate() error {
 	ttl, never, err := parseTTL(c.cli.String("ttl"))
 	if err != nil || never {
-		return usage("write it like 12h or 30d, at most 365d", "--ttl: %q cannot be used", c.cli.String("ttl"))
+		return usage("write it like 12h or 30d, at most 365d", "--ttl: invalid value %q", c.cli.String("ttl"))
 	}
 	spec := api.UserTokenSpec{User: c.arg(0), Groups: c.userGroups(), Application: c.cli.String("application"), Note: c.cli.String("note"), TTL: api.Duration(ttl)}
 	t, err := callAPI(c, func(ctx context.Context) (api.NewUserToken, error) { return c.api.CreateUserToken(ctx, spec) })
@@ -50,7 +50,7 @@ func (c *call) userTokenCreate() error {
 	return emitToken(c, t, t.ID, c.api.RevokeUserToken, func(o *printer) {
 		o.line("%s", t.Secret)
 		if !c.cli.Bool("quiet") {
-			o.line("\nToken %s counts as %s at the application %s, and expires %s. It is only shown now: send it as Authorization: Bearer.", t.ID, t.User, t.Application, c.relativeTime(t.Expires))
+			o.line("\nToken %s acts as %s in the application %s, and expires %s. It will not be shown again. Send it as Authorization: Bearer.", t.ID, t.User, t.Application, c.relativeTime(t.Expires))
 		}
 	})
 }
@@ -69,7 +69,7 @@ func (c *call) userTokenRevoke() error {
 	return c.emit(c.cli, t, func(o *printer) { o.line("token %s of %s is revoked", t.ID, t.User) })
 }
 
-// tokensOf are the IDs of a user's tokens that count. Who may not list them hears of none.
+// tokensOf returns the IDs of a user's valid tokens. It returns none if the caller may not list them.
 func (c *call) tokensOf(user string) []string {
 	l, _ := listAll(c, c.api.UserTokens)
 	var ids []string

@@ -12,30 +12,34 @@ import (
 
 func (p *program) warningCommand() *cli.Command {
 	return &cli.Command{
-		Name: "warning", Usage: "list what needs attention",
+		Name: "warning", Usage: "list, acknowledge and silence warnings",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list what needs attention, also what somebody has acknowledged", Action: p.action(exactly(0), (*call).warningList)},
+			{Name: "list", Usage: "list all warnings, including acknowledged ones", Action: p.action(exactly(0), (*call).warningList)},
 			{
-				Name: "acknowledge", Usage: "say that you have seen a warning", ArgsUsage: "WARNING",
-				Description: "For warnings about something that is over, such as a failed run of a task: usher status no longer shows them, until it\n" +
-					"happens again. All others end by themselves when their cause does. For example:\n  usher warning acknowledge task_failed/nightly --note 'the source was down'",
-				Flags:  []cli.Flag{stringFlag("note", "TEXT", "for the record")},
+				Name: "acknowledge", Usage: "mark a warning as seen", ArgsUsage: "WARNING",
+				Description: "Use this for warnings about past events, such as a failed task run. usher status hides the warning " +
+					"until the event happens again. Other warnings clear automatically when their cause is fixed. For example:\n" +
+					"  usher warning acknowledge task_failed/nightly --note 'the source was down'",
+				Flags:  []cli.Flag{stringFlag("note", "TEXT", "note to record with the acknowledgment")},
 				Action: p.action(exactly(1), (*call).warningAcknowledge),
 			},
 			{
-				Name: "silence", Usage: "keep a warning from everybody for a time, or until it is over", ArgsUsage: "WARNING",
-				Description: "For example:\n  usher warning silence node_failed/n3 --for 2d --reason 'it moves to another rack'\nusher warning list still shows it. Prometheus does not know of this: silence its alarm in Alertmanager.",
+				Name: "silence", Usage: "hide a warning from everyone for a period, or until it clears", ArgsUsage: "WARNING",
+				Description: "For example:\n  usher warning silence node_failed/n3 --for 2d --reason 'moving to another rack'\n" +
+					"usher warning list still shows the warning. Prometheus is not affected, so silence its alert in " +
+					"Alertmanager.",
 				Flags: []cli.Flag{
-					stringFlag("for", "AGE", "how long, such as 8h or 2d, at most 90d (default: until it is over)"),
-					stringFlag("reason", "TEXT", "for the others"), boolFlag("end", "show it again"),
+					stringFlag("for", "AGE", "how long, such as 8h or 2d, at most 90d (default: until the warning clears)"),
+					stringFlag("reason", "TEXT", "reason to show to other administrators"), boolFlag("end", "end the silence and show the warning again"),
 				},
 				Action: p.action(exactly(1), (*call).warningSilence),
 			},
 			{
-				Name: "test", Usage: "have an alarm without a cause, to see whether people are told",
-				Description: "While it lasts, usher status has a warning and the metric usher_agent_alarm_test is 1 on all nodes. docs/monitoring.md has an alarm for it.",
-				Flags:       []cli.Flag{durationInRange(durationFlag("for", "how long, at most 1h (default 10m)"), time.Hour), boolFlag("end", "end the test")},
-				Action:      p.action(exactly(0), (*call).warningTest),
+				Name: "test", Usage: "raise a test alert to check that notifications arrive",
+				Description: "During the test, usher status shows a warning and the metric usher_agent_alarm_test is 1 on all nodes. " +
+					"See docs/monitoring.md for the alerting rule.",
+				Flags:  []cli.Flag{durationInRange(durationFlag("for", "how long, at most 1h (default 10m)"), time.Hour), boolFlag("end", "end the test")},
+				Action: p.action(exactly(0), (*call).warningTest),
 			},
 		},
 	}
@@ -75,13 +79,13 @@ func (c *call) warningAcknowledge() error {
 	return c.emit(c.cli, w, func(o *printer) { o.line("acknowledged: %s", w.Text) })
 }
 
-// silenceText says until when a warning is silent; "" if it is not.
+// silenceText describes how long a warning stays silenced. It returns "" if the warning is not silenced.
 func (c *call) silenceText(s *api.Silence) string {
 	switch {
 	case s == nil:
 		return ""
 	case s.Until.IsZero():
-		return "until it is over"
+		return "until it clears"
 	}
 	return "for " + formatDuration(s.Until.Sub(c.now()).Round(time.Minute))
 }
@@ -120,11 +124,11 @@ func (c *call) warningTest() error {
 			o.line("the test has ended")
 			return
 		}
-		o.line("until %s there is an alarm without a cause: whoever is told of alarms should hear of it within minutes", formatTime(t.Until))
+		o.line("a test alert is active until %s; notifications should arrive within a few minutes", formatTime(t.Until))
 		if r := t.MetricsRead; r != nil {
-			o.line("the metrics of %s were read last %s, from %s", nodeName(t.Node), c.relativeTime(r.At), r.From)
+			o.line("the metrics of %s were last scraped %s, from %s", nodeName(t.Node), c.relativeTime(r.At), r.From)
 			return
 		}
-		o.line("warning: nobody has read the metrics of %s since it was started; next: docs/monitoring.md says how Prometheus does", nodeName(t.Node))
+		o.line("warning: the metrics of %s have not been scraped since it started; next: see docs/monitoring.md to set up Prometheus", nodeName(t.Node))
 	})
 }

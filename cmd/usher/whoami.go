@@ -11,8 +11,8 @@ import (
 
 func (p *program) whoamiCommand() *cli.Command {
 	return &cli.Command{
-		Name: "whoami", Usage: "show who you are to the cluster, and what you may do",
-		Description: "Works with every token; usher token show needs an admin's.",
+		Name: "whoami", Usage: "show your identity and permissions in the cluster",
+		Description: "This works with any token, whereas usher token show requires the role admin.",
 		Action:      p.action(exactly(0), (*call).whoami),
 	}
 }

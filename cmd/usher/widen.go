@@ -8,8 +8,9 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// callGuarded makes a change that may widen access. If it does, the command says how, and asks. Without a terminal it needs
-// --yes for side effects only, so scripts can still change the settings that they name.
+// callGuarded makes a change that might give more users access. If the API reports that it would, callGuarded prints the effects
+// and asks for confirmation. Without a terminal, --yes is required only for side effects, so that scripts can still change the
+// settings that they name explicitly.
 func callGuarded[T any](c *call, write func(context.Context, api.Option) (T, error)) (T, error) {
 	send := func(consent string) (T, error) {
 		return callAPI(c, func(ctx context.Context) (T, error) { return write(ctx, api.Widen(consent)) })
@@ -25,7 +26,7 @@ func callGuarded[T any](c *call, write func(context.Context, api.Option) (T, err
 		ask = ask || !w.Named
 	}
 	if ask {
-		if err := c.confirm("this change widens access: make it anyway"); err != nil {
+		if err := c.confirm("this change widens access: apply it anyway"); err != nil {
 			return out, err
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestCommandsAskBeforeWidening checks that commands always say what they open, ask at a terminal, and in scripts need --yes
-// for side effects only.
+// TestCommandsAskBeforeWidening checks that commands always report when they widen access, ask for confirmation on a terminal, and
+// require --yes in scripts only for side effects.
 func TestCommandsAskBeforeWidening(t *testing.T) {
 	for _, c := range []struct {
 		line, request, typed string // typed is "" without a terminal
@@ -45,7 +45,7 @@ func TestCommandsAskBeforeWidening(t *testing.T) {
 		}
 		f.vars["USHER_ADDRESS"], f.terminal.in, f.stdin = server.URL, c.typed != "", strings.NewReader(c.typed+"settings: {}")
 		code, _, stderr := f.do(strings.Fields(c.line)...)
-		server.requests() // its lock orders the access to made
+		server.requests() // taking the server's lock makes it safe to read made
 		if made != c.made || (code == exitDone) != c.made || !strings.Contains(stderr, "warning: hr opens") {
 			t.Errorf("%+v: made %v, exit %d, %s", c, made, code, stderr)
 		}
@@ -71,7 +71,7 @@ func TestSnapshotListNamesFailures(t *testing.T) {
 	}
 }
 
-// TestPresetsAtAPrefix checks the paths that the door uses, also if a prefix looks like the beginning of the preset's own.
+// TestPresetsAtAPrefix checks the paths that the door uses for a preset, even if they already begin with the application's prefix.
 func TestPresetsAtAPrefix(t *testing.T) {
 	v := fsm.New(fsm.Options{}).View()
 	for name, preset := range applicationPresets() {

@@ -14,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestQlikSenseIsTakenOver: the cluster stores all that an import asks for, and shows it in a form for which the same import asks for
-// nothing.
+// TestQlikSenseIsTakenOver checks that a real cluster accepts all planned changes, and that a second import then finds nothing to
+// change.
 func TestQlikSenseIsTakenOver(t *testing.T) { synctest.Test(t, testQlikSenseIsTakenOver) }
 
 func testQlikSenseIsTakenOver(t *testing.T) {

@@ -9,16 +9,16 @@ import (
 	"strings"
 )
 
-// Conditions that are always so, or never.
+// Constant conditions.
 const (
 	always = "true"
 	never  = "false"
 )
 
-// translator makes conditions of usher's rules of those of Qlik Sense.
+// translator converts Qlik Sense rule conditions to usher's rule syntax.
 type translator struct {
-	node func(name string) (string, error) // usher's name of a node of Qlik Sense
-	tags map[string]bool                   // that nodes need, because a rule asks for a property of theirs
+	node func(name string) (string, error) // maps a Qlik Sense node name to usher's
+	tags map[string]bool                   // tags that nodes must be given, because a rule tests a custom property
 }
 
 // condition translates a whole condition. An error says what usher cannot express.
@@ -28,19 +28,19 @@ func (t *translator) condition(text string) (string, error) {
 		return "", err
 	}
 	if len(tokens) == 0 {
-		return "", errors.New("it has no condition")
+		return "", errors.New("the rule has no condition")
 	}
 	p := &parser{translator: t, tokens: tokens}
 	out, err := p.either()
 	if err == nil && len(p.tokens) > 0 {
-		err = fmt.Errorf("usher does not understand it from %s on", clip(p.tokens[0].text))
+		err = fmt.Errorf("usher cannot parse the condition, starting at %s", clip(p.tokens[0].text))
 	}
 	return out, err
 }
 
 type token struct {
 	text   string
-	quoted bool // it is a text
+	quoted bool // the token is a string literal
 }
 
 func scan(text string) ([]token, error) {
@@ -51,7 +51,7 @@ func scan(text string) ([]token, error) {
 		case c == '"' || c == '\'':
 			end := strings.IndexByte(text[1:], c)
 			if end < 0 {
-				return nil, errors.New("a text in it has no end")
+				return nil, errors.New("the condition has an unterminated string")
 			}
 			out = append(out, token{text[1 : 1+end], true})
 			text = text[end+2:]
@@ -105,7 +105,7 @@ func (p *parser) joined(part func() (string, error), join func(...string) string
 
 func (p *parser) one() (string, error) {
 	if p.depth++; p.depth > 50 {
-		return "", errors.New("it is nested too deeply")
+		return "", errors.New("the condition is nested too deeply")
 	}
 	defer func() { p.depth-- }()
 	switch {
@@ -115,7 +115,7 @@ func (p *parser) one() (string, error) {
 	case p.next("("):
 		inner, err := p.either()
 		if err == nil && !p.next(")") {
-			err = errors.New("a bracket in it has no end")
+			err = errors.New("the condition has an unclosed parenthesis")
 		}
 		return inner, err
 	}
@@ -124,29 +124,29 @@ func (p *parser) one() (string, error) {
 
 func (p *parser) comparison() (string, error) {
 	if len(p.tokens) == 0 {
-		return "", errors.New("it ends too early")
+		return "", errors.New("the condition is incomplete")
 	}
 	left := p.tokens[0]
 	p.tokens = p.tokens[1:]
-	if p.next("(") && !p.next(")") { // node.IsCentral() and the like; others are of users
-		return "", fmt.Errorf("usher's rules have nothing like %s", clip(left.text))
+	if p.next("(") && !p.next(")") { // Calls such as node.IsCentral() are supported. Calls with arguments concern users, and are not.
+		return "", fmt.Errorf("usher's rules have no equivalent of %s", clip(left.text))
 	}
 	if len(p.tokens) == 0 || p.tokens[0].quoted || !slices.Contains([]string{"=", "==", "!=", "like", "matches"}, strings.ToLower(p.tokens[0].text)) {
 		if left.quoted {
-			return "", errors.New("a text in it is compared with nothing")
+			return "", errors.New("the condition has a string that is not part of a comparison")
 		}
 		return p.property(left.text, "=", "true")
 	}
 	operator := strings.ToLower(p.tokens[0].text)
 	p.tokens = p.tokens[1:]
 	if len(p.tokens) == 0 {
-		return "", errors.New("it ends too early")
+		return "", errors.New("the condition is incomplete")
 	}
 	right := p.tokens[0]
 	p.tokens = p.tokens[1:]
 	switch {
 	case !right.quoted && !strings.EqualFold(right.text, always) && !strings.EqualFold(right.text, never) && !left.quoted:
-		return "", fmt.Errorf("usher's rules do not compare %s with %s", clip(left.text), clip(right.text))
+		return "", fmt.Errorf("usher's rules cannot compare %s with %s", clip(left.text), clip(right.text))
 	case left.quoted:
 		left, right = right, left
 	}
@@ -157,7 +157,7 @@ func (p *parser) comparison() (string, error) {
 	return p.property(left.text, operator, right.text)
 }
 
-// property is a comparison of a property with a text.
+// property translates the comparison of a property with a string.
 func (p *parser) property(name, operator, value string) (string, error) {
 	lower := strings.ToLower(name)
 	anything := value == "*" && operator != "matches"
@@ -184,21 +184,22 @@ func (p *parser) property(name, operator, value string) (string, error) {
 		return never, nil
 	case lower == "resource.id" && operator == "matches":
 		if _, err := regexp.Compile(value); err != nil {
-			return "", errors.New("usher does not know an expression in it")
+			return "", errors.New("the condition has a regular expression that usher does not support")
 		}
 		return "document.key matches " + quote(value), nil
 	case lower == "resource.id" && !strings.Contains(value, "*"):
 		return "document.key endsWith " + quote(value), nil
 	case strings.HasPrefix(lower, "resource."):
-		return "", fmt.Errorf("doors know an app by its ID alone, and not %s", clip(name))
+		return "", fmt.Errorf("doors identify an app only by its ID, not by %s", clip(name))
 	}
-	return "", fmt.Errorf("usher's rules have nothing like %s", clip(name))
+	return "", fmt.Errorf("usher's rules have no equivalent of %s", clip(name))
 }
 
 func anyOf(parts ...string) string { return join(" or ", always, never, parts) }
 func allOf(parts ...string) string { return join(" and ", never, always, parts) }
 
-// join leaves out what does not matter, and gives what alone matters.
+// join combines conditions with an operator and simplifies the result. It drops duplicates and the operator's neutral value, and
+// returns only the dominant value (true for "or", false for "and") if that decides the result.
 func join(with, alone, nothing string, parts []string) string {
 	var out []string
 	for _, part := range parts {
@@ -241,7 +242,7 @@ func quote(s string) string {
 	return "'" + s + "'"
 }
 
-// clip keeps a text from filling the screen.
+// clip shortens s to 64 bytes for display.
 func clip(s string) string {
 	const most = 64
 	if len(s) <= most {

@@ -8,24 +8,24 @@ import (
 	"strings"
 )
 
-// Export is what the files of a site hold.
+// Export holds the data from a site's export files.
 type Export struct {
 	proxies []record
 	rules   []record
-	served  []record // virtual proxies as proxies list them
+	served  []record // the virtual proxies that are linked to a proxy service
 	hosts   map[string]string
-	asked   bool // there was a list of proxies
+	asked   bool // a readable list of proxy services was added
 	left    []Left
 }
 
-// Left is something that a person has to look at.
+// Left is an item that needs manual work or review.
 type Left struct {
 	Of      string `json:"of"` // what it belongs to, such as a virtual proxy
 	What    string `json:"what"`
 	Instead string `json:"instead"`
 }
 
-// Add reads a file. An error says why it cannot be used; the export is as before then.
+// Add parses a file and adds its contents to the export. After an error the export is unchanged.
 func (e *Export) Add(file []byte) error {
 	all, err := recordsOf(file)
 	if err != nil {
@@ -49,7 +49,7 @@ func (e *Export) Add(file []byte) error {
 			now.asked = true
 			now.nodes(r, "servernodeconfiguration")
 			now.service(r)
-		case r.has("hostname", "name"): // of /qrs/servernodeconfiguration
+		case r.has("hostname", "name"): // an entry of /qrs/servernodeconfiguration
 			now.hosts[strings.ToLower(r.text("name"))] = r.text("hostname")
 		default:
 			continue
@@ -57,15 +57,16 @@ func (e *Export) Add(file []byte) error {
 		known = true
 	}
 	if !known {
-		return errors.New("it has neither virtual proxies nor rules nor proxies: save /qrs/virtualproxyconfig/full, /qrs/systemrule/full and /qrs/proxyservice/full")
+		return errors.New("the file contains no virtual proxies, rules or proxies; export /qrs/virtualproxyconfig/full, " +
+			"/qrs/systemrule/full and /qrs/proxyservice/full")
 	}
 	*e = now
 	return nil
 }
 
-// nodes learns at which host each node is.
+// nodes records the host name of each node listed in a field of r.
 func (e *Export) nodes(r record, field string) {
-	all, _ := r.records(field) // whoever needs them says what is wrong
+	all, _ := r.records(field) // an error is reported later, where the nodes are needed
 	for _, n := range all {
 		if name, host := n.text("name"), n.text("hostname"); name != "" && host != "" {
 			e.hosts[strings.ToLower(name)] = host
@@ -73,7 +74,7 @@ func (e *Export) nodes(r record, field string) {
 	}
 }
 
-// service notes which virtual proxies a proxy serves. They have all fields there, too.
+// service records the virtual proxies that are linked to a proxy service. The service's entry includes their full definitions.
 func (e *Export) service(r record) {
 	name := "proxy " + clip(r.text("name"))
 	settings, err := r.records("settings")
@@ -92,11 +93,11 @@ func (e *Export) service(r record) {
 		e.nodes(v, "loadbalancingservernodes")
 	}
 	if port := settings[0].text("listenport"); port != "" && port != "443" {
-		e.left = append(e.left, Left{name, "port " + clip(port), "users come to the port of your doors: usher agent --door HOST:PORT"})
+		e.left = append(e.left, Left{name, "port " + clip(port), "users connect to your doors' port, which you set with usher agent --door HOST:PORT"})
 	}
 }
 
-// virtualProxies are those of both lists, each once, the default one first.
+// virtualProxies merges e.proxies and e.served without duplicates. The default virtual proxy comes first.
 func (e *Export) virtualProxies() []record {
 	var out []record
 	seen := map[string]bool{}
@@ -113,7 +114,7 @@ func (e *Export) virtualProxies() []record {
 	return out
 }
 
-// isServed reports whether a proxy serves it, as far as that is known.
+// isServed reports whether a virtual proxy is linked to a proxy service. Without a list of services, it assumes so.
 func (e *Export) isServed(v record) bool {
 	return !e.asked || slices.ContainsFunc(e.served, func(s record) bool { return strings.EqualFold(s.text("prefix"), v.text("prefix")) })
 }
@@ -121,10 +122,11 @@ func (e *Export) isServed(v record) bool {
 // Node is a member of usher's cluster.
 type Node struct {
 	Name      string
-	Addresses []string // host:port or host; empty ones do no harm
+	Addresses []string // host:port or host; empty strings are ignored
 }
 
-// nodeCalled finds usher's node for one of Qlik Sense: by name, then by host, and then by either without its domain.
+// nodeCalled returns the usher node that corresponds to a Qlik Sense node. It matches by name, then by host, and finally by either
+// one without its domain.
 func (e *Export) nodeCalled(name string, all []Node) (string, error) {
 	host := e.hosts[strings.ToLower(name)]
 	label := func(s string) string {
@@ -149,9 +151,10 @@ func (e *Export) nodeCalled(name string, all []Node) (string, error) {
 		}
 	}
 	if host != "" {
-		return "", fmt.Errorf("no node of usher is %s (%s): join it, then repeat this import", clip(name), clip(host))
+		return "", fmt.Errorf("no usher node matches %s (%s): join that machine, then run this import again", clip(name), clip(host))
 	}
-	return "", fmt.Errorf("no node of usher is %s: join it under that name, or add the file of /qrs/proxyservice/full, which says at which host it is", clip(name))
+	return "", fmt.Errorf("no usher node matches %s: join that machine under this name, or add the export of /qrs/proxyservice/full, "+
+		"which has its host name", clip(name))
 }
 
 func hostOf(address string) string {

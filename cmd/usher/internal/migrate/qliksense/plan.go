@@ -14,39 +14,39 @@ import (
 // DefaultName is the application that the default virtual proxy becomes.
 const DefaultName = "sense"
 
-// State is what a cluster of usher has now, and what the plan needs to know beside the export.
+// State holds the cluster's current configuration and the other inputs for planning an import.
 type State struct {
 	Nodes        []Node
 	Applications map[string]api.ApplicationSpec
 	Rules        map[string]api.RuleSpec
 	Providers    map[string]api.ProviderSpec
 
-	Domain    string                                 // below which each virtual proxy gets a host; the default one gets this one
-	Preset    map[string]string                      // settings that suit Qlik Sense
-	ValidName func(string) bool                      // may an application be called so?
-	CheckRule func(resource, condition string) error // would a rule be stored?
+	Domain    string                                 // the default virtual proxy's host name; the others get subdomains of it
+	Preset    map[string]string                      // recommended settings for Qlik Sense
+	ValidName func(string) bool                      // reports whether an application name is valid
+	CheckRule func(resource, condition string) error // returns an error if the cluster would reject a rule
 }
 
-// The kinds of a change.
+// Kinds of changes.
 const (
 	ChangeApplication = "application"
 	ChangeProvider    = "provider"
 	ChangeRule        = "rule"
 )
 
-// Change is one that the export asks for. One of the pointers is set.
+// Change is one planned change to the cluster. Exactly one of the pointer fields is set.
 type Change struct {
-	What string `json:"what"` // one of the kinds
+	What string `json:"what"` // one of the Change constants
 	Name string `json:"name"`
-	Now  string `json:"now"` // "": there is none of that name
+	Now  string `json:"now"` // the current value, or "" if the object does not exist yet
 	Then string `json:"then"`
 
 	Application *api.ApplicationSpec `json:"-"`
-	Provider    *api.ProviderChange  `json:"-"` // with its secret
+	Provider    *api.ProviderChange  `json:"-"` // includes the client secret
 	Rule        *api.RuleSpec        `json:"-"`
 }
 
-// Plan is what becomes of an export.
+// Plan lists the changes and the manual steps that an import requires.
 type Plan struct {
 	Changes []Change
 	Left    []Left
@@ -55,7 +55,8 @@ type Plan struct {
 // HasProxies reports whether there are virtual proxies, for which the plan needs a domain.
 func (e *Export) HasProxies() bool { return len(e.virtualProxies()) > 0 }
 
-// Plan compares the export with what there is. Carried out, it leaves a state for which the same files ask for no change.
+// Plan compares the export with the cluster's current state. Once the changes are applied, planning the same export yields no
+// changes.
 func (e *Export) Plan(now State) Plan {
 	p := &planner{Export: e, State: now, out: Plan{Left: slices.Clone(e.left)}, providers: maps.Clone(now.Providers)}
 	for _, v := range e.virtualProxies() {
@@ -69,8 +70,8 @@ type planner struct {
 	*Export
 	State
 	out       Plan
-	providers map[string]api.ProviderSpec // with those that are planned
-	planned   []string                    // applications
+	providers map[string]api.ProviderSpec // existing and planned providers
+	planned   []string                    // names of the planned applications
 }
 
 func (p *planner) leave(of, what, instead string) {
@@ -79,7 +80,7 @@ func (p *planner) leave(of, what, instead string) {
 	}
 }
 
-// virtualProxy plans an application.
+// virtualProxy plans the application that replaces a virtual proxy.
 func (p *planner) virtualProxy(v record) {
 	prefix := strings.Trim(v.text("prefix"), "/")
 	of, name := "virtual proxy "+clip(prefix), nameOf(prefix)
@@ -88,13 +89,13 @@ func (p *planner) virtualProxy(v record) {
 	}
 	switch {
 	case !p.isServed(v):
-		p.leave(of, "all of it", "nothing: no proxy serves it")
+		p.leave(of, "all of it", "no action needed: it is not linked to any proxy")
 		return
 	case slices.Contains(p.planned, name):
 		p.leave(of, "all of it", "another virtual proxy becomes the application "+name+": usher application add OTHER-NAME --preset qliksense")
 		return
 	case !p.ValidName(name) || name == "default":
-		p.leave(of, "all of it", "usher cannot have an application of that name: usher application add NAME --preset qliksense")
+		p.leave(of, "all of it", "this is not a valid application name in usher; run usher application add NAME --preset qliksense")
 		return
 	}
 	p.planned = append(p.planned, name)
@@ -105,7 +106,7 @@ func (p *planner) virtualProxy(v record) {
 	switch {
 	case prefix == "":
 	case strings.ContainsFunc(prefix, func(r rune) bool { return r != '/' && r != '~' && !isToken(string(r)) }):
-		p.leave(of, "names of documents", "usher cannot tell them below such a prefix: usher application set "+name+" --setting door.document_patterns=PATTERNS")
+		p.leave(of, "names of documents", "usher cannot detect document names under this prefix; run usher application set "+name+" --setting door.document_patterns=PATTERNS")
 	default:
 		spec.Settings["door.document_patterns"] = fmt.Sprintf("/%s/sense/app/{document},/%[1]s/app/{document},?appid={document}", prefix)
 	}
@@ -116,7 +117,7 @@ func (p *planner) virtualProxy(v record) {
 	p.application(name, spec)
 }
 
-// nameOf is a prefix as far as it can be a name and the first part of a host.
+// nameOf converts a virtual proxy's prefix to a form that is valid as an application name and as the start of a host name.
 func nameOf(prefix string) string {
 	return strings.Trim(strings.Map(func(r rune) rune {
 		if r == '.' || r >= '0' && r <= '9' || r >= 'a' && r <= 'z' {
@@ -126,7 +127,7 @@ func nameOf(prefix string) string {
 	}, strings.ToLower(prefix)), "-.")
 }
 
-// sessions are the settings of sessions and of pages elsewhere.
+// sessions translates a virtual proxy's session and cross-origin settings into out.
 func (p *planner) sessions(v record, of string, out map[string]string) {
 	if minutes := v.number("sessioninactivitytimeout"); minutes > 0 {
 		out["session.idle_timeout"] = fmt.Sprintf("%dm", min(minutes, 7*24*60))
@@ -142,7 +143,7 @@ func (p *planner) sessions(v record, of string, out map[string]string) {
 		if host := strings.ToLower(hostOf(o)); !strings.ContainsAny(host, "/ ,@") && host != "" {
 			origins = append(origins, host)
 		} else {
-			p.leave(of, "an entry of the web socket origin white list", "this is no host: usher application set NAME --setting door.websocket_origins=HOSTS")
+			p.leave(of, "an entry of the web socket origin white list", "this is not a host name; run usher application set NAME --setting door.websocket_origins=HOSTS")
 		}
 	}
 	if len(origins) > 0 {
@@ -151,12 +152,12 @@ func (p *planner) sessions(v record, of string, out map[string]string) {
 	}
 	for field, is := range map[string]string{"sessionmodulebaseuri": "a session module", "loadbalancingmodulebaseuri": "a load-balancing module"} {
 		if v.text(field) != "" {
-			p.leave(of, is, "usher keeps sessions and chooses engines itself: usher rule add")
+			p.leave(of, is, "usher manages sessions and chooses engines itself; see usher rule add")
 		}
 	}
 }
 
-// users says how a virtual proxy knows its users.
+// users translates a virtual proxy's authentication settings into out, or lists the manual steps.
 func (p *planner) users(v record, of, name string, out map[string]string) {
 	const signIn = "then usher application set %s --setting user.source=sign-in"
 	switch v.choice("anonymousaccessmode", "No anonymous user", "Allow anonymous user", "Always anonymous user") {
@@ -168,17 +169,18 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 	}
 	switch v.choice("authenticationmethod", "Ticket", "HeaderStaticUserDirectory", "HeaderDynamicUserDirectory", "SAML", "JWT", "OIDC") {
 	case 0:
-		p.leave(of, "Windows and tickets", "users sign in with your directory and its tickets: usher provider add NAME --kind ldap --keytab FILE, "+fmt.Sprintf(signIn, name))
+		p.leave(of, "Windows and tickets", "sign users in with your directory and Kerberos: usher provider add NAME --kind ldap --keytab FILE, "+fmt.Sprintf(signIn, name))
 	case 1, 2:
 		header := v.text("headerauthenticationheadername")
 		if !isToken(header) {
-			p.leave(of, "a header that names the user", "the export does not say which: usher application set "+name+" --setting user.source=header --setting user.header=NAME")
+			p.leave(of, "a header that names the user", "the export does not name the header; run usher application set "+name+" --setting user.source=header --setting user.header=NAME")
 			return
 		}
 		out["user.source"], out["user.header"] = "header", header
-		p.leave(of, "header "+clip(header), "it counts from your proxies alone: usher setting set door.trusted_networks NETWORKS")
+		p.leave(of, "header "+clip(header), "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	case 3:
-		p.leave(of, "SAML", "the provider has to learn of another site: usher provider add NAME --saml METADATA --allow WHO, give it what usher provider metadata NAME prints, "+fmt.Sprintf(signIn, name))
+		p.leave(of, "SAML", "register usher with the identity provider: run usher provider add NAME --saml METADATA --allow WHO, "+
+			"give the provider the output of usher provider metadata NAME, "+fmt.Sprintf(signIn, name))
 	case 4:
 		claim := ""
 		if c := v.text("jwtattributeuserid"); isToken(c) {
@@ -188,7 +190,7 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 	case 5:
 		p.provider(v, of, name)
 	default:
-		p.leave(of, "authentication", "usher does not know this method: usher provider add NAME, "+fmt.Sprintf(signIn, name))
+		p.leave(of, "authentication", "usher does not support this method; run usher provider add NAME, "+fmt.Sprintf(signIn, name))
 	}
 }
 
@@ -198,12 +200,13 @@ func isToken(s string) bool {
 	})
 }
 
-// provider plans the one that signs users in by OpenID Connect. Several virtual proxies may have the same.
+// provider plans an OpenID Connect provider. Several virtual proxies may share one.
 func (p *planner) provider(v record, of, name string) {
 	issuer := strings.TrimSuffix(strings.TrimSpace(v.text("oidcconfigurationendpointuri")), "/.well-known/openid-configuration")
 	spec := api.ProviderSpec{Issuer: issuer, ClientID: v.text("oidcclientid"), Allow: []string{"everybody"}}
 	if u, err := url.Parse(issuer); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || spec.ClientID == "" {
-		p.leave(of, "OpenID Connect", "the export lacks the address of the provider by https, or the client: usher provider add NAME --issuer URL --client-id ID --secret-file FILE --allow WHO")
+		p.leave(of, "OpenID Connect", "the export lacks the provider's https address or the client ID; run usher provider add NAME "+
+			"--issuer URL --client-id ID --secret-file FILE --allow WHO")
 		return
 	}
 	for field, to := range map[string]*string{"oidcattributesub": &spec.NameClaim, "oidcattributegroups": &spec.GroupsClaim} {
@@ -217,7 +220,9 @@ func (p *planner) provider(v record, of, name string) {
 		}
 	}
 	next := func(provider string) {
-		p.leave(of, "to sign in by "+provider, fmt.Sprintf("at the provider add the address https://%s/usher/sign-in/callback. Then usher setting set sign_in.url https://%[1]s, usher setting set sign_in.provider %s, and usher application set %s --setting user.source=sign-in", p.Domain, provider, name))
+		p.leave(of, "sign-in with "+provider, fmt.Sprintf("register the redirect URI https://%s/usher/sign-in/callback with the "+
+			"provider. Then run usher setting set sign_in.url https://%[1]s, usher setting set sign_in.provider %s, and usher "+
+			"application set %s --setting user.source=sign-in", p.Domain, provider, name))
 	}
 	for _, known := range slices.Sorted(maps.Keys(p.providers)) {
 		if other := p.providers[known]; other.Issuer == spec.Issuer && other.ClientID == spec.ClientID {
@@ -226,7 +231,7 @@ func (p *planner) provider(v record, of, name string) {
 		}
 	}
 	if _, taken := p.providers[name]; taken {
-		p.leave(of, "OpenID Connect", "there is another provider "+name+" already: usher provider show "+name)
+		p.leave(of, "OpenID Connect", "a different provider named "+name+" already exists; see usher provider show "+name)
 		return
 	}
 	if p.providers == nil {
@@ -236,16 +241,16 @@ func (p *planner) provider(v record, of, name string) {
 	secret := v.text("oidcclientsecret")
 	if strings.Trim(secret, "*") == "" {
 		secret = ""
-		p.leave(of, "the client's secret", "the export does not have it: usher provider set "+name+" --secret-file FILE")
+		p.leave(of, "the client's secret", "the export does not include it; run usher provider set "+name+" --secret-file FILE")
 	}
 	p.out.Changes = append(p.out.Changes, Change{
 		What: ChangeProvider, Name: name, Then: "client " + clip(spec.ClientID) + " at " + clip(spec.Issuer), Provider: &api.ProviderChange{ProviderSpec: spec, Secret: secret},
 	})
-	p.leave(of, "who may come in", "everybody with an account there, as before. To let in fewer: usher provider set "+name+" --allow group:NAME")
+	p.leave(of, "who may sign in", "everyone with an account at the provider, as before. To restrict access, run usher provider set "+name+" --allow group:NAME")
 	next(name)
 }
 
-// headers are those that answers get.
+// headers returns the additional response headers that a virtual proxy sets.
 func (p *planner) headers(v record, of string) map[string]string {
 	out := map[string]string{}
 	for line := range strings.Lines(strings.ReplaceAll(v.text("additionalresponseheaders"), "\r", "\n")) {
@@ -253,7 +258,7 @@ func (p *planner) headers(v record, of string) map[string]string {
 		switch name, value = strings.TrimSpace(name), strings.TrimSpace(value); {
 		case name == "" && !ok:
 		case !ok || !isToken(name) || value == "" || slices.Contains([]string{"connection", "content-length", "transfer-encoding", "upgrade", "set-cookie", "trailer", "date"}, strings.ToLower(name)):
-			p.leave(of, "additional response header "+clip(name), "usher cannot add it to answers")
+			p.leave(of, "additional response header "+clip(name), "usher cannot add this header to responses")
 		default:
 			out[name] = value
 		}
@@ -264,7 +269,7 @@ func (p *planner) headers(v record, of string) map[string]string {
 	return out
 }
 
-// engines says where the application's engines are to be named, which is in the configuration of their nodes.
+// engines adds the manual step of listing the application's engines in their nodes' configuration files.
 func (p *planner) engines(v record, of, name, prefix string) {
 	all, err := v.records("loadbalancingservernodes")
 	if err != nil {
@@ -291,7 +296,8 @@ func hostFor(name, prefix, domain string) string {
 	return strings.ReplaceAll(name, ".", "-") + "." + domain
 }
 
-// application plans one. Of one that there is already, hosts, engines and whatever else somebody has set stay.
+// application plans to create or update an application. An existing one keeps its hosts, its engines and any settings that the
+// export does not define.
 func (p *planner) application(name string, spec api.ApplicationSpec) {
 	old, exists := p.Applications[name]
 	if !exists {
@@ -321,7 +327,7 @@ func merge(old, more map[string]string) map[string]string {
 	return out
 }
 
-// same reports whether two values of a setting mean the same: usher writes times its own way.
+// same reports whether two setting values are equivalent. Durations are compared by value, because the cluster reformats them.
 func same(a, b string) bool {
 	if a == b {
 		return true
@@ -331,7 +337,7 @@ func same(a, b string) bool {
 	return errX == nil && errY == nil && x == y
 }
 
-// describe lists settings and headers, with other only those that it has otherwise.
+// describe lists the settings and response headers of spec. If other is not nil, it lists only those that differ from other's.
 func describe(spec api.ApplicationSpec, other *api.ApplicationSpec) string {
 	var out []string
 	list := func(all, others map[string]string, with string) {
@@ -349,7 +355,7 @@ func describe(spec api.ApplicationSpec, other *api.ApplicationSpec) string {
 	return strings.Join(out, ", ")
 }
 
-// balance makes one rule of all load-balancing rules, for each application.
+// balance combines all load-balancing rules into one usher rule per application.
 func (p *planner) balance(applications []string) {
 	t := &translator{node: func(name string) (string, error) { return p.nodeCalled(name, p.Nodes) }, tags: map[string]bool{}}
 	var parts, names []string
@@ -373,23 +379,25 @@ func (p *planner) balance(applications []string) {
 		parts, names = append(parts, allOf(apps, condition)), append(names, r.text("name"))
 	}
 	if others > 0 {
-		p.leave("rules", fmt.Sprintf("%d security and license rules", others), "who may open what, say grants: usher grant add; who gets a seat: usher license assign")
+		p.leave("rules", fmt.Sprintf("%d security and license rules", others), "control access with usher grant add, and assign seats with usher license assign")
 	}
 	whole := anyOf(parts...)
 	switch {
 	case broken:
-		p.leave("load-balancing rules", "all of them", "each adds nodes to those of the others, so usher takes over all or none: change or disable those named above, or write a rule yourself: usher rule add")
+		p.leave("load-balancing rules", "all of them", "each rule adds nodes to those of the others, so usher imports all of them or "+
+			"none; change or disable the rules listed above, or write your own with usher rule add")
 		return
 	case len(parts) == 0:
 		return
 	case whole == always:
-		p.leave("load-balancing rules", "all of them", "nothing: together they allow every app on every node")
+		p.leave("load-balancing rules", "all of them", "no action needed: together they allow every app on every node")
 		return
 	}
 	for _, tag := range slices.Sorted(maps.Keys(t.tags)) {
 		p.leave("load-balancing rules", "nodes with the property "+clip(tag), "give them a tag: usher node set NODE --tags "+quote(clip(tag)))
 	}
-	p.leave("load-balancing rules", "apps of one user on several nodes", "a session stays on one node, whatever it opens next: usher application set NAME --setting session.scope=document gives each app its own")
+	p.leave("load-balancing rules", "apps of one user on several nodes", "a session stays on one node for all apps that it opens; "+
+		"for one session per app, run usher application set NAME --setting session.scope=document")
 	if len(applications) == 0 {
 		p.rule(DefaultName, "*", whole, names)
 	}
@@ -399,7 +407,7 @@ func (p *planner) balance(applications []string) {
 }
 
 func (p *planner) rule(name, resource, condition string, from []string) {
-	if strings.HasPrefix(condition, "(") { // of one list, whose brackets say nothing
+	if strings.HasPrefix(condition, "(") { // the outer parentheses are redundant
 		condition = outer(condition)
 	}
 	if resource == "*" {
@@ -417,7 +425,7 @@ func (p *planner) rule(name, resource, condition string, from []string) {
 	p.out.Changes = append(p.out.Changes, Change{What: ChangeRule, Name: name, Now: old.Condition, Then: resource + ": " + condition, Rule: &api.RuleSpec{Resource: resource, Condition: condition, Comment: clip(comment)}})
 }
 
-// outer takes the brackets off that are around all of a condition.
+// outer removes the parentheses that enclose a whole condition.
 func outer(s string) string {
 	depth := 0
 	var in byte
@@ -440,7 +448,7 @@ func outer(s string) string {
 	return s[1 : len(s)-1]
 }
 
-// appsOf is the condition that a resource filter stands for; never for one that is about no apps.
+// appsOf translates a resource filter to a condition. The condition is false if the filter does not cover any apps.
 func appsOf(filter string) string {
 	var parts []string
 	for one := range strings.SplitSeq(filter, ",") {

@@ -59,7 +59,7 @@ func words(p Plan) string {
 	return b.String()
 }
 
-// carriedOut is the state after a plan, with times as the cluster writes them.
+// carriedOut returns the state after a plan is applied, with durations formatted as the cluster formats them.
 func carriedOut(s State, p Plan) State {
 	s.Applications, s.Rules, s.Providers = map[string]api.ApplicationSpec{}, map[string]api.RuleSpec{}, map[string]api.ProviderSpec{}
 	for _, c := range p.Changes {
@@ -80,7 +80,7 @@ func carriedOut(s State, p Plan) State {
 	return s
 }
 
-// The files below testdata are synthetic, with the fields of the vendor's reference.
+// The files in testdata are synthetic, and use the fields in the vendor's reference.
 func TestPlanGolden(t *testing.T) {
 	for name, files := range map[string][]string{"all": {"proxies.json", "rules.json", "services.json"}, "rules": {"rules.json"}, "odd": {"odd.json"}} {
 		t.Run(name, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestPlanGolden(t *testing.T) {
 	}
 }
 
-// TestWhatOthersHaveSet: an application that there is keeps its hosts, engines and further settings.
+// TestWhatOthersHaveSet checks that an existing application keeps its hosts, engines and other settings.
 func TestWhatOthersHaveSet(t *testing.T) {
 	e, s := exportOf(t, []byte(`{"prefix": "hdr", "authenticationMethod": 0, "sessionCookieHeaderName": "x", "sessionInactivityTimeout": 10}`)), state()
 	s.Applications = map[string]api.ApplicationSpec{"hdr": {Hosts: []string{"other.example"}, Engines: []string{"e*"}, Settings: map[string]string{"session.idle_timeout": "1h", "placement.strategy": "user"}}}
@@ -120,7 +120,7 @@ func TestWhatOthersHaveSet(t *testing.T) {
 	}
 }
 
-// TestHowPeopleSave: whatever program has saved the answer, it says the same.
+// TestHowPeopleSave checks that the plan is the same whichever tool saved the export.
 func TestHowPeopleSave(t *testing.T) {
 	plain := string(read(t, "proxies.json"))
 	want := words(exportOf(t, []byte(plain)).Plan(state()))

@@ -12,13 +12,13 @@ import (
 	"github.com/ushercluster/usher/agent/base/charset"
 )
 
-// MaxSize is how large a file may be, in bytes.
+// MaxSize is the maximum size of an input file, in bytes.
 const MaxSize = 64 << 20
 
-// maxRecords bounds what one file may hold.
+// maxRecords is the maximum number of entities in one file.
 const maxRecords = 100_000
 
-// record is one entity of the repository, by the names of its fields in lower case.
+// record is one repository entity, keyed by lowercase field name.
 type record map[string]json.RawMessage
 
 func (r *record) UnmarshalJSON(b []byte) error {
@@ -42,7 +42,7 @@ func (r record) has(names ...string) bool {
 	return true
 }
 
-// text is a string, or another plain value as it is written; "" for null and for what is no plain value.
+// text returns a string, number or boolean field as text. It returns "" for null, objects and arrays.
 func (r record) text(name string) string {
 	raw := bytes.TrimSpace(r[name])
 	var s string
@@ -65,7 +65,8 @@ func (r record) number(name string) int {
 	return int(n)
 }
 
-// choice is the number of a value that may also be written by its name, in the order of names; -1 for another one. Nothing is 0.
+// choice returns the index in names of an enum field, which may be written as a number or as a name. It returns 0 for a missing
+// value and -1 for an unknown one.
 func (r record) choice(name string, names ...string) int {
 	s := r.text(name)
 	if s == "" {
@@ -80,7 +81,8 @@ func (r record) choice(name string, names ...string) int {
 	return -1
 }
 
-// texts are the plain values of a list; PowerShell writes a list of one as the one.
+// texts returns the scalar values in a list field. It also accepts a single value, which is how PowerShell writes a one-element
+// list.
 func (r record) texts(name string) []string {
 	var raw []json.RawMessage
 	if json.Unmarshal(r[name], &raw) != nil {
@@ -95,10 +97,10 @@ func (r record) texts(name string) []string {
 	return out
 }
 
-// errCutOff is about what PowerShell's ConvertTo-Json leaves of a value that is too deep.
-var errCutOff = errors.New("it was cut off when it was saved: write ConvertTo-Json -Depth 10, or save the answer itself with -OutFile")
+// errCutOff reports a value that PowerShell's ConvertTo-Json truncated because it was nested too deeply.
+var errCutOff = errors.New("the data was cut off during the export; use ConvertTo-Json -Depth 10, or save the raw response with -OutFile")
 
-// records are the entities in a field. One that PowerShell has written as text, @{id=…; name=…}, is read as well.
+// records returns the entities in a field. It also accepts PowerShell's text form, @{id=…; name=…}.
 func (r record) records(name string) ([]record, error) {
 	raw := bytes.TrimSpace(r[name])
 	if len(raw) == 0 || string(raw) == "null" || string(raw) == `""` {
@@ -128,7 +130,7 @@ func (r record) records(name string) ([]record, error) {
 	return out, nil
 }
 
-// shown reads name=value; name=value.
+// shown parses text of the form "name=value; name=value".
 func shown(text string) record {
 	out := record{}
 	for field := range strings.SplitSeq(text, "; ") {
@@ -140,7 +142,7 @@ func shown(text string) record {
 	return out
 }
 
-// decode is the text of a file, in whatever Windows has saved it.
+// decode converts a file to UTF-8 from any of the encodings that Windows tools use.
 func decode(file []byte) (string, error) {
 	encoding, err := charset.Detect(bytes.NewReader(file))
 	if err != nil {
@@ -155,15 +157,15 @@ func decode(file []byte) (string, error) {
 		return "", err
 	}
 	if line := charset.FaultyLine(text); line > 0 {
-		return "", fmt.Errorf("line %d: this is no UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
+		return "", fmt.Errorf("line %d: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
 	}
 	return text, nil
 }
 
-// recordsOf reads a file: a list, or entities one after the other, also behind the head that curl -i prints.
+// recordsOf parses a file that contains a JSON array or a sequence of entities. It skips the HTTP headers that curl -i prints.
 func recordsOf(file []byte) ([]record, error) {
 	if len(file) > MaxSize {
-		return nil, fmt.Errorf("the file has over %d MiB: is it the right one?", MaxSize>>20)
+		return nil, fmt.Errorf("the file is larger than %d MiB: is it the right one?", MaxSize>>20)
 	}
 	text, err := decode(file)
 	if err != nil {
@@ -176,11 +178,11 @@ func recordsOf(file []byte) ([]record, error) {
 	}
 	switch {
 	case body == "":
-		return nil, errors.New("the file is empty: the repository has answered nothing, or was not asked")
+		return nil, errors.New("the file is empty: the repository returned nothing, or the request was not sent")
 	case body[0] == '<':
-		return nil, errors.New("this is a page, not JSON: the repository let nobody in; ask it with a certificate, as the manual shows")
+		return nil, errors.New("the file is a web page, not JSON: the repository denied access; use a client certificate, as the manual shows")
 	case body[0] != '[' && body[0] != '{':
-		return nil, errors.New("this is no JSON: save the repository's answer as it is")
+		return nil, errors.New("the file is not JSON: save the repository's response unchanged")
 	}
 	line := 1 + strings.Count(strings.TrimSpace(text), "\n") - strings.Count(body, "\n") + strings.Count(text[:strings.Index(text, strings.TrimSpace(text))], "\n")
 	var out []record
@@ -197,9 +199,9 @@ func recordsOf(file []byte) ([]record, error) {
 				at = max(at, min(syntax.Offset, int64(len(body))))
 			}
 			if errors.Is(err, io.ErrUnexpectedEOF) {
-				return nil, errors.New("the file ends too early: save the answer again")
+				return nil, errors.New("the file is truncated: save the response again")
 			}
-			return nil, fmt.Errorf("line %d: this is no JSON: save the repository's answer as it is", line+strings.Count(body[:at], "\n"))
+			return nil, fmt.Errorf("line %d: invalid JSON: save the repository's response unchanged", line+strings.Count(body[:at], "\n"))
 		}
 		if out, err = flatten(out, raw, 0); err != nil {
 			return nil, err
@@ -207,7 +209,7 @@ func recordsOf(file []byte) ([]record, error) {
 	}
 }
 
-// flatten adds the entities of a value. PowerShell puts a list into an object with a count.
+// flatten appends the entities in a JSON value to out. It unwraps the {value, count} object in which PowerShell wraps a list.
 func flatten(out []record, raw json.RawMessage, depth int) ([]record, error) {
 	const tooMany = "the file holds over %d entries: is it the right one?"
 	var list []json.RawMessage
@@ -225,7 +227,7 @@ func flatten(out []record, raw json.RawMessage, depth int) ([]record, error) {
 	}
 	var r record
 	if json.Unmarshal(raw, &r) != nil {
-		return nil, errors.New("this is no list of the repository's entries: save the answer to /qrs/…/full")
+		return nil, errors.New("the file is not a list of repository entries: save the response to /qrs/…/full")
 	}
 	if r.has("value", "count") && len(r) == 2 {
 		return flatten(out, r["value"], depth+1)

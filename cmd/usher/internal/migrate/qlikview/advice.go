@@ -1,21 +1,20 @@
 package qlikview
 
-// replaced says what usher has in the place of an element of an AddQvs; an empty one
-// asked for nothing.
+// replaced returns advice on usher's equivalent of a child element of AddQvs. A known element that is empty needs no advice.
 func replaced(e *element) []Left {
 	l := Left{Line: e.line, What: e.name}
 	shows := true
 	switch e.name {
 	case "Port":
-		l.Instead = "tell the agent on that machine where its engine speaks HTTP: usher agent --engine URL"
+		l.Instead = "give the agent on that machine the engine's HTTP address: usher agent --engine URL"
 	case "AlwaysTunnel":
-		l.Instead = "nothing: all that users send goes through a door, as HTTP and WebSockets"
+		l.Instead = "no action needed: all user traffic goes through a door, as HTTP and WebSockets"
 	case "ProxyMode":
-		l.Instead = "nothing: every door passes requests on to the engine that has the session"
+		l.Instead = "no action needed: every door forwards requests to the engine that holds the session"
 	case "Username":
-		l.Instead, shows = "nothing: nodes know each other by certificates", false
+		l.Instead, shows = "no action needed: nodes authenticate each other with certificates", false
 	case elementPassword:
-		l.Instead, shows = "to be set again, if the engine itself asks for one: it is encrypted for its vendor's programs alone", false
+		l.Instead, shows = "set it again if the engine needs one: only the vendor's programs can decrypt it", false
 	default:
 		return []Left{unknown(e)}
 	}
@@ -29,17 +28,17 @@ func replaced(e *element) []Left {
 	return []Left{l}
 }
 
-// linkedAs is for a machine that users' links call otherwise than the web server does.
+// linkedAs returns advice for a machine whose name in users' links differs from the name that the web server uses.
 func linkedAs(v Value) Left {
-	return Left{Line: v.Line, What: "LinkMachineName " + clip(v.Text), Instead: "links lead to any door; one that has a name of its own: usher node set NODE --public-name NAME"}
+	return Left{Line: v.Line, What: "LinkMachineName " + clip(v.Text), Instead: "links may point to any door; to give a door its own name, run usher node set NODE --public-name NAME"}
 }
 
-// unknown lists an element by its name alone, whatever is in it.
+// unknown reports an unrecognized element by name only, without its contents.
 func unknown(e *element) Left {
-	return Left{Line: e.line, What: clip(e.name), Instead: "usher does not know it: look whether you need what it does"}
+	return Left{Line: e.line, What: clip(e.name), Instead: "usher does not recognize this element; check whether you need it"}
 }
 
-// strategyOf is the value of placement.strategy that does what a LoadBalancing did; "" is none.
+// strategyOf returns the placement.strategy that corresponds to a LoadBalancing value, or "" if there is none.
 func strategyOf(loadBalancing string) string {
 	switch loadBalancing {
 	case "random":

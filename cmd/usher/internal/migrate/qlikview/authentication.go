@@ -5,27 +5,27 @@ import (
 	"strings"
 )
 
-// Settings that say how doors know users.
+// Settings that control how doors identify users.
 const (
 	UserSourceKey = "user.source"
 	UserHeaderKey = "user.header"
 )
 
-// defaultHeader is the vendor's, for whom the file names none.
+// defaultHeader is the header that QlikView uses if the file specifies none.
 const defaultHeader = "QVUSER"
 
-// Authentication is how the web server knows its users. The elements have no documented names, but the management console offers few
-// values, by which they are found.
+// Authentication describes how the web server identifies users. The element names are undocumented, so the elements are recognized
+// by their values, of which the management console offers only a few.
 type Authentication struct {
 	Level  Value // always, login or never
 	Type   Value // ntlm, header or custom
-	Header Value // that names the user
+	Header Value // the header that carries the user's name
 }
 
-// UsesHeader reports whether a header names the user.
+// UsesHeader reports whether users are identified by a request header.
 func (a Authentication) UsesHeader() bool { return a.Type.Text == "header" && a.Level.Text != "never" }
 
-// read takes what is below an element, and lists the rest.
+// read fills in a from the descendants of e, and returns those that cannot be imported.
 func (a *Authentication) read(e *element) []Left {
 	var left []Left
 	for _, child := range e.children {
@@ -34,9 +34,9 @@ func (a *Authentication) read(e *element) []Left {
 		name := strings.ToLower(child.name)
 		switch {
 		case name == "loginaddress" || name == "logoutaddress":
-			left = append(left, Left{Line: child.line, What: child.name, Instead: "nothing: doors have pages of their own at /usher/sign-in and /usher/sign-out"})
+			left = append(left, Left{Line: child.line, What: child.name, Instead: "no action needed: doors have their own pages at /usher/sign-in and /usher/sign-out"})
 		case name == "safeforwardlist":
-			left = append(left, Left{Line: child.line, What: child.name, Instead: "nothing: after a sign-in doors lead to hosts of the cluster alone"})
+			left = append(left, Left{Line: child.line, What: child.name, Instead: "no action needed: after sign-in, doors redirect only to the cluster's hosts"})
 		case slices.Contains([]string{"always", "login", "never"}, value) && a.Level.Line == 0:
 			a.Level = Value{value, child.line}
 		case kind != "" && a.Type.Line == 0:
@@ -44,7 +44,7 @@ func (a *Authentication) read(e *element) []Left {
 		case strings.Contains(name, "header") && isHeader(child.value()) && a.Header.Line == 0:
 			a.Header = Value{child.value(), child.line}
 		case strings.Contains(name, "prefix"):
-			left = append(left, Left{Line: child.line, What: child.name, Instead: `doors keep names as they come; what engines call a user, says usher setting set engine.identity_name`})
+			left = append(left, Left{Line: child.line, What: child.name, Instead: `doors do not change user names; to change the name that engines receive, run usher setting set engine.identity_name`})
 		case value == "" && len(child.children) > 0:
 			left = append(left, a.read(child)...)
 		case value != "" || len(child.children) > 0:
@@ -60,7 +60,7 @@ func isHeader(s string) bool {
 	})
 }
 
-// users takes over a header that names the user, unless doors know users in another way already.
+// users imports header authentication, unless the doors already identify users in another way. Other methods become manual steps.
 func (p *Plan) users(a Authentication, now State) {
 	leave := func(v Value, what, instead string) {
 		p.Left = append(p.Left, Left{Line: v.Line, What: what, Instead: instead})
@@ -70,27 +70,27 @@ func (p *Plan) users(a Authentication, now State) {
 	case a.Level.Text == "never":
 		return
 	case a.Type.Text == "ntlm":
-		leave(a.Type, "users of Windows", "they sign in with your directory: usher provider add NAME --kind ldap"+signIn)
+		leave(a.Type, "Windows users", "they sign in with your directory: usher provider add NAME --kind ldap"+signIn)
 	case a.Type.Text == "custom":
-		leave(a.Type, "custom users", "they get a password of the cluster's own: usher user add NAME, usher provider add own --kind local"+signIn)
+		leave(a.Type, "custom users", "create local users with passwords: usher user add NAME, usher provider add own --kind local"+signIn)
 	case a.UsesHeader():
 		header := a.Header
 		if header.Line == 0 {
 			header = Value{defaultHeader, a.Type.Line}
 		}
 		if now.UserSource != "none" && now.UserSource != "header" {
-			leave(a.Type, "header "+header.Text, "nothing: doors know users by "+UserSourceKey+" "+now.UserSource)
+			leave(a.Type, "header "+header.Text, "no action needed: doors already identify users with "+UserSourceKey+" "+now.UserSource)
 			break
 		}
 		if !strings.EqualFold(now.UserHeader, header.Text) {
 			p.Changes = append(p.Changes, Change{header.Line, ChangeSetting, UserHeaderKey, now.UserHeader, header.Text})
 		}
-		if now.UserSource == "none" { // after the header, lest doors believe another one meanwhile
+		if now.UserSource == "none" { // set after the header name, so that doors never trust the wrong header
 			p.Changes = append(p.Changes, Change{max(a.Type.Line, header.Line), ChangeSetting, UserSourceKey, now.UserSource, "header"})
 		}
-		leave(header, "header "+header.Text, "it counts from your proxies alone: usher setting set door.trusted_networks NETWORKS")
+		leave(header, "header "+header.Text, "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	}
 	if a.Level.Text == "login" && a.Type.Text != "header" {
-		leave(a.Level, "users who do not log in", "they may come in, too, with usher setting set sign_in.access open")
+		leave(a.Level, "users who do not log in", "to allow anonymous access, run usher setting set sign_in.access open")
 	}
 }

@@ -1,12 +1,10 @@
-// Package qlikview reads the configuration of QlikView's web server and says what a
-// cluster of usher takes over from it. It is pure: it opens no file and asks nobody.
+// Package qlikview reads the configuration of the QlikView web server and plans the equivalent usher configuration. It does no I/O.
 //
-//	config.xml --Parse--> Config --Pick--> Cluster --Plan--> changes, machines that are
-//	                                                  ^      no nodes yet, and what is left
-//	                                    State --------+      for a person, with its line
+//	config.xml --Parse--> Config --Pick--> Cluster --Plan--> changes, machines that have
+//	                                                  ^      not joined yet, and manual
+//	                                    State --------+      steps, with line numbers
 //
-// The vendor does not document the file. What is known of it are the elements below
-// AddCluster, and the values below Authentication; all others are tolerated and listed. No value of a user name, a password or
-// an element that is not known is in anything that this package returns, errors included. The
-// one exception are names of file shares, which a site that moves has to find.
+// The vendor does not document the file. This package understands the elements under AddCluster and the values under
+// Authentication, and lists all others without failing. Nothing that it returns, including errors, contains a user name, a password
+// or the value of an unknown element. The only exception is the paths of file shares, which a migrating site needs to find.
 package qlikview

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// nodesOf are the nodes that are this machine: by name, and only if none is, by address, and at last by name
-// without its domain, which people write in one place and leave out in the other.
+// nodesOf returns the nodes that correspond to a machine. It matches by name, then by address, and finally by name without the
+// domain, which administrators often include in one place and omit in the other.
 func nodesOf(s Server, all []Node) []Node {
 	byName := func(n Node, machine string) bool { return strings.EqualFold(n.Name, machine) }
 	byHost := func(n Node, machine string) bool {
@@ -31,7 +31,7 @@ func nodesOf(s Server, all []Node) []Node {
 	return nil
 }
 
-// sameLabel reports whether one of two names is the other in a domain.
+// sameLabel reports whether one name is the other with a domain appended.
 func sameLabel(a, b string) bool {
 	if _, err := netip.ParseAddr(b); err == nil {
 		return false

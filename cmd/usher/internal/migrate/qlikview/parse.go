@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/charset"
 )
 
-// MaxSize is how large a file may be, in bytes.
+// MaxSize is the maximum size of an input file, in bytes.
 const MaxSize = 1 << 20
 
 const (
@@ -23,27 +23,27 @@ const (
 	elementTicket         = "GetWebTicket"
 )
 
-// Config is what the file holds.
+// Config is a parsed configuration file.
 type Config struct {
 	Clusters []Cluster
-	Left     []Left  // what stands outside of clusters
-	Shares   []Value // folders of file servers, anywhere in it
+	Left     []Left  // elements outside any cluster that cannot be imported
+	Shares   []Value // file share paths found anywhere in the file
 
 	Authentication Authentication
 }
 
-// Cluster is an AddCluster.
+// Cluster represents an AddCluster element.
 type Cluster struct {
 	Line          int
 	Name          Value
 	LoadBalancing Value
 	Servers       []Server
-	Left          []Left // by line
+	Left          []Left // sorted by line
 
-	Authentication Authentication // of the whole web server
+	Authentication Authentication // applies to the whole web server
 }
 
-// Server is an AddQvs: a machine with an engine.
+// Server represents an AddQvs element: a machine that runs an engine.
 type Server struct {
 	Line            int
 	Machine         Value
@@ -51,16 +51,16 @@ type Server struct {
 	Weight          Value
 }
 
-// Value is a text and where it stands; without a Line it does not.
+// Value is an element's text and line number. A Line of 0 means that the element is absent.
 type Value struct {
 	Text string
 	Line int
 }
 
-// Left is something that is not taken over, and what to do instead.
+// Left is an item that is not imported, with advice on what to do instead.
 type Left struct {
 	Line    int    `json:"line"`
-	Machine string `json:"machine,omitempty"` // that it belongs to
+	Machine string `json:"machine,omitempty"` // the machine that the item belongs to
 	What    string `json:"what"`
 	Instead string `json:"instead"`
 }
@@ -69,14 +69,14 @@ type Left struct {
 // line and the reason.
 func Parse(file []byte) (Config, error) {
 	if len(file) > MaxSize {
-		return Config{}, fmt.Errorf("the file has over %d bytes: is it the right one?", MaxSize)
+		return Config{}, fmt.Errorf("the file is larger than %d bytes: is it the right one?", MaxSize)
 	}
 	text, err := charset.Decode(file)
 	if err != nil {
 		return Config{}, err
 	}
 	if line := charset.FaultyLine(text); line > 0 {
-		return Config{}, fmt.Errorf("line %d: this is no UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
+		return Config{}, fmt.Errorf("line %d: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
 	}
 	top, err := grow(text)
 	if err != nil {
@@ -90,7 +90,7 @@ func Parse(file []byte) (Config, error) {
 	return c, nil
 }
 
-// walk goes down to the clusters and lists what it passes by.
+// walk searches e for clusters and authentication settings, and lists all other elements in c.Left.
 func (c *Config) walk(e *element) {
 	for _, child := range e.children {
 		switch {
@@ -101,8 +101,8 @@ func (c *Config) walk(e *element) {
 		case child.name == elementAuthentication && len(child.children) > 0:
 			c.Left = append(c.Left, c.Authentication.read(child)...)
 		case child.name == elementTicket:
-			if len(child.children) > 0 { // it trusts somebody
-				c.Left = append(c.Left, Left{Line: child.line, What: child.name, Instead: "a portal that signs users in sends doors a signed token: usher setting set user.source jwt"})
+			if len(child.children) > 0 { // some trusted callers are configured
+				c.Left = append(c.Left, Left{Line: child.line, What: child.name, Instead: "have the portal that signs users in send the doors a signed token, and run usher setting set user.source jwt"})
 			}
 		default:
 			c.Left = append(c.Left, unknown(child))
@@ -152,7 +152,7 @@ func serverOf(e *element) (Server, []Left) {
 	return s, left
 }
 
-// machine is what people call it, and where that stands.
+// machine returns Machine, or LinkMachineName if Machine is empty.
 func (s Server) machine() Value {
 	if s.Machine.Text != "" {
 		return s.Machine
@@ -160,10 +160,10 @@ func (s Server) machine() Value {
 	return s.LinkMachineName
 }
 
-// set takes an element's text; of several the first counts.
+// set stores an element's text in v. If the element is repeated, the first one wins.
 func (v *Value) set(e *element) []Left {
 	if v.Line != 0 {
-		return []Left{{Line: e.line, What: e.name, Instead: fmt.Sprintf("nothing: that of line %d counts", v.Line)}}
+		return []Left{{Line: e.line, What: e.name, Instead: fmt.Sprintf("no action needed: the value in line %d is used", v.Line)}}
 	}
 	*v = Value{e.value(), e.line}
 	var left []Left
@@ -173,8 +173,8 @@ func (v *Value) set(e *element) []Left {
 	return left
 }
 
-// Pick returns the cluster of that name, without regard to case, or with "" the only one. What
-// stands outside of clusters is left of it as well.
+// Pick returns the cluster with the given name, ignoring case, or the only cluster if name is "". The result's Left also includes
+// the items outside any cluster.
 func (c Config) Pick(name string) (Cluster, error) {
 	var fit []Cluster
 	var all []string
@@ -186,7 +186,7 @@ func (c Config) Pick(name string) (Cluster, error) {
 	}
 	switch {
 	case len(fit) == 0:
-		return Cluster{}, fmt.Errorf("there is no cluster %s in the file, but %s", clip(name), strings.Join(all, ", "))
+		return Cluster{}, fmt.Errorf("there is no cluster %s in the file, only %s", clip(name), strings.Join(all, ", "))
 	case len(fit) > 1 && name == "":
 		return Cluster{}, fmt.Errorf("there are %d clusters in the file: %s", len(fit), strings.Join(all, ", "))
 	case len(fit) > 1:

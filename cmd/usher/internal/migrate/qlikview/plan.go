@@ -10,61 +10,61 @@ import (
 // StrategyKey is the setting that LoadBalancing becomes.
 const StrategyKey = "placement.strategy"
 
-// IgnoreCaseKey is the setting that has documents named as QlikView does, which runs on Windows.
+// IgnoreCaseKey is the setting that makes document names case-insensitive, as they are in QlikView on Windows.
 const IgnoreCaseKey = "document.ignore_case"
 
-// State is what a cluster of usher has now.
+// State is the usher cluster's current configuration.
 type State struct {
-	Cluster  string // its name
-	Strategy string // placement.strategy in force
-	// IgnoreCase is document.ignore_case in force; "" while some server does not know it.
+	Cluster  string // the cluster's name
+	Strategy string // the current placement.strategy
+	// IgnoreCase is the current document.ignore_case, or "" if some nodes are too old to support it.
 	IgnoreCase string
-	// UserSource and UserHeader are user.source and user.header in force. Only Authentication.UsesHeader needs them.
+	// UserSource and UserHeader are the current user.source and user.header. They are needed only if Authentication.UsesHeader is
+	// true.
 	UserSource, UserHeader string
-	Contact                string // host:port at which machines join it
+	Contact                string // the host:port through which machines can join
 	Nodes                  []Node
-	ValidName              func(string) bool // may a cluster or a node be called so?
+	ValidName              func(string) bool // reports whether a cluster or node name is valid
 }
 
-// Node is a member of it.
+// Node is a member of the usher cluster.
 type Node struct {
 	Name      string
-	Addresses []string // host:port or host; empty ones do no harm
+	Addresses []string // host:port or host; empty strings are ignored
 	Weight    int
 }
 
-// The kinds of a change.
+// Kinds of changes.
 const (
 	ChangeName    = "cluster name"
 	ChangeSetting = "setting"
 	ChangeWeight  = "weight"
 )
 
-// Change is one that the file asks for.
+// Change is one planned change to the cluster.
 type Change struct {
 	Line int    `json:"line"`
-	What string `json:"what"` // one of the kinds
-	Name string `json:"name"` // of the setting or the node
+	What string `json:"what"` // one of the Change constants
+	Name string `json:"name"` // the setting's key or the node's name
 	Now  string `json:"now"`
 	Then string `json:"then"`
 }
 
-// Missing is a machine that is no node yet.
+// Missing is a machine that has not joined the cluster yet.
 type Missing struct {
 	Line    int    `json:"line"`
 	Machine string `json:"machine"`
-	Run     string `json:"run"` // what makes it one, there
+	Run     string `json:"run"` // the command to run on the machine to join it
 }
 
-// Plan is what becomes of a cluster's configuration. Each list is in the order of the file.
+// Plan lists the changes and the manual steps that an import requires. Each list is in file order.
 type Plan struct {
 	Changes []Change
 	Missing []Missing
 	Left    []Left
 }
 
-// Plan compares the file's cluster with what there is. Carried out, it leaves a state for
-// which the same file asks for no change.
+// Plan compares c with the usher cluster's current state. Once the changes are applied, planning the same file yields no changes.
 func (c Cluster) Plan(now State) Plan {
 	p := Plan{Left: slices.Clone(c.Left)}
 	p.name(c.Name, now)
@@ -84,7 +84,7 @@ func (p *Plan) leave(v Value, machine, what, instead string) {
 func (p *Plan) name(v Value, now State) {
 	fit := nameFor(v.Text, now.ValidName)
 	switch {
-	case v.Text == "" || fit != "" && fit == now.Cluster: // as it is, or as we advised
+	case v.Text == "" || fit != "" && fit == now.Cluster: // the cluster already has this name, or the one suggested below
 	case now.ValidName(v.Text):
 		p.Changes = append(p.Changes, Change{v.Line, ChangeName, "", now.Cluster, v.Text})
 	case fit != "":
@@ -94,9 +94,9 @@ func (p *Plan) name(v Value, now State) {
 	}
 }
 
-const nameRule = "names have 1 to 63 characters of a-z, 0-9, '-' and '.' here"
+const nameRule = "names in usher have 1 to 63 characters of a-z, 0-9, '-' and '.'"
 
-// nameFor is s as far as it can be a name; "" when nothing is left.
+// nameFor converts s to a valid name. It returns "" if that is not possible.
 func nameFor(s string, valid func(string) bool) string {
 	s = strings.Trim(strings.Map(func(r rune) rune {
 		if r == '.' || r >= '0' && r <= '9' || r >= 'a' && r <= 'z' {
@@ -110,7 +110,7 @@ func nameFor(s string, valid func(string) bool) string {
 	return s
 }
 
-// joining is what to run on a machine. One that the file knows by an address names itself.
+// joining returns the command that joins a machine. If the file gives only its IP address, the machine chooses its own name.
 func joining(machine string, now State) string {
 	run := "usher agent --join " + now.Contact + " --join-token-file join.token --engine URL"
 	if _, err := netip.ParseAddr(machine); err != nil {
@@ -126,7 +126,7 @@ func (p *Plan) documents(line int, now State) {
 	case "false":
 		p.Changes = append(p.Changes, Change{line, ChangeSetting, IgnoreCaseKey, "false", "true"})
 	case "":
-		p.Left = append(p.Left, Left{Line: line, What: "names of documents in any case", Instead: "upgrade all servers, then repeat this import: it sets " + IgnoreCaseKey})
+		p.Left = append(p.Left, Left{Line: line, What: "case-insensitive document names", Instead: "upgrade all nodes, then run this import again to set " + IgnoreCaseKey})
 	}
 }
 
@@ -138,13 +138,13 @@ func (p *Plan) strategy(v Value, now State) {
 	case then != "":
 		p.Changes = append(p.Changes, Change{v.Line, ChangeSetting, StrategyKey, now.Strategy, then})
 	case word == "none":
-		p.leave(v, "", "LoadBalancing", "nothing: usher always chooses, by "+StrategyKey+", which stays "+now.Strategy)
+		p.leave(v, "", "LoadBalancing", "no action needed: usher always balances by "+StrategyKey+", which stays "+now.Strategy)
 	default:
-		p.leave(v, "", "LoadBalancing", "usher does not know it; "+StrategyKey+" stays "+now.Strategy+": usher setting set "+StrategyKey+" VALUE")
+		p.leave(v, "", "LoadBalancing", "usher does not recognize this value; "+StrategyKey+" stays "+now.Strategy+": usher setting set "+StrategyKey+" VALUE")
 	}
 }
 
-// servers finds the node of each machine, and what it should weigh.
+// servers matches each machine to a node and plans that node's weight.
 func (p *Plan) servers(all []Server, now State) {
 	largest := 0
 	for _, s := range all {
@@ -156,15 +156,15 @@ func (p *Plan) servers(all []Server, now State) {
 		at, nodes := s.machine(), nodesOf(s, now.Nodes)
 		switch {
 		case at.Text == "":
-			p.Left = append(p.Left, Left{Line: s.Line, What: elementServer, Instead: "nothing: it names no machine"})
+			p.Left = append(p.Left, Left{Line: s.Line, What: elementServer, Instead: "no action needed: it specifies no machine"})
 		case len(nodes) == 0 && isLoopback(at.Text):
-			p.leave(at, "", "Machine", "this is whatever machine the file is from: usher node set NODE --weight N")
+			p.leave(at, "", "Machine", "this refers to the machine that the file came from; run usher node set NODE --weight N")
 		case len(nodes) == 0:
 			p.Missing = append(p.Missing, Missing{at.Line, clip(at.Text), joining(at.Text, now)})
 		case len(nodes) > 1:
-			p.leave(at, "", "Machine", "several nodes are there, such as "+nodes[0].Name+" and "+nodes[1].Name+": usher node set NODE --weight N")
+			p.leave(at, "", "Machine", "several nodes match, such as "+nodes[0].Name+" and "+nodes[1].Name+": usher node set NODE --weight N")
 		case seen[nodes[0].Name] != 0:
-			p.leave(at, "", "Machine", "nothing: it is node "+nodes[0].Name+", as is the machine of line "+strconv.Itoa(seen[nodes[0].Name]))
+			p.leave(at, "", "Machine", "no action needed: it matches node "+nodes[0].Name+", as does the machine in line "+strconv.Itoa(seen[nodes[0].Name]))
 		default:
 			seen[nodes[0].Name] = at.Line
 			p.weight(s, nodes[0], largest)
@@ -179,13 +179,13 @@ func (p *Plan) weight(s Server, n Node, largest int) {
 	case ok:
 		p.Changes = append(p.Changes, Change{s.Weight.Line, ChangeWeight, n.Name, strconv.Itoa(n.Weight), strconv.Itoa(then)})
 	case w == 0 && strings.Trim(s.Weight.Text, "0") == "":
-		p.leave(s.Weight, s.machine().Text, "Weight", "a node that takes no sessions is on standby: usher node standby "+n.Name)
+		p.leave(s.Weight, s.machine().Text, "Weight", "to keep sessions off a node, put it on standby: usher node standby "+n.Name)
 	default:
-		p.leave(s.Weight, s.machine().Text, "Weight", "this is no weight: usher node set "+n.Name+" --weight N")
+		p.leave(s.Weight, s.machine().Text, "Weight", "this is not a valid weight; run usher node set "+n.Name+" --weight N")
 	}
 }
 
-// maxWeight is the largest that we believe; 0 is none.
+// maxWeight is the largest weight that is accepted from the file. The smallest is 1.
 const maxWeight = 1_000_000
 
 func weightOf(s string) (int, bool) {
@@ -196,9 +196,9 @@ func weightOf(s string) (int, bool) {
 	return n, true
 }
 
-// scale makes a weight of ours, 1 to 1000 with 100 as the normal one. In the vendor's example
-// all weigh 1, so that is taken for normal. Where one is larger than ten times that, they are
-// taken as they are, or as far as there is room. Their ratios stay.
+// scale converts a QlikView weight to usher's range of 1 to 1000, in which 100 is normal, and preserves the ratios between weights.
+// The vendor's example gives every machine a weight of 1, so 1 becomes 100. If the largest weight exceeds 10, weights are used
+// unchanged, or scaled down if it exceeds 1000.
 func scale(w, largest int) int {
 	switch {
 	case largest <= 10:

@@ -40,7 +40,7 @@ func read(t testing.TB, name string) []byte {
 	return b
 }
 
-// All files below testdata are synthetic: the vendor's format is known by an example alone.
+// All files in testdata are synthetic. The vendor's format is known only from an example.
 func TestPlanGolden(t *testing.T) {
 	for _, tt := range []struct{ file, cluster string }{{"cluster", ""}, {"odd", ""}, {"two", "PROD"}, {"two", "test ü"}, {"header", ""}, {"ntlm", ""}} {
 		name := strings.TrimSuffix(tt.file+"-"+strings.ReplaceAll(tt.cluster, " ü", ""), "-")
@@ -87,7 +87,7 @@ func words(p Plan) string {
 	return b.String()
 }
 
-// after is the state once a plan was carried out.
+// after returns the state after a plan is applied.
 func after(t testing.TB, s State, p Plan) State {
 	t.Helper()
 	for _, c := range p.Changes {
@@ -116,7 +116,7 @@ func after(t testing.TB, s State, p Plan) State {
 	return s
 }
 
-// A name that is none here is told until somebody has followed the advice.
+// An invalid cluster name is reported until the cluster has been given the suggested name.
 func TestAdvisedNameIsFollowed(t *testing.T) {
 	s, k := state(), Cluster{Name: Value{"My_Cluster", 1}}
 	if p := k.Plan(s); len(p.Left) != 1 || !strings.HasSuffix(p.Left[0].Instead, "usher cluster rename my-cluster") {
@@ -128,7 +128,7 @@ func TestAdvisedNameIsFollowed(t *testing.T) {
 	}
 }
 
-// QlikView does not tell names apart by case; usher learns that as soon as all servers can.
+// QlikView ignores case in document names. The import enables that as soon as all nodes support it.
 func TestDocumentsInAnyCase(t *testing.T) {
 	k, s := Cluster{Line: 3}, state()
 	for _, c := range []struct {
@@ -159,7 +159,7 @@ func TestPick(t *testing.T) {
 	}
 }
 
-// Windows writes both; a declaration that says otherwise does no harm.
+// Windows writes both UTF-8 and UTF-16. A wrong encoding in the XML declaration is ignored.
 func TestEncodings(t *testing.T) {
 	plain := strings.ReplaceAll(string(read(t, "two.xml")), "\n", "\r\n")
 	want, err := Parse([]byte(plain))
@@ -214,7 +214,7 @@ func TestBrokenFiles(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever the file holds, a plan can be carried out, and then asks for nothing more.
+// FuzzParse checks that the plan for any file can be applied, and that a second plan then has no changes.
 func FuzzParse(f *testing.F) {
 	for _, name := range []string{"cluster.xml", "odd.xml", "two.xml"} {
 		f.Add(read(f, name))
@@ -242,7 +242,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestMachinesInADomain finds nodes whose names are written with a domain in the file alone, or here alone.
+// TestMachinesInADomain checks that names match if only the file, or only the cluster, includes the domain.
 func TestMachinesInADomain(t *testing.T) {
 	nodes := []Node{{Name: "node-1"}, {Name: "node-2.corp.example"}, {Name: "10"}, {Name: "x", Addresses: []string{"node-3.corp.example:14747"}}, {Name: "node-3"}}
 	for machine, want := range map[string]string{

@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// Share is a place in a file that names a folder of a file server.
+// Share is a reference to a file share that was found in a file.
 type Share struct {
 	File    string `json:"file"`
-	Line    int    `json:"line"` // the first one
+	Line    int    `json:"line"` // the line of the first occurrence
 	Path    string `json:"path"` // \\server\share and what follows
 	Instead string `json:"instead"`
 }
 
-// Library is one that the cluster has.
+// Library describes one of the cluster's libraries.
 type Library struct {
 	Name   string
-	Folder string // on the nodes; "" while there is none
-	Same   bool   // it has the same path on all of them
+	Folder string // its path on the nodes, or "" if no node has a folder yet
+	Same   bool   // the path is the same on all nodes
 }
 
-// SharesIn are the paths that begin with \\server\share in a line of a script or of a configuration.
+// SharesIn returns the UNC paths (\\server\share...) in one line of a script or configuration file.
 func SharesIn(line string) []string {
 	var out []string
 	for from := 0; ; {
@@ -29,7 +29,7 @@ func SharesIn(line string) []string {
 			return out
 		}
 		i += from
-		spaces := i > 0 && line[i-1] != ' ' && line[i-1] != '\t' // in quotes, in brackets or after =
+		spaces := i > 0 && line[i-1] != ' ' && line[i-1] != '\t' // after a quote, a bracket or =, the path may contain spaces
 		path := pathIn(line[i+2:], i == 0 || spaces)
 		if server, share, ok := strings.Cut(path, `\`); ok && server != "" && share != "" && !strings.HasPrefix(share, `\`) {
 			out = append(out, `\\`+path)
@@ -38,7 +38,7 @@ func SharesIn(line string) []string {
 	}
 }
 
-// pathIn is the beginning of a text that can be a path.
+// pathIn returns the longest prefix of text that can be a path.
 func pathIn(text string, spaces bool) string {
 	end := strings.IndexFunc(text, func(r rune) bool {
 		return r < ' ' || strings.ContainsRune(`"'<>|*?;:[]()$,`, r) || r == ' ' && !spaces
@@ -49,7 +49,7 @@ func pathIn(text string, spaces bool) string {
 	return strings.TrimRight(text[:end], `\ `)
 }
 
-// sharesIn are the paths in an element and in those that it holds, but for those that may be a secret.
+// sharesIn returns the UNC paths in e and its descendants. It skips elements that may hold credentials.
 func (e *element) sharesIn() []Value {
 	if name := strings.ToLower(e.name); strings.Contains(name, "password") || strings.Contains(name, "user") {
 		return nil
@@ -66,8 +66,8 @@ func (e *element) sharesIn() []Value {
 	return out
 }
 
-// InsteadOf is what to write in place of a path on the old share: that in the folder of the library which is called as a
-// folder in the path.
+// InsteadOf returns the path that should replace a UNC path. It looks for a library with the same name as one of the path's
+// folders. If it cannot determine a single path, it returns advice instead.
 func InsteadOf(path string, all []Library) string {
 	names := strings.Split(strings.TrimPrefix(path, `\\`), `\`)
 	for i, name := range names[1:] {
@@ -77,9 +77,9 @@ func InsteadOf(path string, all []Library) string {
 		}
 		switch l := all[at]; {
 		case l.Folder == "":
-			return "its place in library " + l.Name + ", which has no folder yet: usher library status " + l.Name
+			return "its path in library " + l.Name + ", which has no folder yet: usher library status " + l.Name
 		case !l.Same:
-			return "its place in library " + l.Name + ", once that has the same folder on all nodes: usher library status " + l.Name
+			return "its path in library " + l.Name + ", once the library has the same folder on all nodes: usher library status " + l.Name
 		default:
 			between := "/"
 			if strings.Contains(l.Folder, `\`) {
@@ -88,5 +88,5 @@ func InsteadOf(path string, all []Library) string {
 			return strings.Join(append([]string{l.Folder}, names[i+2:]...), between)
 		}
 	}
-	return "its place in the folder of the library that has its files now: usher library status NAME"
+	return "its path in the library that now holds these files: usher library status NAME"
 }

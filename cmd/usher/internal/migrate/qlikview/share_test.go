@@ -40,7 +40,7 @@ func TestInsteadOf(t *testing.T) {
 		`\\nas\qlik\QVD`:               `D:\usher\qvd`,
 		`\\nas\QlikShare\Apps`:         "its place in library apps, once that has the same folder on all nodes: usher library status apps",
 		`\\nas\new`:                    "its place in library new, which has no folder yet: usher library status new",
-		`\\documents\other\budget.csv`: "its place in the folder of the library that has its files now: usher library status NAME",
+		`\\documents\other\budget.csv`: "its path in the library that now holds these files: usher library status NAME",
 	} {
 		if got := InsteadOf(path, all); got != want {
 			t.Errorf("%s:\ngot  %s\nwant %s", path, got, want)
@@ -48,7 +48,7 @@ func TestInsteadOf(t *testing.T) {
 	}
 }
 
-// Only names of shares leave the file, and none of an element that may hold a secret.
+// Only share paths are extracted from the file, and never from an element that may hold a secret.
 func TestSharesOfTheConfiguration(t *testing.T) {
 	c, err := Parse([]byte("<Config>\n<Mounts><Folder>canary \\\\nas\\docs;canary</Folder></Mounts>\n<AddCluster>\n<AddQvs><Password>\\\\canary\\x</Password><Username>\\\\canary\\x</Username>\n<Log>\n \\\\nas\\logs</Log></AddQvs></AddCluster></Config>"))
 	if diff := cmp.Diff([]Value{{`\\nas\docs`, 2}, {`\\nas\logs`, 6}}, c.Shares); diff != "" || err != nil {

@@ -9,31 +9,31 @@ import (
 	"strings"
 )
 
-// element is one of the file, with the line that its first tag ends on.
+// element is an XML element. line is the line on which its start tag ends.
 type element struct {
 	name     string
 	line     int
-	text     []byte // of its own, without that of its children
+	text     []byte // excludes the text of child elements
 	children []*element
-	leads    bool // to an AddCluster, at whatever depth
+	leads    bool // the element has an AddCluster descendant
 }
 
 func (e *element) value() string { return strings.TrimSpace(string(e.text)) }
 
-// reader builds the tree. It compares tags itself: the decoder's own errors quote what
-// stands in the file, and that may be part of a password.
+// reader builds the element tree. It matches start and end tags itself, because the decoder's errors quote the file and could
+// reveal part of a password.
 type reader struct {
 	dec   *xml.Decoder
 	size  int64
-	open  []*element // from the top, which is no element of the file
+	open  []*element // stack of open elements; the first is an artificial root
 	count int
 }
 
-// grow reads text to its end and returns what holds its outermost elements.
+// grow parses text and returns an artificial root that contains its top-level elements.
 func grow(text string) (*element, error) {
 	top := &element{}
 	r := reader{dec: xml.NewDecoder(strings.NewReader(text)), size: int64(len(text)), open: []*element{top}}
-	// Whatever the declaration says: what is read here is UTF-8 already.
+	// Ignore the declared encoding: the text has already been converted to UTF-8.
 	r.dec.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil }
 	for {
 		token, err := r.dec.RawToken()
@@ -56,7 +56,7 @@ func (r *reader) takeToken(token xml.Token) error {
 		return r.openElement(inner, t.Name.Local)
 	case xml.EndElement:
 		if t.Name.Local != inner.name || len(r.open) == 1 {
-			return r.fault("a tag ends here that is not open")
+			return r.fault("this end tag has no matching start tag")
 		}
 		r.open = r.open[:len(r.open)-1]
 	case xml.CharData:
@@ -70,7 +70,7 @@ func (r *reader) openElement(in *element, name string) error {
 		return r.fault(fmt.Sprintf("there are over %d elements: is it the right file?", maxElements))
 	}
 	if len(r.open) > maxDepth {
-		return r.fault(fmt.Sprintf("elements stand in each other over %d deep: is it the right file?", maxDepth))
+		return r.fault(fmt.Sprintf("elements are nested more than %d deep: is it the right file?", maxDepth))
 	}
 	line, _ := r.dec.InputPos()
 	e := &element{name: name, line: line}
@@ -84,15 +84,15 @@ func (r *reader) openElement(in *element, name string) error {
 	return nil
 }
 
-// broken says where and why the text is not well-formed.
+// broken returns an error that says where and why the XML is malformed.
 func (r *reader) broken() error {
 	if r.dec.InputOffset() >= r.size {
-		return r.fault("the file ends too early")
+		return r.fault("the file is truncated")
 	}
-	return r.fault("this is no XML: in a text & is written &amp; and < is &lt;")
+	return r.fault("invalid XML: in text, write & as &amp; and < as &lt;")
 }
 
-// fault names the line, and the element that is open there: of a password's inside nothing.
+// fault returns an error that names the current line and the enclosing element. It never names anything inside a Password element.
 func (r *reader) fault(why string) error {
 	line, _ := r.dec.InputPos()
 	where := len(r.open) - 1
@@ -105,7 +105,7 @@ func (r *reader) fault(why string) error {
 	return fmt.Errorf("line %d, inside %s of line %d: %s", line, clip(r.open[where].name), r.open[where].line, why)
 }
 
-// clip keeps a text from filling the screen.
+// clip shortens s to 64 bytes for display.
 func clip(s string) string {
 	const most = 64
 	if len(s) <= most {

@@ -82,7 +82,7 @@ func TestValidate(t *testing.T) {
 		{write("site.lef", "1600000000000123\nSample;;;\nPRODUCTLEVEL;50;;\nAB12-CD34-EF56-GH78-JK90\n"), "next: usher license check", exitFailed},
 		{write("config.xml", "\uFEFF<?xml version=\"1.0\"?>\n<Config/>"), "next: usher import qlikview --config", exitFailed},
 		{filepath.Join(dir, "absent.csv"), "no such file", exitFailed},
-		{filepath.Join(dir, "absent.yaml"), "no such file or directory\nnext: name a file that can be read\n", exitPermanent},
+		{filepath.Join(dir, "absent.yaml"), "no such file or directory\nnext: specify a readable file\n", exitPermanent},
 	}
 	for _, tt := range tests {
 		t.Run(filepath.Base(tt.path), func(t *testing.T) {

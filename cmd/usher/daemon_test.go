@@ -66,7 +66,7 @@ func (brokenPipe) Write([]byte) (int, error) {
 func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 	for _, tt := range []struct{ command, create, revoke, says string }{
 		{"token create ci --role viewer", "POST /v1/tokens", "DELETE /v1/tokens/abcdefgh", "was revoked"},
-		{"token rotate oldtoken", "POST /v1/tokens/oldtoken/rotate", "DELETE /v1/tokens/abcdefgh", "oldtoken, ends within 1h"},
+		{"token rotate oldtoken", "POST /v1/tokens/oldtoken/rotate", "DELETE /v1/tokens/abcdefgh", "oldtoken, expires within 1h"},
 		{"join-token create", "POST /v1/join-tokens", "DELETE /v1/join-tokens/abcdefgh", "was revoked"},
 		{"user-token create ada", "POST /v1/user-tokens", "DELETE /v1/user-tokens/abcdefgh", "was revoked"},
 	} {

@@ -28,7 +28,7 @@ func TestInitIntoAClosedPipe(t *testing.T) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(envWithoutUsher(os.Environ()), dirVariable+"="+dir), w, &stderr
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != exitFailed || !strings.Contains(stderr.String(), "no cluster was made") {
+	if err := cmd.Run(); cmd.ProcessState.ExitCode() != exitFailed || !strings.Contains(stderr.String(), "no cluster was created") {
 		t.Errorf("%v: %s", err, &stderr)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "node.crt")); err == nil {

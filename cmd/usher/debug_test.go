@@ -185,7 +185,7 @@ func TestDebugWantsADirectory(t *testing.T) { synctest.Test(t, testDebugWantsADi
 func testDebugWantsADirectory(t *testing.T) {
 	f, api := agentFixture(t)
 	code, _, err := f.do("debug", "--output-file", filepath.Join(t.TempDir(), "no", "b.tar.gz"))
-	if code != exitFailed || !strings.Contains(err, "next: make the directory") || api.requests() != "" {
+	if code != exitFailed || !strings.Contains(err, "next: create the directory") || api.requests() != "" {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }

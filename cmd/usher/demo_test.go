@@ -189,7 +189,7 @@ func TestDemoEnv(t *testing.T) {
 	if code != 0 || out != want {
 		t.Errorf("exit %d: %q, want %q\n%s", code, out, want, err)
 	}
-	if code, _, err := other.do("demo", "env", "--port-base", "1"); code != exitFailed || !strings.Contains(err, "ports from 1 on") {
+	if code, _, err := other.do("demo", "env", "--port-base", "1"); code != exitFailed || !strings.Contains(err, "port base 1") {
 		t.Errorf("another base: exit %d: %s", code, err)
 	}
 	dirs := demoDirs(d.temp)
@@ -248,7 +248,7 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	if err := again.Wait(); err != nil {
 		t.Errorf("started again: %v", err)
 	}
-	if code, _, err := newFixture(t).do(args...); code != exitPermanent || !strings.Contains(err, "is over") {
+	if code, _, err := newFixture(t).do(args...); code != exitPermanent || !strings.Contains(err, "is no longer running") {
 		t.Errorf("started after the end: exit %d: %s", code, err)
 	}
 }
@@ -264,7 +264,7 @@ func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
 		"the killed agent is still ending": {"demo", locked, time.Second, true},
 		"the agent was not killed":         {"demo", locked, time.Minute, false},
 		"another error":                    {"demo", os.ErrPermission, time.Second, false},
-		"no demo":                 {"", locked, time.Second, false},
+		"no demo":                          {"", locked, time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			until := time.Now().Add(c.lasts)
@@ -285,7 +285,7 @@ func TestDemoThatCannotStart(t *testing.T) {
 	d := newDemoTest(t, 3)
 	t.Setenv(stubEnv, "broken")
 	code, out, err := d.do("demo", "--output", "json")
-	if code != exitFailed || out != "" || !strings.Contains(err, "node-1 ended too early (exit status 3)") || !strings.Contains(err, "broken on purpose") {
+	if code != exitFailed || out != "" || !strings.Contains(err, "node-1 exited during startup (exit status 3)") || !strings.Contains(err, "broken on purpose") {
 		t.Errorf("exit %d: %s%s", code, out, err)
 	}
 	d.nothingLeft(t)
@@ -409,7 +409,7 @@ func TestNewestDemo(t *testing.T) {
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("TMP", temp)
 	code, _, err := newFixture(t).do("demo", "env", "--port-base", "3")
-	if want := fmt.Sprintf("usher: the demo at ports from 3 on (process %d) is still starting\nnext: ", os.Getpid()); code != exitFailed || !strings.HasPrefix(err, want) {
+	if want := fmt.Sprintf("usher: the demo with port base 3 (process %d) is still starting\nnext: ", os.Getpid()); code != exitFailed || !strings.HasPrefix(err, want) {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }

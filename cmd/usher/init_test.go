@@ -67,7 +67,7 @@ func TestInitThatCannotPrintMakesNoCluster(t *testing.T) {
 	f.machine.initial = setup.InitResult{RecoveryKey: "abcde-fghij"}
 	dir := t.TempDir()
 	code, _, err := f.do("init", "--data-dir", dir)
-	if code != exitFailed || !strings.Contains(err, "no cluster was made") || f.machine.purged != dir {
+	if code != exitFailed || !strings.Contains(err, "no cluster was created") || f.machine.purged != dir {
 		t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
 	}
 }
@@ -84,10 +84,10 @@ func TestLocalFailures(t *testing.T) {
 		want string // expected in standard error
 	}{
 		{"init twice", fmt.Errorf("%w: %w", config.ErrPermanent, pki.ErrHasIdentity), false, nil, []string{"init"}, exitPermanent, "next: start the existing node"},
-		{"init, a directory that others may read", perm("mode 0777"), false, nil, []string{"init"}, exitPermanent, "next: correct that"},
-		{"init, full disk", fmt.Errorf("open raft log: %w", syscall.ENOSPC), false, nil, []string{"init"}, exitFailed, "next: make room"},
-		{"init, bad name", nil, false, nil, []string{"init", "--cluster-name", "A B"}, exitUsage, "cannot be a cluster's name"},
-		{"init, ambiguous address", fmt.Errorf("%w: two", config.ErrAdvertise), false, nil, []string{"init"}, exitPermanent, "next: give --advertise"},
+		{"init, a directory that others may read", perm("mode 0777"), false, nil, []string{"init"}, exitPermanent, "next: fix the problem"},
+		{"init, full disk", fmt.Errorf("open raft log: %w", syscall.ENOSPC), false, nil, []string{"init"}, exitFailed, "next: free up space"},
+		{"init, bad name", nil, false, nil, []string{"init", "--cluster-name", "A B"}, exitUsage, "is not a valid cluster name"},
+		{"init, ambiguous address", fmt.Errorf("%w: two", config.ErrAdvertise), false, nil, []string{"init"}, exitPermanent, "next: add --advertise"},
 		{"init, agent runs", &pki.LockedError{Path: "x", PID: 1}, false, nil, []string{"init"}, exitFailed, "next: stop the agent"},
 		{"init, bad flag value", nil, false, nil, []string{"init", "--bind", "14747"}, exitPermanent, "--bind: cluster.bind: \"14747\" is not a valid address\nnext: "},
 		{"join, node there", nil, true, nil, []string{"join", "10.0.0.1"}, exitPermanent, "there is already a node"},
@@ -95,18 +95,18 @@ func TestLocalFailures(t *testing.T) {
 		{"join, refused", &pki.JoinError{Code: pki.JoinExpired, Message: "expired", Next: "make a new one"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitFailed, "next: make a new one"},
 		{"join, no quorum", &pki.JoinError{Code: pki.JoinNoQuorum, Message: "no quorum"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitNoQuorum, "no quorum"},
 		{"join, bad contact", nil, false, nil, []string{"join", "http://x"}, exitPermanent, "is not a valid address"},
-		{"agent, no node", nil, false, nil, []string{"agent"}, exitPermanent, "next: make a cluster with usher init"},
+		{"agent, no node", nil, false, nil, []string{"agent"}, exitPermanent, "next: create a cluster with usher init"},
 		{"agent, no token", nil, false, nil, []string{"agent", "--join", "10.0.0.1"}, exitPermanent, "there is no join token"},
 		{"agent, bad engine", nil, true, nil, []string{"agent", "--engine", "localhost:3838"}, exitPermanent, "--engine: engines: "},
 		{"agent, same engine twice", nil, true, nil, []string{"agent", "--engine", "a=http://x:1", "--engine", "a=http://x:2"}, exitPermanent, "two engines are called a"},
-		{"agent, no such file", nil, true, nil, []string{"agent", "--config", "/absent/usher.yaml"}, exitPermanent, "next: name a file"},
+		{"agent, no such file", nil, true, nil, []string{"agent", "--config", "/absent/usher.yaml"}, exitPermanent, "next: specify a readable file"},
 		{"agent, file of the environment", nil, true, map[string]string{"USHER_CONFIG": "/absent/usher.yaml"}, []string{"agent"}, exitPermanent, "/absent/usher.yaml"},
 		{"agent, permanent", perm("the port is taken"), true, nil, []string{"agent"}, exitPermanent, "the port is taken"},
-		{"agent, full disk", fmt.Errorf("%w: lock data directory: %w", config.ErrPermanent, syscall.ENOSPC), true, nil, []string{"agent"}, exitFailed, "next: make room"},
-		{"agent, busy port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, syscall.EADDRINUSE), true, nil, []string{"agent"}, exitFailed, "next: stop the program that has the port"},
+		{"agent, full disk", fmt.Errorf("%w: lock data directory: %w", config.ErrPermanent, syscall.ENOSPC), true, nil, []string{"agent"}, exitFailed, "next: free up space"},
+		{"agent, busy port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, syscall.EADDRINUSE), true, nil, []string{"agent"}, exitFailed, "next: stop the program that is using the port"},
 		{"agent, low port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, &net.OpError{Op: "listen", Net: "tcp", Err: syscall.EACCES}), true, nil, []string{"agent"}, exitPermanent, "next: ports below 1024"},
 		{"agent, passing", errors.New("disk is busy"), true, nil, []string{"agent"}, exitFailed, "disk is busy"},
-		{"agent, demo is over", nil, true, nil, []string{"agent", "--demo", "/absent"}, exitPermanent, "is over"},
+		{"agent, demo is over", nil, true, nil, []string{"agent", "--demo", "/absent"}, exitPermanent, "is no longer running"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -131,11 +131,11 @@ func TestLostCertificate(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		{"never a node", nil, nil, "next: make a cluster with usher init"},
+		{"never a node", nil, nil, "next: create a cluster with usher init"},
 		{"a node has run", []string{"node.id", "node.key", "ca.pem", "raft"}, nil, "node.crt is missing"},
 		{"and has a token", []string{"raft"}, []string{"--join", "10.0.0.1"}, "node.crt is missing"},
 		{"a node was made", []string{"node.id", "node.key", "ca.pem"}, nil, "node.crt is missing"},
-		{"a join was cut short", []string{"node.id", "node.key", "join.pending", "ca.pem"}, nil, "next: make a cluster with usher init"},
+		{"a join was cut short", []string{"node.id", "node.key", "join.pending", "ca.pem"}, nil, "next: create a cluster with usher init"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

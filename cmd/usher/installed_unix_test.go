@@ -23,7 +23,7 @@ func TestInstalledConfigurationOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, _, err := f.do("init")
-	if code != exitDenied || !strings.Contains(err, "next: repeat it with sudo") || f.machine.cfg.DataDir != "" {
+	if code != exitDenied || !strings.Contains(err, "next: run the command with sudo") || f.machine.cfg.DataDir != "" {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }

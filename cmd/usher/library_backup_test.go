@@ -137,7 +137,7 @@ func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 	}
 	for says, accident := range map[string]func(*fakeLibrary){
 		"has lost 20 of the 20 files": func(l *fakeLibrary) { clear(l.files) },
-		"is from before the cluster was restored or made anew": func(l *fakeLibrary) {
+		"was made before the cluster was restored or recreated": func(l *fakeLibrary) {
 			l.revision += 1 << 20
 			l.spec.Restored = l.revision
 			l.change("new", "x")

@@ -49,7 +49,7 @@ func TestLibraryPrepare(t *testing.T) {
 	if err := os.Chmod(dir, 0o711); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errs := newFixture(t).do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "stays as it is") {
+	if code, _, errs := newFixture(t).do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "was not changed") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o711 {
@@ -58,7 +58,7 @@ func TestLibraryPrepare(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Dir(dir)); len(left) != 1 {
 		t.Errorf("left beside it: %v", left)
 	}
-	if code, _, errs := newFixture(t).do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or make "+dir+"2") {
+	if code, _, errs := newFixture(t).do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	if code, _, errs := newFixture(t).do("library", "prepare", dir+"2", "--group", "no such group"); code != exitUsage || !strings.Contains(errs, "no such group") {

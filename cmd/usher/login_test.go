@@ -69,8 +69,8 @@ func TestLoginRefused(t *testing.T) {
 	f, fake := newFixture(t), newFakeAPI(t)
 	fake.on("GET /v1/sign-in", api.SignInOffer{})
 	for address, want := range map[string]string{
-		"http://bi1.example:14748": "no address to sign in at", "unix:/run/usher.sock": "no address to sign in at", "https://bi1.example/x": "no address to sign in at",
-		"": "no address to sign in at", fake.URL: "nobody can sign in with the company's account",
+		"http://bi1.example:14748": "not a valid sign-in address", "unix:/run/usher.sock": "not a valid sign-in address", "https://bi1.example/x": "not a valid sign-in address",
+		"": "not a valid sign-in address", fake.URL: "sign-in with a company account is not enabled",
 	} {
 		if code, _, said := f.do("login", address); code == 0 || !strings.Contains(said, want) {
 			t.Errorf("%q: %d %s", address, code, said)

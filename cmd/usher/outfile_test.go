@@ -28,7 +28,7 @@ func testOnlyOrdinaryFilesAreReplaced(t *testing.T) {
 		{"debug", "--force", "--seconds", "1", "--output-file", path},
 	} {
 		code, _, err := f.do(line...)
-		if code != exitFailed || !strings.Contains(err, "is not an ordinary file") {
+		if code != exitFailed || !strings.Contains(err, "is not a regular file") {
 			t.Errorf("%s: exit %d: %s", line[0], code, err)
 		}
 		if info, err := os.Lstat(path); err != nil || info.Mode()&fs.ModeSocket == 0 {

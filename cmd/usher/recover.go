@@ -127,7 +127,7 @@ func (o *printer) recovery(p *program, r setup.Recovery) {
 	}
 	o.line("")
 	o.table([]string{"OTHER SERVER", "ADDRESS", "ROLE", "ANSWERS", "SEEN"}, rows)
-	o.line("\nAcknowledged changes after revision %d are lost if they reached only the lost nodes.", r.Revision)
+	o.line("\nWhat was acknowledged after revision %d, and came only to servers that are lost, is lost.", r.Revision)
 	if r.Voters == 1 {
 		o.line("This node is already the only voter and can run alone, so there may be nothing to recover.")
 	}

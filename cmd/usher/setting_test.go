@@ -118,7 +118,7 @@ func TestSettingsOfAnotherShape(t *testing.T) {
 		"a":                            "line 1: keys and values are expected here",
 		"settings: {}\nsettings: {}":   "line 2: settings is given in line 1 already",
 		"settings: {}\n---\nsettings:": "line 2: a second document begins here",
-		"settings: [a]":                "nothing below the key settings",
+		"settings: [a]":                "the key settings is missing",
 		"# nothing":                    "the file is empty",
 		"null":                         "the file is empty",
 		"settings: {}\nreset: true":    "",

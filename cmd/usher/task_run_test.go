@@ -28,7 +28,7 @@ func TestRunsByTheTimesInTheHistory(t *testing.T) {
 		{"nightly", []api.Occurrence{later}, later.ID, ""},
 		{"nightly", nil, "", "task nightly has not run yet"},
 		{"nightly@2030-01-02T03:04:05Z", []api.Occurrence{later}, "", "no run of task nightly was due at 2030-01-02T03:04:05Z"},
-		{"nightly@2030-01-02T03:04:05Z", []api.Occurrence{by(8), by(7)}, "", "2 runs of task nightly were due in that second\nnext: name one of them: " + by(8).ID + ", " + by(7).ID},
+		{"nightly@2030-01-02T03:04:05Z", []api.Occurrence{by(8), by(7)}, "", "2 runs of task nightly were due in that second\nnext: specify one of them: " + by(8).ID + ", " + by(7).ID},
 	}
 	for _, tt := range tests {
 		for _, command := range []string{"explain", "output"} {

@@ -60,7 +60,7 @@ func TestFirstGrantAsks(t *testing.T) {
 		code  int
 		asks  string // the expected question, or "" for none
 	}{
-		{"n\n", nil, exitFailed, "everybody but group:a. Until you grant more, nobody can open the documents sales."},
+		{"n\n", nil, exitFailed, "everyone except group:a. Until you add more grants, no one can open the documents sales."},
 		{"y\n", nil, exitDone, "first grant of application default"},
 		{"", []string{"--yes"}, exitDone, ""},
 	} {

@@ -66,7 +66,7 @@ func TestGrantOfAWholeApplication(t *testing.T) {
 func TestSnapshotListNamesFailures(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"}})
-	if got := runCommand(t, f, server, "snapshot", "list"); !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "no answer") {
+	if got := runCommand(t, f, server, "snapshot", "list"); !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "did not respond") {
 		t.Error(got)
 	}
 }

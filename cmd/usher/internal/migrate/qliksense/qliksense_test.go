@@ -142,8 +142,8 @@ func TestHowPeopleSave(t *testing.T) {
 		}
 	}
 	for file, want := range map[string]string{
-		"": "empty", " \n": "empty", "<html>": "this is a page", "id;name\n": "no JSON", "[{": "ends too early", "\n[\n{},\n}": "line 4", "[1]": "no list", `{"a": 1}`: "neither virtual proxies",
-		plain[:len(plain)/2]: "ends too early", "\xff\xfe[": "was cut off",
+		"": "empty", " \n": "empty", "<html>": "is a web page", "id;name\n": "not JSON", "[{": "truncated", "\n[\n{},\n}": "line 4", "[1]": "not a list", `{"a": 1}`: "no virtual proxies",
+		plain[:len(plain)/2]: "truncated", "\xff\xfe[": "was cut off",
 	} {
 		if err := new(Export).Add([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q: %v, want %q", file, err, want)
@@ -168,16 +168,16 @@ func TestConditions(t *testing.T) {
 		`"Central" = node.name and resource.id = "a'b"`:     `(node.name == 'n1' and document.key endsWith "a'b")`,
 		`resource.id matches "[0-7]{1}[a-f]*"`:              "document.key matches '[0-7]{1}[a-f]*'",
 		`resource.resourcetype="App" and node.name="*"`:     "true",
-		`node.name="Nowhere"`:                               "no node of usher is Nowhere",
-		`resource.name="Sales"`:                             "an app by its ID alone",
-		`resource.@a=node.@a`:                               "do not compare",
+		`node.name="Nowhere"`:                               "no usher node matches Nowhere",
+		`resource.name="Sales"`:                             "an app only by its ID",
+		`resource.@a=node.@a`:                               "cannot compare",
 		`user.IsAnonymous()`:                                "nothing like user.IsAnonymous",
-		`node.name="a`:                                      "no end", `(node.iscentral`: "no end", ``: "no condition", `node.name =`: "too early", `node.iscentral node.iscentral`: "does not understand",
-		strings.Repeat("(", 99): "too deeply", `"a"`: "compared with nothing", `node.cpu > "1"`: "nothing like node.cpu", `resource.id matches "("`: "does not know an expression",
+		`node.name="a`:                                      "no end", `(node.iscentral`: "no end", ``: "no condition", `node.name =`: "incomplete", `node.iscentral node.iscentral`: "cannot parse",
+		strings.Repeat("(", 99): "too deeply", `"a"`: "not part of a comparison", `node.cpu > "1"`: "nothing like node.cpu", `resource.id matches "("`: "regular expression",
 	} {
 		tr := &translator{tags: map[string]bool{}, node: func(name string) (string, error) {
 			if name != "Central" {
-				return "", errors.New("no node of usher is " + name)
+				return "", errors.New("no usher node matches " + name)
 			}
 			return "n1", nil
 		}}

@@ -161,50 +161,50 @@ func (p *program) serve(parent context.Context, a runningAgent, s serveOptions) 
 		s.log.Warn().Err(err).Msg("cannot notify the service manager")
 	}
 	defer n.Close()
-	stopDog := n.startWatchdog(ctx, a.Addrs())
-	defer stopDog()
+	stopWatchdog := n.startWatchdog(ctx, a.Addrs())
+	defer stopWatchdog()
 
-	ready, stopping, patience := a.Ready(), a.Stopping(), time.After(readyTimeout)
-	var late <-chan time.Time // fires after stopTimeout; nil until the agent starts to stop
-	var asked time.Time
+	ready, stopping, readyDeadline := a.Ready(), a.Stopping(), time.After(readyTimeout)
+	var stopDeadline <-chan time.Time // fires after stopTimeout; nil until the agent starts to stop
+	var signaledAt time.Time
 	stop := func() {
 		n.send("STOPPING=1")
 		cancel()
-		late = time.After(s.stopTimeout)
+		stopDeadline = time.After(s.stopTimeout)
 	}
 	for {
 		select {
 		case err := <-ended:
 			return err
-		case <-late:
+		case <-stopDeadline:
 			return failed("the log shows what it was waiting for", "the agent did not stop within %s", s.stopTimeout)
 		case <-stopping: // The agent is stopping on its own. Limit that too, because a disk may hang.
-			if stopping = nil; late == nil {
-				late = time.After(s.stopTimeout)
+			if stopping = nil; stopDeadline == nil {
+				stopDeadline = time.After(s.stopTimeout)
 			}
 		case <-ready:
 			ready = nil
 			n.send("READY=1\nSTATUS=" + addresses(a.Addrs()))
 			s.log.Info().Str("door", a.Addrs().Door).Str("api", a.Addrs().API).Msg("ready")
-		case <-patience:
+		case <-readyDeadline:
 			if ready != nil {
 				// Report readiness even without a quorum: the door serves from the node's saved state, and if the service manager
 				// killed the agent now, the cluster could not form.
 				n.send("READY=1\nSTATUS=waiting for a quorum")
 			}
 		case sig := <-p.signals:
-			if late != nil && time.Since(asked) < repeatedSignalWindow {
+			if stopDeadline != nil && time.Since(signaledAt) < repeatedSignalWindow {
 				continue
 			}
-			if late != nil {
+			if stopDeadline != nil {
 				return failed("", "stopped immediately by a second signal (%s)", sig)
 			}
 			s.log.Info().Str("signal", sig.String()).Msg("stopping; a second signal stops at once")
-			asked = time.Now()
+			signaledAt = time.Now()
 			stop()
 		case <-s.stop:
 			s.stop = nil
-			if late == nil {
+			if stopDeadline == nil {
 				stop()
 			}
 		}

@@ -148,9 +148,9 @@ func TestRunInterruptibly(t *testing.T) {
 
 // serviceManager records the notifications that it receives.
 type serviceManager struct {
-	conn *net.UnixConn
-	said chan string
-	wg   sync.WaitGroup
+	conn     *net.UnixConn
+	messages chan string
+	wg       sync.WaitGroup
 }
 
 func newManager(t *testing.T) *serviceManager {
@@ -160,7 +160,7 @@ func newManager(t *testing.T) *serviceManager {
 	if err != nil {
 		t.Skip("no datagram sockets here:", err)
 	}
-	m := &serviceManager{conn: conn, said: make(chan string, 64)}
+	m := &serviceManager{conn: conn, messages: make(chan string, 64)}
 	m.wg.Go(func() {
 		b := make([]byte, 4096)
 		for {
@@ -169,7 +169,7 @@ func newManager(t *testing.T) *serviceManager {
 				return
 			}
 			select {
-			case m.said <- string(b[:n]):
+			case m.messages <- string(b[:n]):
 			default: // The watchdog keeps sending, also when the test no longer reads.
 			}
 		}
@@ -184,7 +184,7 @@ func newManager(t *testing.T) *serviceManager {
 func (m *serviceManager) next(t *testing.T) string {
 	t.Helper()
 	select {
-	case s := <-m.said:
+	case s := <-m.messages:
 		return s
 	case <-time.After(time.Minute):
 		t.Fatal("the service manager was told nothing")
@@ -232,10 +232,10 @@ func TestWatchdog(t *testing.T) {
 		}
 	}
 	stop()
-	if agentAnswers(context.Background(), socket+".absent", time.Second) {
+	if agentResponds(context.Background(), socket+".absent", time.Second) {
 		t.Error("an agent that does not answer counts as alive")
 	}
-	if !agentAnswers(context.Background(), "", time.Second) {
+	if !agentResponds(context.Background(), "", time.Second) {
 		t.Error("an agent without a socket counts as dead")
 	}
 }

@@ -62,7 +62,7 @@ func (c *call) auditExport() error {
 func (c *call) exportTo(out sink, after uint64) (uint64, error) {
 	f, follow := c.auditFilter(), c.cli.Bool("follow")
 	var opts []api.Option
-	for said := ""; ; {
+	for lastError := ""; ; {
 		end, err := c.api.ExportAudit(c.ctx, f, after, func(a api.Audit) error {
 			err := putAudit(out, a)
 			if err == nil {
@@ -74,7 +74,7 @@ func (c *call) exportTo(out sink, after uint64) (uint64, error) {
 			return after, broken
 		}
 		if err == nil {
-			after, f.Since, said = end, "", "" // future entries need no time filter
+			after, f.Since, lastError = end, "", "" // future entries need no time filter
 		}
 		if !follow || err != nil && !isTemporary(err) {
 			return after, err
@@ -83,9 +83,9 @@ func (c *call) exportTo(out sink, after uint64) (uint64, error) {
 		if err == nil {
 			continue
 		}
-		if err.Error() != said {
-			said = err.Error()
-			fmt.Fprintf(c.stderr, "%s; trying again\n", printable(said))
+		if err.Error() != lastError {
+			lastError = err.Error()
+			fmt.Fprintf(c.stderr, "%s; trying again\n", printable(lastError))
 		}
 		select {
 		case <-time.After(c.poll):

@@ -62,8 +62,8 @@ func TestExportContinuesTheFile(t *testing.T) {
 				}
 			}
 			got := runCommand(t, f, api, "audit", "export", "--to", path)
-			if asked := fmt.Sprintf("after=%d\n", c.after); c.after >= 0 != strings.Contains(got, asked) {
-				t.Errorf("want %s: %s", asked, got)
+			if received := fmt.Sprintf("after=%d\n", c.after); c.after >= 0 != strings.Contains(got, received) {
+				t.Errorf("want %s: %s", received, got)
 			}
 			if b, err := os.ReadFile(path); err != nil || string(b) != c.want {
 				t.Errorf("%v: the file holds %.200q, want %.200q", err, b, c.want)
@@ -81,9 +81,9 @@ func TestExportFollows(t *testing.T) {
 	if f.out.String() != lines(t, 1, 2, 5, 6) || !strings.Contains(got, "exit 5") {
 		t.Errorf("%s", got)
 	}
-	for _, asked := range []string{"after=0&since=2h\n", "after=3&index=3&wait=55s\n", "after=5&index=5&wait=55s\n", "after=9&index=9&wait=55s\n"} {
-		if !strings.Contains(got, asked) {
-			t.Errorf("not asked for %s", asked)
+	for _, received := range []string{"after=0&since=2h\n", "after=3&index=3&wait=55s\n", "after=5&index=5&wait=55s\n", "after=9&index=9&wait=55s\n"} {
+		if !strings.Contains(got, received) {
+			t.Errorf("not asked for %s", received)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func (c *call) caRotate() error {
 			return a.Phase == string(fsm.CADone), nil
 		})
 		if err != nil {
-			return unlessInterrupted(err, "the rotation continues in the cluster", seeCA)
+			return explainInterrupt(err, "the rotation continues in the cluster", seeCA)
 		}
 	}
 	return c.caPrint(a)

@@ -41,7 +41,7 @@ func (c *call) centralMove() error {
 	g.show("moving the central role")
 	r, err := callAPI(c, func(ctx context.Context) (api.Central, error) { return c.api.MoveCentral(ctx, c.arg(0)) })
 	if err != nil {
-		return unlessInterrupted(err, "the central role may still move", "usher central show")
+		return explainInterrupt(err, "the central role may still move", "usher central show")
 	}
 	g.done()
 	return c.emit(c.cli, r, func(o *printer) { o.line("%s is central", refName(r.Node, "no node")) })

@@ -26,7 +26,7 @@ func (p *program) connect(ctx context.Context, c *cli.Context) (*api.Client, err
 		switch l, err := p.savedLogin(); {
 		case err != nil:
 			return nil, err
-		case l != nil && l.holds(p.now()):
+		case l != nil && l.isValid(p.now()):
 			return p.client(ctx, c, l.Address, false)
 		case l != nil: // Do not fall back to the local agent: it may belong to another cluster, or grant more rights.
 			return nil, &failure{
@@ -35,25 +35,25 @@ func (p *program) connect(ctx context.Context, c *cli.Context) (*api.Client, err
 			}
 		}
 	}
-	return p.connectHere(ctx, c)
+	return p.connectLocal(ctx, c)
 }
 
-// connectHere is like connect, but never takes the address from a saved login. It is for commands that act on this machine.
-func (p *program) connectHere(ctx context.Context, c *cli.Context) (*api.Client, error) {
+// connectLocal is like connect, but never takes the address from a saved login. It is for commands that act on this machine.
+func (p *program) connectLocal(ctx context.Context, c *cli.Context) (*api.Client, error) {
 	if address := p.address(c); address != "" {
 		return p.client(ctx, c, address, false)
 	}
-	return p.client(ctx, c, p.ownAddress(c), true)
+	return p.client(ctx, c, p.localAddress(c), true)
 }
 
-// client returns a client for address. found reports that the address is the local agent's, and was not given by the user.
-func (p *program) client(ctx context.Context, c *cli.Context, address string, found bool) (*api.Client, error) {
-	token, err := p.token(ctx, c, found)
+// client returns a client for address. local reports that the address is the local agent's, and was not given by the user.
+func (p *program) client(ctx context.Context, c *cli.Context, address string, local bool) (*api.Client, error) {
+	token, err := p.token(ctx, c, local)
 	if err != nil {
 		return nil, err
 	}
-	if token == "" && !found && !isSocket(address) {
-		if l, err := p.presentLogin(); err != nil {
+	if token == "" && !local && !isSocket(address) {
+		if l, err := p.validLogin(); err != nil {
 			return nil, err
 		} else if l != nil && l.Address == strings.TrimSuffix(address, "/") {
 			token = l.Token
@@ -75,9 +75,9 @@ func (p *program) address(c *cli.Context) string {
 	return a
 }
 
-// ownAddress returns the address of the local agent's admin API: its Unix socket if that exists, and otherwise its TCP address.
-func (p *program) ownAddress(c *cli.Context) string {
-	cfg := p.ownConfig(c)
+// localAddress returns the address of the local agent's admin API: its Unix socket if that exists, and otherwise its TCP address.
+func (p *program) localAddress(c *cli.Context) string {
+	cfg := p.localConfig(c)
 	system := p.systemSocket
 	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket), system); path != "" {
 		return "unix:" + path
@@ -119,9 +119,9 @@ func listenAddress(cfg config.Config) string {
 }
 
 // token returns the caller's API token, or "" if there is none (a socket needs none). It falls back to the admin token in the data
-// directory only if own is true, meaning that the request goes to the local agent: that token must not be sent anywhere else unless
+// directory only if local is true, meaning that the request goes to the local agent: that token must not be sent anywhere else unless
 // its owner asks for it.
-func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, error) {
+func (p *program) token(ctx context.Context, c *cli.Context, local bool) (string, error) {
 	value, _ := p.env("USHER_TOKEN")
 	where := "USHER_TOKEN"
 	switch file := c.String("token-file"); file {
@@ -133,10 +133,10 @@ func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, 
 	}
 	text, err := pki.ReadSecret(c.String("token-file"), value, p.stdinReader(ctx))
 	if errors.Is(err, pki.ErrNoSecret) {
-		if !own {
+		if !local {
 			return "", nil
 		}
-		where = filepath.Join(p.ownConfig(c).DataDir, datadir.AdminToken)
+		where = filepath.Join(p.localConfig(c).DataDir, datadir.AdminToken)
 		text, err = pki.ReadSecret(where, "", nil)
 		if err != nil {
 			return "", nil // missing or not readable
@@ -154,15 +154,15 @@ func (p *program) token(ctx context.Context, c *cli.Context, own bool) (string, 
 // action adapts a command that uses the admin API to the flag library. It checks the number of arguments, connects, and calls do
 // with a context that an interrupt cancels.
 func (p *program) action(want arity, do func(*call) error) cli.ActionFunc {
-	return p.actionBy(p.connect, want, do)
+	return p.actionWith(p.connect, want, do)
 }
 
-// actionHere is like action, but does not connect to the cluster of a saved login. It is for commands that act on this machine.
-func (p *program) actionHere(want arity, do func(*call) error) cli.ActionFunc {
-	return p.actionBy(p.connectHere, want, do)
+// localAction is like action, but does not connect to the cluster of a saved login. It is for commands that act on this machine.
+func (p *program) localAction(want arity, do func(*call) error) cli.ActionFunc {
+	return p.actionWith(p.connectLocal, want, do)
 }
 
-func (p *program) actionBy(connect func(context.Context, *cli.Context) (*api.Client, error), want arity, do func(*call) error) cli.ActionFunc {
+func (p *program) actionWith(connect func(context.Context, *cli.Context) (*api.Client, error), want arity, do func(*call) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if err := want.check(c); err != nil {
 			return err
@@ -254,13 +254,13 @@ func newestItems[T any](c *call, n int, list lister[T]) (api.List[T], error) {
 }
 
 // pollUntil calls check at the polling interval until it returns true or an error, or the command is interrupted.
-func (c *call) pollUntil(look func(*progress) (over bool, err error)) error {
+func (c *call) pollUntil(check func(*progress) (over bool, err error)) error {
 	g := &progress{p: c.program}
 	defer g.done()
 	t := time.NewTicker(c.poll)
 	defer t.Stop()
 	for {
-		over, err := look(g)
+		over, err := check(g)
 		if over || err != nil {
 			return err
 		}
@@ -272,11 +272,11 @@ func (c *call) pollUntil(look func(*progress) (over bool, err error)) error {
 	}
 }
 
-// unlessInterrupted returns err, unless it is a cancellation. In that case it returns an error that tells the user that the
+// explainInterrupt returns err, unless it is a cancellation. In that case it returns an error that tells the user that the
 // operation continues in the cluster.
-func unlessInterrupted(err error, goesOn, next string) error {
+func explainInterrupt(err error, continues, next string) error {
 	if errors.Is(err, context.Canceled) {
-		return &failure{exitFailed, errors.New("interrupted: " + goesOn), next}
+		return &failure{exitFailed, errors.New("interrupted: " + continues), next}
 	}
 	return err
 }
@@ -286,7 +286,7 @@ func isSocket(address string) bool { return strings.HasPrefix(address, "unix:") 
 // connectTo connects to the agent that cfg configures, unless the user gave an address.
 func (p *program) connectTo(ctx context.Context, c *cli.Context, cfg config.Config) (*api.Client, error) {
 	if p.address(c) != "" {
-		return p.connectHere(ctx, c)
+		return p.connectLocal(ctx, c)
 	}
 	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket)); path != "" {
 		return p.client(ctx, c, "unix:"+path, true)
@@ -294,7 +294,7 @@ func (p *program) connectTo(ctx context.Context, c *cli.Context, cfg config.Conf
 	if address := listenAddress(cfg); address != "" {
 		return p.client(ctx, c, address, true)
 	}
-	return p.connectHere(ctx, c)
+	return p.connectLocal(ctx, c)
 }
 
 // isCode reports whether err is an API error with the given code.

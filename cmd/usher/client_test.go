@@ -53,7 +53,7 @@ func TestTheOwnSocketIsFound(t *testing.T) {
 
 func TestWithoutASocketItIsTheDefaultPort(t *testing.T) {
 	// The test does not connect, because a real agent may listen on that port.
-	got := newFixture(t).ownAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
+	got := newFixture(t).localAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
 	if want := "http://127.0.0.1:14748"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -35,13 +35,13 @@ func TestCommandsGolden(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
-			people := runCommand(t, f, api, tt.args...)
+			asText := runCommand(t, f, api, tt.args...)
 			api.fill() // reset the fake, because some responses are sequences
 			programs := runCommand(t, f, api, append(tt.args, "--output", "json")...)
 			if out := f.out.String(); !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(people+"\n"+programs, imports, "settings.yaml"))
+			golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, imports, "settings.yaml"))
 		})
 	}
 	// Every command must be tested.
@@ -271,7 +271,7 @@ type errorCase struct {
 }
 
 func TestErrorsGolden(t *testing.T) {
-	for _, tt := range slices.Concat(refusals(), mistakes(), licenseMistakes(), fileMistakes()) {
+	for _, tt := range slices.Concat(apiErrors(), commandErrors(), licenseErrors(), fileErrors()) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
@@ -281,8 +281,8 @@ func TestErrorsGolden(t *testing.T) {
 	}
 }
 
-// fileMistakes returns the error cases for libraries and files.
-func fileMistakes() []errorCase {
+// fileErrors returns the error cases for libraries and files.
+func fileErrors() []errorCase {
 	const at = "/v1/libraries/documents"
 	nothing := func(*fakeAPI) {}
 	many := func(a *fakeAPI) {
@@ -330,8 +330,8 @@ func fileMistakes() []errorCase {
 	}
 }
 
-// refusals returns the cases for API errors that any command may receive.
-func refusals() []errorCase {
+// apiErrors returns the cases for API errors that any command may receive.
+func apiErrors() []errorCase {
 	return []errorCase{
 		{"no-quorum", []string{"setting", "set", "door.show_node", "true"}, func(a *fakeAPI) {
 			a.on("PUT /v1/settings/door.show_node", refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", ""))
@@ -420,8 +420,8 @@ func refusals() []errorCase {
 	}
 }
 
-// mistakes returns the cases for errors that the drain, session and import commands detect themselves.
-func mistakes() []errorCase {
+// commandErrors returns the cases for errors that the drain, session and import commands detect themselves.
+func commandErrors() []errorCase {
 	return []errorCase{
 		{"drain-undone", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
 			undone := node1()
@@ -480,12 +480,12 @@ func TestStaleGolden(t *testing.T) {
 			api.on("GET /v1/status", stale(statusAlone()))
 			api.on("GET /v1/nodes", stale(nodes()))
 			api.on("GET /v1/sessions", stale(sessions()))
-			people := runCommand(t, f, api, args...)
-			if !strings.Contains(people, "no quorum: 1 of 3 servers reachable; state as of index 812, 42 s old\n") {
+			asText := runCommand(t, f, api, args...)
+			if !strings.Contains(asText, "no quorum: 1 of 3 servers reachable; state as of index 812, 42 s old\n") {
 				t.Error("the stale notice is missing")
 			}
 			programs := runCommand(t, f, api, append(args, "--output", "json")...)
-			golden(t, filepath.Join("stale", name+".txt"), people+"\n"+programs)
+			golden(t, filepath.Join("stale", name+".txt"), asText+"\n"+programs)
 		})
 	}
 }

@@ -158,8 +158,8 @@ func (p *program) validateCommand() *cli.Command {
 	}
 }
 
-// validAnswer is what validate prints as JSON when nothing is wrong.
-type validAnswer struct {
+// validateResult is what validate prints as JSON when nothing is wrong.
+type validateResult struct {
 	File  string `json:"file"`
 	Valid bool   `json:"valid"`
 
@@ -182,7 +182,7 @@ func (p *program) validateRun(c *cli.Context) error {
 		return err
 	}
 	path := c.Args().First()
-	answer := validAnswer{File: path, Valid: true}
+	answer := validateResult{File: path, Valid: true}
 	what := "configuration"
 	if strings.EqualFold(filepath.Ext(path), ".csv") {
 		ctx, cancel := p.untilSignal(c.Context)
@@ -210,7 +210,7 @@ func (p *program) validateRun(c *cli.Context) error {
 }
 
 // documentForm prints how a CSV document was parsed, because even a valid file may be parsed differently than its author intended.
-func (o *printer) documentForm(a validAnswer) {
+func (o *printer) documentForm(a validateResult) {
 	o.facts("document", a.Document, "encoding", a.Encoding, "separator", strings.ReplaceAll(a.Separator, "\t", "tab"))
 	o.line("")
 	var rows [][]string
@@ -236,7 +236,7 @@ func (p *program) checkConfig(path string) error {
 const maxDocument = 256 << 20
 
 // checkDocument parses a CSV document as the built-in engine would, and records the detected format in a.
-func checkDocument(ctx context.Context, path string, a *validAnswer) error {
+func checkDocument(ctx context.Context, path string, a *validateResult) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("read document: %w", err)
@@ -274,7 +274,7 @@ func (p *program) fileConfig(c *cli.Context) (path string, cfg config.Config, er
 	}
 	if path != "" {
 		if file, err = config.ReadFile(path); err != nil {
-			return path, p.ownConfig(c), configFileError(err)
+			return path, p.localConfig(c), configFileError(err)
 		}
 	}
 	cfg, _, err = mergeConfig(config.Flags(givenFlags(c)), config.Environment(p.env), file, config.Defaults(p.facts))
@@ -288,9 +288,9 @@ func isConfigFault(err error) bool {
 	return errors.As(err, &problems) || errors.As(err, &f) && f.code == exitPermanent
 }
 
-// ownConfig loads enough of the configuration to find the local agent. It ignores an unreadable file and invalid values, which the
+// localConfig loads enough of the configuration to find the local agent. It ignores an unreadable file and invalid values, which the
 // agent reports itself.
-func (p *program) ownConfig(c *cli.Context) config.Config {
+func (p *program) localConfig(c *cli.Context) config.Config {
 	file := config.Layer{}
 	if path, _ := p.configFile(c); path != "" {
 		if read, err := config.ReadFile(path); err == nil {

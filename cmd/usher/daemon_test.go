@@ -75,8 +75,8 @@ func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 		api.on(tt.create, map[string]string{"id": "abcdefgh"})
 		api.on(tt.revoke, map[string]string{"id": "abcdefgh"})
 		code, _, err := f.do(strings.Fields(tt.command)...)
-		if asked := api.requests(); code != exitFailed || !strings.Contains(asked, tt.revoke) || !strings.Contains(err, tt.says) {
-			t.Errorf("%s: exit %d: %s%s", tt.command, code, err, asked)
+		if received := api.requests(); code != exitFailed || !strings.Contains(received, tt.revoke) || !strings.Contains(err, tt.says) {
+			t.Errorf("%s: exit %d: %s%s", tt.command, code, err, received)
 		}
 	}
 }

@@ -42,8 +42,8 @@ func (p *program) debugCommand() *cli.Command {
 	}
 }
 
-// debugAnswer is what debug prints as JSON.
-type debugAnswer struct {
+// debugResult is what debug prints as JSON.
+type debugResult struct {
 	File    string        `json:"file"`
 	Bytes   int64         `json:"bytes"`
 	Parts   []debugPart   `json:"parts"`
@@ -101,7 +101,7 @@ func (p *program) debug(c *cli.Context) error {
 		return err
 	}
 	g.done()
-	a := debugAnswer{File: path, Bytes: size, Parts: b.contents(), Missing: b.missing, LeftOut: omittedData()}
+	a := debugResult{File: path, Bytes: size, Parts: b.contents(), Missing: b.missing, LeftOut: omittedData()}
 	return p.emit(c, a, func(o *printer) { o.debug(a) })
 }
 
@@ -142,7 +142,7 @@ func (p *program) writeBundle(c *cli.Context, b *bundle, name, path string) (siz
 	return size, err
 }
 
-func (o *printer) debug(a debugAnswer) {
+func (o *printer) debug(a debugResult) {
 	o.line("%s (%s)\n", a.File, bytesText(uint64(max(a.Bytes, 0)))) //nolint:gosec // not negative
 	var rows [][]string
 	for _, e := range a.Parts {
@@ -180,8 +180,8 @@ func (p *program) collectDebug(ctx context.Context, c *cli.Context, g *progress)
 	return b, ctx.Err()
 }
 
-// debugBound returns the time limit for collecting one part, excluding profiling time.
-func debugBound(c *cli.Context) time.Duration { return c.Duration("timeout") }
+// partTimeout returns the time limit for collecting one part, excluding profiling time.
+func partTimeout(c *cli.Context) time.Duration { return c.Duration("timeout") }
 
 // bundle holds the parts of a debug archive, with secrets already removed.
 type bundle struct {
@@ -286,7 +286,7 @@ type debugCollector struct {
 	cli      *cli.Context
 	ctx      context.Context // canceled by an interrupt
 	progress *progress
-	exam     doctorAnswer
+	exam     doctorResult
 }
 
 // newestRows is the number of audit entries, and of task runs, that a bundle includes.
@@ -318,7 +318,7 @@ func (s *debugCollector) newBundle() *bundle {
 
 // addPart collects one part, within the time for one API call.
 func (s *debugCollector) addPart(b *bundle, name, what string, get func(context.Context) ([]byte, error)) {
-	s.addPartWithin(b, debugBound(s.cli), name, what, get)
+	s.addPartWithin(b, partTimeout(s.cli), name, what, get)
 }
 
 func (s *debugCollector) addPartWithin(b *bundle, limit time.Duration, name, what string, get func(context.Context) ([]byte, error)) {
@@ -371,7 +371,7 @@ func (s *debugCollector) collectFromAgent(b *bundle) error {
 	page := func(name string) func(context.Context) ([]byte, error) {
 		return func(ctx context.Context) ([]byte, error) { return client.Debug(ctx, name) }
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, debugBound(s.cli))
+	ctx, cancel := context.WithTimeout(s.ctx, partTimeout(s.cli))
 	defer cancel()
 	text, err := client.Debug(ctx, api.DebugConfig)
 	if err != nil {
@@ -389,7 +389,7 @@ func (s *debugCollector) collectFromAgent(b *bundle) error {
 	s.addPart(b, "goroutines.txt", "stacks of all goroutines", page(api.DebugGoroutines))
 	s.addPart(b, "heap.txt", "memory profile", page(api.DebugHeap))
 	length := time.Duration(s.cli.Int("seconds")) * time.Second
-	s.addPartWithin(b, length+debugBound(s.cli), "cpu.pprof", fmt.Sprintf("CPU profile over %s: go tool pprof", length), func(ctx context.Context) ([]byte, error) {
+	s.addPartWithin(b, length+partTimeout(s.cli), "cpu.pprof", fmt.Sprintf("CPU profile over %s: go tool pprof", length), func(ctx context.Context) ([]byte, error) {
 		s.progress.show("measuring the CPU for %s", length)
 		return client.CPUProfile(ctx, length)
 	})
@@ -442,7 +442,7 @@ func (s *debugCollector) journal(b *bundle) {
 	if a := s.address(s.cli); a != "" && !isSocket(a) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, debugBound(s.cli))
+	ctx, cancel := context.WithTimeout(s.ctx, partTimeout(s.cli))
 	defer cancel()
 	text, err := s.examiner.Journal(ctx)
 	switch {

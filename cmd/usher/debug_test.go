@@ -143,7 +143,7 @@ func testDebugWithoutAPart(t *testing.T) {
 	client.on("GET /v1/settings", refused(503, api.CodeNoQuorum, "no quorum", ""))
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
 	code, out, err := f.do("debug", "--output-file", path, "--seconds", "1", "--output", "json")
-	var a debugAnswer
+	var a debugResult
 	if e := json.Unmarshal([]byte(out), &a); e != nil || code != 0 {
 		t.Fatalf("exit %d: %s%s", code, out, err)
 	}

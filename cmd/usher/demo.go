@@ -48,15 +48,15 @@ func withDefaultInt(f *cli.IntFlag, n int) *cli.IntFlag {
 }
 
 const (
-	demoNodesMost  = 9
-	demoTaskEvery  = 30 * time.Second
-	demoSeed       = 20_240_229
-	demoStopNode   = 2 * time.Second // stop-timeout of the agents
-	demoStopBound  = 8 * time.Second // agents that have not stopped by then are killed
-	demoStartBound = 60 * time.Second
-	demoVoters     = 20 * time.Second // how long to wait for the nodes to become voters
-	demoLockWait   = 3 * time.Second  // how long to wait for a killed agent to release its data directory
-	demoPoll       = 100 * time.Millisecond
+	maxDemoNodes     = 9
+	demoTaskEvery    = 30 * time.Second
+	demoSeed         = 20_240_229
+	agentStopTimeout = 2 * time.Second // stop-timeout of the agents
+	demoStopTimeout  = 8 * time.Second // agents that have not stopped by then are killed
+	demoStartTimeout = 60 * time.Second
+	votersTimeout    = 20 * time.Second // how long to wait for the nodes to become voters
+	demoLockWait     = 3 * time.Second  // how long to wait for a killed agent to release its data directory
+	demoPoll         = 100 * time.Millisecond
 )
 
 func (p *program) demoRun(c *cli.Context) (err error) {
@@ -90,7 +90,7 @@ func (p *program) demoRun(c *cli.Context) (err error) {
 // newDemo chooses the directory and the ports. Nothing is started yet.
 func (p *program) newDemo(c *cli.Context) (*demo, error) {
 	n := c.Int("nodes")
-	if n < 1 || n > demoNodesMost {
+	if n < 1 || n > maxDemoNodes {
 		return nil, usage("use --nodes 1 to 9", "--nodes %d is out of range", n)
 	}
 	documents := c.String("documents")

@@ -36,7 +36,7 @@ import (
 type demo struct {
 	p         *program
 	dir       string
-	program   string // the executable that the printed commands name; see keepProgram
+	program   string // the executable that the printed commands name; see installExecutable
 	base      int
 	documents string // the user's directory of documents, or "" to generate a library
 	signIn    bool   // whether users must sign in
@@ -98,7 +98,7 @@ func (d *demo) open(n int) error {
 	if d.task, err = d.chooseTask(); err != nil {
 		return err
 	}
-	if err := d.keepProgram(); err != nil {
+	if err := d.installExecutable(); err != nil {
 		return err
 	}
 	for i, n := range d.nodes {
@@ -120,7 +120,7 @@ func (d *demo) configure(n *demoNode, joins bool) error {
 		"bind": {loopbackAddr(n.cluster)}, "advertise": {loopbackAddr(n.cluster)},
 		"door": {loopbackAddr(n.door)}, "api": {loopbackAddr(n.api)},
 		"engine": {"builtin"}, "documents": {cmp.Or(d.documents, "library:"+demoLibrary)}, "library-dir": {libraries},
-		"stop-timeout": {demoStopNode.String()}, "log-format": {string(logs.Console)},
+		"stop-timeout": {agentStopTimeout.String()}, "log-format": {string(logs.Console)},
 	}
 	if joins {
 		values["join"] = []string{loopbackAddr(d.nodes[0].cluster)}
@@ -240,12 +240,12 @@ func (d *demo) exitError(n *demoNode) error {
 
 // start creates the cluster and returns when it is ready.
 func (d *demo) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, demoStartBound)
+	ctx, cancel := context.WithTimeout(ctx, demoStartTimeout)
 	defer cancel()
 	if err := d.startNodes(ctx); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) {
 			return failed("try again when the machine is less busy, or with fewer --nodes",
-				"the demo was not ready within %s", demoStartBound)
+				"the demo was not ready within %s", demoStartTimeout)
 		}
 		return err
 	}
@@ -275,7 +275,7 @@ func (d *demo) startNodes(ctx context.Context) error {
 		return err
 	}
 	// The cluster can survive the loss of the first node only after the others have become voters.
-	voters, cancel := context.WithTimeout(ctx, demoVoters)
+	voters, cancel := context.WithTimeout(ctx, votersTimeout)
 	defer cancel()
 	err = d.waitUntil(voters, "waiting for the nodes to become voters", d.enoughVoters)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
@@ -416,16 +416,16 @@ const (
 
 // claimPorts finds a free block of ports and reserves it by listening on a port that no agent uses, so that two demos that start
 // together get different blocks. If the user requested a base port, only that block is tried.
-func claimPorts(nodes, asked int) (base int, claim net.Listener, err error) {
-	if asked != 0 {
-		if asked < 1024 || asked+nodes*portsPerNode > 65535 {
-			return 0, nil, usage("use --port-base 1024 to 65000", "--port-base %d is out of range", asked)
+func claimPorts(nodes, requested int) (base int, claim net.Listener, err error) {
+	if requested != 0 {
+		if requested < 1024 || requested+nodes*portsPerNode > 65535 {
+			return 0, nil, usage("use --port-base 1024 to 65000", "--port-base %d is out of range", requested)
 		}
-		claim, busy := claimBlock(nodes, asked)
+		claim, busy := claimBlock(nodes, requested)
 		if busy != 0 {
 			return 0, nil, failed("choose another --port-base, or omit the flag", "port %d is in use by another program", busy)
 		}
-		return asked, claim, nil
+		return requested, claim, nil
 	}
 	for i := range demoTries {
 		base := demoBase + i*demoBlock

@@ -27,8 +27,8 @@ const (
 	demoPathName = "demo.path"
 )
 
-// keepProgram links or copies the running executable into the demo's bin directory, and sets d.program to the new path.
-func (d *demo) keepProgram() error {
+// installExecutable links or copies the running executable into the demo's bin directory, and sets d.program to the new path.
+func (d *demo) installExecutable() error {
 	bin, err := makeDemoBin(d.dir, d.p.cacheDir)
 	if err != nil {
 		return fmt.Errorf("create the demo's bin directory: %w", err)

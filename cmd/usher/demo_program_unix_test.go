@@ -49,7 +49,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 			if c.cache != "" {
 				d.p.cacheDir = filepath.Join(root, c.cache)
 			}
-			if err := errors.Join(os.MkdirAll(d.dir, 0o700), os.Chmod(filepath.Dir(d.dir), c.tempMode), d.keepProgram()); err != nil {
+			if err := errors.Join(os.MkdirAll(d.dir, 0o700), os.Chmod(filepath.Dir(d.dir), c.tempMode), d.installExecutable()); err != nil {
 				t.Fatal(err)
 			}
 			if want := filepath.Join(root, c.want); d.program != want {
@@ -80,7 +80,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 func TestDemoCopiesItsProgramOnWindows(t *testing.T) {
 	d := &demo{p: newFixture(t).program, dir: t.TempDir()}
 	d.p.facts.Windows, d.p.executable = true, putFile(t, filepath.Join(t.TempDir(), "main.exe"), "the program", 0o700)
-	if err := d.keepProgram(); err != nil {
+	if err := d.installExecutable(); err != nil {
 		t.Fatal(err)
 	}
 	putFile(t, d.p.executable, "overwritten", 0o700)
@@ -108,7 +108,7 @@ func TestDemoEnvSetsPath(t *testing.T) {
 		d.p.executable = installed
 		err := os.Mkdir(d.dir, 0o700)
 		if keeps {
-			err = errors.Join(err, d.keepProgram())
+			err = errors.Join(err, d.installExecutable())
 		}
 		guard, guardErr := openOrphanGuard(d.dir)
 		// The address is not valid, so that demo env sends no request.

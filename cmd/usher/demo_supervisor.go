@@ -31,7 +31,7 @@ type supervisor struct {
 }
 
 const (
-	supervisorStartTimeout = demoStartBound
+	supervisorStartTimeout = demoStartTimeout
 	supervisorStopGrace    = 2 * time.Second // added to the time that the agents get to stop
 )
 
@@ -80,7 +80,7 @@ func (p *program) runSupervisor(c *cli.Context) error {
 		case <-p.signals:
 		}
 	}
-	l.release(demoStopBound)
+	l.release(demoStopTimeout)
 	return errors.Join(err, removeDemo(dir))
 }
 
@@ -114,23 +114,23 @@ func (p *program) startSupervisor() (*supervisor, error) {
 		defer close(k.exited)
 		_ = cmd.Wait() // the exit status does not matter
 	}()
-	var word supervisorReply
-	switch err = errors.Join(err, json.Unmarshal(line, &word)); {
+	var reply supervisorReply
+	switch err = errors.Join(err, json.Unmarshal(line, &reply)); {
 	case err != nil:
 		k.close()
 		return nil, failed("try again", "start demo: its supervisor did not respond: %w", err)
-	case word.Error != "":
+	case reply.Error != "":
 		k.close()
-		return nil, failed(word.Next, "%s", word.Error)
+		return nil, failed(reply.Next, "%s", reply.Error)
 	}
-	k.dir = word.Dir
+	k.dir = reply.Dir
 	return k, nil
 }
 
 // close makes the supervisor stop all agents and remove the directory, and waits for it.
 func (k *supervisor) close() {
 	_ = k.stdin.Close()
-	late := time.AfterFunc(demoStopBound+supervisorStopGrace, k.kill)
+	late := time.AfterFunc(demoStopTimeout+supervisorStopGrace, k.kill)
 	defer late.Stop()
 	<-k.exited
 }

@@ -169,7 +169,7 @@ func TestDemoReadyAndStopped(t *testing.T) {
 		}
 		gone = append(gone, openRequest(t, n.API))
 	}
-	if docs := putInStubs(t, d.temp); !slices.Equal(docs, []string{"flights.csv", "inventory.csv", "people.csv", "sales.csv"}) {
+	if docs := uploadedToStubs(t, d.temp); !slices.Equal(docs, []string{"flights.csv", "inventory.csv", "people.csv", "sales.csv"}) {
 		t.Errorf("documents: %v", docs)
 	}
 	d.stop(t, os.Interrupt)
@@ -215,16 +215,16 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	gone()
-	told := ""
+	message := ""
 	for range 2 {
 		line, err := d.errs.ReadString('\n')
 		if err != nil {
 			t.Fatal(err)
 		}
-		told += line
+		message += line
 	}
-	if !strings.Contains(told, fmt.Sprintf("node-2 (process %d) ended", victim.PID)) || !strings.Contains(told, victim.Start) {
-		t.Errorf("told %q", told)
+	if !strings.Contains(message, fmt.Sprintf("node-2 (process %d) ended", victim.PID)) || !strings.Contains(message, victim.Start) {
+		t.Errorf("told %q", message)
 	}
 	args := []string{"agent", "--config", filepath.Join(victim.DataDir, "usher.yaml"), "--demo", filepath.Dir(victim.DataDir)}
 	if want := (&demo{p: d.program, program: ready.Program}).command(args...); victim.Start != want {
@@ -575,8 +575,8 @@ func (a *stubAgent) answer(w http.ResponseWriter, r *http.Request) {
 // stubChanges is the file in a stub agent's data directory in which it records the library changes that it received.
 const stubChanges = "changes.json"
 
-// putInStubs returns the paths of the files that the demo uploaded to the stub agents.
-func putInStubs(t *testing.T, temp string) (paths []string) {
+// uploadedToStubs returns the paths of the files that the demo uploaded to the stub agents.
+func uploadedToStubs(t *testing.T, temp string) (paths []string) {
 	t.Helper()
 	files, _ := filepath.Glob(filepath.Join(temp, demoPrefix+"*", "*", stubChanges)) // the pattern is valid
 	for _, f := range files {

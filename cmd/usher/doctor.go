@@ -60,14 +60,14 @@ func (systemExaminer) Describe(ctx context.Context, dataDir string) ([]byte, err
 
 func (systemExaminer) Journal(ctx context.Context) ([]byte, error) { return probe.Journal(ctx) }
 
-// doctorTimeout limits all checks together. answerTimeout limits the wait for the agent's first response.
+// doctorTimeout limits all checks together. responseTimeout limits the wait for the agent's first response.
 const (
-	doctorTimeout = 10 * time.Second
-	answerTimeout = 2 * time.Second
+	doctorTimeout   = 10 * time.Second
+	responseTimeout = 2 * time.Second
 )
 
-// doctorAnswer is what doctor prints as JSON.
-type doctorAnswer struct {
+// doctorResult is what doctor prints as JSON.
+type doctorResult struct {
 	Node   *api.Ref       `json:"node"` // nil if no agent responded
 	At     time.Time      `json:"at"`
 	Failed int            `json:"failed"`
@@ -96,37 +96,37 @@ func (p *program) doctor(c *cli.Context) error {
 }
 
 // runDoctor asks the agent to check its node. If no local agent responds, it runs the offline checks itself.
-func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorAnswer, error) {
+func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
 	local := p.address(c) == "" || isSocket(p.address(c))
 	file, cfg, err := p.fileConfig(c)
 	if err != nil && !isConfigFault(err) {
-		return doctorAnswer{}, err
+		return doctorResult{}, err
 	}
 	if errors.Is(err, fs.ErrPermission) && local && !p.hasToken(c) {
-		return doctorAnswer{}, &failure{exitDenied, err, "run the command with sudo"}
+		return doctorResult{}, &failure{exitDenied, err, "run the command with sudo"}
 	}
 	client, err2 := p.connectTo(ctx, c, cfg)
 	if err2 != nil {
-		return doctorAnswer{}, err2
+		return doctorResult{}, err2
 	}
 	defer client.Close()
-	out := doctorAnswer{At: p.now().UTC()}
+	out := doctorResult{At: p.now().UTC()}
 	if local {
 		out.Checks = append(out.Checks, doctor.JudgeConfig(doctor.Config{Path: file, Err: err}))
 		if err == nil {
 			out.config = &cfg
 		}
 	}
-	answers, err := p.agentAnswers(ctx, client)
+	answers, err := p.agentResponds(ctx, client)
 	switch {
 	case err != nil:
-		return doctorAnswer{}, err
+		return doctorResult{}, err
 	case answers:
 		err = p.examineByAgent(ctx, client, &out, local)
 	case !local:
-		return doctorAnswer{}, fmt.Errorf("%w at %s", api.ErrUnreachable, client.Address())
+		return doctorResult{}, fmt.Errorf("%w at %s", api.ErrUnreachable, client.Address())
 	default:
 		p.examineOffline(ctx, cfg, client.Address(), &out)
 	}
@@ -135,9 +135,9 @@ func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorAnswer, 
 	return out, err
 }
 
-// agentAnswers reports whether an agent responds, even with an error.
-func (p *program) agentAnswers(ctx context.Context, client *api.Client) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// agentResponds reports whether an agent responds, even with an error.
+func (p *program) agentResponds(ctx context.Context, client *api.Client) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	_, err := client.Health(ctx)
 	var refused *api.Problem
@@ -152,7 +152,7 @@ func (p *program) agentAnswers(ctx context.Context, client *api.Client) (bool, e
 	return false, err
 }
 
-func (p *program) examineByAgent(ctx context.Context, client *api.Client, out *doctorAnswer, local bool) error {
+func (p *program) examineByAgent(ctx context.Context, client *api.Client, out *doctorResult, local bool) error {
 	r, err := client.Doctor(ctx)
 	if isCode(err, api.CodeNotFound) {
 		return failed("upgrade usher on that node and restart its agent", "the agent at %s is older than this command and cannot run the checks", client.Address())
@@ -171,7 +171,7 @@ func (p *program) examineByAgent(ctx context.Context, client *api.Client, out *d
 	return nil
 }
 
-func (p *program) examineOffline(ctx context.Context, cfg config.Config, tried string, out *doctorAnswer) {
+func (p *program) examineOffline(ctx context.Context, cfg config.Config, tried string, out *doctorResult) {
 	unit := p.examiner.Unit(ctx)
 	f := p.examiner.Examine(ctx, cfg)
 	if unit != nil && unit.Limit > 0 {
@@ -188,14 +188,14 @@ func (p *program) examineOffline(ctx context.Context, cfg config.Config, tried s
 // verdict returns v padded to a fixed width, and colored if color is enabled.
 func (o *printer) verdict(v api.Verdict) string {
 	word := fmt.Sprintf("%-7s", string(v))
-	colour, painted := map[api.Verdict]string{api.VerdictOK: green, api.VerdictWarning: yellow, api.VerdictFailed: red}[v]
-	if !painted || !o.colour {
+	color, painted := map[api.Verdict]string{api.VerdictOK: green, api.VerdictWarning: yellow, api.VerdictFailed: red}[v]
+	if !painted || !o.color {
 		return word
 	}
-	return colour + word + plain
+	return color + word + plain
 }
 
-func (o *printer) doctor(a doctorAnswer) {
+func (o *printer) doctor(a doctorResult) {
 	width := 0
 	for _, l := range a.Checks {
 		width = max(width, len([]rune(printable(l.Check))))

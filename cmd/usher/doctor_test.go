@@ -20,14 +20,14 @@ import (
 
 // fakeExaminer returns fixed diagnostic results.
 type fakeExaminer struct {
-	facts   doctor.Facts
-	unit    *doctor.Unit
-	journal string
-	looked  config.Config
+	facts    doctor.Facts
+	unit     *doctor.Unit
+	journal  string
+	lastRead config.Config
 }
 
 func (e *fakeExaminer) Examine(_ context.Context, cfg config.Config) doctor.Facts {
-	e.looked = cfg
+	e.lastRead = cfg
 	return e.facts
 }
 func (e *fakeExaminer) Unit(context.Context) *doctor.Unit { return e.unit }
@@ -51,7 +51,7 @@ func examined(verdicts ...api.Verdict) api.Doctor {
 }
 
 // withAgent gives a fixture a local agent. Call it inside a synctest bubble: the clock stands still there while the
-// server waits on its real socket, so the short answerTimeout cannot expire on a busy machine.
+// server waits on its real socket, so the short responseTimeout cannot expire on a busy machine.
 func withAgent(t *testing.T, f *fixture, answer any) *fakeAPI {
 	t.Helper()
 	client := newFakeAPI(t)
@@ -120,11 +120,11 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 	code, out, err := f.do("doctor")
 	stable := strings.NewReplacer(file, "/etc/usher/usher.yaml", addr, "127.0.0.1:1")
 	golden(t, filepath.Join("doctor", "alone.txt"), stable.Replace(transcript([]string{"doctor"}, code, out, err, "")))
-	if e.looked.DataDir != "/var/lib/usher" || code != exitFailed {
-		t.Errorf("looked at %s, exit %d", e.looked.DataDir, code)
+	if e.lastRead.DataDir != "/var/lib/usher" || code != exitFailed {
+		t.Errorf("looked at %s, exit %d", e.lastRead.DataDir, code)
 	}
 	code, out, _ = f.do("doctor", "--output", "json")
-	var a doctorAnswer
+	var a doctorResult
 	if e := json.Unmarshal([]byte(out), &a); e != nil || code != exitFailed || a.Node != nil || a.Failed != len(failedOf(a.Checks)) || a.Failed < 3 {
 		t.Errorf("exit %d, %+v (%v)", code, a, e)
 	}
@@ -184,7 +184,7 @@ func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
 		}
 		defer client.Close()
 		began := time.Now()
-		answers, err := newFixture(t).agentAnswers(t.Context(), client)
+		answers, err := newFixture(t).agentResponds(t.Context(), client)
 		if took := time.Since(began); answers || err != nil || took > doctorTimeout/2 {
 			t.Errorf("after %v: %t, %v", took, answers, err)
 		}

@@ -13,9 +13,9 @@ import (
 // barTime is the period that one bar in the statistics table covers, which gives 48 bars per day.
 const barTime = 30 * time.Minute
 
-// day prints the statistics of the last 24 hours for a node, or for the cluster if node is "". JSON output has one value per
+// showStatistics prints the statistics of the last 24 hours for a node, or for the cluster if node is "". JSON output has one value per
 // minute.
-func (c *call) day(node string) error {
+func (c *call) showStatistics(node string) error {
 	fetch := func(step time.Duration) (api.Figures, error) {
 		return callAPI(c, func(ctx context.Context) (api.Figures, error) {
 			return c.api.Figures(ctx, api.FiguresFilter{Node: node, Step: api.Duration(step)})
@@ -29,12 +29,12 @@ func (c *call) day(node string) error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, minutes, func(o *printer) { o.figures(merged, minutes) })
+	return c.emit(c.cli, minutes, func(o *printer) { o.statistics(merged, minutes) })
 }
 
-// figures prints the statistics table. f has one value per bar, and m has one per minute. The lowest, highest and last values come
+// statistics prints the statistics table. f has one value per bar, and m has one per minute. The lowest, highest and last values come
 // from m, because a bar keeps only one extreme of its minutes. Requests and failures are sums, so their values are per bar.
-func (o *printer) figures(f, m api.Figures) {
+func (o *printer) statistics(f, m api.Figures) {
 	if !slices.ContainsFunc(f.Nodes, isKnown) {
 		o.line("no statistics yet; the first ones appear after a minute or two")
 		return

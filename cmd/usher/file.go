@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-const aboutPlaces = "If the destination ends with /, the source is placed in that folder under its current name. Otherwise the " +
+const aboutDestinations = "If the destination ends with /, the source is placed in that folder under its current name. Otherwise the " +
 	"destination is the new name."
 
 func (p *program) fileCommand() *cli.Command {
@@ -34,13 +34,13 @@ func (p *program) fileCommand() *cli.Command {
 			{
 				Name: "get", Usage: "copy a file or folder from a library to this machine", ArgsUsage: "LIBRARY[/PATH][@REVISION] [FILE|DIR|-]",
 				Description: "For example:\n  usher file get documents/sales.qvw\n  usher file get documents/sales.qvw@812 old.qvw\n  usher file get documents/reports /srv/reports\n  usher file get documents/rates.csv - | head\n" +
-					aboutPlaces + " Files that are already identical are not downloaded.",
+					aboutDestinations + " Files that are already identical are not downloaded.",
 				Flags: []cli.Flag{dry(), boolFlag("force", "replace files that differ")}, Action: p.action(between(1, 2), (*call).fileGet),
 			},
 			{
 				Name: "put", Usage: "copy a file or directory from this machine into a library", ArgsUsage: "FILE|DIR|- LIBRARY[/PATH]",
 				Description: "For example:\n  usher file put sales.qvw documents/\n  usher file put /srv/reports documents/reports --delete --dry-run\n  mysqldump shop | usher file put - documents/shop.sql\n" +
-					aboutPlaces + " Unchanged files are not uploaded. Either all changes (at most 10,000) take effect, or none do.\n" +
+					aboutDestinations + " Unchanged files are not uploaded. Either all changes (at most 10,000) take effect, or none do.\n" +
 					"When you upload a directory, files that are being written are skipped, and the exit code is 6. At the " +
 					"end, the command reports whether the directory and the library have the same files.",
 				Flags: []cli.Flag{
@@ -51,11 +51,11 @@ func (p *program) fileCommand() *cli.Command {
 			},
 			{
 				Name: "copy", Usage: "copy a file or folder within a library, without transferring its contents", ArgsUsage: "LIBRARY/PATH[@REVISION] LIBRARY/PATH",
-				Description: aboutPlaces, Flags: []cli.Flag{dry()}, Action: p.action(exactly(2), (*call).fileCopy),
+				Description: aboutDestinations, Flags: []cli.Flag{dry()}, Action: p.action(exactly(2), (*call).fileCopy),
 			},
 			{
 				Name: "move", Usage: "move or rename a file or folder within a library", ArgsUsage: "LIBRARY/PATH LIBRARY/PATH",
-				Description: aboutPlaces, Flags: []cli.Flag{dry()}, Action: p.action(exactly(2), (*call).fileMove),
+				Description: aboutDestinations, Flags: []cli.Flag{dry()}, Action: p.action(exactly(2), (*call).fileMove),
 			},
 			{
 				Name: "restore", Usage: "restore a past version of a file", ArgsUsage: "LIBRARY/PATH@REVISION",
@@ -121,7 +121,7 @@ func sizeOf(f api.File) string {
 }
 
 func (c *call) fileHistory() error {
-	p, err := parsePlace(c.arg(0))
+	p, err := parseLocation(c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -157,10 +157,10 @@ func (c *call) fileHistory() error {
 
 // Kinds of file changes.
 const (
-	doesAdd     = "add"
-	doesReplace = "replace"
-	doesMove    = "move"
-	doesDelete  = "delete"
+	changeAdd     = "add"
+	changeReplace = "replace"
+	changeMove    = "move"
+	changeDelete  = "delete"
 )
 
 // fileChange describes a change to one file, which a command has made or would make.
@@ -173,8 +173,8 @@ type fileChange struct {
 	changes []api.FileChange
 }
 
-// filesChanged is the JSON output of the commands that change files in a library.
-type filesChanged struct {
+// changeResult is the JSON output of the commands that change files in a library.
+type changeResult struct {
 	Library   string         `json:"library"`
 	DryRun    bool           `json:"dry_run,omitempty"`
 	Changes   []fileChange   `json:"changes"`
@@ -182,7 +182,7 @@ type filesChanged struct {
 	Published *api.Published `json:"published,omitempty"` // nil if nothing was published
 	Ignored   []string       `json:"ignored,omitempty"`   // local files that match the library's ignore patterns
 	Busy      []busyFile     `json:"busy,omitempty"`      // files that were skipped because they were in use
-	Equal     *equalFiles    `json:"equal,omitempty"`     // comparison after the upload; only for a directory
+	Equal     *comparison    `json:"equal,omitempty"`     // comparison after the upload; only for a directory
 }
 
 // busyFile is a local file that could not be read completely.
@@ -192,7 +192,7 @@ type busyFile struct {
 }
 
 // publish applies out.Changes atomically and prints the result. With --dry-run it only prints them.
-func (c *call) publish(out filesChanged) error {
+func (c *call) publish(out changeResult) error {
 	all := out.Changes
 	out.Changes = nil
 	if err := c.change(&out, all); err != nil {
@@ -202,7 +202,7 @@ func (c *call) publish(out filesChanged) error {
 }
 
 // change appends a batch of changes to out and, unless this is a dry run, applies them to the library.
-func (c *call) change(out *filesChanged, all []fileChange) error {
+func (c *call) change(out *changeResult, all []fileChange) error {
 	out.Changes = append(append([]fileChange{}, out.Changes...), all...) // in JSON it is never null
 	if out.DryRun = c.cli.Bool("dry-run"); out.DryRun || len(all) == 0 {
 		return nil
@@ -227,7 +227,7 @@ func (c *call) change(out *filesChanged, all []fileChange) error {
 	return nil
 }
 
-func (c *call) emitChanged(out filesChanged) error {
+func (c *call) emitChanged(out changeResult) error {
 	return c.emit(c.cli, out, func(o *printer) {
 		if out.Published == nil {
 			o.wouldChange(out)
@@ -235,12 +235,12 @@ func (c *call) emitChanged(out filesChanged) error {
 			o.published(out)
 		}
 		if out.Equal != nil {
-			o.equalFiles(out.Equal)
+			o.comparison(out.Equal)
 		}
 	})
 }
 
-func (o *printer) published(out filesChanged) {
+func (o *printer) published(out changeResult) {
 	var nodes []string
 	for _, n := range out.Published.Nodes {
 		nodes = append(nodes, nodeName(n))
@@ -263,7 +263,7 @@ func (c *call) changeFiles(library string, changes []api.FileChange) (api.Publis
 	return done, withNextStep(err, api.Code(fsm.CodeLimit), "usher library show "+library+" shows its size and quota")
 }
 
-func (o *printer) wouldChange(out filesChanged) {
+func (o *printer) wouldChange(out changeResult) {
 	if len(out.Changes) == 0 {
 		o.line("nothing to change, %d unchanged", out.Unchanged)
 		return
@@ -271,7 +271,7 @@ func (o *printer) wouldChange(out filesChanged) {
 	var rows [][]string
 	for _, ch := range out.Changes {
 		size := bytesText(uint64(ch.Size))
-		if ch.Does == doesDelete {
+		if ch.Does == changeDelete {
 			size = ""
 		}
 		rows = append(rows, []string{ch.Does, size, ch.Path})
@@ -281,9 +281,9 @@ func (o *printer) wouldChange(out filesChanged) {
 }
 
 // counts summarizes how many files are added, replaced, moved and deleted, using the given labels.
-func (f filesChanged) counts(added, replaced, moved, deleted string) string {
+func (f changeResult) counts(added, replaced, moved, deleted string) string {
 	var parts []string
-	for _, k := range [][2]string{{doesAdd, added}, {doesReplace, replaced}, {doesMove, moved}, {doesDelete, deleted}} {
+	for _, k := range [][2]string{{changeAdd, added}, {changeReplace, replaced}, {changeMove, moved}, {changeDelete, deleted}} {
 		n := 0
 		for _, ch := range f.Changes {
 			if ch.Does == k[0] {
@@ -313,7 +313,7 @@ func (c *call) checkCount(changes int) error {
 }
 
 func deletion(f api.File) fileChange {
-	return fileChange{Does: doesDelete, Path: f.Path, Size: f.Size, changes: []api.FileChange{{Path: f.Path, Delete: true, Etag: f.Etag}}}
+	return fileChange{Does: changeDelete, Path: f.Path, Size: f.Size, changes: []api.FileChange{{Path: f.Path, Delete: true, Etag: f.Etag}}}
 }
 
 func (c *call) fileCopy() error { return c.copyFiles(false) }
@@ -325,7 +325,7 @@ func (c *call) copyFiles(move bool) error {
 	if err != nil {
 		return err
 	}
-	to, err := parsePlace(c.arg(1))
+	to, err := parseLocation(c.arg(1))
 	if err != nil {
 		return err
 	}
@@ -340,15 +340,15 @@ func (c *call) copyFiles(move bool) error {
 	if !from.folder && to.path == "" {
 		to.into = true
 	}
-	to = to.takes(path.Base(from.path))
-	there, err := c.findPresent(place{library: to.library, path: to.path})
+	to = to.destination(path.Base(from.path))
+	existing, err := c.findCurrent(location{library: to.library, path: to.path})
 	if err != nil {
 		return err
 	}
-	if err := there.accepts(from.folder); err != nil {
+	if err := existing.accepts(from.folder); err != nil {
 		return err
 	}
-	out, old := filesChanged{Library: from.library}, there.byPath()
+	out, old := changeResult{Library: from.library}, existing.byPath()
 	for _, f := range from.files {
 		target := to.path
 		if from.folder {
@@ -362,13 +362,13 @@ func (c *call) copyFiles(move bool) error {
 			out.Unchanged++
 			continue
 		}
-		does := doesAdd
+		does := changeAdd
 		if is := old[fsm.FoldPath(target)]; is != nil && (from.revision || is.Path != f.Path) {
-			does, target = doesReplace, is.Path
+			does, target = changeReplace, is.Path
 		}
 		changes := []api.FileChange{{Path: target, From: source}}
 		if move {
-			does, changes = doesMove, append(changes, deletion(f).changes...)
+			does, changes = changeMove, append(changes, deletion(f).changes...)
 		}
 		out.Changes = append(out.Changes, fileChange{Does: does, Path: target, Size: f.Size, From: source, changes: changes})
 	}
@@ -381,9 +381,9 @@ func (c *call) fileRestore() error {
 		return err
 	}
 	if !f.revision {
-		return usage("usher file history LIBRARY/PATH shows the revisions", "specify a version, as in %s@812", f.place)
+		return usage("usher file history LIBRARY/PATH shows the revisions", "specify a version, as in %s@812", f.location)
 	}
-	now, err := c.findPresent(f.place)
+	now, err := c.findCurrent(f.location)
 	if err != nil {
 		return err
 	}
@@ -392,18 +392,18 @@ func (c *call) fileRestore() error {
 	}
 	v := f.files[0]
 	source := v.Path + "@" + strconv.FormatUint(v.Revision, 10)
-	ch := fileChange{Does: doesAdd, Path: v.Path, Size: v.Size, From: source, changes: []api.FileChange{{Path: v.Path, From: source}}}
+	ch := fileChange{Does: changeAdd, Path: v.Path, Size: v.Size, From: source, changes: []api.FileChange{{Path: v.Path, From: source}}}
 	if len(now.files) > 0 {
-		ch.Does = doesReplace
+		ch.Does = changeReplace
 	}
-	return c.publish(filesChanged{Library: f.library, Changes: []fileChange{ch}})
+	return c.publish(changeResult{Library: f.library, Changes: []fileChange{ch}})
 }
 
 func (c *call) fileRemove() error {
-	out, folders := filesChanged{}, 0
+	out, folders := changeResult{}, 0
 	seen := map[string]bool{}
 	for _, text := range c.cli.Args().Slice() {
-		p, err := parsePlace(text)
+		p, err := parseLocation(text)
 		if err != nil {
 			return err
 		}
@@ -411,16 +411,16 @@ func (c *call) fileRemove() error {
 			return usage("remove them with two commands", "%s and %s are different libraries: their files cannot be deleted together", out.Library, p.library)
 		}
 		out.Library = p.library
-		f, err := c.findPresent(p)
+		f, err := c.findCurrent(p)
 		if err == nil && len(f.files) == 0 {
-			err = c.nothingAt(p)
+			err = c.notFoundError(p)
 		}
 		if err != nil {
 			return err
 		}
 		if f.folder {
 			if folders++; !c.cli.Bool("recursive") {
-				return usage("add --recursive to delete it with its "+plural(len(f.files), "file"), "%s is a folder", f.place)
+				return usage("add --recursive to delete it with its "+plural(len(f.files), "file"), "%s is a folder", f.location)
 			}
 		}
 		for _, file := range f.files {

@@ -18,8 +18,8 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// gottenFile describes one file that usher file get downloads, or would download.
-type gottenFile struct {
+// download describes one file that usher file get downloads, or would download.
+type download struct {
 	Does string `json:"does"` // "add" or "replace"
 	Path string `json:"path"` // in the library
 	File string `json:"file"` // on this machine
@@ -28,12 +28,12 @@ type gottenFile struct {
 	version api.File
 }
 
-// filesGotten is what usher file get prints as JSON.
-type filesGotten struct {
-	Library   string       `json:"library"`
-	DryRun    bool         `json:"dry_run,omitempty"`
-	Files     []gottenFile `json:"files"`
-	Unchanged int          `json:"unchanged,omitempty"`
+// downloadResult is what usher file get prints as JSON.
+type downloadResult struct {
+	Library   string     `json:"library"`
+	DryRun    bool       `json:"dry_run,omitempty"`
+	Files     []download `json:"files"`
+	Unchanged int        `json:"unchanged,omitempty"`
 
 	dirs []string // directories to create even if they stay empty
 }
@@ -59,7 +59,7 @@ func (c *call) fileGet() error {
 	case err == nil && !info.IsDir() && from.folder:
 		return usage("specify a directory", "%s is a file, but %s is a folder", target, from)
 	}
-	out, err := c.compareLocal(from, target)
+	out, err := c.planDownloads(from, target)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (c *call) fileGet() error {
 	return c.emit(c.cli, out, func(o *printer) { o.gotten(out, target) })
 }
 
-func (o *printer) gotten(out filesGotten, target string) {
+func (o *printer) gotten(out downloadResult, target string) {
 	var bytes int64
 	var rows [][]string
 	for _, f := range out.Files {
@@ -99,7 +99,7 @@ func (o *printer) gotten(out filesGotten, target string) {
 }
 
 // getStream writes one file to standard output.
-func (c *call) getStream(from found) error {
+func (c *call) getStream(from selection) error {
 	if from.folder {
 		return usage("specify one of its files", "%s is a folder; only a single file can be written to standard output", from)
 	}
@@ -129,18 +129,18 @@ func (c *call) read(ctx context.Context, library string, f api.File, to io.Write
 	return nil
 }
 
-// compareLocal plans a download: it returns the local files to add or replace, and omits those that are already identical.
-func (c *call) compareLocal(from found, target string) (filesGotten, error) {
-	out := filesGotten{Library: from.library, Files: []gottenFile{}}
-	all := make([]gottenFile, 0, len(from.files))
+// planDownloads plans a download: it returns the local files to add or replace, and omits those that are already identical.
+func (c *call) planDownloads(from selection, target string) (downloadResult, error) {
+	out := downloadResult{Library: from.library, Files: []download{}}
+	all := make([]download, 0, len(from.files))
 	for _, f := range from.files {
-		one := gottenFile{Path: f.Path, File: target, Size: f.Size, version: f}
+		one := download{Path: f.Path, File: target, Size: f.Size, version: f}
 		if from.folder {
 			rel, err := filepath.Localize(from.relative(f))
 			if err != nil {
 				return out, failed("download it on another operating system", "%s is not a valid file name on this system", f.Path)
 			}
-			if one.File = spelledThere(target, rel); isDirectory(f) {
+			if one.File = pathOnDisk(target, rel); isDirectory(f) {
 				out.dirs = append(out.dirs, filepath.Dir(one.File))
 				continue
 			}
@@ -148,18 +148,18 @@ func (c *call) compareLocal(from found, target string) (filesGotten, error) {
 		all = append(all, one)
 	}
 	var err error
-	out.Files, err = c.compareGotten(all)
+	out.Files, err = c.skipIdentical(all)
 	out.Unchanged = len(all) - len(out.Files)
 	return out, err
 }
 
-// spelledThere joins dir and rel, using the Unicode form of any name that already exists on disk. macOS writes names in decomposed
+// pathOnDisk joins dir and rel, using the Unicode form of any name that already exists on disk. macOS writes names in decomposed
 // form, with ä as an a followed by a combining accent.
-func spelledThere(dir, rel string) string {
+func pathOnDisk(dir, rel string) string {
 	for name := range strings.SplitSeq(rel, string(filepath.Separator)) {
 		if _, err := os.Lstat(filepath.Join(dir, name)); errors.Is(err, fs.ErrNotExist) && !norm.NFD.IsNormalString(name) {
-			there, _ := os.ReadDir(dir) //nolint:errcheck // a missing directory is created later
-			for _, e := range there {
+			existing, _ := os.ReadDir(dir) //nolint:errcheck // a missing directory is created later
+			for _, e := range existing {
 				if norm.NFC.String(e.Name()) == name {
 					name = e.Name()
 					break
@@ -171,15 +171,15 @@ func spelledThere(dir, rel string) string {
 	return dir
 }
 
-// compareGotten returns the files whose local copy is missing or different.
-func (c *call) compareGotten(all []gottenFile) ([]gottenFile, error) {
+// skipIdentical returns the files whose local copy is missing or different.
+func (c *call) skipIdentical(all []download) ([]download, error) {
 	m := c.newMeter("compared", len(all), 0)
 	defer m.done()
-	err := inParallel(c.ctx, api.MaxTransfers, all, func(_ context.Context, f *gottenFile) error {
+	err := inParallel(c.ctx, api.MaxTransfers, all, func(_ context.Context, f *download) error {
 		defer m.add(1, 0)
 		switch info, err := os.Lstat(f.File); {
 		case errors.Is(err, fs.ErrNotExist):
-			f.Does = doesAdd
+			f.Does = changeAdd
 			return nil
 		case err != nil:
 			return unreadable(err)
@@ -188,23 +188,23 @@ func (c *call) compareGotten(all []gottenFile) ([]gottenFile, error) {
 		case !info.Mode().IsRegular():
 			return notRegularFile(f.File)
 		case info.Size() != f.Size:
-			f.Does = doesReplace
+			f.Does = changeReplace
 			return nil
 		}
 		id, err := c.sum(f.File, m)
 		if id != f.version.Content {
-			f.Does = doesReplace
+			f.Does = changeReplace
 		}
 		return err
 	})
-	return slices.DeleteFunc(all, func(f gottenFile) bool { return f.Does == "" }), err
+	return slices.DeleteFunc(all, func(f download) bool { return f.Does == "" }), err
 }
 
 // checkReplaced refuses to replace files that differ without --force.
-func (c *call) checkReplaced(files []gottenFile) error {
+func (c *call) checkReplaced(files []download) error {
 	first, n := "", 0
 	for _, f := range files {
-		if f.Does == doesReplace {
+		if f.Does == changeReplace {
 			if n++; first == "" {
 				first = f.File
 			}
@@ -217,7 +217,7 @@ func (c *call) checkReplaced(files []gottenFile) error {
 }
 
 // fetch downloads files in parallel. Each is written under a temporary name and renamed when it is complete.
-func (c *call) fetch(out filesGotten) error {
+func (c *call) fetch(out downloadResult) error {
 	for _, dir := range out.dirs {
 		if err := c.makeDir(dir); err != nil {
 			return unwritable(err)
@@ -229,7 +229,7 @@ func (c *call) fetch(out filesGotten) error {
 	}
 	m := c.newMeter("read", len(out.Files), bytes)
 	defer m.done()
-	return inParallel(c.ctx, api.MaxTransfers, out.Files, func(ctx context.Context, f *gottenFile) error {
+	return inParallel(c.ctx, api.MaxTransfers, out.Files, func(ctx context.Context, f *download) error {
 		defer m.add(1, 0)
 		if err := c.makeDir(filepath.Dir(f.File)); err != nil {
 			return unwritable(err)

@@ -14,30 +14,30 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// place is a parsed LIBRARY/PATH argument. It refers to a file, a folder or, without a path, the whole library.
-type place struct {
+// location is a parsed LIBRARY/PATH argument. It refers to a file, a folder or, without a path, the whole library.
+type location struct {
 	library string
 	path    string // without a trailing slash
 	into    bool   // the argument ended with a slash, so sources go into this folder under their own names
 }
 
-func (p place) String() string { return path.Join(p.library, p.path) }
+func (p location) String() string { return path.Join(p.library, p.path) }
 
-// takes returns the destination for a source with the given name: p/name if p ended with a slash, and otherwise p itself.
-func (p place) takes(name string) place {
+// destination returns the destination for a source with the given name: p/name if p ended with a slash, and otherwise p itself.
+func (p location) destination(name string) location {
 	if !p.into {
 		return p
 	}
-	return place{library: p.library, path: path.Join(p.path, name)}
+	return location{library: p.library, path: path.Join(p.path, name)}
 }
 
-func parsePlace(text string) (place, error) {
+func parseLocation(text string) (location, error) {
 	text = norm.NFC.String(text)
 	library, rest, slash := strings.Cut(text, "/")
 	if library == "" {
-		return place{}, usage("write it like documents/sales.qvw", "%q does not begin with the name of a library", text)
+		return location{}, usage("write it like documents/sales.qvw", "%q does not begin with the name of a library", text)
 	}
-	p := place{library: library, path: strings.TrimSuffix(rest, "/")}
+	p := location{library: library, path: strings.TrimSuffix(rest, "/")}
 	p.into = slash && (rest == "" || strings.HasSuffix(rest, "/"))
 	if p.path != "" {
 		if err := fsm.CheckPath(p.path); err != nil {
@@ -47,9 +47,9 @@ func parsePlace(text string) (place, error) {
 	return p, nil
 }
 
-// found is a location in a library together with the files that it contains.
-type found struct {
-	place
+// selection is a location in a library together with the files that it contains.
+type selection struct {
+	location
 	files    []api.File // the file itself, or all files under the folder
 	folder   bool       // the location is a folder or the whole library
 	revision bool       // the argument specified a revision
@@ -59,7 +59,7 @@ type found struct {
 func isDirectory(f api.File) bool { return folder.IsDirEntry(f.Path) }
 
 // relative returns a file's path relative to f. If f is a single file, it returns the base name.
-func (f found) relative(file api.File) string {
+func (f selection) relative(file api.File) string {
 	if !f.folder {
 		return path.Base(file.Path)
 	}
@@ -67,7 +67,7 @@ func (f found) relative(file api.File) string {
 }
 
 // byPath indexes the files by their case-folded paths.
-func (f found) byPath() map[string]*api.File {
+func (f selection) byPath() map[string]*api.File {
 	out := make(map[string]*api.File, len(f.files))
 	for i := range f.files {
 		out[fsm.FoldPath(f.files[i].Path)] = &f.files[i]
@@ -76,28 +76,28 @@ func (f found) byPath() map[string]*api.File {
 }
 
 // accepts returns an error if a folder would replace a file at f, or a file would replace a folder.
-func (f found) accepts(folder bool) error {
+func (f selection) accepts(folder bool) error {
 	switch {
 	case len(f.files) == 0 || f.folder == folder:
 		return nil
 	case folder:
-		return usage("choose another name", "%s is a file and cannot be replaced by a folder", f.place)
+		return usage("choose another name", "%s is a file and cannot be replaced by a folder", f.location)
 	}
-	return usage("write "+shellQuote(f.String()+"/")+" to put the file into that folder", "%s is a folder", f.place)
+	return usage("write "+shellQuote(f.String()+"/")+" to put the file into that folder", "%s is a folder", f.location)
 }
 
 // find looks up a LIBRARY/PATH or LIBRARY/PATH@REVISION argument. It returns an error if no file matches.
-func (c *call) find(text string) (found, error) {
+func (c *call) find(text string) (selection, error) {
 	if at := strings.LastIndexByte(text, '@'); at > 0 && isNumber(text[at+1:]) {
 		return c.findVersion(text, text[:at], text[at+1:])
 	}
-	p, err := parsePlace(text)
+	p, err := parseLocation(text)
 	if err != nil {
-		return found{}, err
+		return selection{}, err
 	}
-	f, err := c.findPresent(p)
+	f, err := c.findCurrent(p)
 	if err == nil && len(f.files) == 0 {
-		err = c.nothingAt(f.place)
+		err = c.notFoundError(f.location)
 	}
 	return f, err
 }
@@ -108,37 +108,37 @@ func isNumber(text string) bool {
 }
 
 // findVersion looks up a past version. A file whose name actually ends in @REVISION takes precedence.
-func (c *call) findVersion(whole, text, revision string) (found, error) {
-	p, err := parsePlace(text)
+func (c *call) findVersion(whole, text, revision string) (selection, error) {
+	p, err := parseLocation(text)
 	if err != nil {
-		return found{}, err
+		return selection{}, err
 	}
 	if p.path == "" {
-		return found{}, usage("specify one of its files", "%s is a library, and only files have versions", p.library)
+		return selection{}, usage("specify one of its files", "%s is a library, and only files have versions", p.library)
 	}
-	if same, err := parsePlace(whole); err == nil {
-		if f, err := c.findPresent(same); err != nil || len(f.files) > 0 {
+	if same, err := parseLocation(whole); err == nil {
+		if f, err := c.findCurrent(same); err != nil || len(f.files) > 0 {
 			return f, err
 		}
 	}
 	all, err := callAPI(c, func(ctx context.Context) (api.FileVersions, error) { return c.api.FileVersions(ctx, p.library, p.path) })
 	if err != nil {
-		return found{}, err
+		return selection{}, err
 	}
 	for _, v := range all.Items {
 		if strconv.FormatUint(v.Revision, 10) == revision && !v.Deleted {
-			return found{place: p, files: []api.File{v}, revision: true}, nil
+			return selection{location: p, files: []api.File{v}, revision: true}, nil
 		}
 	}
-	return found{}, failed("usher file history "+shellQuote(p.String())+" shows the available versions", "%s has no version %s", p, revision)
+	return selection{}, failed("usher file history "+shellQuote(p.String())+" shows the available versions", "%s has no version %s", p, revision)
 }
 
-// findPresent looks up the current files at p. Finding none is not an error.
-func (c *call) findPresent(p place) (found, error) {
+// findCurrent looks up the current files at p. Finding none is not an error.
+func (c *call) findCurrent(p location) (selection, error) {
 	l, err := listAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
 		return c.api.Files(ctx, p.library, append(opts, api.Below(p.path))...)
 	})
-	f := found{place: p, folder: p.path == ""}
+	f := selection{location: p, folder: p.path == ""}
 	if err != nil || f.folder {
 		f.files = l.Items
 		return f, err
@@ -160,8 +160,8 @@ func (c *call) findPresent(p place) (found, error) {
 	return f, nil
 }
 
-// nothingAt returns an error that explains why there are no files at p.
-func (c *call) nothingAt(p place) error {
+// notFoundError returns an error that explains why there are no files at p.
+func (c *call) notFoundError(p location) error {
 	if p.path == "" {
 		return failed("put files into it with usher file put FILE "+p.library+"/", "library %s is empty", p.library)
 	}

@@ -37,19 +37,19 @@ type localFile struct {
 	busy string // why the file was skipped, if it was
 }
 
-// putting describes the work of one usher file put command.
-type putting struct {
-	there   found
-	library api.Library
-	files   []localFile
-	dir     string     // the source directory, or "" for a single file, which is never skipped as busy
-	gone    []api.File // files to delete from the library
-	ignored []string   // local files that match the library's ignore patterns
+// uploadPlan describes the work of one usher file put command.
+type uploadPlan struct {
+	existing selection
+	library  api.Library
+	files    []localFile
+	dir      string     // the source directory, or "" for a single file, which is never skipped as busy
+	toDelete []api.File // files to delete from the library
+	ignored  []string   // local files that match the library's ignore patterns
 }
 
 func (c *call) filePut() error {
 	source := c.arg(0)
-	to, err := parsePlace(c.arg(1))
+	to, err := parseLocation(c.arg(1))
 	if err != nil {
 		return err
 	}
@@ -80,12 +80,12 @@ func (c *call) filePut() error {
 	if err != nil {
 		return err
 	}
-	to = to.takes(norm.NFC.String(filepath.Base(whole)))
-	there, err := c.findPresent(place{library: to.library, path: to.path})
+	to = to.destination(norm.NFC.String(filepath.Base(whole)))
+	existing, err := c.findCurrent(location{library: to.library, path: to.path})
 	if err != nil {
 		return err
 	}
-	if err := there.accepts(info.IsDir()); err != nil {
+	if err := existing.accepts(info.IsDir()); err != nil {
 		return err
 	}
 	l, err := callAPI(c, func(ctx context.Context) (api.Library, error) { return c.api.Library(ctx, to.library) })
@@ -93,7 +93,7 @@ func (c *call) filePut() error {
 		return err
 	}
 	if info.IsDir() {
-		return c.putDir(source, there, l)
+		return c.putDir(source, existing, l)
 	}
 	if err := fsm.CheckPath(to.path); err != nil {
 		return usage("give the file another name in the library, as in "+to.library+"/name", "%w", err)
@@ -101,7 +101,7 @@ func (c *call) filePut() error {
 	if ignores(l, to.path) {
 		return failed("usher library show "+to.library+" lists the ignore patterns", "library %s ignores files such as %s", to.library, to.path)
 	}
-	return c.putFiles(putting{there: there, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
+	return c.putFiles(uploadPlan{existing: existing, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
 }
 
 func ignores(l api.Library, path string) bool { return rules.Ignores(l.Ignore, path) }
@@ -122,18 +122,18 @@ func unreadable(err error) error {
 }
 
 // putStream uploads a stream, which has no name and no known size.
-func (c *call) putStream(from io.Reader, to place, why string) error {
+func (c *call) putStream(from io.Reader, to location, why string) error {
 	if to.path == "" || to.into {
 		return usage("specify the destination file name, as in "+to.library+"/shop.sql", "%s, and %s is a folder", why, to)
 	}
 	if c.cli.Bool("dry-run") || c.cli.Bool("delete") {
 		return usage("omit these flags", "--dry-run and --delete work only with files and directories")
 	}
-	there, err := c.findPresent(to)
+	existing, err := c.findCurrent(to)
 	if err != nil {
 		return err
 	}
-	if err := there.accepts(false); err != nil {
+	if err := existing.accepts(false); err != nil {
 		return err
 	}
 	m := c.newMeter("sent", 1, 0)
@@ -142,17 +142,17 @@ func (c *call) putStream(from io.Reader, to place, why string) error {
 	if err != nil {
 		return err
 	}
-	ch := fileChange{Does: doesAdd, Path: there.path, Size: up.Size, changes: []api.FileChange{{Path: there.path, Content: up.Content, Size: up.Size}}}
-	if len(there.files) > 0 {
-		ch.Does = doesReplace
+	ch := fileChange{Does: changeAdd, Path: existing.path, Size: up.Size, changes: []api.FileChange{{Path: existing.path, Content: up.Content, Size: up.Size}}}
+	if len(existing.files) > 0 {
+		ch.Does = changeReplace
 	}
-	return c.publish(filesChanged{Library: to.library, Changes: []fileChange{ch}})
+	return c.publish(changeResult{Library: to.library, Changes: []fileChange{ch}})
 }
 
 // putDir uploads a local directory to a folder in a library.
-func (c *call) putDir(source string, there found, l api.Library) error {
-	w := walker{source: source, folder: there.path, library: l, spelled: map[string]string{}, left: map[string]bool{}, seen: map[string]string{}, fitting: map[string]int{}}
-	for _, f := range there.files {
+func (c *call) putDir(source string, existing selection, l api.Library) error {
+	w := walker{source: source, folder: existing.path, library: l, spelled: map[string]string{}, left: map[string]bool{}, seen: map[string]string{}, ignoredCounts: map[string]int{}}
+	for _, f := range existing.files {
 		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
 			w.spelled[fsm.FoldPath(dir)] = dir
 		}
@@ -167,19 +167,19 @@ func (c *call) putDir(source string, there found, l api.Library) error {
 		fmt.Fprintf(c.stderr, "skipped, because a library holds only regular files: %s%s\n", printable(w.links[0]), andMore(len(w.links)-1))
 	}
 	if len(w.ignored) > 0 {
-		fmt.Fprintf(c.stderr, "skipped, because library %s ignores them: %s\n", there.library, w.ignoredText())
+		fmt.Fprintf(c.stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
 	}
-	p := putting{there: there, library: l, files: w.files, dir: source, ignored: w.ignored}
+	p := uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}
 	if c.cli.Bool("delete") {
-		for _, f := range there.files {
+		for _, f := range existing.files {
 			if folded := fsm.FoldPath(f.Path); w.seen[folded] == "" && !w.left[folded] && !ignores(l, f.Path) {
-				p.gone = append(p.gone, f)
+				p.toDelete = append(p.toDelete, f)
 			}
 		}
 	}
-	if len(w.files) == 0 && len(p.gone) > 0 {
-		return failed("mount the directory; or delete the files with usher file remove "+shellQuote(there.String())+" --recursive",
-			"%s is empty, so %s would lose all of its files (%d): is it mounted?", source, there.place, len(p.gone))
+	if len(w.files) == 0 && len(p.toDelete) > 0 {
+		return failed("mount the directory; or delete the files with usher file remove "+shellQuote(existing.String())+" --recursive",
+			"%s is empty, so %s would lose all of its files (%d): is it mounted?", source, existing.location, len(p.toDelete))
 	}
 	return c.putFiles(p)
 }
@@ -197,13 +197,13 @@ type walker struct {
 	library        api.Library
 	spelled        map[string]string // the library's capitalization of each folder, by case-folded path
 
-	files   []localFile
-	seen    map[string]string // local file names, by case-folded library path
-	left    map[string]bool   // case-folded paths of skipped entries, which --delete must keep
-	links   []string
-	ignored []string
-	fitting map[string]int // number of ignored files for each pattern
-	bad     []string       // errors for invalid names; a folder's error repeats for each of its files
+	files         []localFile
+	seen          map[string]string // local file names, by case-folded library path
+	left          map[string]bool   // case-folded paths of skipped entries, which --delete must keep
+	links         []string
+	ignored       []string
+	ignoredCounts map[string]int // number of ignored files for each pattern
+	bad           []string       // errors for invalid names; a folder's error repeats for each of its files
 }
 
 func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
@@ -226,7 +226,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	folded := fsm.FoldPath(to)
 	if i := slices.IndexFunc(w.library.Ignore, func(p string) bool { return rules.Ignores([]string{p}, to) }); i >= 0 {
 		w.ignored = append(w.ignored, name)
-		w.fitting[w.library.Ignore[i]]++
+		w.ignoredCounts[w.library.Ignore[i]]++
 		return nil
 	}
 	switch other := w.seen[folded]; {
@@ -256,8 +256,8 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 // ignoredText counts the ignored files by pattern, so that the user can tell whether any of them matter.
 func (w *walker) ignoredText() string {
 	var kinds []string
-	for _, pattern := range slices.Sorted(maps.Keys(w.fitting)) {
-		kinds = append(kinds, plural(w.fitting[pattern], "file")+" matching "+printable(pattern))
+	for _, pattern := range slices.Sorted(maps.Keys(w.ignoredCounts)) {
+		kinds = append(kinds, plural(w.ignoredCounts[pattern], "file")+" matching "+printable(pattern))
 	}
 	return strings.Join(kinds, ", ")
 }
@@ -285,8 +285,8 @@ func (w *walker) spell(to string) string {
 }
 
 // putFiles uploads new and changed files, and then publishes all changes atomically, or in batches with --in-parts.
-func (c *call) putFiles(p putting) error {
-	out := filesChanged{Library: p.there.library, Ignored: p.ignored}
+func (c *call) putFiles(p uploadPlan) error {
+	out := changeResult{Library: p.existing.library, Ignored: p.ignored}
 	if err := c.compare(p); err != nil {
 		return err
 	}
@@ -296,21 +296,21 @@ func (c *call) putFiles(p putting) error {
 			send = append(send, f)
 		}
 	}
-	if err := c.checkCount(len(send) + len(p.gone)); err != nil {
+	if err := c.checkCount(len(send) + len(p.toDelete)); err != nil {
 		return err
 	}
-	if err := checkQuota(p.library, send, p.gone); err != nil {
+	if err := checkQuota(p.library, send, p.toDelete); err != nil {
 		return err
 	}
 	dry := c.cli.Bool("dry-run")
-	if len(p.gone) > 0 && !dry {
-		if err := c.confirm("delete %s from %s that %s does not contain, such as %s", plural(len(p.gone), "file"), p.there.place, c.arg(0), p.gone[0].Path); err != nil {
+	if len(p.toDelete) > 0 && !dry {
+		if err := c.confirm("delete %s from %s that %s does not contain, such as %s", plural(len(p.toDelete), "file"), p.existing.location, c.arg(0), p.toDelete[0].Path); err != nil {
 			return err
 		}
 	}
 	parts := [][]*localFile{send}
 	if c.cli.Bool("in-parts") {
-		parts = partsOf(send)
+		parts = batchesOf(send)
 	}
 	for i, part := range parts {
 		if !dry {
@@ -325,7 +325,7 @@ func (c *call) putFiles(p putting) error {
 			}
 		}
 		if i == len(parts)-1 {
-			for _, f := range p.gone {
+			for _, f := range p.toDelete {
 				changes = append(changes, deletion(f))
 			}
 		}
@@ -336,8 +336,8 @@ func (c *call) putFiles(p putting) error {
 	return c.putResult(p, out)
 }
 
-// partsOf splits files into batches, so that an interruption loses at most one batch. It always returns at least one.
-func partsOf(files []*localFile) [][]*localFile {
+// batchesOf splits files into batches, so that an interruption loses at most one batch. It always returns at least one.
+func batchesOf(files []*localFile) [][]*localFile {
 	const most = 8 << 30 // bytes
 	var out [][]*localFile
 	var part []*localFile
@@ -353,7 +353,7 @@ func partsOf(files []*localFile) [][]*localFile {
 }
 
 // putResult prints what was uploaded, whether the directory and the library now match, and which files were skipped.
-func (c *call) putResult(p putting, out filesChanged) error {
+func (c *call) putResult(p uploadPlan, out changeResult) error {
 	var busy []string
 	for i := range p.files {
 		if f := &p.files[i]; f.busy != "" {
@@ -361,11 +361,11 @@ func (c *call) putResult(p putting, out filesChanged) error {
 			busy = append(busy, "\n  "+printable(f.name)+": "+f.busy)
 		}
 	}
-	out.Unchanged = len(p.files) + len(p.gone) - len(out.Changes) - len(out.Busy)
+	out.Unchanged = len(p.files) + len(p.toDelete) - len(out.Changes) - len(out.Busy)
 	if p.dir != "" && (out.Published != nil || len(out.Changes) == 0) {
-		now, err := c.findPresent(p.there.place)
+		now, err := c.findCurrent(p.existing.location)
 		if err != nil {
-			return fmt.Errorf("compare %s with %s after the upload: %w", p.there.place, p.dir, err)
+			return fmt.Errorf("compare %s with %s after the upload: %w", p.existing.location, p.dir, err)
 		}
 		out.Equal = p.equal(now)
 	}
@@ -375,8 +375,8 @@ func (c *call) putResult(p putting, out filesChanged) error {
 	return &failure{exitIncomplete, fmt.Errorf("%s skipped:%s", plural(len(busy), "file"), strings.Join(busy, "")), "run the command again when these files are no longer in use"}
 }
 
-// equalFiles is the result of comparing the contents of a local directory and a library folder.
-type equalFiles struct {
+// comparison is the result of comparing the contents of a local directory and a library folder.
+type comparison struct {
 	Place  string `json:"place"` // LIBRARY or LIBRARY/PATH
 	Dir    string `json:"dir"`
 	Files  int    `json:"files"` // files that are identical in both
@@ -386,21 +386,21 @@ type equalFiles struct {
 }
 
 // equal compares the local files, as they were read, with the library's current files.
-func (p putting) equal(now found) *equalFiles {
-	e := equalFiles{Place: p.there.String(), Dir: p.dir}
-	there := now.byPath()
+func (p uploadPlan) equal(now selection) *comparison {
+	e := comparison{Place: p.existing.String(), Dir: p.dir}
+	existing := now.byPath()
 	for i := range p.files {
 		f := &p.files[i]
 		folded := fsm.FoldPath(f.path)
-		if is := there[folded]; is != nil && f.busy == "" && is.Content == f.sent.Content {
+		if is := existing[folded]; is != nil && f.busy == "" && is.Content == f.sent.Content {
 			e.Files++
 			e.Bytes += is.Size
 		} else {
 			e.Differ++
 		}
-		delete(there, folded)
+		delete(existing, folded)
 	}
-	for _, f := range there {
+	for _, f := range existing {
 		if !ignores(p.library, f.Path) && !isDirectory(*f) {
 			e.Others++
 		}
@@ -408,8 +408,8 @@ func (p putting) equal(now found) *equalFiles {
 	return &e
 }
 
-// equalFiles prints whether the library now matches the directory.
-func (o *printer) equalFiles(e *equalFiles) {
+// comparison prints whether the library now matches the directory.
+func (o *printer) comparison(e *comparison) {
 	size := plural(e.Files, "file") + ", " + bytesText(uint64(e.Bytes))
 	if e.Differ+e.Others == 0 {
 		o.line("%s has the same %s, as %s", e.Place, size, e.Dir)
@@ -425,14 +425,14 @@ func (o *printer) equalFiles(e *equalFiles) {
 }
 
 // checkQuota returns an error if the upload would exceed the library's quota. It runs before anything is sent.
-func checkQuota(l api.Library, send []*localFile, gone []api.File) error {
+func checkQuota(l api.Library, send []*localFile, toDelete []api.File) error {
 	after := l.Bytes
 	for _, f := range send {
 		if after += f.info.Size(); f.old != nil {
 			after -= f.old.Size
 		}
 	}
-	for _, f := range gone {
+	for _, f := range toDelete {
 		after -= f.Size
 	}
 	if l.Quota == 0 || after <= l.Quota || after <= l.Bytes {
@@ -451,16 +451,16 @@ func (f *localFile) executable() bool {
 
 func (f *localFile) change() fileChange {
 	changed := f.info.ModTime()
-	out := fileChange{Does: doesAdd, Path: f.path, Size: f.info.Size()}
+	out := fileChange{Does: changeAdd, Path: f.path, Size: f.info.Size()}
 	if f.old != nil {
-		out.Does = doesReplace
+		out.Does = changeReplace
 	}
 	out.changes = []api.FileChange{{Path: f.path, Content: f.sent.Content, Size: f.sent.Size, Executable: f.executable(), Changed: &changed}}
 	return out
 }
 
-// busyNow returns the reason for skipping a file of a directory after err, or "" if err should end the command.
-func (p putting) busyNow(err error) string {
+// skipReason returns the reason for skipping a file of a directory after err, or "" if err should end the command.
+func (p uploadPlan) skipReason(err error) string {
 	sharing, locked := syscall.Errno(32), syscall.Errno(33) // Windows error codes
 	switch {
 	case p.dir == "", errors.Is(err, api.ErrUnreachable): // errors from the API socket can look like file errors
@@ -485,10 +485,10 @@ func unchanged(before, now fs.FileInfo) bool {
 }
 
 // compare marks the local files that are identical to the library's. It reads a file only if the sizes match.
-func (c *call) compare(p putting) error {
+func (c *call) compare(p uploadPlan) error {
 	var equal []*localFile
 	var bytes int64
-	old := p.there.byPath()
+	old := p.existing.byPath()
 	for i := range p.files {
 		f := &p.files[i]
 		if f.old = old[fsm.FoldPath(f.path)]; f.old == nil {
@@ -506,7 +506,7 @@ func (c *call) compare(p putting) error {
 		f := *at
 		id, err := c.sum(f.name, m)
 		if err != nil {
-			f.busy = p.busyNow(err)
+			f.busy = p.skipReason(err)
 			if f.busy != "" {
 				return nil
 			}
@@ -526,18 +526,18 @@ func (c *call) sum(name string, m *meter) (string, error) {
 		return "", unreadable(err)
 	}
 	defer f.Close()
-	id, _, err := content.Sum(&interruptedReader{c.ctx, metered{f, m}})
+	id, _, err := content.Sum(&contextReader{c.ctx, metered{f, m}})
 	return id.String(), err
 }
 
-// interruptedReader is a reader that fails once its context is canceled.
-type interruptedReader struct {
+// contextReader is a reader that fails once its context is canceled.
+type contextReader struct {
 	ctx context.Context
 	io.Reader
 }
 
 // Read implements io.Reader.
-func (r *interruptedReader) Read(b []byte) (int, error) {
+func (r *contextReader) Read(b []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -545,7 +545,7 @@ func (r *interruptedReader) Read(b []byte) (int, error) {
 }
 
 // send uploads files in parallel, largest first.
-func (c *call) send(p putting, files []*localFile) error {
+func (c *call) send(p uploadPlan, files []*localFile) error {
 	var all []*localFile
 	var bytes int64
 	for _, f := range files {
@@ -560,11 +560,11 @@ func (c *call) send(p putting, files []*localFile) error {
 	return inParallel(c.ctx, api.MaxTransfers, all, func(ctx context.Context, at **localFile) error {
 		defer m.add(1, 0)
 		f := *at
-		err := c.sendFile(ctx, p.there.library, f, m)
+		err := c.sendFile(ctx, p.existing.library, f, m)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if f.busy = p.busyNow(err); f.busy != "" {
+		if f.busy = p.skipReason(err); f.busy != "" {
 			return nil
 		}
 		return err
@@ -580,7 +580,7 @@ func (c *call) sendFile(ctx context.Context, library string, f *localFile, m *me
 	if f.info, err = file.Stat(); err != nil { // it may have changed since it was found
 		return unreadable(err)
 	}
-	body := &sentFile{File: file, m: m}
+	body := &meteredFile{File: file, m: m}
 	f.sent, err = c.api.Upload(ctx, library, body, f.info.Size())
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -594,8 +594,8 @@ func (c *call) sendFile(ctx context.Context, library string, f *localFile, m *me
 	return err
 }
 
-// sentFile reports the bytes read from a file to a meter. It can be rewound and read again.
-type sentFile struct {
+// meteredFile reports the bytes read from a file to a meter. It can be rewound and read again.
+type meteredFile struct {
 	*os.File
 	m      *meter
 	n      int64
@@ -603,7 +603,7 @@ type sentFile struct {
 }
 
 // Read implements io.Reader.
-func (f *sentFile) Read(b []byte) (int, error) {
+func (f *meteredFile) Read(b []byte) (int, error) {
 	n, err := f.File.Read(b)
 	if err != nil && !errors.Is(err, io.EOF) {
 		f.failed.Store(&err)
@@ -614,10 +614,10 @@ func (f *sentFile) Read(b []byte) (int, error) {
 }
 
 // WriteTo overrides os.File.WriteTo, which would bypass the meter.
-func (f *sentFile) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, struct{ io.Reader }{f}) }
+func (f *meteredFile) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, struct{ io.Reader }{f}) }
 
 // Seek implements io.Seeker.
-func (f *sentFile) Seek(offset int64, whence int) (int64, error) {
+func (f *meteredFile) Seek(offset int64, whence int) (int64, error) {
 	f.m.add(0, -f.n)
 	f.n = 0
 	return f.File.Seek(offset, whence)

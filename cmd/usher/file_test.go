@@ -287,10 +287,10 @@ func TestBusyNow(t *testing.T) {
 		{in(syscall.EIO), false},
 		{fmt.Errorf("%w: %w", api.ErrUnreachable, fs.ErrNotExist), false}, // the missing file is the agent's socket
 	} {
-		if why := (putting{dir: "share"}).busyNow(tt.err); (why != "") != tt.busy {
+		if why := (uploadPlan{dir: "share"}).skipReason(tt.err); (why != "") != tt.busy {
 			t.Errorf("%v: %q", tt.err, why)
 		}
-		if why := (putting{}).busyNow(tt.err); why != "" {
+		if why := (uploadPlan{}).skipReason(tt.err); why != "" {
 			t.Errorf("a single file, %v: %q", tt.err, why)
 		}
 	}
@@ -337,7 +337,7 @@ func TestPartsOf(t *testing.T) {
 			files = append(files, &localFile{info: sized{size: n << 30}})
 		}
 		var got []int
-		for _, part := range partsOf(files) {
+		for _, part := range batchesOf(files) {
 			got = append(got, len(part))
 		}
 		if diff := cmp.Diff(tt.want, got); diff != "" {
@@ -454,7 +454,7 @@ func TestQuotaIsCheckedFirst(t *testing.T) {
 }
 
 func TestParsePlace(t *testing.T) {
-	tests := map[string]place{
+	tests := map[string]location{
 		"documents":            {library: "documents"},
 		"documents/":           {library: "documents", into: true},
 		"documents/a/b.csv":    {library: "documents", path: "a/b.csv"},
@@ -462,12 +462,12 @@ func TestParsePlace(t *testing.T) {
 		"documents/u\u0308ber": {library: "documents", path: "über"},
 	}
 	for text, want := range tests {
-		if got, err := parsePlace(text); err != nil || got != want {
+		if got, err := parseLocation(text); err != nil || got != want {
 			t.Errorf("%s: %+v, %v", text, got, err)
 		}
 	}
 	for _, text := range []string{"", "/a", "documents//a", "documents/../a", "documents/.usher/x"} {
-		if got, err := parsePlace(text); err == nil {
+		if got, err := parseLocation(text); err == nil {
 			t.Errorf("%q: %+v", text, got)
 		}
 	}
@@ -510,7 +510,7 @@ func TestSpelledThere(t *testing.T) {
 	for rel, want := range map[string]string{
 		"März/über.qvw": old, "März/neu.qvw": filepath.Join(dir, "Ma\u0308rz", "neu.qvw"), "März 2/ö": filepath.Join(dir, "März 2", "ö"),
 	} {
-		if got := spelledThere(dir, filepath.FromSlash(rel)); got != want {
+		if got := pathOnDisk(dir, filepath.FromSlash(rel)); got != want {
 			t.Errorf("%s: %q, want %q", rel, got, want)
 		}
 	}

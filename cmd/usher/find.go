@@ -8,8 +8,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// findFlags returns --search and --sort for a list command. If states is not empty, it adds --state with those values.
-func findFlags(columns, states string) []cli.Flag {
+// searchFlags returns --search and --sort for a list command. If states is not empty, it adds --state with those values.
+func searchFlags(columns, states string) []cli.Flag {
 	flags := []cli.Flag{
 		stringFlag("search", "TEXT", "only items that contain all of these words, ignoring case"),
 		stringFlag("sort", "COLUMN", "sort by "+columns+"; --sort=-COLUMN sorts in descending order"),
@@ -20,9 +20,9 @@ func findFlags(columns, states string) []cli.Flag {
 	return flags
 }
 
-// withFind applies --search, --sort and --state to a lister. Unset flags add nothing to the request, so older agents still accept
+// withSearch applies --search, --sort and --state to a lister. Unset flags add nothing to the request, so older agents still accept
 // it.
-func withFind[T any](c *call, list lister[T]) lister[T] {
+func withSearch[T any](c *call, list lister[T]) lister[T] {
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
 		return list(ctx, append(opts[:len(opts):len(opts)], api.Search(c.cli.String("search")), api.Sort(c.cli.String("sort")), api.InState(c.cli.String("state")))...)
 	}

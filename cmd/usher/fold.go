@@ -8,14 +8,14 @@ import (
 // readableWidth is the width for tables with long text when the terminal's width is unknown.
 const readableWidth = 120
 
-// below fills an unused cell in a continuation line of a wrapped row. An empty string would be printed as "-".
-const below = " "
+// blankCell fills an unused cell in a continuation line of a wrapped row. An empty string would be printed as "-".
+const blankCell = " "
 
-// folded wraps a table's cells at spaces and commas so that the table fits in width, if possible. It narrows the widest wrappable
+// wrapTable wraps a table's cells at spaces and commas so that the table fits in width, if possible. It narrows the widest wrappable
 // column first, and returns several lines for each wrapped row. Words are never split, because users copy them.
-func folded(head []string, rows [][]string, width int) [][]string {
+func wrapTable(head []string, rows [][]string, width int) [][]string {
 	columns, least := columnWidths(head, rows)
-	for total(columns) > width {
+	for tableWidth(columns) > width {
 		widest := -1
 		for i, w := range columns {
 			if w > least[i] && (widest < 0 || w > columns[widest]) {
@@ -29,7 +29,7 @@ func folded(head []string, rows [][]string, width int) [][]string {
 	}
 	var out [][]string
 	for _, row := range rows {
-		out = append(out, foldRow(row, columns)...)
+		out = append(out, wrapRow(row, columns)...)
 	}
 	return out
 }
@@ -40,7 +40,7 @@ func columnWidths(head []string, rows [][]string) (whole, least []int) {
 	for _, row := range append([][]string{head}, rows...) {
 		for i, cell := range row {
 			whole[i] = max(whole[i], utf8.RuneCountInString(cell))
-			for _, part := range parts(cell) {
+			for _, part := range breakableParts(cell) {
 				least[i] = max(least[i], utf8.RuneCountInString(strings.TrimSpace(part)))
 			}
 		}
@@ -48,8 +48,8 @@ func columnWidths(head []string, rows [][]string) (whole, least []int) {
 	return whole, least
 }
 
-// total is the width of a table with two spaces between its columns.
-func total(columns []int) int {
+// tableWidth is the width of a table with two spaces between its columns.
+func tableWidth(columns []int) int {
 	sum := 2 * (len(columns) - 1)
 	for _, w := range columns {
 		sum += w
@@ -57,14 +57,14 @@ func total(columns []int) int {
 	return sum
 }
 
-func foldRow(row []string, columns []int) [][]string {
+func wrapRow(row []string, columns []int) [][]string {
 	var lines [][]string
 	for i, cell := range row {
-		for n, part := range foldText(cell, columns[i]) {
+		for n, part := range wrapCell(cell, columns[i]) {
 			if n == len(lines) {
 				lines = append(lines, make([]string, len(row)))
 				for j := range row {
-					lines[n][j] = below
+					lines[n][j] = blankCell
 				}
 			}
 			lines[n][i] = part
@@ -73,14 +73,14 @@ func foldRow(row []string, columns []int) [][]string {
 	return lines
 }
 
-// foldText wraps text to width. It returns at least one line.
-func foldText(text string, width int) []string {
+// wrapCell wraps text to width. It returns at least one line.
+func wrapCell(text string, width int) []string {
 	if utf8.RuneCountInString(text) <= width {
 		return []string{text}
 	}
 	var lines []string
 	line := ""
-	for _, part := range parts(text) {
+	for _, part := range breakableParts(text) {
 		if line != "" && utf8.RuneCountInString(line+strings.TrimSpace(part)) > width {
 			lines, line = append(lines, strings.TrimSpace(line)), ""
 		}
@@ -89,8 +89,8 @@ func foldText(text string, width int) []string {
 	return append(lines, strings.TrimSpace(line))
 }
 
-// parts splits text after each space and comma, which is where it may be wrapped.
-func parts(text string) []string {
+// breakableParts splits text after each space and comma, which is where it may be wrapped.
+func breakableParts(text string) []string {
 	var out []string
 	for text != "" {
 		end := strings.IndexAny(text, " ,") + 1

@@ -58,7 +58,7 @@ func TestFoldText(t *testing.T) {
 		{"a, b, c", 5, "a, b,|c"},
 		{"https://bi.example.com/", 5, "https://bi.example.com/"},
 	} {
-		if got := strings.Join(foldText(tt.text, tt.width), "|"); got != tt.want {
+		if got := strings.Join(wrapCell(tt.text, tt.width), "|"); got != tt.want {
 			t.Errorf("%q in %d columns: %q, want %q", tt.text, tt.width, got, tt.want)
 		}
 	}

@@ -37,7 +37,7 @@ func (p *program) grantCommand() *cli.Command {
 				Name: "list", Usage: "list the grants",
 				Description: "--search also finds the grants that match a document name:\n  usher grant list --search Finance2026\n" +
 					"  usher grant list --search group:finance",
-				Flags: findFlags("name or application", ""), Action: p.action(exactly(0), (*call).grantList),
+				Flags: searchFlags("name or application", ""), Action: p.action(exactly(0), (*call).grantList),
 			},
 			{Name: "show", Usage: "show one grant", ArgsUsage: "NAME", Action: p.action(exactly(1), (*call).grantShow)},
 			{
@@ -153,7 +153,7 @@ func closedText(names []string) string {
 }
 
 func (c *call) grantList() error {
-	return printList(c, withFind(c, c.api.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"}, func(g api.Grant) []string {
+	return printList(c, withSearch(c, c.api.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"}, func(g api.Grant) []string {
 		return []string{g.Name, g.Application, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")}
 	})
 }

@@ -113,9 +113,9 @@ func refusingAddress(t *testing.T) string {
 // fakeAPI responds to admin API requests from a table.
 type fakeAPI struct {
 	*httptest.Server
-	mu      sync.Mutex
-	answers map[string]func(*http.Request) answer // by "METHOD /path"
-	asked   strings.Builder
+	mu       sync.Mutex
+	answers  map[string]func(*http.Request) answer // by "METHOD /path"
+	received strings.Builder
 }
 
 type answer struct {
@@ -149,14 +149,14 @@ func (a *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
-	fmt.Fprintf(&a.asked, "%s %s", r.Method, r.URL.RequestURI())
+	fmt.Fprintf(&a.received, "%s %s", r.Method, r.URL.RequestURI())
 	if m := r.Header.Get("If-None-Match"); m != "" {
-		fmt.Fprintf(&a.asked, " If-None-Match: %s", m)
+		fmt.Fprintf(&a.received, " If-None-Match: %s", m)
 	}
 	if len(body) > 0 {
-		fmt.Fprintf(&a.asked, " %s", body)
+		fmt.Fprintf(&a.received, " %s", body)
 	}
-	a.asked.WriteByte('\n')
+	a.received.WriteByte('\n')
 	find, ok := a.answers[r.Method+" "+r.URL.Path]
 	as := refused(404, "not_found", "there is no such thing", "")
 	if ok {
@@ -182,8 +182,8 @@ func (a *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (a *fakeAPI) requests() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s := a.asked.String()
-	a.asked.Reset()
+	s := a.received.String()
+	a.received.Reset()
 	return s
 }
 

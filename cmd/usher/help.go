@@ -17,7 +17,7 @@ const helpWidth = 96
 
 // helpText returns the help for the command at path, or for usher itself if path is empty.
 func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) string {
-	h := &helper{}
+	h := &helpWriter{}
 	if len(path) == 0 {
 		h.line(about)
 		h.section("Usage")
@@ -85,12 +85,12 @@ func exitCodes() [][2]string {
 	}
 }
 
-type helper struct{ b strings.Builder }
+type helpWriter struct{ b strings.Builder }
 
-func (h *helper) line(s string)    { h.b.WriteString(s + "\n") }
-func (h *helper) section(s string) { h.b.WriteString("\n" + s + ":\n") }
+func (h *helpWriter) line(s string)    { h.b.WriteString(s + "\n") }
+func (h *helpWriter) section(s string) { h.b.WriteString("\n" + s + ":\n") }
 
-func (h *helper) commands(all []*cli.Command) {
+func (h *helpWriter) commands(all []*cli.Command) {
 	var rows [][2]string
 	for _, c := range visible(all) {
 		rows = append(rows, [2]string{c.Name, c.Usage})
@@ -98,7 +98,7 @@ func (h *helper) commands(all []*cli.Command) {
 	h.columns(rows)
 }
 
-func (h *helper) flags(all []cli.Flag) {
+func (h *helpWriter) flags(all []cli.Flag) {
 	var rows [][2]string
 	for _, f := range visibleFlags(all) {
 		name, help := flagHelp(f)
@@ -107,7 +107,7 @@ func (h *helper) flags(all []cli.Flag) {
 	h.columns(rows)
 }
 
-func (h *helper) columns(rows [][2]string) {
+func (h *helpWriter) columns(rows [][2]string) {
 	width := 0
 	for _, r := range rows {
 		width = max(width, len(r[0]))

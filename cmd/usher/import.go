@@ -36,8 +36,8 @@ func (p *program) importCommand() *cli.Command {
 	}
 }
 
-// importAnswer is what import prints as JSON.
-type importAnswer struct {
+// qlikViewResult is what import prints as JSON.
+type qlikViewResult struct {
 	File    string             `json:"file"`
 	DryRun  bool               `json:"dry_run"` // nothing was changed
 	Changes []qlikview.Change  `json:"changes"`
@@ -69,7 +69,7 @@ func (c *call) importQlikView() error {
 		return err
 	}
 	plan := from.Plan(now)
-	out := importAnswer{
+	out := qlikViewResult{
 		File: file, DryRun: c.cli.Bool("dry-run"), Shares: shares,
 		Changes: append([]qlikview.Change{}, plan.Changes...), Missing: append([]qlikview.Missing{}, plan.Missing...), Left: append([]qlikview.Left{}, plan.Left...),
 	}
@@ -206,7 +206,7 @@ func (c *call) importChange(ctx context.Context, ch qlikview.Change) error {
 }
 
 // importResult prints what was changed, or would be.
-func (o *printer) importResult(a importAnswer) {
+func (o *printer) importResult(a qlikViewResult) {
 	switch {
 	case len(a.Changes) == 0:
 		o.line("nothing is left to change")

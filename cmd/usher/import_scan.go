@@ -17,8 +17,8 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qlikview"
 )
 
-// scripts returns the extensions of the files that are scanned for share paths: load scripts, reload logs and configuration files.
-func scripts() []string {
+// scriptExtensions returns the extensions of the files that are scanned for share paths: load scripts, reload logs and configuration files.
+func scriptExtensions() []string {
 	return []string{".qvs", ".txt", ".log", ".ini", ".xml", ".config", ".bat", ".cmd", ".ps1", ".vbs"}
 }
 
@@ -32,7 +32,7 @@ func (c *call) scanShares(names []string) ([]qlikview.Share, error) {
 				return unreadable(err)
 			case c.ctx.Err() != nil:
 				return c.ctx.Err()
-			case file != name && (!d.Type().IsRegular() || !slices.Contains(scripts(), strings.ToLower(filepath.Ext(file)))):
+			case file != name && (!d.Type().IsRegular() || !slices.Contains(scriptExtensions(), strings.ToLower(filepath.Ext(file)))):
 				return nil
 			case d.IsDir():
 				return nil

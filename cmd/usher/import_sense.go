@@ -28,8 +28,8 @@ func (p *program) importSenseCommand() *cli.Command {
 
 const maxImportFiles = 100
 
-// senseAnswer is what import qliksense prints as JSON.
-type senseAnswer struct {
+// senseResult is what import qliksense prints as JSON.
+type senseResult struct {
 	DryRun  bool               `json:"dry_run"` // nothing was changed
 	Changes []qliksense.Change `json:"changes"`
 	Left    []qliksense.Left   `json:"left"` // items that need manual work or review
@@ -55,7 +55,7 @@ func (c *call) importSense() error {
 	}
 	now.Domain = domain
 	plan := export.Plan(now)
-	out := senseAnswer{DryRun: !c.cli.Bool("yes"), Changes: append([]qliksense.Change{}, plan.Changes...), Left: append([]qliksense.Left{}, plan.Left...)}
+	out := senseResult{DryRun: !c.cli.Bool("yes"), Changes: append([]qliksense.Change{}, plan.Changes...), Left: append([]qliksense.Left{}, plan.Left...)}
 	if !out.DryRun {
 		for i, ch := range out.Changes {
 			if _, err := callGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
@@ -65,7 +65,7 @@ func (c *call) importSense() error {
 			}
 		}
 	}
-	return c.emit(c.cli, out, func(o *printer) { o.senseResult(out) })
+	return c.emit(c.cli, out, func(o *printer) { o.printSenseResult(out) })
 }
 
 func addSenseFile(export *qliksense.Export, path string) error {
@@ -137,7 +137,7 @@ func (c *call) senseChange(ctx context.Context, ch qliksense.Change, widen api.O
 	return err
 }
 
-func (o *printer) senseResult(a senseAnswer) {
+func (o *printer) printSenseResult(a senseResult) {
 	if len(a.Changes) == 0 {
 		o.line("nothing is left to change")
 	} else {

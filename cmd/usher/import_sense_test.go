@@ -38,17 +38,17 @@ func TestImportSenseGolden(t *testing.T) {
 			}
 			tt.fill(a)
 			args := append([]string{"import", "qliksense"}, tt.args...)
-			people := runCommand(t, f, a, args...)
+			asText := runCommand(t, f, a, args...)
 			programs := runCommand(t, f, a, append(args, "--output", "json")...)
 			if out := f.out.String(); out != "" && !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
 			// the request must contain the secret, which the cluster encrypts
-			shown := strings.ReplaceAll(people+programs, `"secret":"canary"`, `"secret":"..."`)
+			shown := strings.ReplaceAll(asText+programs, `"secret":"canary"`, `"secret":"..."`)
 			if strings.Contains(shown, "canary") {
 				t.Error("a secret is shown")
 			}
-			golden(t, filepath.Join("import", "sense-"+tt.name+".txt"), strings.ReplaceAll(people+"\n"+programs, "canary", "..."))
+			golden(t, filepath.Join("import", "sense-"+tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, "canary", "..."))
 		})
 	}
 }

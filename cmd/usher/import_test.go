@@ -57,15 +57,15 @@ func TestImportGolden(t *testing.T) {
 			importable(api)
 			tt.fill(api)
 			args := append([]string{"import", "qlikview"}, tt.args...)
-			people := runCommand(t, f, api, args...)
+			asText := runCommand(t, f, api, args...)
 			programs := runCommand(t, f, api, append(args, "--output", "json")...)
 			if out := f.out.String(); out != "" && !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			if strings.Contains(people+programs, "canary") {
+			if strings.Contains(asText+programs, "canary") {
 				t.Error("a user's name or password is shown")
 			}
-			golden(t, filepath.Join("import", tt.name+".txt"), people+"\n"+programs)
+			golden(t, filepath.Join("import", tt.name+".txt"), asText+"\n"+programs)
 		})
 	}
 }

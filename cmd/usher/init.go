@@ -34,8 +34,8 @@ func (p *program) initCommand() *cli.Command {
 	}
 }
 
-// initAnswer is what init prints as JSON.
-type initAnswer struct {
+// initResult is what init prints as JSON.
+type initResult struct {
 	ClusterID      string    `json:"cluster_id"`
 	ClusterName    string    `json:"cluster_name"`
 	NodeID         string    `json:"node_id"`
@@ -83,13 +83,13 @@ func (p *program) printNewCluster(c *cli.Context, cfg config.Config, r setup.Ini
 	if err != nil {
 		fmt.Fprintf(p.stderr, "usher: the admin token could not be saved, so write it down now: %v\n", err)
 	}
-	answer := initAnswer{
+	answer := initResult{
 		ClusterID: r.ClusterID, ClusterName: r.ClusterName, NodeID: string(r.NodeID), NodeName: r.NodeName, ClusterAddr: r.Advertise,
 		DataDir: r.DataDir, AdminToken: r.AdminToken, AdminTokenFile: file, JoinToken: r.JoinToken, JoinUses: r.JoinUses,
 		JoinExpires: r.JoinExpires, RecoveryKey: r.RecoveryKey, Libraries: r.Libraries, ConsoleLink: r.ConsoleLink,
 		JoinCommand: joinLine(r.JoinToken, []string{r.Advertise}, p.isService(c)), HeldTasks: r.Held,
 	}
-	err = p.emit(c, answer, func(o *printer) { o.initAnswer(p, c, answer) })
+	err = p.emit(c, answer, func(o *printer) { o.initResult(p, c, answer) })
 	if err == nil || r.RecoveryKey == "" {
 		return err
 	}
@@ -100,7 +100,7 @@ func (p *program) printNewCluster(c *cli.Context, cfg config.Config, r setup.Ini
 	return failed("run the command again with a writable standard output", "no cluster was created, because its recovery key could not be printed: %w", err)
 }
 
-func (o *printer) initAnswer(p *program, c *cli.Context, a initAnswer) {
+func (o *printer) initResult(p *program, c *cli.Context, a initResult) {
 	o.facts(
 		"cluster", a.ClusterName+" ("+a.ClusterID+")",
 		"node", a.NodeName+" ("+a.NodeID+")",
@@ -118,7 +118,7 @@ func (o *printer) initAnswer(p *program, c *cli.Context, a initAnswer) {
 	if a.RecoveryKey == "" { // the cluster was restored from a snapshot
 		o.line("\nThe recovery key is unchanged, and also decrypts this cluster's snapshots.")
 		if len(a.Libraries) > 0 {
-			o.lackBytes(a.Libraries)
+			o.librariesToRestore(a.Libraries)
 		}
 		o.heldTasks(a.HeldTasks)
 		return
@@ -127,8 +127,8 @@ func (o *printer) initAnswer(p *program, c *cli.Context, a initAnswer) {
 	o.line("\nnext: store the recovery key in a safe place outside these machines")
 }
 
-// lackBytes lists the libraries whose file contents may have to be restored from a separate backup.
-func (o *printer) lackBytes(all []setup.Library) {
+// librariesToRestore lists the libraries whose file contents may have to be restored from a separate backup.
+func (o *printer) librariesToRestore(all []setup.Library) {
 	o.line("\nThe snapshot lists the files of these libraries, but does not include their contents:\n")
 	var rows [][]string
 	for _, l := range all {

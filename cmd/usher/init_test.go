@@ -159,7 +159,7 @@ func TestJoin(t *testing.T) {
 	f := newFixture(t)
 	f.stdin = strings.NewReader("ushj_secret\n")
 	code, out, err := f.do("join", "10.0.0.1", "10.0.0.2:9", "--join-token-file", "-", "--output", "json")
-	var a joinAnswer
+	var a joinResult
 	if code != 0 || json.Unmarshal([]byte(out), &a) != nil || a.ClusterName != "prod" {
 		t.Fatalf("exit %d: %s%s", code, out, err)
 	}

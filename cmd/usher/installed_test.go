@@ -70,8 +70,8 @@ func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 				} else if got := f.machine.cfg.Node.Name; got != named.want {
 					t.Errorf("worked on the node %q, want %q: %s", got, named.want, err)
 				}
-				if said := strings.Contains(err, f.defaultConfig); said != (named.want == "installed") {
-					t.Errorf("said which file: %v\n%s", said, err)
+				if messages := strings.Contains(err, f.defaultConfig); messages != (named.want == "installed") {
+					t.Errorf("said which file: %v\n%s", messages, err)
 				}
 			})
 		}

@@ -39,7 +39,7 @@ func runAsNobody(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), "TMPDIR=/tmp") // root's temporary directory may be inaccessible too
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
-	if said, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(said), "--- PASS: "+t.Name()) {
-		t.Errorf("as another user: %v\n%s", err, said)
+	if messages, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(messages), "--- PASS: "+t.Name()) {
+		t.Errorf("as another user: %v\n%s", err, messages)
 	}
 }

@@ -21,8 +21,8 @@ func (p *program) joinCommand() *cli.Command {
 	}
 }
 
-// joinAnswer is what join prints as JSON.
-type joinAnswer struct {
+// joinResult is what join prints as JSON.
+type joinResult struct {
 	ClusterID   string   `json:"cluster_id"`
 	ClusterName string   `json:"cluster_name"`
 	NodeName    string   `json:"node_name"`
@@ -59,7 +59,7 @@ func (p *program) joinRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	out := joinAnswer{ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts, Warnings: a.Warnings}
+	out := joinResult{ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts, Warnings: a.Warnings}
 	return p.emit(c, out, func(o *printer) {
 		o.line("%s is a node of %s", a.NodeName, a.ClusterName)
 		for _, w := range a.Warnings {
@@ -70,14 +70,14 @@ func (p *program) joinRun(c *cli.Context) error {
 }
 
 // join reads the join token and joins the cluster.
-func (p *program) join(ctx context.Context, cfg config.Config, say func(string)) (pki.JoinAnswer, error) {
+func (p *program) join(ctx context.Context, cfg config.Config, report func(string)) (pki.JoinAnswer, error) {
 	ctx, cancel := p.untilSignal(ctx)
 	defer cancel()
 	token, err := p.joinToken(ctx, cfg)
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
-	return p.machine.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: p.now, Progress: say})
+	return p.machine.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: p.now, Progress: report})
 }
 
 func (p *program) joinToken(ctx context.Context, cfg config.Config) (string, error) {

@@ -14,8 +14,8 @@ import (
 // duration in whole seconds, and may change at any time.
 const labClockVariable = "USHER_LAB_CLOCK"
 
-// labClockLook is how often the offset file is read.
-const labClockLook = 100 * time.Millisecond
+// labClockInterval is how often the offset file is read.
+const labClockInterval = 100 * time.Millisecond
 
 // wallClock returns this machine's clock, shifted by the offset that a lab test has set.
 func wallClock(env func(string) (string, bool)) func() time.Time {
@@ -30,9 +30,9 @@ func wallClock(env func(string) (string, bool)) func() time.Time {
 type labClock struct {
 	file string
 
-	mu     sync.Mutex
-	looked time.Time
-	ahead  time.Duration
+	mu       sync.Mutex
+	lastRead time.Time
+	ahead    time.Duration
 }
 
 func (c *labClock) now() time.Time {
@@ -44,10 +44,10 @@ func (c *labClock) now() time.Time {
 func (c *labClock) offset(now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.looked.IsZero() && now.Sub(c.looked) < labClockLook {
+	if !c.lastRead.IsZero() && now.Sub(c.lastRead) < labClockInterval {
 		return c.ahead
 	}
-	c.looked = now
+	c.lastRead = now
 	if text, err := os.ReadFile(c.file); err == nil {
 		if d, err := time.ParseDuration(strings.TrimSpace(string(text))); err == nil {
 			c.ahead = d.Truncate(time.Second)

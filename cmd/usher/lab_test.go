@@ -37,7 +37,7 @@ func TestLabClockFollowsItsFile(t *testing.T) {
 		if err := os.WriteFile(file, []byte(step.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := c.offset(start.Add(time.Duration(i) * labClockLook)); got != step.want {
+		if got := c.offset(start.Add(time.Duration(i) * labClockInterval)); got != step.want {
 			t.Errorf("%q: %s, want %s", step.text, got, step.want)
 		}
 	}

@@ -22,12 +22,12 @@ func (p *program) leaveCommand() *cli.Command {
 			boolFlag("force", "leave even if the cluster would lose its quorum"),
 			yesFlag(),
 		}, configFlags("data-dir")...),
-		Action: p.actionHere(exactly(0), (*call).leave),
+		Action: p.localAction(exactly(0), (*call).leave),
 	}
 }
 
-// leaveAnswer is what leave prints as JSON.
-type leaveAnswer struct {
+// leaveResult is what leave prints as JSON.
+type leaveResult struct {
 	NodeID   string `json:"node_id,omitempty"`
 	NodeName string `json:"node_name,omitempty"`
 	Removed  bool   `json:"removed"` // this command removed the node from the cluster
@@ -55,7 +55,7 @@ func (c *call) leave() error {
 		}
 		what = " and remove its files in " + cfg.DataDir
 	}
-	if err := c.confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what, c.signInsEnd()); err != nil {
+	if err := c.confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what, c.signOutWarning()); err != nil {
 		return err
 	}
 	_, err = callAPI(c, func(ctx context.Context) (struct{}, error) {
@@ -64,7 +64,7 @@ func (c *call) leave() error {
 	if err != nil && !isCode(err, api.CodeRemoved) {
 		return err
 	}
-	out := leaveAnswer{NodeID: string(s.Node.ID), NodeName: s.Node.Name, Removed: true}
+	out := leaveResult{NodeID: string(s.Node.ID), NodeName: s.Node.Name, Removed: true}
 	if purge {
 		if err := c.purge(cfg); err != nil {
 			return err
@@ -90,11 +90,11 @@ func (c *call) purgeOnly(cfg config.Config) error {
 	if err := c.purge(cfg); err != nil {
 		return err
 	}
-	out := leaveAnswer{Purged: cfg.DataDir}
+	out := leaveResult{Purged: cfg.DataDir}
 	return c.emit(c.cli, out, func(o *printer) { o.purged(out) })
 }
 
-func (o *printer) purged(a leaveAnswer) {
+func (o *printer) purged(a leaveResult) {
 	if a.Purged != "" {
 		o.line("removed the node's files from %s", a.Purged)
 	}

@@ -49,7 +49,7 @@ func (p *program) libraryCommand() *cli.Command {
 					"aside.\n" +
 					"If half of the files disappear from a writable folder, the library keeps them until you confirm the " +
 					"deletion with this command, or restore them with --put-back.",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "put-back", Usage: "restore the files that disappeared, instead of deleting them from the library"}, yesFlag()}, Action: p.actionHere(exactly(1), (*call).libraryConfirm),
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "put-back", Usage: "restore the files that disappeared, instead of deleting them from the library"}, yesFlag()}, Action: p.localAction(exactly(1), (*call).libraryConfirm),
 			},
 			{
 				Name: "clean", Usage: "delete past versions of files to free disk space", ArgsUsage: "NAME",
@@ -150,18 +150,18 @@ func (c *call) libraryAdd() error {
 		return err
 	}
 	return c.emit(c.cli, l, func(o *printer) {
-		o.carriers(c.program, l)
+		o.replicas(c.program, l)
 		switch {
 		case slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool { return n.Folder != "" }):
-			o.line("\nadd files with usher file put FILE %s/%s", name, orFolder(l))
+			o.line("\nadd files with usher file put FILE %s/%s", name, folderHint(l))
 		case len(l.Carriers) > 0:
 			o.line("\nif the folders already existed, run this on each node to use them: usher library confirm %s", name)
 		}
 	})
 }
 
-// orFolder returns a hint that files can be written directly to the folders, or "" if the library's mode does not allow that.
-func orFolder(l api.Library) string {
+// folderHint returns a hint that files can be written directly to the folders, or "" if the library's mode does not allow that.
+func folderHint(l api.Library) string {
 	if l.Mode != fsm.ModeFolder {
 		return ""
 	}
@@ -239,8 +239,8 @@ func (c *call) libraryPrint(l api.Library) error {
 	})
 }
 
-// carriers prints the state of each replica of a library.
-func (o *printer) carriers(p *program, l api.Library) {
+// replicas prints the state of each replica of a library.
+func (o *printer) replicas(p *program, l api.Library) {
 	if len(l.Carriers) == 0 {
 		tagged := ""
 		if len(l.Tags) > 0 {
@@ -307,7 +307,7 @@ func (c *call) libraryStatus() error {
 	stale := c.staleNotice(l.Meta)
 	return c.emit(c.cli, s, func(o *printer) {
 		stale(o)
-		o.carriers(c.program, l)
+		o.replicas(c.program, l)
 		if s.Missing != nil {
 			o.missingFiles(*s.Missing)
 			here.Missing = s.Missing.without(here.Missing)
@@ -364,8 +364,8 @@ func (o *printer) libraryFolder(f api.LibraryFolder) {
 
 func (c *call) libraryConfirm() error {
 	name := c.arg(0)
-	look := func(ctx context.Context) (api.LibraryFolder, error) { return c.api.FileFolder(ctx, name) }
-	f, err := callAPI(c, look)
+	getFolder := func(ctx context.Context) (api.LibraryFolder, error) { return c.api.FileFolder(ctx, name) }
+	f, err := callAPI(c, getFolder)
 	if err != nil {
 		return err
 	}
@@ -389,7 +389,7 @@ func (c *call) libraryConfirm() error {
 		return err
 	}
 	for range int(foldersWait / time.Second) {
-		if f, err = callAPI(c, look); err != nil {
+		if f, err = callAPI(c, getFolder); err != nil {
 			return err
 		}
 		if f.Problem == "" {

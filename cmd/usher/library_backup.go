@@ -32,8 +32,8 @@ func (p *program) libraryBackupCommand() *cli.Command {
 	}
 }
 
-// backedUp is what usher library backup prints as JSON.
-type backedUp struct {
+// backupResult is what usher library backup prints as JSON.
+type backupResult struct {
 	Library     string `json:"library"`
 	Directory   string `json:"directory"`
 	Revision    uint64 `json:"revision"` // the cluster revision that the backup reflects
@@ -57,20 +57,20 @@ func (c *call) libraryBackup() error {
 	if err := notInLibrary(dir); err != nil {
 		return err
 	}
-	l, files, err := c.filesAtOnce(name, opts...)
+	l, files, err := c.consistentListing(name, opts...)
 	if err != nil {
 		return err
 	}
-	to, err := c.changeArchive(name, dir)
+	to, err := c.openArchive(name, dir)
 	if err != nil {
 		return err
 	}
 	if err := c.confirmReplacing(to, l, max(l.Revision, l.Latest), files); err != nil {
 		return err
 	}
-	out := backedUp{Library: name, Directory: dir}
+	out := backupResult{Library: name, Directory: dir}
 	for try := 1; ; try++ {
-		files, err = c.bring(&out, to, files)
+		files, err = c.downloadToBackup(&out, to, files)
 		if err == nil {
 			break
 		}
@@ -79,7 +79,7 @@ func (c *call) libraryBackup() error {
 		}
 		// A file was saved so often during the backup that the listed version no longer exists. List the files again; the retry is
 		// quick, because copied files are kept.
-		if l, files, err = c.filesAtOnce(name, opts...); err != nil {
+		if l, files, err = c.consistentListing(name, opts...); err != nil {
 			return err
 		}
 	}
@@ -114,25 +114,25 @@ func notInLibrary(dir string) error {
 	}
 }
 
-// bring downloads the files that the backup lacks. It returns all files that the new backup will contain.
-func (c *call) bring(out *backedUp, to *archive.Archive, files []api.File) ([]api.File, error) {
-	get, err := c.toBring(to, files)
+// downloadToBackup downloads the files that the backup lacks. It returns all files that the new backup will contain.
+func (c *call) downloadToBackup(out *backupResult, to *archive.Archive, files []api.File) ([]api.File, error) {
+	get, err := c.planBackup(to, files)
 	if err != nil {
 		return nil, err
 	}
-	lacking, err := c.lacking(out.Library, get)
+	unavailable, err := c.unavailable(out.Library, get)
 	if err != nil {
 		return nil, err
 	}
-	get = slices.DeleteFunc(get, func(f gottenFile) bool { return lacking[idOfVersion(f.version)] })
-	if err := c.fetch(filesGotten{Library: out.Library, Files: get}); err != nil {
+	get = slices.DeleteFunc(get, func(f download) bool { return unavailable[idOfVersion(f.version)] })
+	if err := c.fetch(downloadResult{Library: out.Library, Files: get}); err != nil {
 		return nil, err
 	}
-	out.Lacking = len(lacking)
+	out.Lacking = len(unavailable)
 	for _, f := range get {
 		out.Copied, out.CopiedBytes = out.Copied+1, out.CopiedBytes+f.Size
 	}
-	return slices.DeleteFunc(files, func(f api.File) bool { return lacking[idOfVersion(f)] }), nil
+	return slices.DeleteFunc(files, func(f api.File) bool { return unavailable[idOfVersion(f)] }), nil
 }
 
 // archived converts a file version to a manifest entry.
@@ -144,8 +144,8 @@ func archived(f api.File) archive.File {
 // listTries is the maximum number of attempts to list a library that keeps changing.
 const listTries = 10
 
-// filesAtOnce returns a consistent listing of a library's files: it never reflects only part of an atomic change.
-func (c *call) filesAtOnce(name string, opts ...api.Option) (api.Library, []api.File, error) {
+// consistentListing returns a consistent listing of a library's files: it never reflects only part of an atomic change.
+func (c *call) consistentListing(name string, opts ...api.Option) (api.Library, []api.File, error) {
 	for range listTries {
 		before, err := c.libraries().one()
 		if err != nil {
@@ -164,8 +164,8 @@ func (c *call) filesAtOnce(name string, opts ...api.Option) (api.Library, []api.
 	return api.Library{}, nil, failed("try again when the library is less busy", "library %s changes faster than its files can be listed", name)
 }
 
-// changeArchive opens a backup directory for writing, and creates it if necessary.
-func (c *call) changeArchive(library, dir string) (*archive.Archive, error) {
+// openArchive opens a backup directory for writing, and creates it if necessary.
+func (c *call) openArchive(library, dir string) (*archive.Archive, error) {
 	a, err := archive.Create(dir, c.makeDir)
 	switch {
 	case errors.Is(err, archive.ErrForeign):
@@ -218,9 +218,9 @@ type versionID struct {
 
 func idOfVersion(f api.File) versionID { return versionID{f.Path, f.Revision} }
 
-// lacking returns the past versions in get that no node has. They are the only files that a complete backup may omit.
-func (c *call) lacking(library string, get []gottenFile) (map[versionID]bool, error) {
-	isPast := func(f gottenFile) bool { return f.version.Etag == "" }
+// unavailable returns the past versions in get that no node has. They are the only files that a complete backup may omit.
+func (c *call) unavailable(library string, get []download) (map[versionID]bool, error) {
+	isPast := func(f download) bool { return f.version.Etag == "" }
 	if !slices.ContainsFunc(get, isPast) {
 		return nil, nil
 	}
@@ -240,8 +240,8 @@ func (c *call) lacking(library string, get []gottenFile) (map[versionID]bool, er
 	return out, nil
 }
 
-// toBring returns the files that must be downloaded into the backup.
-func (c *call) toBring(to *archive.Archive, files []api.File) ([]gottenFile, error) {
+// planBackup returns the files that must be downloaded into the backup.
+func (c *call) planBackup(to *archive.Archive, files []api.File) ([]download, error) {
 	damaged := map[string]bool{}
 	if c.cli.Bool("verify") {
 		var err error
@@ -249,15 +249,15 @@ func (c *call) toBring(to *archive.Archive, files []api.File) ([]gottenFile, err
 			return nil, err
 		}
 	}
-	var get []gottenFile
+	var get []download
 	for _, f := range files {
 		as := archived(f)
 		if is := to.Has(as); is && !damaged[to.Name(as)] || !is && len(damaged) == 0 && to.Link(as) {
 			continue
 		}
-		get = append(get, gottenFile{Path: f.Path, File: to.Bring(as), Size: f.Size, version: f})
+		get = append(get, download{Path: f.Path, File: to.Bring(as), Size: f.Size, version: f})
 	}
-	return c.compareGotten(get) // an interrupted backup may have downloaded some already
+	return c.skipIdentical(get) // an interrupted backup may have downloaded some already
 }
 
 // damaged reads the whole backup, and returns the names of the files that are unreadable or fail their checksum.

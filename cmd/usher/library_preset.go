@@ -113,11 +113,11 @@ func (c *call) libraryAddPreset(preset, prefix string) error {
 			return err
 		}
 	}
-	return c.emit(c.cli, out, func(o *printer) { o.presetMade(all, out.Items) })
+	return c.emit(c.cli, out, func(o *printer) { o.preset(all, out.Items) })
 }
 
-// presetMade prints the preset's libraries, their folders, and how to fill them.
-func (o *printer) presetMade(all []presetLibrary, made []api.Library) {
+// preset prints the preset's libraries, their folders, and how to fill them.
+func (o *printer) preset(all []presetLibrary, made []api.Library) {
 	var rows [][]string
 	for i, l := range made {
 		folder, same := folderOf(l)

@@ -28,8 +28,8 @@ func (p *program) libraryRestoreCommand() *cli.Command {
 	}
 }
 
-// doesRestore is the kind of change that supplies the contents of a version that the library already lists.
-const doesRestore = "restore"
+// changeRestore is the kind of change that supplies the contents of a version that the library already lists.
+const changeRestore = "restore"
 
 // restoredFile describes one file that usher library restore restores, or would restore.
 type restoredFile struct {
@@ -41,8 +41,8 @@ type restoredFile struct {
 	etag string // of the file that is replaced
 }
 
-// filesRestored is what usher library restore prints as JSON.
-type filesRestored struct {
+// restoreResult is what usher library restore prints as JSON.
+type restoreResult struct {
 	Library string         `json:"library"`
 	DryRun  bool           `json:"dry_run,omitempty"`
 	Files   []restoredFile `json:"files"`
@@ -58,12 +58,12 @@ func (c *call) libraryRestore() error {
 	} else if err != nil {
 		return unreadable(err)
 	}
-	r := restore{call: c, from: from, out: filesRestored{Library: name, DryRun: c.cli.Bool("dry-run"), Files: []restoredFile{}}}
+	r := restore{call: c, from: from, out: restoreResult{Library: name, DryRun: c.cli.Bool("dry-run"), Files: []restoredFile{}}}
 	missing, err := c.missing(name, api.WithPast())
 	if err != nil {
 		return err
 	}
-	if missing.Items, err = r.bringBack(missing.Items); err != nil {
+	if missing.Items, err = r.restoreMissing(missing.Items); err != nil {
 		return err
 	}
 	if c.cli.Bool("all") {
@@ -78,7 +78,7 @@ func (c *call) libraryRestore() error {
 	return failed("restore these files from another backup", "%s is damaged%s", r.out.Damaged[0], andMore(len(r.out.Damaged)-1))
 }
 
-func (o *printer) restored(out filesRestored, dir string) {
+func (o *printer) restored(out restoreResult, dir string) {
 	var rows [][]string
 	var bytes int64
 	for _, f := range out.Files {
@@ -101,12 +101,12 @@ func (o *printer) restored(out filesRestored, dir string) {
 type restore struct {
 	*call
 	from *archive.Archive
-	out  filesRestored
+	out  restoreResult
 }
 
-// bringBack uploads the contents of missing versions from the backup, after which the nodes update their folders automatically. It
+// restoreMissing uploads the contents of missing versions from the backup, after which the nodes update their folders automatically. It
 // returns the current versions that are still missing.
-func (r *restore) bringBack(missing []api.File) (still []api.File, err error) {
+func (r *restore) restoreMissing(missing []api.File) (still []api.File, err error) {
 	saved := map[string]archive.File{}
 	for _, f := range r.from.Files {
 		saved[f.Content.String()] = f
@@ -114,10 +114,10 @@ func (r *restore) bringBack(missing []api.File) (still []api.File, err error) {
 	var all []restoredFile
 	for _, f := range missing {
 		if as, ok := saved[f.Content]; ok {
-			all = append(all, restoredFile{Does: doesRestore, Path: f.Path, Size: f.Size, from: as})
+			all = append(all, restoredFile{Does: changeRestore, Path: f.Path, Size: f.Size, from: as})
 		}
 	}
-	if all, err = r.bring(all); err != nil {
+	if all, err = r.uploadFiles(all); err != nil {
 		return nil, err
 	}
 	back := map[string]bool{}
@@ -130,7 +130,7 @@ func (r *restore) bringBack(missing []api.File) (still []api.File, err error) {
 // publishOthers publishes the files that exist only in the backup, and the backup's versions of missing files. It returns the files
 // that are still missing. A file that was deleted after the backup stays deleted.
 func (r *restore) publishOthers(missing []api.File) (still []api.File, err error) {
-	l, files, err := r.filesAtOnce(r.out.Library, api.WithDeleted())
+	l, files, err := r.consistentListing(r.out.Library, api.WithDeleted())
 	if err != nil {
 		return nil, err
 	}
@@ -144,21 +144,21 @@ func (r *restore) publishOthers(missing []api.File) (still []api.File, err error
 	var all []restoredFile
 	for _, f := range r.from.Files {
 		is, ok := known[fsm.FoldPath(f.Path)]
-		as := restoredFile{Does: doesAdd, Path: f.Path, Size: f.Size, from: f}
+		as := restoredFile{Does: changeAdd, Path: f.Path, Size: f.Size, from: f}
 		switch {
 		case f.Past || ignores(l, f.Path):
 			continue
 		case !ok:
 			as.etag = "*"
 		case !is.Deleted && lost[is.Path]:
-			as.Does, as.Path, as.etag = doesReplace, is.Path, is.Etag
+			as.Does, as.Path, as.etag = changeReplace, is.Path, is.Etag
 		case !is.Deleted || is.Revision > f.Revision:
 			continue
 		}
 		all = append(all, as)
 	}
 	for some := range slices.Chunk(all, fsm.MaxPublished) {
-		if some, err = r.bring(some); err != nil {
+		if some, err = r.uploadFiles(some); err != nil {
 			return nil, err
 		}
 		if err := r.publishArchived(some); err != nil {
@@ -184,9 +184,9 @@ func (r *restore) publishArchived(some []restoredFile) error {
 	return err
 }
 
-// bring uploads files from the backup, sending identical contents only once. It records and returns the restored files, and skips
+// uploadFiles uploads files from the backup, sending identical contents only once. It records and returns the restored files, and skips
 // damaged ones.
-func (r *restore) bring(all []restoredFile) ([]restoredFile, error) {
+func (r *restore) uploadFiles(all []restoredFile) ([]restoredFile, error) {
 	whole := map[string]bool{}
 	var send []*localFile
 	var contents []string // the expected hash of each file in send
@@ -204,7 +204,7 @@ func (r *restore) bring(all []restoredFile) ([]restoredFile, error) {
 		send, contents = append(send, &localFile{name: name, path: f.Path, info: info}), append(contents, id)
 	}
 	if !r.out.DryRun {
-		if err := r.send(putting{there: found{place: place{library: r.out.Library}}}, send); err != nil {
+		if err := r.send(uploadPlan{existing: selection{location: location{library: r.out.Library}}}, send); err != nil {
 			return nil, err
 		}
 		for i, f := range send {

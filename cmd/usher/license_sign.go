@@ -33,8 +33,8 @@ func (p *program) licenseSignCommand() *cli.Command {
 
 func replaceFile() cli.Flag { return boolFlag("force", "replace an existing file") }
 
-// licenseKeyAnswer is what keygen prints as JSON.
-type licenseKeyAnswer struct {
+// keygenResult is what keygen prints as JSON.
+type keygenResult struct {
 	PublicKey  string `json:"public_key"`
 	PrivateKey string `json:"private_key,omitempty"` // empty if the key was written to File
 	File       string `json:"file,omitempty"`
@@ -48,7 +48,7 @@ func (p *program) licenseKeygen(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a := licenseKeyAnswer{PublicKey: public, PrivateKey: private}
+	a := keygenResult{PublicKey: public, PrivateKey: private}
 	if path := c.String("out"); path != "" {
 		if err := writePrivateFile(c, path, private+"\n"); err != nil {
 			return err
@@ -61,8 +61,8 @@ func (p *program) licenseKeygen(c *cli.Context) error {
 	})
 }
 
-// licenseSignAnswer is what sign prints as JSON.
-type licenseSignAnswer struct {
+// signResult is what sign prints as JSON.
+type signResult struct {
 	Signer  string   `json:"signer"`
 	License string   `json:"license"` // the signed file
 	File    string   `json:"file,omitempty"`
@@ -97,7 +97,7 @@ func (p *program) licenseSign(c *cli.Context) error {
 			return err
 		}
 	}
-	a := licenseSignAnswer{Signer: f.Signer, License: string(signed), File: out, Notes: f.Notes}
+	a := signResult{Signer: f.Signer, License: string(signed), File: out, Notes: f.Notes}
 	return p.emit(c, a, func(o *printer) {
 		for _, note := range f.Notes {
 			fmt.Fprintln(p.stderr, "note: "+note)

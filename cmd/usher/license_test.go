@@ -119,8 +119,8 @@ func licenseLines() []commandLine {
 	}
 }
 
-// licenseMistakes returns the error cases for licenses and seats, and those for a cluster without a license.
-func licenseMistakes() []errorCase {
+// licenseErrors returns the error cases for licenses and seats, and those for a cluster without a license.
+func licenseErrors() []errorCase {
 	const file = "testdata/site.lef"
 	same := licenseChange()
 	same.Same, same.Changes, same.Losses = true, nil, nil
@@ -261,8 +261,8 @@ func TestLicenseForms(t *testing.T) {
 		f.vars["USHER_ADDRESS"] = api.URL
 		f.stdin = strings.NewReader(in)
 		code, _, errText := f.do("license", "check", "-")
-		if asked := api.requests(); !strings.HasSuffix(strings.TrimSpace(asked), want) || (asked == "") != (want == "") {
-			t.Errorf("%q: asked %q", in, asked)
+		if received := api.requests(); !strings.HasSuffix(strings.TrimSpace(received), want) || (received == "") != (want == "") {
+			t.Errorf("%q: asked %q", in, received)
 		}
 		if want == "" && (code != exitFailed || !strings.Contains(errText, "line 3: it is not UTF-8")) {
 			t.Errorf("%d %s", code, errText)

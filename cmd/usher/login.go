@@ -67,12 +67,12 @@ func (p *program) savedLogin() (*login, error) {
 	return l, nil
 }
 
-func (l *login) holds(now time.Time) bool { return now.Before(l.Expires) }
+func (l *login) isValid(now time.Time) bool { return now.Before(l.Expires) }
 
-// presentLogin returns this user's saved login, or nil if there is none or it has expired.
-func (p *program) presentLogin() (*login, error) {
+// validLogin returns this user's saved login, or nil if there is none or it has expired.
+func (p *program) validLogin() (*login, error) {
 	l, err := p.savedLogin()
-	if err != nil || l == nil || !l.holds(p.now()) {
+	if err != nil || l == nil || !l.isValid(p.now()) {
 		return nil, err
 	}
 	return l, nil
@@ -171,7 +171,7 @@ func (p *program) logout(c *cli.Context) error {
 	}
 	ctx, cancel := p.untilSignal(c.Context)
 	defer cancel()
-	if l.holds(p.now()) {
+	if l.isValid(p.now()) {
 		var client *api.Client
 		if client, err = api.NewClient(api.ClientConfig{Address: l.Address, Token: l.Token, UserAgent: "usher/" + p.build.Version}); err == nil {
 			defer client.Close()

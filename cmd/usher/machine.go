@@ -45,8 +45,8 @@ type runningAgent interface {
 // the user that the agent runs as.
 type systemMachine struct{ version string }
 
-// givingFiles runs work so that the files in dataDir end up belonging to the directory's owner, even if this process runs as root.
-func givingFiles[T any](dataDir string, work func() (T, error)) (T, error) {
+// asOwner runs work so that the files in dataDir end up belonging to the directory's owner, even if this process runs as root.
+func asOwner[T any](dataDir string, work func() (T, error)) (T, error) {
 	if err := pki.CreateAsOwner(dataDir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		var none T
 		return none, err
@@ -58,17 +58,17 @@ func givingFiles[T any](dataDir string, work func() (T, error)) (T, error) {
 func (systemMachine) HasIdentity(dataDir string) (bool, error) { return setup.HasIdentity(dataDir) }
 
 func (systemMachine) Init(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error) {
-	return givingFiles(cfg.DataDir, func() (setup.InitResult, error) { return setup.Init(ctx, cfg, clusterName, now) })
+	return asOwner(cfg.DataDir, func() (setup.InitResult, error) { return setup.Init(ctx, cfg, clusterName, now) })
 }
 
 func (m systemMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error) {
 	o.Version = m.version
-	return givingFiles(cfg.DataDir, func() (pki.JoinAnswer, error) { return setup.Join(ctx, cfg, o) })
+	return asOwner(cfg.DataDir, func() (pki.JoinAnswer, error) { return setup.Join(ctx, cfg, o) })
 }
 
 func (m systemMachine) Open(cfg config.Config, o agent.Options) (runningAgent, error) {
 	o.Version = m.version
-	return givingFiles(cfg.DataDir, func() (runningAgent, error) {
+	return asOwner(cfg.DataDir, func() (runningAgent, error) {
 		a, err := agent.New(cfg, o)
 		if err != nil {
 			return nil, err // avoid wrapping a nil pointer in the interface
@@ -78,11 +78,11 @@ func (m systemMachine) Open(cfg config.Config, o agent.Options) (runningAgent, e
 }
 
 func (systemMachine) Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error) {
-	return givingFiles(cfg.DataDir, func() (setup.InitResult, error) { return setup.Restore(ctx, cfg, o) })
+	return asOwner(cfg.DataDir, func() (setup.InitResult, error) { return setup.Restore(ctx, cfg, o) })
 }
 
 func (systemMachine) Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error) {
-	return givingFiles(cfg.DataDir, func() (setup.Recovery, error) { return setup.Recover(ctx, cfg, o) })
+	return asOwner(cfg.DataDir, func() (setup.Recovery, error) { return setup.Recover(ctx, cfg, o) })
 }
 
 func (systemMachine) NodeID(dataDir string) (peer.ID, error) {

@@ -71,8 +71,8 @@ type terminals struct {
 }
 
 const (
-	defaultPoll  = time.Second
-	leastTimeout = 10 * time.Millisecond
+	defaultPoll = time.Second
+	minTimeout  = 10 * time.Millisecond
 )
 
 // systemProgram returns a program that uses the real operating system.
@@ -230,8 +230,8 @@ func checkGlobals(c *cli.Context) error {
 	default:
 		return usage("use --output table or --output json", "--output %q is not a valid format", f)
 	}
-	if d := c.Duration("timeout"); d < leastTimeout {
-		return usage("use a duration such as --timeout 10s, at least "+leastTimeout.String(), "--timeout %s is too short", d)
+	if d := c.Duration("timeout"); d < minTimeout {
+		return usage("use a duration such as --timeout 10s, at least "+minTimeout.String(), "--timeout %s is too short", d)
 	}
 	return nil
 }

@@ -173,7 +173,7 @@ func nodeLoad(n api.Node) string {
 
 func (c *call) nodeShow() error {
 	if c.cli.Bool("day") {
-		return c.day(c.arg(0))
+		return c.showStatistics(c.arg(0))
 	}
 	n, err := callAPI(c, func(ctx context.Context) (api.Node, error) { return c.api.Node(ctx, c.arg(0)) })
 	if err != nil {
@@ -299,14 +299,14 @@ func (c *call) nodeRemove() error {
 	if err != nil {
 		return err
 	}
-	if err := c.confirm("%s%s", removalQuestion(n, c.cli.Bool("force")), c.signInsEnd()); err != nil {
+	if err := c.confirm("%s%s", removalQuestion(n, c.cli.Bool("force")), c.signOutWarning()); err != nil {
 		return err
 	}
 	_, err = callAPI(c, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, c.api.RemoveNode(ctx, string(n.ID), c.cli.Bool("force"))
 	})
 	if isCode(err, api.CodeNoQuorum) {
-		return &failure{exitNoQuorum, err, withoutQuorum(c.cli.Bool("force"))}
+		return &failure{exitNoQuorum, err, noQuorumAdvice(c.cli.Bool("force"))}
 	}
 	if err != nil {
 		return err
@@ -332,9 +332,9 @@ func removalQuestion(n api.Node, force bool) string {
 	return q
 }
 
-// signInsEnd returns a warning that removing a node signs everyone out, for the confirmation question. It returns "" if sign-in is
+// signOutWarning returns a warning that removing a node signs everyone out, for the confirmation question. It returns "" if sign-in is
 // not configured, or if the setting cannot be read.
-func (c *call) signInsEnd() string {
+func (c *call) signOutWarning() string {
 	if c.cli.Bool("yes") {
 		return ""
 	}
@@ -347,8 +347,8 @@ func (c *call) signInsEnd() string {
 	return "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
 }
 
-// withoutQuorum is the next step if a node cannot be removed without a quorum.
-func withoutQuorum(force bool) string {
+// noQuorumAdvice is the next step if a node cannot be removed without a quorum.
+func noQuorumAdvice(force bool) string {
 	next := "start the missing voters, which usher status lists; if most of the voters and their disks are permanently lost, run " +
 		"usher recover on a survivor"
 	if force {
@@ -407,7 +407,7 @@ func (c *call) nodeDrain() error {
 		return over, err
 	})
 	if err != nil {
-		return unlessInterrupted(err, drained+" is still draining", "usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
+		return explainInterrupt(err, drained+" is still draining", "usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
 	}
 	is := ""
 	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it

@@ -59,7 +59,7 @@ func (c *call) engineDrain() error {
 		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, nil
 	})
 	if err != nil {
-		return unlessInterrupted(err, what+" is still draining", "usher node activate "+nodeName(e.Node)+" --engine "+e.Name+" cancels it")
+		return explainInterrupt(err, what+" is still draining", "usher node activate "+nodeName(e.Node)+" --engine "+e.Name+" cancels it")
 	}
 	return c.emit(c.cli, e, func(o *printer) {
 		o.line("%s is drained after %s: no session is left", what, formatDuration(c.now().Sub(began).Round(time.Second)))

@@ -27,13 +27,13 @@ func (c *call) nodeLog() error {
 }
 
 func (c *call) nodeDoctor() error {
-	ctx, cancel := context.WithTimeout(c.ctx, doctorTimeout+answerTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, doctorTimeout+responseTimeout)
 	defer cancel()
 	d, err := c.api.DoctorOf(ctx, c.arg(0))
 	if err != nil {
 		return err
 	}
-	if err := c.emit(c.cli, d, func(o *printer) { o.doctor(doctorAnswer{Checks: d.Checks}) }); err != nil {
+	if err := c.emit(c.cli, d, func(o *printer) { o.doctor(doctorResult{Checks: d.Checks}) }); err != nil {
 		return err
 	}
 	if n := api.Tally(d.Checks)[api.VerdictFailed]; n > 0 {

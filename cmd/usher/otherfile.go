@@ -22,7 +22,7 @@ func otherFile(path string) error {
 		return nil
 	}
 	what, next := "", ""
-	switch firstWord(file) {
+	switch fileKind(file) {
 	case "tasks":
 		what, next = "tasks", "usher task import "+shellQuote(path)+" --dry-run"
 	case "settings":
@@ -37,8 +37,8 @@ func otherFile(path string) error {
 	return failed(next+" checks such a file, and needs a running cluster", "%s is not a node configuration: it contains %s", path, what)
 }
 
-// firstWord classifies a file. It returns "xml", the first key of a YAML file, "license", or "" if the format is unknown.
-func firstWord(file []byte) string {
+// fileKind classifies a file. It returns "xml", the first key of a YAML file, "license", or "" if the format is unknown.
+func fileKind(file []byte) string {
 	text, err := charset.Decode(file)
 	if err != nil {
 		return ""

@@ -23,12 +23,12 @@ const (
 )
 
 // emit prints a command's result: v with --output json, and otherwise whatever the callback writes to the printer.
-func (p *program) emit(c *cli.Context, v any, people func(*printer)) error {
+func (p *program) emit(c *cli.Context, v any, asText func(*printer)) error {
 	if c.String("output") == formatJSON {
 		return p.emitJSON(v)
 	}
-	out := &printer{colour: p.colour(), width: p.terminal.width}
-	people(out)
+	out := &printer{color: p.color(), width: p.terminal.width}
+	asText(out)
 	if _, err := io.WriteString(p.stdout, out.b.String()); err != nil {
 		return fmt.Errorf("print: %w", err)
 	}
@@ -37,9 +37,9 @@ func (p *program) emit(c *cli.Context, v any, people func(*printer)) error {
 
 // emitToken prints a new token, whose secret is shown only once. If printing fails, it revokes the token, so that no valid token is
 // left that no one has.
-func emitToken[T any](c *call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error), people func(*printer)) error {
+func emitToken[T any](c *call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error), asText func(*printer)) error {
 	c.survive(syscall.SIGPIPE)
-	err := c.emit(c.cli, v, people)
+	err := c.emit(c.cli, v, asText)
 	if err == nil {
 		return nil
 	}
@@ -70,8 +70,8 @@ func (p *program) emitJSONLine(v any) error {
 	return nil
 }
 
-// colour reports whether to color the output. Only terminals get color, and NO_COLOR disables it (https://no-color.org).
-func (p *program) colour() bool {
+// color reports whether to color the output. Only terminals get color, and NO_COLOR disables it (https://no-color.org).
+func (p *program) color() bool {
 	no, _ := p.env("NO_COLOR")
 	kind, _ := p.env("TERM")
 	return p.terminal.out && no == "" && kind != "dumb"
@@ -79,9 +79,9 @@ func (p *program) colour() bool {
 
 // printer collects a command's text output.
 type printer struct {
-	b      strings.Builder
-	colour bool
-	width  int // the width at which tables wrap, or 0 for no wrapping
+	b     strings.Builder
+	color bool
+	width int // the width at which tables wrap, or 0 for no wrapping
 }
 
 func (o *printer) line(format string, args ...any) {
@@ -101,7 +101,7 @@ func (o *printer) facts(pairs ...string) {
 	}
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
-			fmt.Fprintf(&o.b, "%-*s  %s\n", width, pairs[i], o.colourWord(printable(pairs[i+1])))
+			fmt.Fprintf(&o.b, "%-*s  %s\n", width, pairs[i], o.colorWord(printable(pairs[i+1])))
 		}
 	}
 }
@@ -109,7 +109,7 @@ func (o *printer) facts(pairs ...string) {
 // table prints rows under a header. Cells are aligned by their visible width, so colors are added last.
 func (o *printer) table(head []string, rows [][]string) {
 	if o.width > 0 {
-		rows = folded(head, rows, o.width)
+		rows = wrapTable(head, rows, o.width)
 	}
 	width := make([]int, len(head))
 	all := append([][]string{head}, rows...)
@@ -117,7 +117,7 @@ func (o *printer) table(head []string, rows [][]string) {
 		for i := range row {
 			if row[i] = printable(row[i]); row[i] == "" {
 				row[i] = "-"
-			} else if row[i] == below {
+			} else if row[i] == blankCell {
 				row[i] = ""
 			}
 			width[i] = max(width[i], columnsOf(row[i]))
@@ -130,7 +130,7 @@ func (o *printer) table(head []string, rows [][]string) {
 				pad = strings.Repeat(" ", width[i]-columnsOf(cell)+2)
 			}
 			if n > 0 {
-				cell = o.colourWord(cell)
+				cell = o.colorWord(cell)
 			}
 			o.b.WriteString(cell + pad)
 		}
@@ -145,23 +145,23 @@ const (
 	plain  = "\x1b[0m"
 )
 
-// colourWord colors a word if it names a state.
-func (o *printer) colourWord(word string) string {
-	if !o.colour {
+// colorWord colors a word if it names a state.
+func (o *printer) colorWord(word string) string {
+	if !o.color {
 		return word
 	}
-	colour := ""
+	color := ""
 	switch word {
 	case "alive", "active", "healthy", "valid", "succeeded", "yes":
-		colour = green
+		color = green
 	case "draining", "standby", "suspect", "unhealthy", "unknown", "left", "used up", "paused", "pending", "claimed", "started", "skipped", "cancelled":
-		colour = yellow
+		color = yellow
 	case "failed", "dead", "lost", "missed", "expired", "revoked", "no":
-		colour = red
+		color = red
 	default:
 		return word
 	}
-	return colour + word + plain
+	return color + word + plain
 }
 
 // formatDuration formats d in its two largest units, such as 3h12m.

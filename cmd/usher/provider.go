@@ -279,7 +279,7 @@ func (c *call) providerMetadata() error {
 }
 
 func (c *call) providerTest() error {
-	ask := func(ctx context.Context) (api.ProviderTest, error) { return c.api.TestProvider(ctx, c.arg(0)) }
+	test := func(ctx context.Context) (api.ProviderTest, error) { return c.api.TestProvider(ctx, c.arg(0)) }
 	if user := c.cli.String("user"); user != "" {
 		password := ""
 		if c.program.terminal.in {
@@ -288,11 +288,11 @@ func (c *call) providerTest() error {
 				return err
 			}
 		}
-		ask = func(ctx context.Context) (api.ProviderTest, error) {
+		test = func(ctx context.Context) (api.ProviderTest, error) {
 			return c.api.TestProviderWith(ctx, c.arg(0), api.ProviderTestUser{User: user, Password: password})
 		}
 	}
-	t, err := callAPI(c, ask)
+	t, err := callAPI(c, test)
 	if err != nil {
 		return err
 	}

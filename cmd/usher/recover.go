@@ -28,21 +28,21 @@ Acknowledged changes are stored on a majority of the voters; any that never reac
 	}
 }
 
-// recoverAnswer is what recover prints as JSON.
-type recoverAnswer struct {
-	Cluster   string        `json:"cluster"`
-	Node      string        `json:"node"`
-	Revision  uint64        `json:"revision"` // before the recovery
-	AsOf      time.Time     `json:"as_of"`
-	LastIndex uint64        `json:"last_index"`
-	LastTerm  uint64        `json:"last_term"`
-	Voters    int           `json:"voters"`
-	Others    []otherServer `json:"others"`
-	Backup    string        `json:"backup,omitempty"`
-	Done      bool          `json:"done"`
+// recoverResult is what recover prints as JSON.
+type recoverResult struct {
+	Cluster   string      `json:"cluster"`
+	Node      string      `json:"node"`
+	Revision  uint64      `json:"revision"` // before the recovery
+	AsOf      time.Time   `json:"as_of"`
+	LastIndex uint64      `json:"last_index"`
+	LastTerm  uint64      `json:"last_term"`
+	Voters    int         `json:"voters"`
+	Others    []otherNode `json:"others"`
+	Backup    string      `json:"backup,omitempty"`
+	Done      bool        `json:"done"`
 }
 
-type otherServer struct {
+type otherNode struct {
 	Name     string `json:"name"`
 	ID       string `json:"id"`
 	Address  string `json:"address"`
@@ -79,11 +79,11 @@ func (p *program) recoverRun(c *cli.Context) error {
 		return p.recoverFailure(cfg.DataDir, r, err)
 	}
 	if r.Finished {
-		return p.emit(c, recoverAnswer{Done: true}, func(o *printer) {
+		return p.emit(c, recoverResult{Done: true}, func(o *printer) {
 			o.line("an interrupted recovery has been completed\nnext: start the agent with %s, then create a join token: usher join-token create", p.startCommand(c))
 		})
 	}
-	return p.emit(c, answerOf(r), func(o *printer) {
+	return p.emit(c, recoverResultOf(r), func(o *printer) {
 		o.line("%s is now a single-node cluster", r.Node)
 		o.facts("state as it was found", r.Backup)
 		o.line("\nnext: start the agent with %s; on every machine that should rejoin, run usher leave --purge and join with a token "+
@@ -91,13 +91,13 @@ func (p *program) recoverRun(c *cli.Context) error {
 	})
 }
 
-func answerOf(r setup.Recovery) recoverAnswer {
-	a := recoverAnswer{
+func recoverResultOf(r setup.Recovery) recoverResult {
+	a := recoverResult{
 		Cluster: r.Cluster, Node: r.Node, Revision: r.Revision, AsOf: r.AsOf, LastIndex: r.LastIndex, LastTerm: r.LastTerm,
-		Voters: r.Voters, Others: []otherServer{}, Backup: r.Backup, Done: true,
+		Voters: r.Voters, Others: []otherNode{}, Backup: r.Backup, Done: true,
 	}
 	for _, o := range r.Others {
-		a.Others = append(a.Others, otherServer{
+		a.Others = append(a.Others, otherNode{
 			Name: o.Name, ID: string(o.ID), Address: o.Addr, Voter: o.Voter, Answers: o.Answers,
 			Revision: o.Revision, LastIndex: o.LastIndex, LastTerm: o.LastTerm, Error: o.Error,
 		})

@@ -134,7 +134,7 @@ func (r *reloadTest) killCentral(t *testing.T, back bool) {
 		t.Fatal(err)
 	}
 	client := r.Agents[(central+1)%3].Client
-	r.comeDue(ctx, t, client)
+	r.scheduleTasks(ctx, t, client)
 	await(t, "all reloads have begun", func() bool { return len(r.begun(ctx, t)) == reloadsAtOnce })
 	killed := time.Now()
 	if err := r.Agents[central].Kill(ctx); err != nil {
@@ -196,8 +196,8 @@ func checkCalls(ctx context.Context, t *testing.T, a *cluster.Agent, all []api.O
 	}
 }
 
-// comeDue creates ten tasks that are due in a moment, and lets any node run them.
-func (r *reloadTest) comeDue(ctx context.Context, t *testing.T, client *api.Client) {
+// scheduleTasks creates ten tasks that are due in a moment, and lets any node run them.
+func (r *reloadTest) scheduleTasks(ctx context.Context, t *testing.T, client *api.Client) {
 	t.Helper()
 	if _, err := client.SetSetting(ctx, "scheduler.parallel", strconv.Itoa(reloadsAtOnce)); err != nil {
 		t.Fatal(err)

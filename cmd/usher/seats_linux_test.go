@@ -30,8 +30,8 @@ type seatUser struct {
 	page    string
 }
 
-// come tries the doors in turn until one responds, as a browser would after a node has failed.
-func (a *seatUser) come(ctx context.Context, doors []string) error {
+// openSession tries the doors in turn until one responds, as a browser would after a node has failed.
+func (a *seatUser) openSession(ctx context.Context, doors []string) error {
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	var last error
 	for n := 0; ctx.Err() == nil; n++ {
@@ -127,7 +127,7 @@ func killAtSeat(t *testing.T, in int) {
 		for i := from; i < to; i++ {
 			users[i] = &seatUser{name: fmt.Sprintf("user-%d", i)}
 			all.Go(func() {
-				if err := users[i].come(ctx, append(doors[i%3:3:3], doors[:i%3]...)); err != nil {
+				if err := users[i].openSession(ctx, append(doors[i%3:3:3], doors[:i%3]...)); err != nil {
 					t.Error(err)
 				} else if users[i].status == http.StatusOK {
 					entered <- struct{}{}
@@ -169,7 +169,7 @@ func returning(ctx context.Context, t *testing.T, users []*seatUser, live []stri
 			continue
 		}
 		in = append(in, a.name)
-		if err := a.come(ctx, live); err != nil || a.status != http.StatusOK {
+		if err := a.openSession(ctx, live); err != nil || a.status != http.StatusOK {
 			t.Errorf("%s was in and comes again: status %d, %v", a.name, a.status, err)
 		}
 	}

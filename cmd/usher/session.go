@@ -22,7 +22,7 @@ func (p *program) sessionCommand() *cli.Command {
 					stringFlag("engine", "ENGINE", "filter by engine"),
 					stringFlag("document", "DOCUMENT", "filter by document"),
 					stringFlag("user", "USER", "filter by user"),
-				}, findFlags("user, document, node, created, seen or requests", "")...),
+				}, searchFlags("user, document, node, created, seen or requests", "")...),
 				Action: p.action(exactly(0), (*call).sessionList),
 			},
 			{
@@ -50,7 +50,7 @@ func (p *program) sessionCommand() *cli.Command {
 
 func (c *call) sessionList() error {
 	f := api.SessionFilter{Node: c.cli.String("node"), Engine: c.cli.String("engine"), Document: c.cli.String("document"), User: c.cli.String("user")}
-	l, err := listAll(c, withFind(c, withFilter(c.api.Sessions, f)))
+	l, err := listAll(c, withSearch(c, withFilter(c.api.Sessions, f)))
 	if err != nil {
 		return err
 	}

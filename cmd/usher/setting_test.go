@@ -41,13 +41,13 @@ func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
 	f, api := newFixture(t), newFakeAPI(t)
 	later := settings()
 	later.Items[0].Value, later.Items[0].By, later.Items[0].At, later.Items[0].Modified = "false", "token:abc", testNow(), 9
-	asked := 0
+	received := 0
 	api.answers["GET /v1/settings"] = func(*http.Request) answer {
-		asked++
-		if asked == 1 {
+		received++
+		if received == 1 {
 			return answer{status: 200, body: settings()}
 		}
-		if asked == 3 {
+		if received == 3 {
 			f.signal <- os.Interrupt // the user presses Ctrl-C
 		}
 		return answer{status: 200, body: later, header: map[string]string{"X-Usher-Index": "813"}}
@@ -61,13 +61,13 @@ func TestSettingWatchShowsWhoUnset(t *testing.T) {
 	f, client := newFixture(t), newFakeAPI(t)
 	unset := settings()
 	unset.Items[0].Value, unset.Items[0].Source = "false", api.SourceDefault
-	asked := 0
+	received := 0
 	client.answers["GET /v1/settings"] = func(*http.Request) answer {
-		asked++
-		if asked == 1 {
+		received++
+		if received == 1 {
 			return answer{status: 200, body: settings()}
 		}
-		if asked == 3 {
+		if received == 3 {
 			f.signal <- os.Interrupt
 		}
 		return answer{status: 200, body: unset, header: map[string]string{"X-Usher-Index": "813"}}

@@ -65,7 +65,7 @@ func (p *program) recoveryKey(ctx context.Context, c *cli.Context) (pki.Recovery
 		return pki.RecoveryKey{}, failed("specify a readable file that contains the recovery key from usher init", "%w", err)
 	}
 	if strings.HasPrefix(text, "{") { // the whole output of usher init --output json
-		var printed initAnswer
+		var printed initResult
 		if err := json.Unmarshal([]byte(text), &printed); err == nil && printed.RecoveryKey != "" {
 			text = printed.RecoveryKey
 		}
@@ -86,15 +86,15 @@ func (p *program) mustRecoveryKey(ctx context.Context, c *cli.Context) (pki.Reco
 	return key, err
 }
 
-// snapshotAnswer is what save and inspect print as JSON.
-type snapshotAnswer struct {
+// snapshotResult is what save and inspect print as JSON.
+type snapshotResult struct {
 	File  string `json:"file"`
 	Bytes int64  `json:"bytes"`
 	backup.Header
 	Opened bool `json:"opened"` // decrypted completely with the recovery key
 }
 
-func (o *printer) snapshot(p *program, a snapshotAnswer) {
+func (o *printer) snapshot(p *program, a snapshotResult) {
 	newest := ""
 	if a.Unconfirmed {
 		newest = "unknown: the snapshot was saved without confirmation from a quorum"
@@ -111,7 +111,7 @@ func (o *printer) snapshot(p *program, a snapshotAnswer) {
 }
 
 // snapshotTables prints the number of rows in each table that has any.
-func (o *printer) snapshotTables(a snapshotAnswer) {
+func (o *printer) snapshotTables(a snapshotResult) {
 	var rows [][]string
 	for _, name := range slices.Sorted(maps.Keys(a.Rows)) {
 		if a.Rows[name] > 0 {
@@ -222,17 +222,17 @@ func (p *program) snapshotInspect(c *cli.Context) error {
 }
 
 // inspect verifies a snapshot file. If key is not nil, it also decrypts the whole file.
-func (p *program) inspect(path string, key *pki.RecoveryKey) (snapshotAnswer, error) {
+func (p *program) inspect(path string, key *pki.RecoveryKey) (snapshotResult, error) {
 	f, err := openSnapshotFile(path)
 	if err != nil {
-		return snapshotAnswer{}, err
+		return snapshotResult{}, err
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return snapshotAnswer{}, fmt.Errorf("read snapshot: %w", err)
+		return snapshotResult{}, fmt.Errorf("read snapshot: %w", err)
 	}
-	a := snapshotAnswer{File: path, Bytes: info.Size()}
+	a := snapshotResult{File: path, Bytes: info.Size()}
 	if key != nil {
 		s, err := snapshot.Open(f, *key)
 		if err != nil {

@@ -89,8 +89,8 @@ type change struct {
 	apply func(context.Context) error // nil for settings, which change together
 }
 
-// overAnswer is what restore --over prints as JSON.
-type overAnswer struct {
+// restoreOverResult is what restore --over prints as JSON.
+type restoreOverResult struct {
 	File     string     `json:"file"`
 	Revision uint64     `json:"revision"` // of the snapshot
 	Changes  []change   `json:"changes"`
@@ -187,18 +187,18 @@ func (o *printer) changes(all []change) {
 }
 
 // differences compares a snapshot with the running cluster. It also returns the settings to import.
-func (c *call) differences(then fsm.View) (overAnswer, map[string]string, error) {
+func (c *call) differences(then fsm.View) (restoreOverResult, map[string]string, error) {
 	now, err := listAll(c, c.api.Settings)
 	if err != nil {
-		return overAnswer{}, nil, err
+		return restoreOverResult{}, nil, err
 	}
 	tasks, err := listAll(c, c.api.Tasks)
 	if err != nil {
-		return overAnswer{}, nil, err
+		return restoreOverResult{}, nil, err
 	}
 	omitted, err := c.omittedRows(then)
 	if err != nil {
-		return overAnswer{}, nil, err
+		return restoreOverResult{}, nil, err
 	}
 	out, settings := restoredSettings(now.Items, then, omitted)
 	out.Changes, out.LeftOut = append(out.Changes, c.taskDifferences(tasks.Items, then)...), append(out.LeftOut, omitted...)
@@ -227,7 +227,7 @@ func (c *call) taskDifferences(tasks []api.Task, then fsm.View) []change {
 	}
 	for _, name := range slices.Backward(taskspec.InOrder(gone)) {
 		etag := running[name].Etag
-		out = append(out, change{"task", name, taskWords(running[name].TaskSpec, running[name].Paused), "", func(ctx context.Context) error {
+		out = append(out, change{"task", name, taskSummary(running[name].TaskSpec, running[name].Paused), "", func(ctx context.Context) error {
 			return c.api.RemoveTask(ctx, name, api.IfMatch(etag))
 		}})
 	}
@@ -236,8 +236,8 @@ func (c *call) taskDifferences(tasks []api.Task, then fsm.View) []change {
 
 // restoredSettings compares the current settings with a snapshot's. It returns the differences, and the full set of values to
 // import.
-func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (overAnswer, map[string]string) {
-	var out overAnswer
+func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (restoreOverResult, map[string]string) {
+	var out restoreOverResult
 	running, values := byKey(now), map[string]string{}
 	for _, spec := range fsm.Schema() {
 		key, row := spec.Key, then.SettingRow(spec.Key)
@@ -262,7 +262,7 @@ func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (ove
 		case key == "sign_in.provider" && slices.Contains(omitted, omission{"provider", value, onlyInFile}):
 			why = "there is no provider " + value + " any more"
 		default:
-			out.Changes = append(out.Changes, change{What: "setting", Name: key, Now: settingWords(s.Value, isSet), Then: settingWords(value, row != nil)})
+			out.Changes = append(out.Changes, change{What: "setting", Name: key, Now: settingSummary(s.Value, isSet), Then: settingSummary(value, row != nil)})
 		}
 		if why != "" {
 			out.LeftOut = append(out.LeftOut, omission{"setting", key, why})
@@ -276,7 +276,7 @@ func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (ove
 	return out, values
 }
 
-func settingWords(value string, set bool) string {
+func settingSummary(value string, set bool) string {
 	if !set {
 		return "default"
 	}
@@ -285,14 +285,14 @@ func settingWords(value string, set bool) string {
 
 func (c *call) taskChanges(running map[string]api.Task, name string, spec api.TaskSpec, paused bool, reason string) []change {
 	old, there := running[name]
-	if there && taskWords(old.TaskSpec, old.Paused) == taskWords(spec, paused) {
+	if there && taskSummary(old.TaskSpec, old.Paused) == taskSummary(spec, paused) {
 		return nil
 	}
 	now := ""
 	if there {
-		now = taskWords(old.TaskSpec, old.Paused)
+		now = taskSummary(old.TaskSpec, old.Paused)
 	}
-	return []change{{"task", name, now, taskWords(spec, paused), func(ctx context.Context) error {
+	return []change{{"task", name, now, taskSummary(spec, paused), func(ctx context.Context) error {
 		guard := api.IfAbsent()
 		if there {
 			guard = api.IfMatch(old.Etag)
@@ -311,8 +311,8 @@ func (c *call) taskChanges(running map[string]api.Task, name string, spec api.Ta
 	}}}
 }
 
-// taskWords formats a task's whole definition as one line.
-func taskWords(t api.TaskSpec, paused bool) string {
+// taskSummary formats a task's whole definition as one line.
+func taskSummary(t api.TaskSpec, paused bool) string {
 	words := taskWork(t)
 	fields := taskspec.Fields(t)
 	for _, key := range slices.Sorted(maps.Keys(fields)) {

@@ -31,8 +31,8 @@ func TestLicenseOfProcesses(t *testing.T) {
 		cmd := k.command(t, "real", "license", "apply", "--yes", "-")
 		cmd.Env = append(cmd.Env, "USHER_ADDRESS="+second.API, "USHER_TOKEN="+ready.Token)
 		cmd.Stdin = strings.NewReader(fmt.Sprintf("NUMBER_OF_CLUSTER_NODES;%d\n", nodes))
-		if said, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, said)
+		if messages, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, messages)
 		}
 	}
 	timed := func(what string, holds func() bool) {

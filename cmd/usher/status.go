@@ -20,7 +20,7 @@ func (p *program) statusCommand() *cli.Command {
 
 func (c *call) status() error {
 	if c.cli.Bool("day") {
-		return c.day("")
+		return c.showStatistics("")
 	}
 	s, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx) })
 	if err != nil {
@@ -83,7 +83,7 @@ func (o *printer) staleNotice(s api.Status) {
 	} else if !s.Quorum {
 		text = fmt.Sprintf("no quorum: %d of %d voters reachable; %s", s.Servers.Reachable, s.Servers.Voters, text)
 	}
-	if o.colour {
+	if o.color {
 		text = red + text + plain
 	}
 	o.b.WriteString(text + "\n\n")

@@ -61,7 +61,7 @@ func (n *notifier) startWatchdog(ctx context.Context, a agent.Addrs) (stop func(
 		t := time.NewTicker(n.watchdog / 3)
 		defer t.Stop()
 		for {
-			if agentAnswers(ctx, a.Socket, n.watchdog/3) {
+			if agentResponds(ctx, a.Socket, n.watchdog/3) {
 				n.send("WATCHDOG=1")
 			}
 			select {
@@ -77,8 +77,8 @@ func (n *notifier) startWatchdog(ctx context.Context, a agent.Addrs) (stop func(
 	}
 }
 
-// agentAnswers reports whether the agent responds on its Unix socket. If there is no socket, it returns true.
-func agentAnswers(ctx context.Context, socket string, patience time.Duration) bool {
+// agentResponds reports whether the agent responds on its Unix socket. If there is no socket, it returns true.
+func agentResponds(ctx context.Context, socket string, timeout time.Duration) bool {
 	if socket == "" {
 		return true
 	}
@@ -87,7 +87,7 @@ func agentAnswers(ctx context.Context, socket string, patience time.Duration) bo
 		return true
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, err = client.Health(ctx) // a "no quorum" response also shows that the agent is alive
 	return err == nil

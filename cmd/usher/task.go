@@ -40,7 +40,7 @@ func (p *program) taskActions() []*cli.Command {
 		},
 		{
 			Name: "list", Usage: "list the tasks",
-			Flags:  append(findFlags("name, attention, last, next or took", "failed, running, waiting or paused"), boolFlag("runs", "show the last 14 runs, and how long they usually take")),
+			Flags:  append(searchFlags("name, attention, last, next or took", "failed, running, waiting or paused"), boolFlag("runs", "show the last 14 runs, and how long they usually take")),
 			Action: p.action(exactly(0), (*call).taskList),
 		},
 		{Name: "show", Usage: "show one task", ArgsUsage: "NAME", Action: p.action(exactly(1), (*call).taskShow)},
@@ -136,7 +136,7 @@ func (p *program) taskReports() []*cli.Command {
 }
 
 func (c *call) taskList() error {
-	list, head := withFind(c, c.api.Tasks), []string{"TASK", "DOES", "SCHEDULE", "NEXT", "LAST", "WHEN"}
+	list, head := withSearch(c, c.api.Tasks), []string{"TASK", "DOES", "SCHEDULE", "NEXT", "LAST", "WHEN"}
 	runs := c.cli.Bool("runs")
 	if runs {
 		list, head = withOption(list, api.LastRuns(shownRuns)), append(head, "LAST RUNS", "USUALLY")
@@ -246,9 +246,9 @@ func (c *call) taskShow() error {
 	return c.taskPrint(t, 0)
 }
 
-// shownWhenMade is the number of due times printed for a new task, so that the user can check that its schedule does what they
+// previewedDueTimes is the number of due times printed for a new task, so that the user can check that its schedule does what they
 // meant.
-const shownWhenMade = 3
+const previewedDueTimes = 3
 
 // taskPrint prints a task, followed by at most due upcoming run times.
 func (c *call) taskPrint(t api.Task, due int) error {
@@ -469,7 +469,7 @@ func (c *call) taskAdd() error {
 			fmt.Fprintln(c.stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
 		}
 	}
-	return c.taskPrint(t, shownWhenMade)
+	return c.taskPrint(t, previewedDueTimes)
 }
 
 // taskSpec builds and validates a task definition from the flags.
@@ -486,8 +486,8 @@ func (c *call) taskSpec() (api.TaskSpec, error) {
 		return spec, err
 	}
 	does := 0
-	for _, said := range []bool{spec.Document != "", spec.HTTP != nil, spec.Program != ""} {
-		if said {
+	for _, isSet := range []bool{spec.Document != "", spec.HTTP != nil, spec.Program != ""} {
+		if isSet {
 			does++
 		}
 	}

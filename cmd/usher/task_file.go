@@ -91,7 +91,7 @@ func (c *call) importTask(ch *taskspec.Change, spec api.TaskSpec) error {
 		case "make", "change":
 			t, err := c.api.PutTask(ctx, ch.Task, spec, based)
 			if ch.Does == "make" {
-				ch.Next = t.Next[:min(len(t.Next), shownWhenMade)]
+				ch.Next = t.Next[:min(len(t.Next), previewedDueTimes)]
 			}
 			return struct{}{}, err
 		case "remove":

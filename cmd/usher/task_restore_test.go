@@ -27,7 +27,7 @@ func TestResumeAllResumesHeldTasksOnly(t *testing.T) {
 	}})
 	client.on("POST /v1/tasks/bill/resume", api.Task{Name: "bill"})
 	code, _, err := f.do("--address", client.URL, "task", "resume", "--all")
-	if asked := client.requests(); code != 0 || !strings.Contains(asked, "/bill/resume") || strings.Contains(asked, "/old/resume") {
-		t.Errorf("exit %d, %s, after\n%s", code, err, asked)
+	if received := client.requests(); code != 0 || !strings.Contains(received, "/bill/resume") || strings.Contains(received, "/old/resume") {
+		t.Errorf("exit %d, %s, after\n%s", code, err, received)
 	}
 }

@@ -41,8 +41,8 @@ func TestRunsByTheTimesInTheHistory(t *testing.T) {
 			if (code == 0) != (tt.err == "") || !strings.Contains(err, tt.err) {
 				t.Errorf("%s %s: exit %d, %s", command, tt.name, code, err)
 			}
-			if asked := client.requests(); tt.ask != "" && !strings.Contains(asked, "GET /v1/occurrences/"+tt.ask) {
-				t.Errorf("%s %s asked\n%s", command, tt.name, asked)
+			if received := client.requests(); tt.ask != "" && !strings.Contains(received, "GET /v1/occurrences/"+tt.ask) {
+				t.Errorf("%s %s asked\n%s", command, tt.name, received)
 			}
 		}
 	}
@@ -72,9 +72,9 @@ func TestTaskAddWarnsOfAReloadWithoutAnEngine(t *testing.T) {
 		f, client := newFixture(t), newFakeAPI(t)
 		client.on("PUT /v1/tasks/nightly", api.Task{Name: "nightly"})
 		client.on("POST /v1/tasks/preview", api.TaskPreview{Nodes: nodes})
-		code, _, said := f.do("--address", client.URL, "task", "add", "nightly", "--document", "sales", "--every", "1h")
-		if code != 0 || strings.Contains(said, "warning: no engine") != (nodes == nil) {
-			t.Errorf("with nodes %v: exit %d, %q", nodes, code, said)
+		code, _, messages := f.do("--address", client.URL, "task", "add", "nightly", "--document", "sales", "--every", "1h")
+		if code != 0 || strings.Contains(messages, "warning: no engine") != (nodes == nil) {
+			t.Errorf("with nodes %v: exit %d, %q", nodes, code, messages)
 		}
 	}
 }

@@ -57,10 +57,10 @@ func (t *interruptibleReader) Read(b []byte) (int, error) {
 		err  error
 	}
 	got := make(chan result, 1)
-	room := make([]byte, len(b)) // the caller may reuse b after an interrupt
+	buf := make([]byte, len(b)) // the caller may reuse b after an interrupt
 	go func() {
-		n, err := t.in.Read(room)
-		got <- result{room[:n], err}
+		n, err := t.in.Read(buf)
+		got <- result{buf[:n], err}
 	}()
 	select {
 	case r := <-got:

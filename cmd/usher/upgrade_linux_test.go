@@ -181,16 +181,16 @@ func (u *upgrade) back(ctx context.Context) {
 // the leader for a moment.
 func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, args ...string) string {
 	u.t.Helper()
-	var out, said bytes.Buffer
+	var out, messages bytes.Buffer
 	u.until(ctx, "there is a quorum for usher "+strings.Join(args, " "), func(ctx context.Context) error {
 		cmd := exec.CommandContext(ctx, binary, append(slices.Clip(args), "--timeout", "1m")...)
 		cmd.Env = append(os.Environ(), "USHER_ADDRESS=http://"+a.API, "USHER_TOKEN="+u.Token)
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(standardInput), &out, &said
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(standardInput), &out, &messages
 		out.Reset()
-		said.Reset()
+		messages.Reset()
 		err := cmd.Run()
 		if err != nil && cmd.ProcessState.ExitCode() != exitNoQuorum {
-			u.t.Fatalf("%s, asking %s: usher %s: %v: %s", filepath.Base(binary), a.Name, strings.Join(args, " "), err, said.String())
+			u.t.Fatalf("%s, asking %s: usher %s: %v: %s", filepath.Base(binary), a.Name, strings.Join(args, " "), err, messages.String())
 		}
 		return err
 	})
@@ -419,8 +419,8 @@ func (u *upgrade) readsSnapshots(ctx context.Context) {
 	if err := a.Stop(ctx); err != nil {
 		u.t.Fatal(err)
 	}
-	if said, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // -a preserves the file modes
-		u.t.Fatalf("%v: %s", err, said)
+	if messages, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // -a preserves the file modes
+		u.t.Fatalf("%v: %s", err, messages)
 	}
 	if err := a.Start(); err != nil {
 		u.t.Fatal(err)

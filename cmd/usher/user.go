@@ -110,7 +110,7 @@ func (c *call) userPassword() error {
 }
 
 func (c *call) userChange(change func(*api.UserChange) error) error {
-	u, err := c.ownUser()
+	u, err := c.localUser()
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (c *call) userChange(change func(*api.UserChange) error) error {
 	return c.userPrint(u)
 }
 
-func (c *call) ownUser() (api.User, error) {
+func (c *call) localUser() (api.User, error) {
 	return callAPI(c, func(ctx context.Context) (api.User, error) { return c.api.User(ctx, c.arg(0)) })
 }
 
@@ -144,7 +144,7 @@ func (c *call) userList() error {
 }
 
 func (c *call) userRemove() error {
-	u, err := c.ownUser()
+	u, err := c.localUser()
 	if err != nil {
 		return err
 	}

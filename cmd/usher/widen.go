@@ -20,12 +20,12 @@ func callGuarded[T any](c *call, write func(context.Context, api.Option) (T, err
 	if !ok || p.Code != api.CodeWidensAccess || p.Widens == nil {
 		return out, err
 	}
-	ask := c.terminal.in
+	mustConfirm := c.terminal.in
 	for _, w := range *p.Widens {
 		fmt.Fprintln(c.stderr, "warning: "+printable(w.Text))
-		ask = ask || !w.Named
+		mustConfirm = mustConfirm || !w.Named
 	}
-	if ask {
+	if mustConfirm {
 		if err := c.confirm("this change widens access: apply it anyway"); err != nil {
 			return out, err
 		}

@@ -200,19 +200,19 @@ func allOf(parts ...string) string { return join(" and ", never, always, parts) 
 
 // join combines conditions with an operator and simplifies the result. It drops duplicates and the operator's neutral value, and
 // returns only the dominant value (true for "or", false for "and") if that decides the result.
-func join(with, alone, nothing string, parts []string) string {
+func join(with, dominant, neutral string, parts []string) string {
 	var out []string
 	for _, part := range parts {
 		switch {
-		case part == alone, part != never && part != always && slices.Contains(out, not(part)) && with == " or ":
-			return alone
-		case part != nothing && !slices.Contains(out, part):
+		case part == dominant, part != never && part != always && slices.Contains(out, not(part)) && with == " or ":
+			return dominant
+		case part != neutral && !slices.Contains(out, part):
 			out = append(out, part)
 		}
 	}
 	switch len(out) {
 	case 0:
-		return nothing
+		return neutral
 	case 1:
 		return out[0]
 	}

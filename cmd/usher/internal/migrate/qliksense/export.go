@@ -10,12 +10,12 @@ import (
 
 // Export holds the data from a site's export files.
 type Export struct {
-	proxies []record
-	rules   []record
-	served  []record // the virtual proxies that are linked to a proxy service
-	hosts   map[string]string
-	asked   bool // a readable list of proxy services was added
-	left    []Left
+	proxies     []record
+	rules       []record
+	served      []record // the virtual proxies that are linked to a proxy service
+	hosts       map[string]string
+	hasServices bool // a readable list of proxy services was added
+	left        []Left
 }
 
 // Left is an item that needs manual work or review.
@@ -46,7 +46,7 @@ func (e *Export) Add(file []byte) error {
 			now.proxies = append(now.proxies, r)
 			now.nodes(r, "loadbalancingservernodes")
 		case r.has("servernodeconfiguration", "settings"):
-			now.asked = true
+			now.hasServices = true
 			now.nodes(r, "servernodeconfiguration")
 			now.service(r)
 		case r.has("hostname", "name"): // an entry of /qrs/servernodeconfiguration
@@ -80,13 +80,13 @@ func (e *Export) service(r record) {
 	settings, err := r.records("settings")
 	if err != nil || len(settings) != 1 {
 		e.left = append(e.left, Left{name, "settings", "usher cannot read them: " + errCutOff.Error()})
-		e.asked = false
+		e.hasServices = false
 		return
 	}
 	all, err := settings[0].records("virtualproxies")
 	if err != nil {
 		e.left = append(e.left, Left{name, "virtual proxies", "usher cannot read them: " + errCutOff.Error()})
-		e.asked = false
+		e.hasServices = false
 	}
 	for _, v := range all {
 		e.served = append(e.served, v)
@@ -116,7 +116,7 @@ func (e *Export) virtualProxies() []record {
 
 // isServed reports whether a virtual proxy is linked to a proxy service. Without a list of services, it assumes so.
 func (e *Export) isServed(v record) bool {
-	return !e.asked || slices.ContainsFunc(e.served, func(s record) bool { return strings.EqualFold(s.text("prefix"), v.text("prefix")) })
+	return !e.hasServices || slices.ContainsFunc(e.served, func(s record) bool { return strings.EqualFold(s.text("prefix"), v.text("prefix")) })
 }
 
 // Node is a member of usher's cluster.
@@ -125,9 +125,9 @@ type Node struct {
 	Addresses []string // host:port or host; empty strings are ignored
 }
 
-// nodeCalled returns the usher node that corresponds to a Qlik Sense node. It matches by name, then by host, and finally by either
+// matchNode returns the usher node that corresponds to a Qlik Sense node. It matches by name, then by host, and finally by either
 // one without its domain.
-func (e *Export) nodeCalled(name string, all []Node) (string, error) {
+func (e *Export) matchNode(name string, all []Node) (string, error) {
 	host := e.hosts[strings.ToLower(name)]
 	label := func(s string) string {
 		if net.ParseIP(s) != nil {

@@ -74,7 +74,7 @@ type planner struct {
 	planned   []string                    // names of the planned applications
 }
 
-func (p *planner) leave(of, what, instead string) {
+func (p *planner) addManualStep(of, what, instead string) {
 	if l := (Left{of, what, instead}); !slices.Contains(p.out.Left, l) {
 		p.out.Left = append(p.out.Left, l)
 	}
@@ -89,13 +89,13 @@ func (p *planner) virtualProxy(v record) {
 	}
 	switch {
 	case !p.isServed(v):
-		p.leave(of, "all of it", "no action needed: it is not linked to any proxy")
+		p.addManualStep(of, "all of it", "no action needed: it is not linked to any proxy")
 		return
 	case slices.Contains(p.planned, name):
-		p.leave(of, "all of it", "another virtual proxy becomes the application "+name+": usher application add OTHER-NAME --preset qliksense")
+		p.addManualStep(of, "all of it", "another virtual proxy becomes the application "+name+": usher application add OTHER-NAME --preset qliksense")
 		return
 	case !p.ValidName(name) || name == "default":
-		p.leave(of, "all of it", "this is not a valid application name in usher; run usher application add NAME --preset qliksense")
+		p.addManualStep(of, "all of it", "this is not a valid application name in usher; run usher application add NAME --preset qliksense")
 		return
 	}
 	p.planned = append(p.planned, name)
@@ -106,7 +106,7 @@ func (p *planner) virtualProxy(v record) {
 	switch {
 	case prefix == "":
 	case strings.ContainsFunc(prefix, func(r rune) bool { return r != '/' && r != '~' && !isToken(string(r)) }):
-		p.leave(of, "names of documents", "usher cannot detect document names under this prefix; run usher application set "+name+" --setting door.document_patterns=PATTERNS")
+		p.addManualStep(of, "names of documents", "usher cannot detect document names under this prefix; run usher application set "+name+" --setting door.document_patterns=PATTERNS")
 	default:
 		spec.Settings["door.document_patterns"] = fmt.Sprintf("/%s/sense/app/{document},/%[1]s/app/{document},?appid={document}", prefix)
 	}
@@ -143,7 +143,7 @@ func (p *planner) sessions(v record, of string, out map[string]string) {
 		if host := strings.ToLower(hostOf(o)); !strings.ContainsAny(host, "/ ,@") && host != "" {
 			origins = append(origins, host)
 		} else {
-			p.leave(of, "an entry of the web socket origin white list", "this is not a host name; run usher application set NAME --setting door.websocket_origins=HOSTS")
+			p.addManualStep(of, "an entry of the web socket origin white list", "this is not a host name; run usher application set NAME --setting door.websocket_origins=HOSTS")
 		}
 	}
 	if len(origins) > 0 {
@@ -152,7 +152,7 @@ func (p *planner) sessions(v record, of string, out map[string]string) {
 	}
 	for field, is := range map[string]string{"sessionmodulebaseuri": "a session module", "loadbalancingmodulebaseuri": "a load-balancing module"} {
 		if v.text(field) != "" {
-			p.leave(of, is, "usher manages sessions and chooses engines itself; see usher rule add")
+			p.addManualStep(of, is, "usher manages sessions and chooses engines itself; see usher rule add")
 		}
 	}
 }
@@ -169,28 +169,28 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 	}
 	switch v.choice("authenticationmethod", "Ticket", "HeaderStaticUserDirectory", "HeaderDynamicUserDirectory", "SAML", "JWT", "OIDC") {
 	case 0:
-		p.leave(of, "Windows and tickets", "sign users in with your directory and Kerberos: usher provider add NAME --kind ldap --keytab FILE, "+fmt.Sprintf(signIn, name))
+		p.addManualStep(of, "Windows and tickets", "sign users in with your directory and Kerberos: usher provider add NAME --kind ldap --keytab FILE, "+fmt.Sprintf(signIn, name))
 	case 1, 2:
 		header := v.text("headerauthenticationheadername")
 		if !isToken(header) {
-			p.leave(of, "a header that names the user", "the export does not name the header; run usher application set "+name+" --setting user.source=header --setting user.header=NAME")
+			p.addManualStep(of, "a header that names the user", "the export does not name the header; run usher application set "+name+" --setting user.source=header --setting user.header=NAME")
 			return
 		}
 		out["user.source"], out["user.header"] = "header", header
-		p.leave(of, "header "+clip(header), "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
+		p.addManualStep(of, "header "+clip(header), "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	case 3:
-		p.leave(of, "SAML", "register usher with the identity provider: run usher provider add NAME --saml METADATA --allow WHO, "+
+		p.addManualStep(of, "SAML", "register usher with the identity provider: run usher provider add NAME --saml METADATA --allow WHO, "+
 			"give the provider the output of usher provider metadata NAME, "+fmt.Sprintf(signIn, name))
 	case 4:
 		claim := ""
 		if c := v.text("jwtattributeuserid"); isToken(c) {
 			claim = " --setting user.jwt_claim=" + c
 		}
-		p.leave(of, "JWT", "copy its certificate to a file on every node, usher setting set user.jwt_keys FILE, then usher application set "+name+" --setting user.source=jwt"+claim)
+		p.addManualStep(of, "JWT", "copy its certificate to a file on every node, usher setting set user.jwt_keys FILE, then usher application set "+name+" --setting user.source=jwt"+claim)
 	case 5:
 		p.provider(v, of, name)
 	default:
-		p.leave(of, "authentication", "usher does not support this method; run usher provider add NAME, "+fmt.Sprintf(signIn, name))
+		p.addManualStep(of, "authentication", "usher does not support this method; run usher provider add NAME, "+fmt.Sprintf(signIn, name))
 	}
 }
 
@@ -205,7 +205,7 @@ func (p *planner) provider(v record, of, name string) {
 	issuer := strings.TrimSuffix(strings.TrimSpace(v.text("oidcconfigurationendpointuri")), "/.well-known/openid-configuration")
 	spec := api.ProviderSpec{Issuer: issuer, ClientID: v.text("oidcclientid"), Allow: []string{"everybody"}}
 	if u, err := url.Parse(issuer); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || spec.ClientID == "" {
-		p.leave(of, "OpenID Connect", "the export lacks the provider's https address or the client ID; run usher provider add NAME "+
+		p.addManualStep(of, "OpenID Connect", "the export lacks the provider's https address or the client ID; run usher provider add NAME "+
 			"--issuer URL --client-id ID --secret-file FILE --allow WHO")
 		return
 	}
@@ -220,7 +220,7 @@ func (p *planner) provider(v record, of, name string) {
 		}
 	}
 	next := func(provider string) {
-		p.leave(of, "sign-in with "+provider, fmt.Sprintf("register the redirect URI https://%s/usher/sign-in/callback with the "+
+		p.addManualStep(of, "sign-in with "+provider, fmt.Sprintf("register the redirect URI https://%s/usher/sign-in/callback with the "+
 			"provider. Then run usher setting set sign_in.url https://%[1]s, usher setting set sign_in.provider %s, and usher "+
 			"application set %s --setting user.source=sign-in", p.Domain, provider, name))
 	}
@@ -231,7 +231,7 @@ func (p *planner) provider(v record, of, name string) {
 		}
 	}
 	if _, taken := p.providers[name]; taken {
-		p.leave(of, "OpenID Connect", "a different provider named "+name+" already exists; see usher provider show "+name)
+		p.addManualStep(of, "OpenID Connect", "a different provider named "+name+" already exists; see usher provider show "+name)
 		return
 	}
 	if p.providers == nil {
@@ -241,12 +241,12 @@ func (p *planner) provider(v record, of, name string) {
 	secret := v.text("oidcclientsecret")
 	if strings.Trim(secret, "*") == "" {
 		secret = ""
-		p.leave(of, "the client's secret", "the export does not include it; run usher provider set "+name+" --secret-file FILE")
+		p.addManualStep(of, "the client's secret", "the export does not include it; run usher provider set "+name+" --secret-file FILE")
 	}
 	p.out.Changes = append(p.out.Changes, Change{
 		What: ChangeProvider, Name: name, Then: "client " + clip(spec.ClientID) + " at " + clip(spec.Issuer), Provider: &api.ProviderChange{ProviderSpec: spec, Secret: secret},
 	})
-	p.leave(of, "who may sign in", "everyone with an account at the provider, as before. To restrict access, run usher provider set "+name+" --allow group:NAME")
+	p.addManualStep(of, "who may sign in", "everyone with an account at the provider, as before. To restrict access, run usher provider set "+name+" --allow group:NAME")
 	next(name)
 }
 
@@ -258,7 +258,7 @@ func (p *planner) headers(v record, of string) map[string]string {
 		switch name, value = strings.TrimSpace(name), strings.TrimSpace(value); {
 		case name == "" && !ok:
 		case !ok || !isToken(name) || value == "" || slices.Contains([]string{"connection", "content-length", "transfer-encoding", "upgrade", "set-cookie", "trailer", "date"}, strings.ToLower(name)):
-			p.leave(of, "additional response header "+clip(name), "usher cannot add this header to responses")
+			p.addManualStep(of, "additional response header "+clip(name), "usher cannot add this header to responses")
 		default:
 			out[name] = value
 		}
@@ -273,7 +273,7 @@ func (p *planner) headers(v record, of string) map[string]string {
 func (p *planner) engines(v record, of, name, prefix string) {
 	all, err := v.records("loadbalancingservernodes")
 	if err != nil {
-		p.leave(of, "load balancing nodes", "usher cannot read them: "+err.Error())
+		p.addManualStep(of, "load balancing nodes", "usher cannot read them: "+err.Error())
 		return
 	}
 	where := "on its nodes"
@@ -286,7 +286,7 @@ func (p *planner) engines(v record, of, name, prefix string) {
 	if len(names) > 0 {
 		where = "on " + strings.Join(names, ", ")
 	}
-	p.leave(of, "engines", fmt.Sprintf("in usher.yaml %s: engines: [%s=https://HOST-OF-QLIK-SENSE]; users then open https://%s/%s", where, name, hostFor(name, prefix, p.Domain), prefix))
+	p.addManualStep(of, "engines", fmt.Sprintf("in usher.yaml %s: engines: [%s=https://HOST-OF-QLIK-SENSE]; users then open https://%s/%s", where, name, hostFor(name, prefix, p.Domain), prefix))
 }
 
 func hostFor(name, prefix, domain string) string {
@@ -357,7 +357,7 @@ func describe(spec api.ApplicationSpec, other *api.ApplicationSpec) string {
 
 // balance combines all load-balancing rules into one usher rule per application.
 func (p *planner) balance(applications []string) {
-	t := &translator{node: func(name string) (string, error) { return p.nodeCalled(name, p.Nodes) }, tags: map[string]bool{}}
+	t := &translator{node: func(name string) (string, error) { return p.matchNode(name, p.Nodes) }, tags: map[string]bool{}}
 	var parts, names []string
 	others, broken := 0, false
 	for _, r := range p.rules {
@@ -373,30 +373,30 @@ func (p *planner) balance(applications []string) {
 		condition, err := t.condition(r.text("rule"))
 		if err != nil {
 			broken = true
-			p.leave(of, "condition", err.Error())
+			p.addManualStep(of, "condition", err.Error())
 			continue
 		}
 		parts, names = append(parts, allOf(apps, condition)), append(names, r.text("name"))
 	}
 	if others > 0 {
-		p.leave("rules", fmt.Sprintf("%d security and license rules", others), "control access with usher grant add, and assign seats with usher license assign")
+		p.addManualStep("rules", fmt.Sprintf("%d security and license rules", others), "control access with usher grant add, and assign seats with usher license assign")
 	}
 	whole := anyOf(parts...)
 	switch {
 	case broken:
-		p.leave("load-balancing rules", "all of them", "each rule adds nodes to those of the others, so usher imports all of them or "+
+		p.addManualStep("load-balancing rules", "all of them", "each rule adds nodes to those of the others, so usher imports all of them or "+
 			"none; change or disable the rules listed above, or write your own with usher rule add")
 		return
 	case len(parts) == 0:
 		return
 	case whole == always:
-		p.leave("load-balancing rules", "all of them", "no action needed: together they allow every app on every node")
+		p.addManualStep("load-balancing rules", "all of them", "no action needed: together they allow every app on every node")
 		return
 	}
 	for _, tag := range slices.Sorted(maps.Keys(t.tags)) {
-		p.leave("load-balancing rules", "nodes with the property "+clip(tag), "give them a tag: usher node set NODE --tags "+quote(clip(tag)))
+		p.addManualStep("load-balancing rules", "nodes with the property "+clip(tag), "give them a tag: usher node set NODE --tags "+quote(clip(tag)))
 	}
-	p.leave("load-balancing rules", "apps of one user on several nodes", "a session stays on one node for all apps that it opens; "+
+	p.addManualStep("load-balancing rules", "apps of one user on several nodes", "a session stays on one node for all apps that it opens; "+
 		"for one session per app, run usher application set NAME --setting session.scope=document")
 	if len(applications) == 0 {
 		p.rule(DefaultName, "*", whole, names)
@@ -408,13 +408,13 @@ func (p *planner) balance(applications []string) {
 
 func (p *planner) rule(name, resource, condition string, from []string) {
 	if strings.HasPrefix(condition, "(") { // the outer parentheses are redundant
-		condition = outer(condition)
+		condition = trimParentheses(condition)
 	}
 	if resource == "*" {
 		condition = "document.key == '' or " + condition
 	}
 	if err := p.CheckRule(resource, condition); err != nil {
-		p.leave("load-balancing rules", "all of them", "usher cannot store them as one rule: "+err.Error())
+		p.addManualStep("load-balancing rules", "all of them", "usher cannot store them as one rule: "+err.Error())
 		return
 	}
 	old, exists := p.Rules[name]
@@ -425,8 +425,8 @@ func (p *planner) rule(name, resource, condition string, from []string) {
 	p.out.Changes = append(p.out.Changes, Change{What: ChangeRule, Name: name, Now: old.Condition, Then: resource + ": " + condition, Rule: &api.RuleSpec{Resource: resource, Condition: condition, Comment: clip(comment)}})
 }
 
-// outer removes the parentheses that enclose a whole condition.
-func outer(s string) string {
+// trimParentheses removes the parentheses that enclose a whole condition.
+func trimParentheses(s string) string {
 	depth := 0
 	var in byte
 	for i := range len(s) {

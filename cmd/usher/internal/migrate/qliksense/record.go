@@ -118,7 +118,7 @@ func (r record) records(name string) ([]record, error) {
 			if !ok || !strings.HasSuffix(text, "}") {
 				return out, errCutOff
 			}
-			out = append(out, shown(strings.TrimSuffix(text, "}")))
+			out = append(out, parsePowerShellObject(strings.TrimSuffix(text, "}")))
 			continue
 		}
 		var rec record
@@ -130,8 +130,8 @@ func (r record) records(name string) ([]record, error) {
 	return out, nil
 }
 
-// shown parses text of the form "name=value; name=value".
-func shown(text string) record {
+// parsePowerShellObject parses text of the form "name=value; name=value".
+func parsePowerShellObject(text string) record {
 	out := record{}
 	for field := range strings.SplitSeq(text, "; ") {
 		name, value, _ := strings.Cut(field, "=")

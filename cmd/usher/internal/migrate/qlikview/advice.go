@@ -1,7 +1,7 @@
 package qlikview
 
-// replaced returns advice on usher's equivalent of a child element of AddQvs. A known element that is empty needs no advice.
-func replaced(e *element) []Left {
+// adviceFor returns advice on usher's equivalent of a child element of AddQvs. A known element that is empty needs no advice.
+func adviceFor(e *element) []Left {
 	l := Left{Line: e.line, What: e.name}
 	shows := true
 	switch e.name {
@@ -28,8 +28,8 @@ func replaced(e *element) []Left {
 	return []Left{l}
 }
 
-// linkedAs returns advice for a machine whose name in users' links differs from the name that the web server uses.
-func linkedAs(v Value) Left {
+// linkNameAdvice returns advice for a machine whose name in users' links differs from the name that the web server uses.
+func linkNameAdvice(v Value) Left {
 	return Left{Line: v.Line, What: "LinkMachineName " + clip(v.Text), Instead: "links may point to any door; to give a door its own name, run usher node set NODE --public-name NAME"}
 }
 

@@ -62,7 +62,7 @@ func isHeader(s string) bool {
 
 // users imports header authentication, unless the doors already identify users in another way. Other methods become manual steps.
 func (p *Plan) users(a Authentication, now State) {
-	leave := func(v Value, what, instead string) {
+	addManualStep := func(v Value, what, instead string) {
 		p.Left = append(p.Left, Left{Line: v.Line, What: what, Instead: instead})
 	}
 	const signIn = ", then usher setting set " + UserSourceKey + " sign-in"
@@ -70,16 +70,16 @@ func (p *Plan) users(a Authentication, now State) {
 	case a.Level.Text == "never":
 		return
 	case a.Type.Text == "ntlm":
-		leave(a.Type, "Windows users", "they sign in with your directory: usher provider add NAME --kind ldap"+signIn)
+		addManualStep(a.Type, "Windows users", "they sign in with your directory: usher provider add NAME --kind ldap"+signIn)
 	case a.Type.Text == "custom":
-		leave(a.Type, "custom users", "create local users with passwords: usher user add NAME, usher provider add own --kind local"+signIn)
+		addManualStep(a.Type, "custom users", "create local users with passwords: usher user add NAME, usher provider add own --kind local"+signIn)
 	case a.UsesHeader():
 		header := a.Header
 		if header.Line == 0 {
 			header = Value{defaultHeader, a.Type.Line}
 		}
 		if now.UserSource != "none" && now.UserSource != "header" {
-			leave(a.Type, "header "+header.Text, "no action needed: doors already identify users with "+UserSourceKey+" "+now.UserSource)
+			addManualStep(a.Type, "header "+header.Text, "no action needed: doors already identify users with "+UserSourceKey+" "+now.UserSource)
 			break
 		}
 		if !strings.EqualFold(now.UserHeader, header.Text) {
@@ -88,9 +88,9 @@ func (p *Plan) users(a Authentication, now State) {
 		if now.UserSource == "none" { // set after the header name, so that doors never trust the wrong header
 			p.Changes = append(p.Changes, Change{max(a.Type.Line, header.Line), ChangeSetting, UserSourceKey, now.UserSource, "header"})
 		}
-		leave(header, "header "+header.Text, "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
+		addManualStep(header, "header "+header.Text, "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	}
 	if a.Level.Text == "login" && a.Type.Text != "header" {
-		leave(a.Level, "users who do not log in", "to allow anonymous access, run usher setting set sign_in.access open")
+		addManualStep(a.Level, "users who do not log in", "to allow anonymous access, run usher setting set sign_in.access open")
 	}
 }

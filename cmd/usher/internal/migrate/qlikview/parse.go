@@ -78,7 +78,7 @@ func Parse(file []byte) (Config, error) {
 	if line := charset.FaultyLine(text); line > 0 {
 		return Config{}, fmt.Errorf("line %d: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
 	}
-	top, err := grow(text)
+	top, err := parseTree(text)
 	if err != nil {
 		return Config{}, err
 	}
@@ -96,7 +96,7 @@ func (c *Config) walk(e *element) {
 		switch {
 		case child.name == elementCluster:
 			c.Clusters = append(c.Clusters, clusterOf(child))
-		case child.leads:
+		case child.hasCluster:
 			c.walk(child)
 		case child.name == elementAuthentication && len(child.children) > 0:
 			c.Left = append(c.Left, c.Authentication.read(child)...)
@@ -140,11 +140,11 @@ func serverOf(e *element) (Server, []Left) {
 		case "Weight":
 			left = append(left, s.Weight.set(child)...)
 		default:
-			left = append(left, replaced(child)...)
+			left = append(left, adviceFor(child)...)
 		}
 	}
 	if link := s.LinkMachineName; link.Text != "" && !strings.EqualFold(link.Text, s.machine().Text) {
-		left = append(left, linkedAs(link))
+		left = append(left, linkNameAdvice(link))
 	}
 	for i := range left {
 		left[i].Machine = clip(s.machine().Text)

@@ -77,7 +77,7 @@ func (c Cluster) Plan(now State) Plan {
 	return p
 }
 
-func (p *Plan) leave(v Value, machine, what, instead string) {
+func (p *Plan) addManualStep(v Value, machine, what, instead string) {
 	p.Left = append(p.Left, Left{Line: v.Line, Machine: clip(machine), What: what + " " + clip(v.Text), Instead: instead})
 }
 
@@ -88,9 +88,9 @@ func (p *Plan) name(v Value, now State) {
 	case now.ValidName(v.Text):
 		p.Changes = append(p.Changes, Change{v.Line, ChangeName, "", now.Cluster, v.Text})
 	case fit != "":
-		p.leave(v, "", "Name", nameRule+": usher cluster rename "+fit)
+		p.addManualStep(v, "", "Name", nameRule+": usher cluster rename "+fit)
 	default:
-		p.leave(v, "", "Name", nameRule+": usher cluster rename NAME")
+		p.addManualStep(v, "", "Name", nameRule+": usher cluster rename NAME")
 	}
 }
 
@@ -110,8 +110,8 @@ func nameFor(s string, valid func(string) bool) string {
 	return s
 }
 
-// joining returns the command that joins a machine. If the file gives only its IP address, the machine chooses its own name.
-func joining(machine string, now State) string {
+// joinCommand returns the command that joins a machine. If the file gives only its IP address, the machine chooses its own name.
+func joinCommand(machine string, now State) string {
 	run := "usher agent --join " + now.Contact + " --join-token-file join.token --engine URL"
 	if _, err := netip.ParseAddr(machine); err != nil {
 		if name := nameFor(machine, now.ValidName); name != "" {
@@ -138,9 +138,9 @@ func (p *Plan) strategy(v Value, now State) {
 	case then != "":
 		p.Changes = append(p.Changes, Change{v.Line, ChangeSetting, StrategyKey, now.Strategy, then})
 	case word == "none":
-		p.leave(v, "", "LoadBalancing", "no action needed: usher always balances by "+StrategyKey+", which stays "+now.Strategy)
+		p.addManualStep(v, "", "LoadBalancing", "no action needed: usher always balances by "+StrategyKey+", which stays "+now.Strategy)
 	default:
-		p.leave(v, "", "LoadBalancing", "usher does not recognize this value; "+StrategyKey+" stays "+now.Strategy+": usher setting set "+StrategyKey+" VALUE")
+		p.addManualStep(v, "", "LoadBalancing", "usher does not recognize this value; "+StrategyKey+" stays "+now.Strategy+": usher setting set "+StrategyKey+" VALUE")
 	}
 }
 
@@ -158,13 +158,13 @@ func (p *Plan) servers(all []Server, now State) {
 		case at.Text == "":
 			p.Left = append(p.Left, Left{Line: s.Line, What: elementServer, Instead: "no action needed: it specifies no machine"})
 		case len(nodes) == 0 && isLoopback(at.Text):
-			p.leave(at, "", "Machine", "this refers to the machine that the file came from; run usher node set NODE --weight N")
+			p.addManualStep(at, "", "Machine", "this refers to the machine that the file came from; run usher node set NODE --weight N")
 		case len(nodes) == 0:
-			p.Missing = append(p.Missing, Missing{at.Line, clip(at.Text), joining(at.Text, now)})
+			p.Missing = append(p.Missing, Missing{at.Line, clip(at.Text), joinCommand(at.Text, now)})
 		case len(nodes) > 1:
-			p.leave(at, "", "Machine", "several nodes match, such as "+nodes[0].Name+" and "+nodes[1].Name+": usher node set NODE --weight N")
+			p.addManualStep(at, "", "Machine", "several nodes match, such as "+nodes[0].Name+" and "+nodes[1].Name+": usher node set NODE --weight N")
 		case seen[nodes[0].Name] != 0:
-			p.leave(at, "", "Machine", "no action needed: it matches node "+nodes[0].Name+", as does the machine in line "+strconv.Itoa(seen[nodes[0].Name]))
+			p.addManualStep(at, "", "Machine", "no action needed: it matches node "+nodes[0].Name+", as does the machine in line "+strconv.Itoa(seen[nodes[0].Name]))
 		default:
 			seen[nodes[0].Name] = at.Line
 			p.weight(s, nodes[0], largest)
@@ -179,9 +179,9 @@ func (p *Plan) weight(s Server, n Node, largest int) {
 	case ok:
 		p.Changes = append(p.Changes, Change{s.Weight.Line, ChangeWeight, n.Name, strconv.Itoa(n.Weight), strconv.Itoa(then)})
 	case w == 0 && strings.Trim(s.Weight.Text, "0") == "":
-		p.leave(s.Weight, s.machine().Text, "Weight", "to keep sessions off a node, put it on standby: usher node standby "+n.Name)
+		p.addManualStep(s.Weight, s.machine().Text, "Weight", "to keep sessions off a node, put it on standby: usher node standby "+n.Name)
 	default:
-		p.leave(s.Weight, s.machine().Text, "Weight", "this is not a valid weight; run usher node set "+n.Name+" --weight N")
+		p.addManualStep(s.Weight, s.machine().Text, "Weight", "this is not a valid weight; run usher node set "+n.Name+" --weight N")
 	}
 }
 

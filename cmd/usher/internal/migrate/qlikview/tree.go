@@ -11,11 +11,11 @@ import (
 
 // element is an XML element. line is the line on which its start tag ends.
 type element struct {
-	name     string
-	line     int
-	text     []byte // excludes the text of child elements
-	children []*element
-	leads    bool // the element has an AddCluster descendant
+	name       string
+	line       int
+	text       []byte // excludes the text of child elements
+	children   []*element
+	hasCluster bool // the element has an AddCluster descendant
 }
 
 func (e *element) value() string { return strings.TrimSpace(string(e.text)) }
@@ -29,8 +29,8 @@ type reader struct {
 	count int
 }
 
-// grow parses text and returns an artificial root that contains its top-level elements.
-func grow(text string) (*element, error) {
+// parseTree parses text and returns an artificial root that contains its top-level elements.
+func parseTree(text string) (*element, error) {
 	top := &element{}
 	r := reader{dec: xml.NewDecoder(strings.NewReader(text)), size: int64(len(text)), open: []*element{top}}
 	// Ignore the declared encoding: the text has already been converted to UTF-8.
@@ -77,7 +77,7 @@ func (r *reader) openElement(in *element, name string) error {
 	in.children = append(in.children, e)
 	if name == elementCluster {
 		for _, o := range r.open {
-			o.leads = true
+			o.hasCluster = true
 		}
 	}
 	r.open = append(r.open, e)

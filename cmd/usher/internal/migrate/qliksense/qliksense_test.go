@@ -171,9 +171,9 @@ func TestConditions(t *testing.T) {
 		`node.name="Nowhere"`:                               "no usher node matches Nowhere",
 		`resource.name="Sales"`:                             "an app only by its ID",
 		`resource.@a=node.@a`:                               "cannot compare",
-		`user.IsAnonymous()`:                                "nothing like user.IsAnonymous",
-		`node.name="a`:                                      "no end", `(node.iscentral`: "no end", ``: "no condition", `node.name =`: "incomplete", `node.iscentral node.iscentral`: "cannot parse",
-		strings.Repeat("(", 99): "too deeply", `"a"`: "not part of a comparison", `node.cpu > "1"`: "nothing like node.cpu", `resource.id matches "("`: "regular expression",
+		`user.IsAnonymous()`:                                "no equivalent of user.IsAnonymous",
+		`node.name="a`:                                      "unterminated", `(node.iscentral`: "unclosed", ``: "no condition", `node.name =`: "incomplete", `node.iscentral node.iscentral`: "cannot parse",
+		strings.Repeat("(", 99): "too deeply", `"a"`: "not part of a comparison", `node.cpu > "1"`: "no equivalent of node.cpu", `resource.id matches "("`: "regular expression",
 	} {
 		tr := &translator{tags: map[string]bool{}, node: func(name string) (string, error) {
 			if name != "Central" {

@@ -149,7 +149,7 @@ func TestPick(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"":  "there are 3 clusters in the file: a (line 1), b (line 2), B (line 3)",
-		"c": "there is no cluster c in the file, but a (line 1), b (line 2), B (line 3)",
+		"c": "there is no cluster c in the file, only a (line 1), b (line 2), B (line 3)",
 		"b": "2 clusters in the file are called b: a (line 1), b (line 2), B (line 3)",
 		"A": "<nil>",
 	} {
@@ -192,19 +192,19 @@ func TestBrokenFiles(t *testing.T) {
 		{"empty", "", "there is no AddCluster in the file: is it the web server's config.xml?"},
 		{"no xml", "settings: {}", "there is no AddCluster in the file: is it the web server's config.xml?"},
 		{"another xml", "<Config><Name>x</Name></Config>", "there is no AddCluster in the file: is it the web server's config.xml?"},
-		{"cut off", "<AddCluster>\n<AddQvs>\n<Machine>qv", "line 3, inside Machine of line 3: the file ends too early"},
-		{"cut off between tags", "<AddCluster>\n<AddQvs>\n", "line 3, inside AddQvs of line 2: the file ends too early"},
-		{"wrong end", in("<Machine>qvs1\n</Port>"), "line 4, inside Machine of line 3: a tag ends here that is not open"},
-		{"an end too many", "<AddCluster/>\n</AddCluster>", "line 2: a tag ends here that is not open"},
-		{"ampersand", in("<Machine>a&b</Machine>"), "line 3, inside Machine of line 3: this is no XML: in a text & is written &amp; and < is &lt;"},
-		{"password with an ampersand", in("<Password>a&canary</Password>"), "line 3, inside Password of line 3: this is no XML: in a text & is written &amp; and < is &lt;"},
-		{"password with a tag", in("<Password>a<canary>b</Password>"), "line 3, inside Password of line 3: a tag ends here that is not open"},
-		{"password with an end", in("<Password>a</canary>"), "line 3, inside Password of line 3: a tag ends here that is not open"},
-		{"latin 1", in("<Machine>M\xfcnchen</Machine>"), "line 3: this is no UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark"},
+		{"cut off", "<AddCluster>\n<AddQvs>\n<Machine>qv", "line 3, inside Machine of line 3: the file is truncated"},
+		{"cut off between tags", "<AddCluster>\n<AddQvs>\n", "line 3, inside AddQvs of line 2: the file is truncated"},
+		{"wrong end", in("<Machine>qvs1\n</Port>"), "line 4, inside Machine of line 3: this end tag has no matching start tag"},
+		{"an end too many", "<AddCluster/>\n</AddCluster>", "line 2: this end tag has no matching start tag"},
+		{"ampersand", in("<Machine>a&b</Machine>"), "line 3, inside Machine of line 3: invalid XML: in text, write & as &amp; and < as &lt;"},
+		{"password with an ampersand", in("<Password>a&canary</Password>"), "line 3, inside Password of line 3: invalid XML: in text, write & as &amp; and < as &lt;"},
+		{"password with a tag", in("<Password>a<canary>b</Password>"), "line 3, inside Password of line 3: this end tag has no matching start tag"},
+		{"password with an end", in("<Password>a</canary>"), "line 3, inside Password of line 3: this end tag has no matching start tag"},
+		{"latin 1", in("<Machine>M\xfcnchen</Machine>"), "line 3: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark"},
 		{"half a character", "\xff\xfe<\x00A", "the file begins as UTF-16 and is not: it was cut off or damaged: copy it again, or save it as UTF-8"},
-		{"deep", strings.Repeat("<a>", 65), "line 1, inside a of line 1: elements stand in each other over 64 deep: is it the right file?"},
+		{"deep", strings.Repeat("<a>", 65), "line 1, inside a of line 1: elements are nested more than 64 deep: is it the right file?"},
 		{"many", strings.Repeat("<a/>", 20_001), "line 1: there are over 20000 elements: is it the right file?"},
-		{"large", strings.Repeat(" ", MaxSize+1), "the file has over 1048576 bytes: is it the right one?"},
+		{"large", strings.Repeat(" ", MaxSize+1), "the file is larger than 1048576 bytes: is it the right one?"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, err := Parse([]byte(tt.file)); fmt.Sprint(err) != tt.want {

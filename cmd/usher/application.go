@@ -235,9 +235,7 @@ func (c *call) applicationUser() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(u.Meta)
-	return c.emit(c.cli, u, func(o *printer) {
-		stale(o)
+	return c.printState(u, u.Meta, func(o *printer) {
 		name := u.Name
 		if name == "" {
 			name = "none: " + u.Problem
@@ -247,9 +245,7 @@ func (c *call) applicationUser() error {
 }
 
 func (c *call) applicationPrint(a api.Application) error {
-	stale := c.staleNotice(a.Meta)
-	return c.emit(c.cli, a, func(o *printer) {
-		stale(o)
+	return c.printState(a, a.Meta, func(o *printer) {
 		var names []string
 		for _, e := range a.EngineIDs {
 			names = append(names, e.Name())

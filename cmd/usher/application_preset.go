@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -49,7 +48,7 @@ func (c *call) dropNewSettings(preset map[string]string) {
 	if preset[settingCores] == "" {
 		return
 	}
-	cluster, err := callAPI(c, func(ctx context.Context) (api.Cluster, error) { return c.api.Cluster(ctx) })
+	cluster, err := invoke(c, c.api.Cluster)
 	if err != nil || cluster.FeatureLevel < levelCores { // if the API is unreachable, the next call reports that
 		delete(preset, settingCores)
 	}

@@ -88,9 +88,7 @@ func (c *call) auditList() error {
 	if c.cli.Bool("follow") {
 		return c.auditFollow(l)
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, a := range l.Items {
 			rows = append(rows, auditCells(a))
@@ -124,7 +122,7 @@ func (c *call) printAudit(a api.Audit) error {
 	if c.cli.String("output") == formatJSON {
 		return c.emitJSONLine(a)
 	}
-	return c.emit(c.cli, a, func(o *printer) {
+	return c.printResult(a, func(o *printer) {
 		cells := auditCells(a)
 		for i := range cells {
 			if cells[i] == "" {
@@ -170,13 +168,11 @@ func outcomeText(a api.Audit) string {
 }
 
 func (c *call) auditVerify() error {
-	v, err := callAPI(c, func(ctx context.Context) (api.AuditCheck, error) { return c.api.VerifyAudit(ctx) })
+	v, err := invoke(c, c.api.VerifyAudit)
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(v.Meta)
-	err = c.emit(c.cli, v, func(o *printer) {
-		stale(o)
+	err = c.printState(v, v.Meta, func(o *printer) {
 		var rows [][]string
 		for _, s := range v.Copies {
 			row := []string{nodeName(s.Node), s.Result, "", "", "", s.Error}

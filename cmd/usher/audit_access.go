@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -30,9 +29,7 @@ func (c *call) auditAccess() error {
 	if format == formatCSV {
 		err = c.accessCSV(l.Items)
 	} else {
-		stale := c.staleNotice(l.Meta)
-		err = c.emit(c.cli, l, func(o *printer) {
-			stale(o)
+		err = c.printState(l, l.Meta, func(o *printer) {
 			var rows [][]string
 			for _, a := range l.Items {
 				rows = append(rows, []string{formatTime(a.At), a.Kind, a.User, a.Document, a.Client, nodeName(a.Node), a.Reason})
@@ -57,9 +54,7 @@ func (c *call) accesses(f api.AccessFilter, limit int) (api.List[api.Access], er
 		if limit > 0 {
 			page = min(page, limit-len(out.Items))
 		}
-		l, err := callAPI(c, func(ctx context.Context) (api.List[api.Access], error) {
-			return c.api.Accesses(ctx, f, api.Page(page, cursor))
-		})
+		l, err := invokeWith(c, c.api.Accesses, f, api.Page(page, cursor))
 		if err != nil {
 			return out, err
 		}

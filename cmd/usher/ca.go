@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -34,7 +33,7 @@ func (p *program) caCommand() *cli.Command {
 }
 
 func (c *call) caShow() error {
-	a, err := callAPI(c, func(ctx context.Context) (api.Authority, error) { return c.api.Authority(ctx) })
+	a, err := invoke(c, c.api.Authority)
 	if err != nil {
 		return err
 	}
@@ -42,9 +41,7 @@ func (c *call) caShow() error {
 }
 
 func (c *call) caPrint(a api.Authority) error {
-	stale := c.staleNotice(a.Meta)
-	return c.emit(c.cli, a, func(o *printer) {
-		stale(o)
+	return c.printState(a, a.Meta, func(o *printer) {
 		if a.Phase != string(fsm.CADone) {
 			o.line("%s", caPhase(a))
 			o.line("")
@@ -95,13 +92,13 @@ func (c *call) caRotate() error {
 	if err := c.confirm("replace the cluster's certificate authority"); err != nil {
 		return err
 	}
-	a, err := callAPI(c, func(ctx context.Context) (api.Authority, error) { return c.api.RotateCA(ctx) })
+	a, err := invoke(c, c.api.RotateCA)
 	if err != nil {
 		return withNextStep(err, api.Code(fsm.CodeState), seeCA)
 	}
 	if !c.cli.Bool("detach") {
 		err = c.pollUntil(func(g *progress) (bool, error) {
-			if a, err = callAPI(c, func(ctx context.Context) (api.Authority, error) { return c.api.Authority(ctx, api.Stale()) }); err != nil {
+			if a, err = invoke(c, c.api.Authority, api.Stale()); err != nil {
 				return false, err
 			}
 			g.show("%s", caPhase(a))

@@ -48,26 +48,9 @@ func (p *program) catalogueCommand() *cli.Command {
 }
 
 func (c *call) catalogueList() error {
-	l, err := listAll(c, c.api.Catalogue)
-	if err != nil {
-		return err
-	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
-		var rows [][]string
-		for _, e := range l.Items {
-			rows = append(rows, []string{e.Document, e.Title, e.Category, pictureText(e), shownText(e)})
-		}
-		o.table([]string{"DOCUMENT", "TITLE", "CATEGORY", "PICTURE", "SHOWN"}, rows)
+	return printList(c, c.api.Catalogue, []string{"DOCUMENT", "TITLE", "CATEGORY", "PICTURE", "SHOWN"}, func(e api.CatalogueEntry) []string {
+		return []string{e.Document, e.Title, e.Category, pictureText(e), yesNo(!e.Hidden)}
 	})
-}
-
-func shownText(e api.CatalogueEntry) string {
-	if e.Hidden {
-		return "no"
-	}
-	return "yes"
 }
 
 func pictureText(e api.CatalogueEntry) string { return strings.TrimPrefix(e.PictureType, "image/") }
@@ -77,7 +60,7 @@ func (c *call) catalogueSet() error {
 	if err != nil {
 		return err
 	}
-	old, err := callAPI(c, func(ctx context.Context) (api.CatalogueEntry, error) { return c.api.CatalogueEntry(ctx, c.arg(0)) })
+	old, err := invokeWith(c, c.api.CatalogueEntry, c.arg(0))
 	only := api.IfMatch(old.Etag)
 	switch {
 	case isCode(err, api.CodeNotFound):
@@ -100,8 +83,8 @@ func (c *call) catalogueSet() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, e, func(o *printer) {
-		o.facts("document", e.Document, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e), "shown", shownText(e))
+	return c.printResult(e, func(o *printer) {
+		o.facts("document", e.Document, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e), "shown", yesNo(!e.Hidden))
 	})
 }
 
@@ -158,7 +141,7 @@ func (c *call) catalogueImport() error {
 			return fmt.Errorf("%s: import stopped after %d of %s: %w", c.arg(0), i, plural(len(all.Items), "document"), err)
 		}
 	}
-	return c.emit(c.cli, all, func(o *printer) { o.line("%s updated", plural(len(all.Items), "document")) })
+	return c.printResult(all, func(o *printer) { o.line("%s updated", plural(len(all.Items), "document")) })
 }
 
 // readCatalogue reads a file in the format of usher catalogue list --output json.
@@ -183,7 +166,7 @@ func (c *call) readCatalogue(path string) (all api.List[api.CatalogueEntry], err
 }
 
 func (c *call) catalogueRemove() error {
-	e, err := callAPI(c, func(ctx context.Context) (api.CatalogueEntry, error) { return c.api.CatalogueEntry(ctx, c.arg(0)) })
+	e, err := invokeWith(c, c.api.CatalogueEntry, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -193,5 +176,5 @@ func (c *call) catalogueRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, e, func(o *printer) { o.line("removed %s from the catalogue", e.Document) })
+	return c.printResult(e, func(o *printer) { o.line("removed %s from the catalogue", e.Document) })
 }

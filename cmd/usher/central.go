@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/urfave/cli/v2"
@@ -24,13 +23,11 @@ func (p *program) centralCommand() *cli.Command {
 }
 
 func (c *call) centralShow() error {
-	r, err := callAPI(c, func(ctx context.Context) (api.Central, error) { return c.api.Central(ctx) })
+	r, err := invoke(c, c.api.Central)
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(r.Meta)
-	return c.emit(c.cli, r, func(o *printer) {
-		stale(o)
+	return c.printState(r, r.Meta, func(o *printer) {
 		o.facts("central", refName(r.Node, "none"), "term", fmt.Sprint(r.Term))
 	})
 }
@@ -39,10 +36,10 @@ func (c *call) centralMove() error {
 	g := &progress{p: c.program}
 	defer g.done()
 	g.show("moving the central role")
-	r, err := callAPI(c, func(ctx context.Context) (api.Central, error) { return c.api.MoveCentral(ctx, c.arg(0)) })
+	r, err := invokeWith(c, c.api.MoveCentral, c.arg(0))
 	if err != nil {
 		return explainInterrupt(err, "the central role may still move", "usher central show")
 	}
 	g.done()
-	return c.emit(c.cli, r, func(o *printer) { o.line("%s is central", refName(r.Node, "no node")) })
+	return c.printResult(r, func(o *printer) { o.line("%s is central", refName(r.Node, "no node")) })
 }

@@ -198,6 +198,16 @@ func callAPI[T any](c *call, f func(context.Context) (T, error)) (T, error) {
 	return f(ctx)
 }
 
+// invoke calls a client method that has no arguments, limited by --timeout.
+func invoke[T any](c *call, method func(context.Context, ...api.Option) (T, error), opts ...api.Option) (T, error) {
+	return callAPI(c, func(ctx context.Context) (T, error) { return method(ctx, opts...) })
+}
+
+// invokeWith calls a client method that has one argument, limited by --timeout.
+func invokeWith[A, T any](c *call, method func(context.Context, A, ...api.Option) (T, error), arg A, opts ...api.Option) (T, error) {
+	return callAPI(c, func(ctx context.Context) (T, error) { return method(ctx, arg, opts...) })
+}
+
 // untilSignal derives a context that the first signal cancels.
 func (p *program) untilSignal(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"strings"
 
@@ -33,11 +32,11 @@ func (p *program) clusterCommand() *cli.Command {
 }
 
 func (c *call) clusterRename() error {
-	row, err := callAPI(c, func(ctx context.Context) (api.Cluster, error) { return c.api.RenameCluster(ctx, c.arg(0)) })
+	row, err := invokeWith(c, c.api.RenameCluster, c.arg(0))
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, row, func(o *printer) { o.line("the cluster is now named %s", row.Name) })
+	return c.printResult(row, func(o *printer) { o.line("the cluster is now named %s", row.Name) })
 }
 
 // authority is what cluster ca prints as JSON.
@@ -49,7 +48,7 @@ type authority struct {
 }
 
 func (c *call) clusterCA() error {
-	row, err := callAPI(c, func(ctx context.Context) (api.Cluster, error) { return c.api.Cluster(ctx) })
+	row, err := invoke(c, c.api.Cluster)
 	if err != nil {
 		return err
 	}
@@ -57,7 +56,7 @@ func (c *call) clusterCA() error {
 		return errors.New("the agent is too old to return the CA certificates; upgrade it")
 	}
 	out := authority{row.ID, transport.DoorName(row.ID), row.Fingerprints, row.Authorities}
-	return c.emit(c.cli, out, func(o *printer) {
+	return c.printResult(out, func(o *printer) {
 		for _, text := range row.Authorities {
 			for line := range strings.Lines(strings.TrimSpace(text)) { // printer.line replaces line breaks in its arguments
 				o.line("%s", strings.TrimRight(line, "\r\n"))

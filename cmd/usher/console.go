@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"net/url"
 	"os"
@@ -25,13 +24,13 @@ func (p *program) consoleCommand() *cli.Command {
 }
 
 func (c *call) console() error {
-	link, err := callAPI(c, func(ctx context.Context) (api.SignInLink, error) { return c.api.MakeSignInLink(ctx) })
+	link, err := invoke(c, c.api.MakeSignInLink)
 	if err != nil {
 		return err
 	}
 	_, remote := c.env("SSH_CONNECTION")
 	opened := !remote && !c.cli.Bool("no-browser") && c.cli.String("output") != formatJSON && c.openBrowser(link.URL) == nil
-	return c.emit(c.cli, link, func(o *printer) {
+	return c.printResult(link, func(o *printer) {
 		o.line("%s", link.URL)
 		switch {
 		case opened:

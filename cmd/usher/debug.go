@@ -408,11 +408,7 @@ func (s *debugCollector) state(b *bundle, client *api.Client) {
 }
 
 // allowStale returns a lister that reads the node's local state, so that it also works without a quorum.
-func allowStale[T any](list lister[T]) lister[T] {
-	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
-		return list(ctx, append(opts[:len(opts):len(opts)], api.Stale())...)
-	}
-}
+func allowStale[T any](list lister[T]) lister[T] { return withOption(list, api.Stale()) }
 
 // collectOffline collects what is available without an agent.
 func (s *debugCollector) collectOffline(b *bundle) {

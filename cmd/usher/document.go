@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -21,29 +20,17 @@ func (p *program) documentCommand() *cli.Command {
 }
 
 func (c *call) documentList() error {
-	l, err := listAll(c, c.api.Documents)
-	if err != nil {
-		return err
-	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
-		var rows [][]string
-		for _, d := range l.Items {
-			rows = append(rows, []string{d.Key, fmt.Sprint(len(d.Engines)), strings.Join(d.Tasks, " ")})
-		}
-		o.table([]string{"DOCUMENT", "HELD BY ENGINES", "TASKS"}, rows)
+	return printList(c, c.api.Documents, []string{"DOCUMENT", "HELD BY ENGINES", "TASKS"}, func(d api.Document) []string {
+		return []string{d.Key, fmt.Sprint(len(d.Engines)), strings.Join(d.Tasks, " ")}
 	})
 }
 
 func (c *call) documentShow() error {
-	d, err := callAPI(c, func(ctx context.Context) (api.Document, error) { return c.api.Document(ctx, c.arg(0)) })
+	d, err := invokeWith(c, c.api.Document, c.arg(0))
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(d.Meta)
-	return c.emit(c.cli, d, func(o *printer) {
-		stale(o)
+	return c.printState(d, d.Meta, func(o *printer) {
 		var engines []string
 		for _, e := range d.Engines {
 			engines = append(engines, string(e))

@@ -29,7 +29,7 @@ func (c *call) showStatistics(node string) error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, minutes, func(o *printer) { o.statistics(merged, minutes) })
+	return c.printResult(minutes, func(o *printer) { o.statistics(merged, minutes) })
 }
 
 // statistics prints the statistics table. f has one value per bar, and m has one per minute. The lowest, highest and last values come

@@ -90,9 +90,7 @@ func (c *call) fileList() error {
 		return err
 	}
 	l.Items = slices.DeleteFunc(l.Items, isDirectory)
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, f := range l.Items {
 			rows = append(rows, []string{f.Path, sizeOf(f), formatTime(f.At), f.By, strconv.FormatUint(f.Revision, 10)})
@@ -132,9 +130,7 @@ func (c *call) fileHistory() error {
 	if err != nil {
 		return withNextStep(err, api.CodeNotFound, "usher file list "+p.library+" shows the existing files")
 	}
-	stale := c.staleNotice(all.Meta)
-	return c.emit(c.cli, all, func(o *printer) {
-		stale(o)
+	return c.printState(all, all.Meta, func(o *printer) {
 		var rows [][]string
 		for _, f := range all.Items {
 			var nodes []string
@@ -228,7 +224,7 @@ func (c *call) change(out *changeResult, all []fileChange) error {
 }
 
 func (c *call) emitChanged(out changeResult) error {
-	return c.emit(c.cli, out, func(o *printer) {
+	return c.printResult(out, func(o *printer) {
 		if out.Published == nil {
 			o.wouldChange(out)
 		} else {

@@ -71,7 +71,7 @@ func (c *call) fileGet() error {
 			return err
 		}
 	}
-	return c.emit(c.cli, out, func(o *printer) { o.gotten(out, target) })
+	return c.printResult(out, func(o *printer) { o.gotten(out, target) })
 }
 
 func (o *printer) gotten(out downloadResult, target string) {

@@ -88,7 +88,7 @@ func (c *call) filePut() error {
 	if err := existing.accepts(info.IsDir()); err != nil {
 		return err
 	}
-	l, err := callAPI(c, func(ctx context.Context) (api.Library, error) { return c.api.Library(ctx, to.library) })
+	l, err := invokeWith(c, c.api.Library, to.library)
 	if err != nil && !isCode(err, api.CodeDenied) { // a token that is limited to certain files may not read the library's settings
 		return err
 	}

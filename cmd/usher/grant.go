@@ -170,9 +170,7 @@ func (c *call) grantSet() error {
 func (c *call) grantShow() error { return c.grants().show() }
 
 func (c *call) grantPrint(g api.Grant) error {
-	stale := c.staleNotice(g.Meta)
-	return c.emit(c.cli, g, func(o *printer) {
-		stale(o)
+	return c.printState(g, g.Meta, func(o *printer) {
 		o.facts(
 			"grant", g.Name,
 			"application", g.Application,

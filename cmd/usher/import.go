@@ -78,7 +78,7 @@ func (c *call) importQlikView() error {
 			return err
 		}
 	}
-	return c.emit(c.cli, out, func(o *printer) { o.importResult(out) })
+	return c.printResult(out, func(o *printer) { o.importResult(out) })
 }
 
 // readQlikView parses the configuration file and returns the selected cluster and the file shares that the file refers to.
@@ -108,7 +108,7 @@ func (c *call) readQlikView(path string) (qlikview.Cluster, []qlikview.Value, er
 
 // mustBeAdmin returns an error unless the caller is an admin, so that an import does not fail halfway for lack of permission.
 func (c *call) mustBeAdmin() error {
-	who, err := callAPI(c, func(ctx context.Context) (api.Whoami, error) { return c.api.Whoami(ctx) })
+	who, err := invoke(c, c.api.Whoami)
 	if err != nil {
 		return err
 	}
@@ -124,16 +124,16 @@ func (c *call) importState(users bool) (qlikview.State, error) {
 	if err := c.mustBeAdmin(); err != nil {
 		return s, err
 	}
-	row, err := callAPI(c, func(ctx context.Context) (api.Cluster, error) { return c.api.Cluster(ctx) })
+	row, err := invoke(c, c.api.Cluster)
 	if err != nil {
 		return s, err
 	}
-	strategy, err := callAPI(c, func(ctx context.Context) (api.Setting, error) { return c.api.Setting(ctx, qlikview.StrategyKey) })
+	strategy, err := invokeWith(c, c.api.Setting, qlikview.StrategyKey)
 	if err != nil {
 		return s, err
 	}
 	if row.FeatureLevel >= fsm.LevelOf(&fsm.SetSetting{Key: qlikview.IgnoreCaseKey, Value: "true"}) {
-		known, err := callAPI(c, func(ctx context.Context) (api.Setting, error) { return c.api.Setting(ctx, qlikview.IgnoreCaseKey) })
+		known, err := invokeWith(c, c.api.Setting, qlikview.IgnoreCaseKey)
 		if err != nil {
 			return s, err
 		}
@@ -144,7 +144,7 @@ func (c *call) importState(users bool) (qlikview.State, error) {
 			key string
 			to  *string
 		}{{qlikview.UserSourceKey, &s.UserSource}, {qlikview.UserHeaderKey, &s.UserHeader}} {
-			known, err := callAPI(c, func(ctx context.Context) (api.Setting, error) { return c.api.Setting(ctx, one.key) })
+			known, err := invokeWith(c, c.api.Setting, one.key)
 			if err != nil {
 				return s, err
 			}
@@ -182,7 +182,7 @@ func (c *call) importChanges(cluster string, all []qlikview.Change) error {
 		if c.cli.String("output") == formatJSON {
 			continue // JSON output lists all changes at the end
 		}
-		if err := c.emit(c.cli, nil, func(o *printer) { o.line("%s is now %s (was %s)", oneLine(ch.What+" "+ch.Name), ch.Then, ch.Now) }); err != nil {
+		if err := c.printResult(nil, func(o *printer) { o.line("%s is now %s (was %s)", oneLine(ch.What+" "+ch.Name), ch.Then, ch.Now) }); err != nil {
 			return err
 		}
 	}

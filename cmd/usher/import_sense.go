@@ -65,7 +65,7 @@ func (c *call) importSense() error {
 			}
 		}
 	}
-	return c.emit(c.cli, out, func(o *printer) { o.printSenseResult(out) })
+	return c.printResult(out, func(o *printer) { o.printSenseResult(out) })
 }
 
 func addSenseFile(export *qliksense.Export, path string) error {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -37,7 +36,7 @@ func (p *program) joinTokenCommand() *cli.Command {
 
 func (c *call) joinTokenCreate() error {
 	spec := api.JoinTokenSpec{Uses: c.cli.Int("uses"), TTL: api.Duration(c.cli.Duration("ttl")), Replace: c.cli.String("replace")}
-	t, err := callAPI(c, func(ctx context.Context) (api.NewJoinToken, error) { return c.api.CreateJoinToken(ctx, spec) })
+	t, err := invokeWith(c, c.api.CreateJoinToken, spec)
 	if err != nil {
 		return err
 	}
@@ -69,27 +68,17 @@ func joinLine(token string, contacts []string, service bool) string {
 }
 
 func (c *call) joinTokenList() error {
-	l, err := listAll(c, c.api.JoinTokens)
-	if err != nil {
-		return err
-	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
-		var rows [][]string
-		for _, t := range l.Items {
-			rows = append(rows, []string{
-				t.ID, strings.ReplaceAll(t.State, "_", " "), fmt.Sprintf("%d of %d", t.Used, t.Uses), c.relativeTime(t.Expires), t.Replace, t.By, c.relativeTime(t.Born),
-			})
+	return printList(c, c.api.JoinTokens, []string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"}, func(t api.JoinToken) []string {
+		return []string{
+			t.ID, strings.ReplaceAll(t.State, "_", " "), fmt.Sprintf("%d of %d", t.Used, t.Uses), c.relativeTime(t.Expires), t.Replace, t.By, c.relativeTime(t.Born),
 		}
-		o.table([]string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"}, rows)
 	})
 }
 
 func (c *call) joinTokenRevoke() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.JoinToken, error) { return c.api.RevokeJoinToken(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.RevokeJoinToken, c.arg(0))
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, t, func(o *printer) { o.line("join token %s is revoked", t.ID) })
+	return c.printResult(t, func(o *printer) { o.line("join token %s is revoked", t.ID) })
 }

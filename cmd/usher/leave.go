@@ -40,7 +40,7 @@ func (c *call) leave() error {
 		return err
 	}
 	purge := c.cli.Bool("purge")
-	s, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx, api.Stale()) })
+	s, err := invoke(c, c.api.Status, api.Stale())
 	switch {
 	case purge && errors.Is(err, api.ErrUnreachable):
 		return c.purgeOnly(cfg)
@@ -71,7 +71,7 @@ func (c *call) leave() error {
 		}
 		out.Purged = cfg.DataDir
 	}
-	return c.emit(c.cli, out, func(o *printer) {
+	return c.printResult(out, func(o *printer) {
 		o.line("%s is no longer a member of %s", s.Node.Name, s.Cluster.Name)
 		o.purged(out)
 	})
@@ -91,7 +91,7 @@ func (c *call) purgeOnly(cfg config.Config) error {
 		return err
 	}
 	out := leaveResult{Purged: cfg.DataDir}
-	return c.emit(c.cli, out, func(o *printer) { o.purged(out) })
+	return c.printResult(out, func(o *printer) { o.purged(out) })
 }
 
 func (o *printer) purged(a leaveResult) {

@@ -78,8 +78,8 @@ func libraryFlags(add bool) []cli.Flag {
 		intFlag("copies", copies),
 		intFlag("least", least),
 		stringFlag("quota", "SIZE", "size limit for the files, excluding past versions, such as 500GiB; 0 means no limit"),
-		&cli.StringSliceFlag{Name: "tag", Usage: "`TAG` replicate only to nodes with this tag; may be repeated"},
-		&cli.StringSliceFlag{Name: "ignore", Usage: "`PATTERN` files to ignore, with the wildcards * and ?, such as '*.tmp'; may be repeated"},
+		repeatedFlag("tag", "TAG", "replicate only to nodes with this tag"),
+		repeatedFlag("ignore", "PATTERN", "files to ignore, with the wildcards * and ?, such as '*.tmp'"),
 	}
 }
 
@@ -149,7 +149,7 @@ func (c *call) libraryAdd() error {
 	if l, err = c.awaitFolders(l); err != nil {
 		return err
 	}
-	return c.emit(c.cli, l, func(o *printer) {
+	return c.printResult(l, func(o *printer) {
 		o.replicas(c.program, l)
 		switch {
 		case slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool { return n.Folder != "" }):
@@ -213,9 +213,7 @@ func (c *call) libraryList() error {
 func (c *call) libraryShow() error { return c.libraries().show() }
 
 func (c *call) libraryPrint(l api.Library) error {
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		quota := "none"
 		if l.Quota > 0 {
 			quota = fmt.Sprintf("%s, %d%% used", bytesText(uint64(l.Quota)), l.Bytes*100/l.Quota)
@@ -290,7 +288,7 @@ func (c *call) libraryStatus() error {
 		return err
 	}
 	s := libraryStatus{Library: l}
-	here, err := callAPI(c, func(ctx context.Context) (api.LibraryFolder, error) { return c.api.FileFolder(ctx, l.Name) })
+	here, err := invokeWith(c, c.api.FileFolder, l.Name)
 	switch {
 	case err == nil:
 		s.Here = &here
@@ -304,9 +302,7 @@ func (c *call) libraryStatus() error {
 		}
 		s.Missing = &m
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, s, func(o *printer) {
-		stale(o)
+	return c.printState(s, l.Meta, func(o *printer) {
 		o.replicas(c.program, l)
 		if s.Missing != nil {
 			o.missingFiles(*s.Missing)
@@ -370,7 +366,7 @@ func (c *call) libraryConfirm() error {
 		return err
 	}
 	if f.Problem == "" {
-		return c.emit(c.cli, f, func(o *printer) { o.line("there is nothing to confirm: library %s uses %s", name, f.Folder) })
+		return c.printResult(f, func(o *printer) { o.line("there is nothing to confirm: library %s uses %s", name, f.Folder) })
 	}
 	spec := api.ConfirmSpec{PutBack: c.cli.Bool("put-back")}
 	why, _, _ := strings.Cut(f.Problem, "; ") // drop the advice to run this very command
@@ -393,7 +389,7 @@ func (c *call) libraryConfirm() error {
 			return err
 		}
 		if f.Problem == "" {
-			return c.emit(c.cli, f, func(o *printer) { o.line("library %s uses %s", name, f.Folder) })
+			return c.printResult(f, func(o *printer) { o.line("library %s uses %s", name, f.Folder) })
 		}
 		select {
 		case <-time.After(c.poll):
@@ -423,7 +419,7 @@ func (c *call) libraryClean() error {
 		return err
 	}
 	if would.Versions == 0 {
-		return c.emit(c.cli, would, func(o *printer) { o.line("library %s has no past versions that old", name) })
+		return c.printResult(would, func(o *printer) { o.line("library %s has no past versions that old", name) })
 	}
 	if err := c.confirm("permanently delete %s of files in library %s, freeing up to %s on each node", plural(would.Versions, "past version"), name, bytesText(uint64(would.Bytes))); err != nil {
 		return err
@@ -432,7 +428,7 @@ func (c *call) libraryClean() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, done, func(o *printer) {
+	return c.printResult(done, func(o *printer) {
 		o.line("%s deleted; each node will free up to %s within a few minutes", plural(done.Versions, "past version"), bytesText(uint64(done.Bytes)))
 	})
 }

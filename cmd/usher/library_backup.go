@@ -92,9 +92,7 @@ func (c *call) libraryBackup() error {
 	if err := to.Commit(list); err != nil {
 		return unwritable(fmt.Errorf("finish the backup: %w", err))
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, out, func(o *printer) {
-		stale(o)
+	return c.printState(out, l.Meta, func(o *printer) {
 		o.line("%s, %s in %s; %s copied, %s", plural(out.Files, "file"), bytesText(uint64(out.Bytes)), dir, plural(out.Copied, "file"), bytesText(uint64(out.CopiedBytes)))
 		if out.Lacking > 0 {
 			o.line("skipped %s that no node has", plural(out.Lacking, "past version"))

@@ -113,7 +113,7 @@ func (c *call) libraryAddPreset(preset, prefix string) error {
 			return err
 		}
 	}
-	return c.emit(c.cli, out, func(o *printer) { o.preset(all, out.Items) })
+	return c.printResult(out, func(o *printer) { o.preset(all, out.Items) })
 }
 
 // preset prints the preset's libraries, their folders, and how to fill them.

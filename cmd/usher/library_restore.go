@@ -72,7 +72,7 @@ func (c *call) libraryRestore() error {
 		}
 	}
 	r.out.Missing = missing.counted()
-	if err := c.emit(c.cli, r.out, func(o *printer) { o.restored(r.out, dir) }); err != nil || len(r.out.Damaged) == 0 {
+	if err := c.printResult(r.out, func(o *printer) { o.restored(r.out, dir) }); err != nil || len(r.out.Damaged) == 0 {
 		return err
 	}
 	return failed("restore these files from another backup", "%s is damaged%s", r.out.Damaged[0], andMore(len(r.out.Damaged)-1))

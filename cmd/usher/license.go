@@ -103,11 +103,11 @@ func (c *call) licenseCheck() error {
 	if err != nil {
 		return err
 	}
-	a, err := callAPI(c, func(ctx context.Context) (api.LicenseChange, error) { return c.api.CheckLicense(ctx, s) })
+	a, err := invokeWith(c, c.api.CheckLicense, s)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, a, func(o *printer) {
+	return c.printResult(a, func(o *printer) {
 		o.licenseChange(a, "WOULD BE")
 		o.losses(a.Losses)
 		o.notes(a.License.Notes)
@@ -119,7 +119,7 @@ func (c *call) licenseApply() error {
 	if err != nil {
 		return err
 	}
-	check, err := callAPI(c, func(ctx context.Context) (api.LicenseChange, error) { return c.api.CheckLicense(ctx, s) })
+	check, err := invokeWith(c, c.api.CheckLicense, s)
 	if err != nil {
 		return err
 	}
@@ -132,12 +132,12 @@ func (c *call) licenseApply() error {
 		if check.Etag != "" {
 			based = api.IfMatch(check.Etag)
 		}
-		a, err = callAPI(c, func(ctx context.Context) (api.LicenseChange, error) { return c.api.ApplyLicense(ctx, s, based) })
+		a, err = invokeWith(c, c.api.ApplyLicense, s, based)
 		if err != nil {
 			return err
 		}
 	}
-	return c.emit(c.cli, a, func(o *printer) {
+	return c.printResult(a, func(o *printer) {
 		o.licenseChange(a, "IS")
 		o.notes(a.License.Notes)
 		if !a.Same {
@@ -187,7 +187,7 @@ func (o *printer) notes(notes []string) {
 }
 
 func (c *call) licenseRemove() error {
-	l, err := callAPI(c, func(ctx context.Context) (api.License, error) { return c.api.License(ctx) })
+	l, err := invoke(c, c.api.License)
 	if err != nil {
 		return err
 	}
@@ -197,13 +197,11 @@ func (c *call) licenseRemove() error {
 	if err := c.confirm("remove the license%s, applied %s by %s", serial(l.Serial), c.relativeTime(l.At), l.By); err != nil {
 		return err
 	}
-	l, err = callAPI(c, func(ctx context.Context) (api.License, error) {
-		return c.api.RemoveLicense(ctx, api.IfMatch(l.Etag))
-	})
+	l, err = invoke(c, c.api.RemoveLicense, api.IfMatch(l.Etag))
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, l, func(o *printer) {
+	return c.printResult(l, func(o *printer) {
 		o.line("the license is removed")
 		o.notes(l.Notes)
 	})
@@ -217,11 +215,11 @@ func serial(s string) string {
 }
 
 func (c *call) licenseExport() error {
-	f, err := callAPI(c, func(ctx context.Context) (api.LicenseFile, error) { return c.api.LicenseFile(ctx) })
+	f, err := invoke(c, c.api.LicenseFile)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, f, func(o *printer) { o.b.WriteString(f.Text) }) // printed verbatim, so that it can be saved to a file
+	return c.printResult(f, func(o *printer) { o.b.WriteString(f.Text) }) // printed verbatim, so that it can be saved to a file
 }
 
 func (p *program) licenseCommand() *cli.Command {
@@ -251,7 +249,7 @@ func (p *program) readLicense(ctx context.Context, path string) ([]byte, error) 
 }
 
 func (c *call) licenseShow() error {
-	l, err := callAPI(c, func(ctx context.Context) (api.License, error) { return c.api.License(ctx) })
+	l, err := invoke(c, c.api.License)
 	if err != nil {
 		return err
 	}
@@ -261,9 +259,7 @@ func (c *call) licenseShow() error {
 			return err
 		}
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		if l.Standing == noLicense {
 			if !l.Limited {
 				o.line("there is no license, so no limits apply")
@@ -312,11 +308,7 @@ func (c *call) licenseFacts(o *printer, l api.License) {
 	o.line("")
 	var rows [][]string
 	for _, t := range l.Terms {
-		valid := "yes"
-		if !t.Valid {
-			valid = "no"
-		}
-		rows = append(rows, []string{t.Kind, strconv.Itoa(t.Count), formatMinute(t.From), formatMinute(t.Until), valid, t.Attribute})
+		rows = append(rows, []string{t.Kind, strconv.Itoa(t.Count), formatMinute(t.From), formatMinute(t.Until), yesNo(t.Valid), t.Attribute})
 	}
 	o.section([]string{"GRANTS", "NUMBER", "FROM", "UNTIL", "NOW", "ATTRIBUTE"}, rows)
 	rows = nil
@@ -358,9 +350,7 @@ func (c *call) licenseHistory() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, e := range l.Items {
 			terms := []string{}

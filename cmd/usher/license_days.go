@@ -1,18 +1,17 @@
 package main
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/ushercluster/usher/agent/api"
 )
 
 func (c *call) turnedAway() error {
-	l, err := callAPI(c, func(ctx context.Context) (api.List[api.TurnedAway], error) { return c.api.TurnedAway(ctx) })
+	l, err := invoke(c, c.api.TurnedAway)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, l, func(o *printer) {
+	return c.printResult(l, func(o *printer) {
 		var rows [][]string
 		for _, t := range l.Items {
 			rows = append(rows, []string{t.User, t.Document, nodeName(t.Node), fmt.Sprint(t.Count), c.relativeTime(t.Last), t.Reason})
@@ -23,11 +22,11 @@ func (c *call) turnedAway() error {
 }
 
 func (c *call) seatDays() error {
-	l, err := callAPI(c, func(ctx context.Context) (api.List[api.SeatDay], error) { return c.api.SeatDays(ctx) })
+	l, err := invoke(c, c.api.SeatDays)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, l, func(o *printer) {
+	return c.printResult(l, func(o *printer) {
 		var rows [][]string
 		for _, d := range l.Items {
 			rows = append(rows, []string{d.Day, d.Kind, fmt.Sprint(d.Taken)})

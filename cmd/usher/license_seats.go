@@ -74,9 +74,7 @@ func (c *call) seats(returning bool) error {
 	if c.cli.String("output") == formatCSV {
 		return c.seatCSV(l.Items)
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		byGroup := slices.ContainsFunc(l.Items, func(s api.Seat) bool { return strings.HasPrefix(s.By, "group:") })
 		for _, s := range l.Items {
@@ -134,11 +132,11 @@ func (c *call) groupArg() (string, error) {
 }
 
 func (c *call) seatAssignGroup(group string) error {
-	g, err := callAPI(c, func(ctx context.Context) (api.SeatGroup, error) { return c.api.PutSeatGroup(ctx, group) })
+	g, err := invokeWith(c, c.api.PutSeatGroup, group)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, g, func(o *printer) {
+	return c.printResult(g, func(o *printer) {
 		o.line("members of %s now get a named seat when they sign in, as long as seats are free", g.Group)
 		for _, w := range g.Warnings {
 			o.line("warning: %s", w)
@@ -159,28 +157,18 @@ func (c *call) seatReleaseGroup(group string) error {
 			return err
 		}
 	}
-	g, err := callAPI(c, func(ctx context.Context) (api.SeatGroup, error) { return c.api.RemoveSeatGroup(ctx, group) })
+	g, err := invokeWith(c, c.api.RemoveSeatGroup, group)
 	if err != nil {
 		return withNextStep(err, api.CodeNotFound, "usher license groups lists the groups")
 	}
-	return c.emit(c.cli, g, func(o *printer) {
+	return c.printResult(g, func(o *printer) {
 		o.line("members of %s get no more seats; %s released: usher license quarantine shows those that are not free yet", g.Group, plural(g.Users, "seat"))
 	})
 }
 
 func (c *call) seatGroups() error {
-	l, err := listAll(c, c.api.SeatGroups)
-	if err != nil {
-		return err
-	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
-		var rows [][]string
-		for _, g := range l.Items {
-			rows = append(rows, []string{g.Group, strconv.Itoa(g.Users), strconv.Itoa(g.InUse), c.relativeTime(g.At), g.By})
-		}
-		o.table([]string{"GROUP", "SEATS", "IN USE", "ASSIGNED", "BY"}, rows)
+	return printList(c, c.api.SeatGroups, []string{"GROUP", "SEATS", "IN USE", "ASSIGNED", "BY"}, func(g api.SeatGroup) []string {
+		return []string{g.Group, strconv.Itoa(g.Users), strconv.Itoa(g.InUse), c.relativeTime(g.At), g.By}
 	})
 }
 
@@ -199,7 +187,7 @@ func (c *call) seatAssign() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) { o.line("%s has a %s", s.User, seatName(s)) })
+	return c.printResult(s, func(o *printer) { o.line("%s has a %s", s.User, seatName(s)) })
 }
 
 func seatName(s api.Seat) string {
@@ -225,7 +213,7 @@ func (c *call) seatRelease() error {
 		if err != nil {
 			return err
 		}
-		return c.emit(c.cli, struct{}{}, func(o *printer) { o.line("the seats for %s are free", document) })
+		return c.printResult(struct{}{}, func(o *printer) { o.line("the seats for %s are free", document) })
 	}
 	if user == "" {
 		return usage("usher license seats shows who has seats", "specify the USER whose seat to release, or use --document with --deleted")
@@ -234,7 +222,7 @@ func (c *call) seatRelease() error {
 	if err != nil {
 		return withNextStep(err, api.Code(fsm.CodeState), "usher license quarantine shows when the seat becomes free")
 	}
-	return c.emit(c.cli, s, func(o *printer) {
+	return c.printResult(s, func(o *printer) {
 		switch {
 		case s.State == api.SeatReleased:
 			o.line("the %s of %s is released, but still used by %s; its quarantine begins when the last session ends", seatName(s), s.User, plural(s.Sessions, "session"))

@@ -153,7 +153,7 @@ func (c *call) finishLogin(address, agent, token string) error {
 	if err := writeAtomically(path, func(f *os.File) error { _, err := f.Write(b); return err }); err != nil { // only this user can read it
 		return err
 	}
-	return c.emit(c.cli, who, func(o *printer) {
+	return c.printResult(who, func(o *printer) {
 		o.line("you are %s at %s, with the role %s; the login expires %s", who.Name, address, who.Role, c.expiryOf(api.Token{Expires: who.Expires}))
 	})
 }

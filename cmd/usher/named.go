@@ -67,7 +67,7 @@ func (n named[T, S]) delete(name, etag string, one T) error {
 	if err != nil {
 		return err
 	}
-	return n.emit(n.cli, one, func(o *printer) { o.line("%s %s is removed", n.noun, name) })
+	return n.printResult(one, func(o *printer) { o.line("%s %s is removed", n.noun, name) })
 }
 
 func withArticle(noun string) string {
@@ -83,9 +83,7 @@ func printList[T any](c *call, list lister[T], head []string, cells func(T) []st
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, item := range l.Items {
 			rows = append(rows, cells(item))

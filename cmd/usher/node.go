@@ -99,7 +99,7 @@ func (c *call) nodeOrSelf() (string, error) {
 	if name := c.arg(0); name != "" {
 		return "", usage("omit one of them", "NODE (%s) and --self cannot both be given", name)
 	}
-	s, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx, api.Stale()) })
+	s, err := invoke(c, c.api.Status, api.Stale())
 	return string(s.Node.ID), err
 }
 
@@ -108,9 +108,7 @@ func (c *call) nodeList() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		o.nodes(l.Items)
 	})
 }
@@ -175,7 +173,7 @@ func (c *call) nodeShow() error {
 	if c.cli.Bool("day") {
 		return c.showStatistics(c.arg(0))
 	}
-	n, err := callAPI(c, func(ctx context.Context) (api.Node, error) { return c.api.Node(ctx, c.arg(0)) })
+	n, err := invokeWith(c, c.api.Node, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -183,9 +181,7 @@ func (c *call) nodeShow() error {
 }
 
 func (c *call) nodePrint(n api.Node) error {
-	stale := c.staleNotice(n.Meta)
-	return c.emit(c.cli, n, func(o *printer) {
-		stale(o)
+	return c.printState(n, n.Meta, func(o *printer) {
 		o.facts(
 			"name", n.Name,
 			"id", string(n.ID),
@@ -291,11 +287,11 @@ func (c *call) nodeState(set stateFunc) error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, n, func(o *printer) { o.line("%s is %s", n.Name, string(n.State)) })
+	return c.printResult(n, func(o *printer) { o.line("%s is %s", n.Name, string(n.State)) })
 }
 
 func (c *call) nodeRemove() error {
-	n, err := callAPI(c, func(ctx context.Context) (api.Node, error) { return c.api.Node(ctx, c.arg(0)) })
+	n, err := invokeWith(c, c.api.Node, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -311,7 +307,7 @@ func (c *call) nodeRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, n, func(o *printer) {
+	return c.printResult(n, func(o *printer) {
 		o.line("%s (%s) is removed", n.Name, string(n.ID))
 		o.line("its sessions are lost: their users get new ones on other nodes with their next request")
 		o.line("next: the node can never return with this identity; to reuse the machine, run usher leave --purge on it, then usher " +
@@ -338,9 +334,7 @@ func (c *call) signOutWarning() string {
 	if c.cli.Bool("yes") {
 		return ""
 	}
-	s, _ := callAPI(c, func(ctx context.Context) (api.Setting, error) {
-		return c.api.Setting(ctx, "sign_in.provider", api.Stale())
-	})
+	s, _ := invokeWith(c, c.api.Setting, "sign_in.provider", api.Stale())
 	if s.Value == "" {
 		return ""
 	}
@@ -393,9 +387,7 @@ func (c *call) nodeDrain() error {
 		}
 	}
 	err = c.pollUntil(func(g *progress) (bool, error) {
-		if n, err = callAPI(c, func(ctx context.Context) (api.Node, error) {
-			return c.api.Node(ctx, string(n.ID), api.Stale(), api.Counted())
-		}); err != nil {
+		if n, err = invokeWith(c, c.api.Node, string(n.ID), api.Stale(), api.Counted()); err != nil {
 			return false, err
 		}
 		deadline := c.cli.Duration("deadline")
@@ -413,7 +405,7 @@ func (c *call) nodeDrain() error {
 	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it
 		is = ", and is on " + string(n.State) + " now"
 	}
-	return c.emit(c.cli, n, func(o *printer) {
+	return c.printResult(n, func(o *printer) {
 		o.line("%s is drained after %s: no session is left%s", n.Name, formatDuration(c.now().Sub(began).Round(time.Second)), is)
 		if len(n.Runs) > 0 {
 			o.line("still running: %s", strings.Join(n.Runs, ", "))

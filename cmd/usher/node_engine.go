@@ -25,7 +25,7 @@ func (c *call) engineState(set func(context.Context, peer.EngineID, api.StateCha
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, e, func(o *printer) { o.line("%s on %s is %s", e.Name, nodeName(e.Node), string(e.State)) })
+	return c.printResult(e, func(o *printer) { o.line("%s on %s is %s", e.Name, nodeName(e.Node), string(e.State)) })
 }
 
 // engineDrain drains one engine, and waits until its sessions and reloads have ended.
@@ -48,7 +48,7 @@ func (c *call) engineDrain() error {
 	}
 	polls, began, what := 0, c.now(), e.Name+" on "+nodeName(e.Node)
 	err = c.pollUntil(func(g *progress) (bool, error) {
-		if e, err = callAPI(c, func(ctx context.Context) (api.Engine, error) { return c.api.Engine(ctx, e.ID, api.Stale()) }); err != nil {
+		if e, err = invokeWith(c, c.api.Engine, e.ID, api.Stale()); err != nil {
 			return false, err
 		}
 		if e.State != peer.StateDraining && e.Modified == 0 {
@@ -61,7 +61,7 @@ func (c *call) engineDrain() error {
 	if err != nil {
 		return explainInterrupt(err, what+" is still draining", "usher node activate "+nodeName(e.Node)+" --engine "+e.Name+" cancels it")
 	}
-	return c.emit(c.cli, e, func(o *printer) {
+	return c.printResult(e, func(o *printer) {
 		o.line("%s is drained after %s: no session is left", what, formatDuration(c.now().Sub(began).Round(time.Second)))
 	})
 }
@@ -81,5 +81,5 @@ func (c *call) engineSet() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, e, func(o *printer) { o.line("%s on %s has the weight %d", e.Name, nodeName(e.Node), e.Weight) })
+	return c.printResult(e, func(o *printer) { o.line("%s on %s has the weight %d", e.Name, nodeName(e.Node), e.Weight) })
 }

@@ -15,7 +15,7 @@ func (c *call) nodeLog() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, l, func(o *printer) {
+	return c.printResult(l, func(o *printer) {
 		for _, line := range l.Lines {
 			text := []string{formatTime(line.At), strings.ToUpper(line.Level), line.Message}
 			for _, key := range slices.Sorted(maps.Keys(line.Fields)) {
@@ -33,7 +33,7 @@ func (c *call) nodeDoctor() error {
 	if err != nil {
 		return err
 	}
-	if err := c.emit(c.cli, d, func(o *printer) { o.doctor(doctorResult{Checks: d.Checks}) }); err != nil {
+	if err := c.printResult(d, func(o *printer) { o.doctor(doctorResult{Checks: d.Checks}) }); err != nil {
 		return err
 	}
 	if n := api.Tally(d.Checks)[api.VerdictFailed]; n > 0 {

@@ -35,11 +35,24 @@ func (p *program) emit(c *cli.Context, v any, asText func(*printer)) error {
 	return nil
 }
 
+// printResult prints v with --output json, and otherwise the text that asText writes.
+func (c *call) printResult(v any, asText func(*printer)) error { return c.emit(c.cli, v, asText) }
+
+// printState prints a result that was read from the cluster's state. If m says that no quorum confirmed it, the text begins with a
+// warning.
+func (c *call) printState(v any, m api.Meta, asText func(*printer)) error {
+	stale := c.staleNotice(m)
+	return c.printResult(v, func(o *printer) {
+		stale(o)
+		asText(o)
+	})
+}
+
 // emitToken prints a new token, whose secret is shown only once. If printing fails, it revokes the token, so that no valid token is
 // left that no one has.
 func emitToken[T any](c *call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error), asText func(*printer)) error {
 	c.survive(syscall.SIGPIPE)
-	err := c.emit(c.cli, v, asText)
+	err := c.printResult(v, asText)
 	if err == nil {
 		return nil
 	}

@@ -190,16 +190,13 @@ func (c *call) providerList() error {
 func (c *call) providerShow() error { return c.providers().show() }
 
 func (c *call) providerPrint(p api.Provider) error {
-	stale := c.staleNotice(p.Meta)
 	if p.Kind == localKind {
-		return c.emit(c.cli, p, func(o *printer) {
-			stale(o)
+		return c.printState(p, p.Meta, func(o *printer) {
 			o.facts("provider", p.Name, "in use", yesNo(p.InUse), "has", "local users", "changed", c.relativeTime(p.At)+" by "+p.By)
 		})
 	}
 	if p.Kind == ldapKind {
-		return c.emit(c.cli, p, func(o *printer) {
-			stale(o)
+		return c.printState(p, p.Meta, func(o *printer) {
 			o.facts(
 				"provider", p.Name,
 				"in use", yesNo(p.InUse),
@@ -218,8 +215,7 @@ func (c *call) providerPrint(p api.Provider) error {
 	}
 	callback := cmp.Or(p.Callback, "unknown until sign_in.url is set")
 	if p.Kind == samlKind {
-		return c.emit(c.cli, p, func(o *printer) {
-			stale(o)
+		return c.printState(p, p.Meta, func(o *printer) {
 			o.facts(
 				"provider", p.Name,
 				"in use", yesNo(p.InUse),
@@ -233,8 +229,7 @@ func (c *call) providerPrint(p api.Provider) error {
 			)
 		})
 	}
-	return c.emit(c.cli, p, func(o *printer) {
-		stale(o)
+	return c.printState(p, p.Meta, func(o *printer) {
 		o.facts(
 			"provider", p.Name,
 			"in use", yesNo(p.InUse),
@@ -267,11 +262,11 @@ func (c *call) providerRemove() error {
 }
 
 func (c *call) providerMetadata() error {
-	m, err := callAPI(c, func(ctx context.Context) (api.ProviderMetadata, error) { return c.api.ProviderMetadata(ctx, c.arg(0)) })
+	m, err := invokeWith(c, c.api.ProviderMetadata, c.arg(0))
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, m, func(o *printer) {
+	return c.printResult(m, func(o *printer) {
 		for text := range strings.Lines(m.XML) {
 			o.line("%s", strings.TrimSuffix(text, "\n"))
 		}
@@ -297,7 +292,7 @@ func (c *call) providerTest() error {
 		return err
 	}
 	if t.OK || len(t.Steps)+len(t.HostProblems) > 0 { // print the findings even if the test failed
-		err = c.emit(c.cli, t, func(o *printer) {
+		err = c.printResult(t, func(o *printer) {
 			if t.OK && t.Callback != "" {
 				o.line("provider %s responds correctly", c.arg(0))
 				o.line("make sure that this redirect URI is registered with the provider: %s", t.Callback)

@@ -21,7 +21,7 @@ func (p *program) recoverCommand() *cli.Command {
 
 Acknowledged changes are stored on a majority of the voters; any that never reached this node are lost. The command refuses to run if a majority responds without this node (use usher node remove for the lost nodes instead), if another responding survivor has a longer log, or if another one has already been recovered. Keep the other survivors stopped until this node is running. Otherwise two of them could continue as the old cluster.`,
 		Flags: append([]cli.Flag{
-			&cli.StringSliceFlag{Name: "ignore", Usage: "`NODE` treat this node as lost, because another machine has its address or its disk cannot be trusted; may be repeated"},
+			repeatedFlag("ignore", "NODE", "treat this node as lost, because another machine has its address or its disk cannot be trusted"),
 			yesFlag(),
 		}, configFlags("data-dir")...),
 		Action: p.recoverRun,

@@ -43,9 +43,7 @@ func (c *call) routeExplain() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(r.Meta)
-	return c.emit(c.cli, r, func(o *printer) {
-		stale(o)
+	return c.printState(r, r.Meta, func(o *printer) {
 		rules := "none applies: every engine is allowed"
 		if len(r.Rules) > 0 {
 			rules = strings.Join(r.Rules, ", ")

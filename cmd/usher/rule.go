@@ -99,9 +99,7 @@ func (c *call) ruleList() error {
 		return err
 	}
 	sortRules(l.Items)
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, r := range l.Items {
 			rows = append(rows, []string{r.Name, strconv.Itoa(r.Priority), r.Action, r.Resource, oneLine(r.Condition), r.Comment})
@@ -113,7 +111,7 @@ func (c *call) ruleList() error {
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 func (c *call) ruleShow() error {
-	r, err := callAPI(c, func(ctx context.Context) (api.Rule, error) { return c.api.Rule(ctx, c.arg(0)) })
+	r, err := invokeWith(c, c.api.Rule, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -121,9 +119,7 @@ func (c *call) ruleShow() error {
 }
 
 func (c *call) rulePrint(r api.Rule) error {
-	stale := c.staleNotice(r.Meta)
-	return c.emit(c.cli, r, func(o *printer) {
-		stale(o)
+	return c.printState(r, r.Meta, func(o *printer) {
 		o.facts(
 			"rule", r.Name,
 			"action", r.Action,
@@ -150,11 +146,11 @@ func (c *call) ruleTest() error {
 	case t.InForce() && t.Action != api.RuleRuns:
 		return usage("usher rule list shows the names", "specify the NAME of a rule, or --condition")
 	}
-	a, err := callAPI(c, func(ctx context.Context) (api.RuleTested, error) { return c.api.TestRule(ctx, t) })
+	a, err := invokeWith(c, c.api.TestRule, t)
 	if err != nil {
 		return err
 	}
-	if err := c.emit(c.cli, a, func(o *printer) { ruleTestPrint(o, t, a) }); err != nil {
+	if err := c.printResult(a, func(o *printer) { ruleTestPrint(o, t, a) }); err != nil {
 		return err
 	}
 	switch {
@@ -198,7 +194,7 @@ func ruleTestPrint(o *printer, t api.RuleTest, a api.RuleTested) {
 }
 
 func (c *call) ruleRemove() error {
-	r, err := callAPI(c, func(ctx context.Context) (api.Rule, error) { return c.api.Rule(ctx, c.arg(0)) })
+	r, err := invokeWith(c, c.api.Rule, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -211,7 +207,7 @@ func (c *call) ruleRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, r, func(o *printer) { o.line("rule %s is removed", r.Name) })
+	return c.printResult(r, func(o *printer) { o.line("rule %s is removed", r.Name) })
 }
 
 // sortRules sorts rules by precedence, lowest priority number first.

@@ -45,7 +45,7 @@ func (c *call) secretSet() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) { o.line("secret %s is set", s.Name) })
+	return c.printResult(s, func(o *printer) { o.line("secret %s is set", s.Name) })
 }
 
 func (c *call) secretList() error {
@@ -62,5 +62,5 @@ func (c *call) secretRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, struct{}{}, func(o *printer) { o.line("secret %s is deleted", c.arg(0)) })
+	return c.printResult(struct{}{}, func(o *printer) { o.line("secret %s is deleted", c.arg(0)) })
 }

@@ -57,9 +57,7 @@ func (c *call) sessionList() error {
 	if err := c.checkEngine(f.Engine, l); err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		o.sessions(c.program, l.Items)
 		o.missing(l.Missing)
 	})
@@ -126,11 +124,11 @@ func (c *call) sessionShow() error {
 	if err != nil {
 		return err
 	}
-	s, err := callAPI(c, func(ctx context.Context) (api.Session, error) { return c.api.Session(ctx, id) })
+	s, err := invokeWith(c, c.api.Session, id)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) {
+	return c.printResult(s, func(o *printer) {
 		o.facts(
 			"session", s.ID,
 			"node", nodeName(s.Node),
@@ -186,7 +184,7 @@ func (c *call) sessionClose() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, map[string]string{"id": id, "state": "closed"}, func(o *printer) { o.line("session %s is closed", id) })
+	return c.printResult(map[string]string{"id": id, "state": "closed"}, func(o *printer) { o.line("session %s is closed", id) })
 }
 
 // sessionMove moves a session after asking for confirmation, because its user may lose work.
@@ -195,7 +193,7 @@ func (c *call) sessionMove() error {
 	if err != nil {
 		return err
 	}
-	s, err := callAPI(c, func(ctx context.Context) (api.Session, error) { return c.api.Session(ctx, id) })
+	s, err := invokeWith(c, c.api.Session, id)
 	if err != nil {
 		return err
 	}
@@ -213,7 +211,7 @@ func (c *call) sessionMove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, m, func(o *printer) {
+	return c.printResult(m, func(o *printer) {
 		o.line("session %s is now on engine %s of node %s", id, m.To.Name(), nodeName(m.Node))
 	})
 }

@@ -77,11 +77,11 @@ func quoteEmpty(value string) string {
 }
 
 func (c *call) settingGet() error {
-	s, err := callAPI(c, func(ctx context.Context) (api.Setting, error) { return c.api.Setting(ctx, c.arg(0)) })
+	s, err := invokeWith(c, c.api.Setting, c.arg(0))
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) { o.line("%s", s.Value) })
+	return c.printResult(s, func(o *printer) { o.line("%s", s.Value) })
 }
 
 func (c *call) settingSet() error {
@@ -135,7 +135,7 @@ func (c *call) settingWrite(write func(context.Context, api.Option) (api.Setting
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) {
+	return c.printResult(s, func(o *printer) {
 		o.line("%s is %s (%s)", s.Key, quoteEmpty(s.Value), s.Source)
 		for _, w := range s.Warnings {
 			o.line("warning: %s", w)
@@ -144,7 +144,7 @@ func (c *call) settingWrite(write func(context.Context, api.Option) (api.Setting
 }
 
 func (c *call) settingExport() error {
-	s, err := callAPI(c, func(ctx context.Context) (api.Settings, error) { return c.api.ExportSettings(ctx, c.cli.Bool("all")) })
+	s, err := invokeWith(c, c.api.ExportSettings, c.cli.Bool("all"))
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (c *call) settingExport() error {
 	if err != nil {
 		return fmt.Errorf("print settings: %w", err)
 	}
-	return c.emit(c.cli, s, func(o *printer) { o.b.Write(text) })
+	return c.printResult(s, func(o *printer) { o.b.Write(text) })
 }
 
 // maxSettingFile is the size limit for a settings file in bytes, which matches the API's limit.
@@ -181,7 +181,7 @@ func (c *call) settingImport() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, out, func(o *printer) {
+	return c.printResult(out, func(o *printer) {
 		o.line("set: %s%s", plural(len(s.Settings), "setting"), others)
 		for _, w := range out.Warnings {
 			o.line("warning: %s", w)
@@ -257,9 +257,7 @@ func (c *call) settingHistory() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, a := range l.Items {
 			rows = append(rows, []string{formatTime(a.At), a.Actor, nodeName(a.Via), a.Target, changeText(a), outcomeText(a)})
@@ -328,7 +326,7 @@ func (c *call) addAuthor(ch settingChange, revision uint64) settingChange {
 	if ch.Source != api.SourceDefault {
 		return ch
 	}
-	l, err := callAPI(c, func(ctx context.Context) (api.List[api.Audit], error) { return c.api.SettingHistory(ctx, ch.Key) })
+	l, err := invokeWith(c, c.api.SettingHistory, ch.Key)
 	if err != nil {
 		return ch // the change is shown without an author
 	}
@@ -365,7 +363,7 @@ func (c *call) printChange(ch settingChange) error {
 	if c.cli.String("output") == formatJSON {
 		return c.emitJSONLine(ch)
 	}
-	return c.emit(c.cli, ch, func(o *printer) {
+	return c.printResult(ch, func(o *printer) {
 		by := ""
 		if ch.By != "" {
 			by = " by " + ch.By

@@ -20,9 +20,8 @@ func (c *call) settingList() error {
 		return failed("usher setting list shows all keys", "no setting begins with %q", prefix)
 	}
 	l.Items = slices.DeleteFunc(l.Items, func(s api.Setting) bool { return changed && s.Source == api.SourceDefault })
-	stale, long := c.staleNotice(l.Meta), prefix != "" || c.cli.Bool("long")
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	long := prefix != "" || c.cli.Bool("long")
+	return c.printState(l, l.Meta, func(o *printer) {
 		head := []string{"KEY", "VALUE", "SOURCE", "ACCEPTS", "MEANING"}
 		if !long {
 			head = head[:3]

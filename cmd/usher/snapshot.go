@@ -123,11 +123,11 @@ func (o *printer) snapshotTables(a snapshotResult) {
 }
 
 func (c *call) snapshotList() error {
-	l, err := callAPI(c, func(ctx context.Context) (api.List[api.SavedSnapshot], error) { return c.api.SavedSnapshots(ctx) })
+	l, err := invoke(c, c.api.SavedSnapshots)
 	if err != nil {
 		return err
 	}
-	err = c.emit(c.cli, l, func(o *printer) {
+	err = c.printResult(l, func(o *printer) {
 		var rows [][]string
 		for _, s := range l.Items {
 			rows = append(rows, []string{nodeName(s.Node), c.relativeTime(s.At), bytesText(uint64(s.Size)), s.Name})
@@ -185,7 +185,7 @@ func (c *call) snapshotSave() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, a, func(o *printer) {
+	return c.printResult(a, func(o *printer) {
 		o.snapshot(c.program, a)
 		o.line("\nonly the recovery key from usher init can decrypt this file; check that you have it:\n\n"+
 			"  usher snapshot inspect %s --recovery-key-file FILE", shellQuote(path))

@@ -128,7 +128,7 @@ func (c *call) restoreInPlace() error {
 	if err := c.applyChanges(out.Changes, settings); err != nil {
 		return err
 	}
-	return c.emit(c.cli, out, func(o *printer) {
+	return c.printResult(out, func(o *printer) {
 		switch {
 		case len(out.LeftOut) > 0:
 			o.line("done: %s; not restored: %s", plural(len(out.Changes), "change"), plural(len(out.LeftOut), "difference"))
@@ -170,7 +170,7 @@ func (c *call) applyChanges(changes []change, settings map[string]string) error 
 
 // sameCluster rejects a snapshot of another cluster, unless --foreign is set.
 func (c *call) sameCluster(s *snapshot.Snapshot) error {
-	st, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx) })
+	st, err := invoke(c, c.api.Status)
 	if err != nil || st.Cluster.ID == s.Header.ClusterID || c.cli.Bool("foreign") {
 		return err
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -22,7 +21,7 @@ func (c *call) status() error {
 	if c.cli.Bool("day") {
 		return c.showStatistics("")
 	}
-	s, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx) })
+	s, err := invoke(c, c.api.Status)
 	if err != nil {
 		return err
 	}
@@ -36,7 +35,7 @@ func (c *call) status() error {
 			return err
 		}
 	}
-	return c.emit(c.cli, s, func(o *printer) {
+	return c.printResult(s, func(o *printer) {
 		o.staleNotice(s)
 		o.facts(
 			"cluster", s.Cluster.Name,
@@ -95,7 +94,7 @@ func (c *call) staleNotice(m api.Meta) func(*printer) {
 	if !m.Stale {
 		return func(*printer) {}
 	}
-	s, err := callAPI(c, func(ctx context.Context) (api.Status, error) { return c.api.Status(ctx, api.Stale()) })
+	s, err := invoke(c, c.api.Status, api.Stale())
 	if err != nil {
 		return func(o *printer) { o.line("state as of index %d, %s old\n", m.Revision, formatAge(m.Age.D())) }
 	}

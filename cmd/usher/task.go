@@ -49,7 +49,7 @@ func (p *program) taskActions() []*cli.Command {
 			Flags: []cli.Flag{
 				boolFlag("wait", "wait for the run to end, and exit with code 1 unless it succeeded"),
 				boolFlag("follow", "wait for the run and print its output"),
-				&cli.StringSliceFlag{Name: "value", Usage: "`NAME=VALUE` value to pass to the task; may be repeated"},
+				repeatedFlag("value", "NAME=VALUE", "value to pass to the task"),
 				boolFlag("external", "start the task through its external trigger, as other systems do"),
 				stringFlag("node", "NODE", "run the task on this node"),
 			},
@@ -145,9 +145,7 @@ func (c *call) taskList() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, t := range l.Items {
 			last, ended := "", ""
@@ -239,7 +237,7 @@ func (p *program) nextText(t api.Task) string {
 }
 
 func (c *call) taskShow() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.Task, error) { return c.api.Task(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.Task, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -252,9 +250,7 @@ const previewedDueTimes = 3
 
 // taskPrint prints a task, followed by at most due upcoming run times.
 func (c *call) taskPrint(t api.Task, due int) error {
-	stale := c.staleNotice(t.Meta)
-	return c.emit(c.cli, t, func(o *printer) {
-		stale(o)
+	return c.printState(t, t.Meta, func(o *printer) {
 		last, number := "", ""
 		if t.Last != nil {
 			last = t.Last.State + " " + c.relativeTime(lastRunTime(*t.Last))
@@ -374,7 +370,7 @@ func (c *call) pauseAll(why string) error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, s, func(o *printer) {
+	return c.printResult(s, func(o *printer) {
 		if why == "" {
 			o.line("scheduling has resumed")
 		} else {
@@ -384,7 +380,7 @@ func (c *call) pauseAll(why string) error {
 }
 
 func (c *call) taskRemove() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.Task, error) { return c.api.Task(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.Task, c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -395,28 +391,25 @@ func (c *call) taskRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, t, func(o *printer) { o.line("task %s is removed", t.Name) })
+	return c.printResult(t, func(o *printer) { o.line("task %s is removed", t.Name) })
 }
 
 func taskFlags() []cli.Flag {
-	many := func(name, value, usage string) cli.Flag {
-		return &cli.StringSliceFlag{Name: name, Usage: "`" + value + "` " + usage + "; may be repeated"}
-	}
 	return []cli.Flag{
 		stringFlag("document", "DOCUMENT", "name of the document to reload, at most 128 bytes"),
-		many("writes", "LIBRARY/PATH", "library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
+		repeatedFlag("writes", "LIBRARY/PATH", "library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
 		stringFlag("url", "URL", "URL to call instead of reloading a document"),
 		stringFlag("method", "METHOD", "HTTP method (default GET, or POST with --body)"),
-		many("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),
+		repeatedFlag("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),
 		stringFlag("body", "TEXT", "HTTP body"),
 		&cli.IntSliceFlag{Name: "status", Usage: "`CODE` HTTP status that means success (default 200 to 299); may be repeated"},
 		stringFlag("program", "PROGRAM", "program to run instead; it must be defined with --program in the nodes' configuration"),
 		durationInRange(durationFlag("every", "interval, counted from --start, 1s to 87600h"), 10*365*24*time.Hour),
 		stringFlag("cron", "EXPRESSION", "five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
-		many("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
+		repeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
 		stringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin; by default UTC"),
 		stringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
-		many("not-while", "WINDOW", "period in which the task must not run, such as '0 22 * * sat for 6h'"),
+		repeatedFlag("not-while", "WINDOW", "period in which the task must not run, such as '0 22 * * sat for 6h'"),
 		stringFlag("engine", "ENGINE", "name of the engine that runs the task (default: any engine that belongs to no application)"),
 		stringFlag("tag", "TAG", "run only on nodes with this tag (default: any node)"),
 		stringFlag("spread", "WHERE", "one: run on one node or engine; in-turn or at-once: run on every engine that has the "+
@@ -429,7 +422,7 @@ func taskFlags() []cli.Flag {
 			"waits), allow (up to 10 at a time) or cancel-previous (default skip)"),
 		stringFlag("missed", "WHAT", "what to do with runs that fell due while no node could run them: run-latest, run-all (the "+
 			"latest ten, in order) or skip (default run-latest)"),
-		many("label", "LABEL", "label for lists and rules"),
+		repeatedFlag("label", "LABEL", "label for lists and rules"),
 		boolFlag("replace", "change the task if it exists"),
 	}
 }
@@ -464,7 +457,7 @@ func (c *call) taskAdd() error {
 		return err
 	}
 	if spec.Document != "" { // Only check that an engine is available. Whether it supports reloads is unknown until the task runs.
-		p, err := callAPI(c, func(ctx context.Context) (api.TaskPreview, error) { return c.api.PreviewTask(ctx, spec) })
+		p, err := invokeWith(c, c.api.PreviewTask, spec)
 		if err == nil && len(p.Nodes) == 0 {
 			fmt.Fprintln(c.stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
 		}

@@ -28,7 +28,7 @@ func (c *call) taskExport() error {
 	if err != nil {
 		return fmt.Errorf("print tasks: %w", err)
 	}
-	return c.emit(c.cli, file, func(o *printer) { o.b.Write(text) })
+	return c.printResult(file, func(o *printer) { o.b.Write(text) })
 }
 
 func (c *call) taskImport() error {
@@ -58,7 +58,7 @@ func (c *call) taskImport() error {
 		o.table([]string{"TASK", "DO", "FIELDS"}, rows)
 	}
 	if c.cli.Bool("dry-run") || faults > 0 {
-		err := c.emit(c.cli, changes, show)
+		err := c.printResult(changes, show)
 		if faults > 0 && err == nil {
 			err = failed("correct the problems listed above, then try again", "%s: %s cannot be imported, and nothing was changed", c.arg(0), plural(faults, "task"))
 		}
@@ -77,7 +77,7 @@ func (c *call) taskImport() error {
 			return err // the error already names the task
 		}
 	}
-	return c.emit(c.cli, changes, show)
+	return c.printResult(changes, show)
 }
 
 // importTask applies one change. It fails if someone else has changed the task in the meantime.

@@ -30,7 +30,7 @@ func (c *call) taskGraph() error {
 		fmt.Fprint(c.stdout, all.dot())
 		return nil
 	}
-	return c.emit(c.cli, all, func(o *printer) {
+	return c.printResult(all, func(o *printer) {
 		if len(all.Tasks) == 0 {
 			o.line("no task starts another")
 		}

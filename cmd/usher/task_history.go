@@ -22,9 +22,7 @@ func (c *call) taskNext() error {
 	var tasks []api.Task
 	var of api.Meta
 	if c.cli.Args().Len() == 1 {
-		t, err := callAPI(c, func(ctx context.Context) (api.Task, error) {
-			return c.api.Task(ctx, c.arg(0), api.NextTimes(count))
-		})
+		t, err := invokeWith(c, c.api.Task, c.arg(0), api.NextTimes(count))
 		if err != nil {
 			return err
 		}
@@ -46,9 +44,7 @@ func (c *call) taskNext() error {
 	}
 	slices.SortStableFunc(next.Items, func(a, b dueTime) int { return a.Due.Compare(b.Due) })
 	next.Items = next.Items[:min(count, len(next.Items))]
-	stale := c.staleNotice(of)
-	return c.emit(c.cli, next, func(o *printer) {
-		stale(o)
+	return c.printState(next, of, func(o *printer) {
 		if len(next.Items) == 0 {
 			o.line("nothing is due next%s", noneDueText(tasks))
 			return
@@ -94,9 +90,7 @@ func (c *call) taskExplain() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(r.Meta)
-	return c.emit(c.cli, r, func(o *printer) {
-		stale(o)
+	return c.printState(r, r.Meta, func(o *printer) {
 		o.table([]string{"AT", "WHAT", "NODE", "FENCE", "WHY"}, occurrenceSteps(r))
 	})
 }
@@ -168,13 +162,11 @@ func (c *call) taskHistory() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
 	head := []string{"DUE", "STATE", "ATTEMPT", "NODE", "ENGINE", "TOOK", "ROWS", "ERROR"}
 	if f.Task == "" {
 		head = append([]string{"TASK"}, head...)
 	}
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, r := range l.Items {
 			row := historyRow(r)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"time"
@@ -39,7 +38,7 @@ func (c *call) resumeHeldTasks() error {
 		return err
 	}
 	for _, t := range slices.DeleteFunc(l.Items, func(t api.Task) bool { return t.Reason != fsm.ReasonRestored }) {
-		_, err := callAPI(c, func(ctx context.Context) (api.Task, error) { return c.api.ResumeTask(ctx, t.Name, api.IfMatch(t.Etag)) })
+		_, err := invokeWith(c, c.api.ResumeTask, t.Name, api.IfMatch(t.Etag))
 		if err != nil {
 			return err
 		}

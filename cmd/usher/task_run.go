@@ -33,7 +33,7 @@ func (c *call) taskRun() error {
 		return err
 	}
 	if !c.cli.Bool("wait") && !c.cli.Bool("follow") {
-		return c.emit(c.cli, o, func(out *printer) { out.line("%s is queued: %s", o.Task, o.ID) })
+		return c.printResult(o, func(out *printer) { out.line("%s is queued: %s", o.Task, o.ID) })
 	}
 	id := o.ID
 	if o, err = c.awaitRun(o, c.cli.Bool("follow")); c.ctx.Err() != nil {
@@ -44,7 +44,7 @@ func (c *call) taskRun() error {
 	if o.State != "succeeded" {
 		return failed("see usher task explain "+o.ID, "%s: %s: %s", o.ID, o.State, o.Error)
 	}
-	return c.emit(c.cli, o, func(out *printer) {
+	return c.printResult(o, func(out *printer) {
 		rows := ""
 		if o.Engine != "" {
 			rows = fmt.Sprintf(": %d rows", o.Rows)
@@ -71,7 +71,7 @@ func (c *call) awaitRun(o api.Occurrence, follow bool) (api.Occurrence, error) {
 	read := outputReader{call: c}
 	err := c.pollUntil(func(g *progress) (bool, error) {
 		var err error
-		if o, err = callAPI(c, func(ctx context.Context) (api.Occurrence, error) { return c.api.Occurrence(ctx, o.ID) }); err != nil {
+		if o, err = invokeWith(c, c.api.Occurrence, o.ID); err != nil {
 			return false, err
 		}
 		if follow && o.Attempt != 0 {
@@ -174,7 +174,7 @@ func (c *call) taskOutput() error {
 		if err != nil {
 			return err
 		}
-		return c.emit(c.cli, out, func(o *printer) { o.b.WriteString(printableLines(out.Text)) })
+		return c.printResult(out, func(o *printer) { o.b.WriteString(printableLines(out.Text)) })
 	}
 	var out api.Output
 	name := c.arg(0)
@@ -192,7 +192,7 @@ func (c *call) taskOutput() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, out, func(*printer) {}) // with --output json, print the last response; the output itself went to standard error
+	return c.printResult(out, func(*printer) {}) // with --output json, print the last response; the output itself went to standard error
 }
 
 func onNode(o api.Occurrence) string {
@@ -237,7 +237,7 @@ func (c *call) taskCancel() error {
 		}
 		done.Items = append(done.Items, o)
 	}
-	return c.emit(c.cli, done, func(out *printer) {
+	return c.printResult(done, func(out *printer) {
 		for _, o := range done.Items {
 			if isTerminal(o) {
 				out.line("%s is cancelled", o.ID)

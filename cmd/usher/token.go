@@ -32,9 +32,9 @@ func (p *program) tokenCommand() *cli.Command {
 				Description: aboutRoles,
 				Flags: []cli.Flag{
 					withDefault(stringFlag("role", "ROLE", "viewer, runner, operator, scheduler, license, author or admin"), "viewer"),
-					&cli.StringSliceFlag{Name: "document", Usage: "`PATTERN` limit the token to these documents, with the wildcards * and ?; may be repeated"},
-					&cli.StringSliceFlag{Name: "tag", Usage: "`TAG` limit the token to nodes with this tag; may be repeated"},
-					&cli.StringSliceFlag{Name: "task", Usage: "`PATTERN` limit the token to these tasks, with the wildcards * and ?; may be repeated"},
+					repeatedFlag("document", "PATTERN", "limit the token to these documents, with the wildcards * and ?"),
+					repeatedFlag("tag", "TAG", "limit the token to nodes with this tag"),
+					repeatedFlag("task", "PATTERN", "limit the token to these tasks, with the wildcards * and ?"),
 					ttlFlag(), boolFlag("quiet", "print only the token"),
 				},
 				Action: p.action(exactly(1), (*call).tokenCreate),
@@ -113,7 +113,7 @@ func (c *call) tokenCreate() error {
 		Name: c.arg(0), Role: c.cli.String("role"), Documents: c.cli.StringSlice("document"), Tags: c.cli.StringSlice("tag"), Tasks: c.cli.StringSlice("task"),
 		TTL: api.Duration(ttl), NeverExpires: never,
 	}
-	t, err := callAPI(c, func(ctx context.Context) (api.NewToken, error) { return c.api.CreateToken(ctx, spec) })
+	t, err := invokeWith(c, c.api.CreateToken, spec)
 	if err != nil {
 		return err
 	}
@@ -194,9 +194,7 @@ func (c *call) tokenList() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		var rows [][]string
 		for _, t := range l.Items {
 			used := ""
@@ -219,13 +217,11 @@ func (c *call) warnOfExpiry(o *printer, t api.Token) {
 }
 
 func (c *call) tokenShow() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.Token, error) { return c.api.Token(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.Token, c.arg(0))
 	if err != nil {
 		return suggestTokenID(err)
 	}
-	stale := c.staleNotice(t.Meta)
-	return c.emit(c.cli, t, func(o *printer) {
-		stale(o)
+	return c.printState(t, t.Meta, func(o *printer) {
 		used := "no use recorded"
 		if u := t.LastUse; u != nil {
 			used = fmt.Sprintf("%s, to within 5 minutes, from %s through %s", c.relativeTime(u.At), u.From, nodeName(u.Node))
@@ -240,17 +236,17 @@ func (c *call) tokenShow() error {
 }
 
 func (c *call) tokenSignOut() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.Token, error) { return c.api.SignOutToken(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.SignOutToken, c.arg(0))
 	if err != nil {
 		return suggestTokenID(err)
 	}
-	return c.emit(c.cli, t, func(o *printer) { o.line("browsers that signed in with token %s (%s) are signed out", t.ID, t.Name) })
+	return c.printResult(t, func(o *printer) { o.line("browsers that signed in with token %s (%s) are signed out", t.ID, t.Name) })
 }
 
 func (c *call) tokenRevoke() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.Token, error) { return c.api.RevokeToken(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.RevokeToken, c.arg(0))
 	if err != nil {
 		return suggestTokenID(err)
 	}
-	return c.emit(c.cli, t, func(o *printer) { o.line("token %s (%s) is revoked", t.ID, t.Name) })
+	return c.printResult(t, func(o *printer) { o.line("token %s (%s) is revoked", t.ID, t.Name) })
 }

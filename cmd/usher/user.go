@@ -128,11 +128,11 @@ func (c *call) userChange(change func(*api.UserChange) error) error {
 }
 
 func (c *call) localUser() (api.User, error) {
-	return callAPI(c, func(ctx context.Context) (api.User, error) { return c.api.User(ctx, c.arg(0)) })
+	return invokeWith(c, c.api.User, c.arg(0))
 }
 
 func (c *call) userPrint(u api.User) error {
-	return c.emit(c.cli, u, func(o *printer) {
+	return c.printResult(u, func(o *printer) {
 		o.facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "changed", c.relativeTime(u.At)+" by "+u.By)
 	})
 }
@@ -157,7 +157,7 @@ func (c *call) userRemove() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, u, func(o *printer) { o.line("user %s is removed", u.Name) })
+	return c.printResult(u, func(o *printer) { o.line("user %s is removed", u.Name) })
 }
 
 func (c *call) userSignOut() error {
@@ -168,7 +168,7 @@ func (c *call) userSignOut() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, struct{}{}, func(o *printer) {
+	return c.printResult(struct{}{}, func(o *printer) {
 		o.line("user %s is signed out", c.arg(0))
 		for _, id := range c.tokensOf(c.arg(0)) {
 			o.line("this user still has a valid token for programs; to revoke it, run usher user-token revoke %s", id)

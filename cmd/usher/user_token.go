@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -43,7 +42,7 @@ func (c *call) userTokenCreate() error {
 		return usage("write it like 12h or 30d, at most 365d", "--ttl: invalid value %q", c.cli.String("ttl"))
 	}
 	spec := api.UserTokenSpec{User: c.arg(0), Groups: c.userGroups(), Application: c.cli.String("application"), Note: c.cli.String("note"), TTL: api.Duration(ttl)}
-	t, err := callAPI(c, func(ctx context.Context) (api.NewUserToken, error) { return c.api.CreateUserToken(ctx, spec) })
+	t, err := invokeWith(c, c.api.CreateUserToken, spec)
 	if err != nil {
 		return withNextStep(err, api.CodeNotFound, "usher application list shows the names")
 	}
@@ -62,11 +61,11 @@ func (c *call) userTokenList() error {
 }
 
 func (c *call) userTokenRevoke() error {
-	t, err := callAPI(c, func(ctx context.Context) (api.UserToken, error) { return c.api.RevokeUserToken(ctx, c.arg(0)) })
+	t, err := invokeWith(c, c.api.RevokeUserToken, c.arg(0))
 	if err != nil {
 		return withNextStep(err, api.CodeNotFound, "usher user-token list shows the IDs")
 	}
-	return c.emit(c.cli, t, func(o *printer) { o.line("token %s of %s is revoked", t.ID, t.User) })
+	return c.printResult(t, func(o *printer) { o.line("token %s of %s is revoked", t.ID, t.User) })
 }
 
 // tokensOf returns the IDs of a user's valid tokens. It returns none if the caller may not list them.

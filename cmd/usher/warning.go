@@ -50,9 +50,7 @@ func (c *call) warningList() error {
 	if err != nil {
 		return err
 	}
-	stale := c.staleNotice(l.Meta)
-	return c.emit(c.cli, l, func(o *printer) {
-		stale(o)
+	return c.printState(l, l.Meta, func(o *printer) {
 		if len(l.Items) == 0 {
 			o.line("nothing needs attention")
 			return
@@ -76,7 +74,7 @@ func (c *call) warningAcknowledge() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, w, func(o *printer) { o.line("acknowledged: %s", w.Text) })
+	return c.printResult(w, func(o *printer) { o.line("acknowledged: %s", w.Text) })
 }
 
 // silenceText describes how long a warning stays silenced. It returns "" if the warning is not silenced.
@@ -99,11 +97,11 @@ func (c *call) warningSilence() error {
 		}
 		in.For = api.Duration(age)
 	}
-	w, err := callAPI(c, func(ctx context.Context) (api.Warning, error) { return c.api.SilenceWarning(ctx, in) })
+	w, err := invokeWith(c, c.api.SilenceWarning, in)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, w, func(o *printer) {
+	return c.printResult(w, func(o *printer) {
 		if w.Silenced == nil {
 			o.line("%s is shown again", w.ID)
 			return
@@ -119,7 +117,7 @@ func (c *call) warningTest() error {
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, t, func(o *printer) {
+	return c.printResult(t, func(o *printer) {
 		if t.Until.IsZero() {
 			o.line("the test has ended")
 			return

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -18,11 +17,11 @@ func (p *program) whoamiCommand() *cli.Command {
 }
 
 func (c *call) whoami() error {
-	w, err := callAPI(c, func(ctx context.Context) (api.Whoami, error) { return c.api.Whoami(ctx) })
+	w, err := invoke(c, c.api.Whoami)
 	if err != nil {
 		return err
 	}
-	return c.emit(c.cli, w, func(o *printer) {
+	return c.printResult(w, func(o *printer) {
 		who, expires := "token "+w.ID, ""
 		switch w.Kind {
 		case "token":

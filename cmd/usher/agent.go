@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-func (p *program) agentCommand() *cli.Command {
+func (h *host) agentCommand() *cli.Command {
 	demo := stringFlag("demo", "DIR", "run as part of the demo in DIR, and stop when the demo ends")
 	demo.Hidden = true
 	return &cli.Command{
@@ -27,57 +27,57 @@ func (p *program) agentCommand() *cli.Command {
 			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP stops it " +
 			"only if it runs in a terminal.",
 		Flags:  append(configFlags(), boolFlag("print-config", "print the effective configuration with the origin of each value, and exit"), demo),
-		Action: p.agentRun,
+		Action: h.agentRun,
 	}
 }
 
-func (p *program) agentRun(c *cli.Context) error {
+func (h *host) agentRun(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	watch, err := p.connectGuard(c.String("demo"))
+	watch, err := h.connectGuard(c.String("demo"))
 	if err != nil {
 		return err
 	}
 	defer watch.Close()
-	cfg, origins, file, err := p.configure(c)
+	cfg, origins, file, err := h.configure(c)
 	if c.Bool("print-config") && origins != nil {
-		return errors.Join(cfg.Print(p.stdout, origins), err)
+		return errors.Join(cfg.Print(h.stdout, origins), err)
 	}
 	if err != nil {
 		return err
 	}
-	if p.terminal.err && origins["log.format"] == "" {
+	if h.terminal.err && origins["log.format"] == "" {
 		cfg.Log.Format = string(logs.Console)
 	}
-	d := p.becomeDaemon()
-	p = &d.program
+	d := h.becomeDaemon()
+	h = &host{&d.program, h.machine, h.examiner, h.options}
 	ring, names := new(logs.Ring), new(logs.Names)
-	log, level, err := p.logger(cfg, names.Writer(p.stderr), names.Writer(ring))
+	log, level, err := h.logger(cfg, names.Writer(h.stderr), names.Writer(ring))
 	if err != nil {
 		return err
 	}
 	d.logGaps(log)
-	if _, named := p.configFile(c); file != "" && !named {
+	if _, named := h.configFile(c); file != "" && !named {
 		log.Info().Str("file", file).Msg("configuration read")
 	}
 	ctx, release := watch.context(c.Context)
 	defer release()
 	a, err := runInterruptibly(ctx, func() (runningAgent, error) {
-		if err := p.joinIfNew(ctx, cfg, log); err != nil {
+		if err := h.joinIfNew(ctx, cfg, log); err != nil {
 			return nil, err
 		}
 		o := agent.Options{
-			Now: p.now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: d.stdout, LogDrops: &d.drops,
-			NoDetection: noDetection(p.env), ReloadDelay: reloadDelay(p.env), LogBudget: logBudget,
-			Interrupted: func() bool { return len(p.signals) > 0 }, // the signal stays queued for serve
+			Now: h.now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: d.stdout, LogDrops: &d.drops,
+			NoDetection: h.options.NoDetection, ReloadDelay: h.options.ReloadDelay, LogBudget: h.options.LogBudget,
+			Interrupted: func() bool { return len(h.signals) > 0 }, // the signal stays queued for serve
 		}
-		return watch.open(ctx, func() (runningAgent, error) { return p.machine.Open(cfg, o) })
+		return openWhenUnlocked(ctx, c.String("demo") != "", func() (runningAgent, error) { return h.machine.Open(cfg, o) })
 	})
 	if err != nil {
 		return err
 	}
-	return p.serve(c.Context, a, serveOptions{stop: watch.demoEnded, stopTimeout: cfg.Stop.Timeout + stopGrace, log: log})
+	return h.serve(c.Context, a, serveOptions{stop: watch.demoEnded, stopTimeout: cfg.Stop.Timeout + stopGrace, log: log})
 }
 
 func (p *program) logger(cfg config.Config, to io.Writer, also ...io.Writer) (zerolog.Logger, *logs.Level, error) {
@@ -91,8 +91,8 @@ func (p *program) logger(cfg config.Config, to io.Writer, also ...io.Writer) (ze
 }
 
 // joinIfNew joins the cluster if the data directory has no node yet.
-func (p *program) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Logger) error {
-	has, err := p.machine.HasIdentity(cfg.DataDir)
+func (h *host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Logger) error {
+	has, err := h.machine.HasIdentity(cfg.DataDir)
 	if has || err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (p *program) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.
 	if len(cfg.Cluster.Join) == 0 {
 		return permanent("create a cluster with usher init, or join one with usher agent --join HOST", "there is no node in %s", cfg.DataDir)
 	}
-	answer, err := p.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
+	answer, err := h.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,10 +21,10 @@ import (
 )
 
 // serveIn runs serve in a synctest bubble.
-func serveIn(t *testing.T, run *fakeRun, drive func(f *fixture, over chan struct{})) (err error) {
+func serveIn(t *testing.T, run *fakeRun, drive func(f *baseFixture, over chan struct{})) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t)
+		f := newBaseFixture(t)
 		run.started, run.ready, run.release = make(chan struct{}), make(chan struct{}), make(chan struct{})
 		f.signal = make(chan os.Signal, 4)
 		f.signals = f.signal
@@ -51,29 +52,29 @@ func TestServeStops(t *testing.T) {
 	tests := []struct {
 		name  string
 		run   *fakeRun
-		drive func(f *fixture, over chan struct{})
+		drive func(f *baseFixture, over chan struct{})
 		want  string
 	}{
-		{"signal", &fakeRun{}, func(f *fixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, ""},
-		{"error while stopping", &fakeRun{err: crash}, func(f *fixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "raft log failed"},
-		{"the demo ends", &fakeRun{}, func(_ *fixture, over chan struct{}) { close(over) }, ""},
-		{"second signal", &fakeRun{hang: true}, func(f *fixture, _ chan struct{}) {
+		{"signal", &fakeRun{}, func(f *baseFixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, ""},
+		{"error while stopping", &fakeRun{err: crash}, func(f *baseFixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "raft log failed"},
+		{"the demo ends", &fakeRun{}, func(_ *baseFixture, over chan struct{}) { close(over) }, ""},
+		{"second signal", &fakeRun{hang: true}, func(f *baseFixture, _ chan struct{}) {
 			f.signal <- syscall.SIGTERM
 			time.Sleep(time.Second)
 			f.signal <- syscall.SIGINT
 		}, "second signal"},
-		{"second signal after the demo's end", &fakeRun{hang: true}, func(f *fixture, over chan struct{}) {
+		{"second signal after the demo's end", &fakeRun{hang: true}, func(f *baseFixture, over chan struct{}) {
 			close(over)
 			synctest.Wait()
 			f.signal <- syscall.SIGINT
 		}, "second signal"},
-		{"the same signal twice", &fakeRun{hang: true}, func(f *fixture, _ chan struct{}) {
+		{"the same signal twice", &fakeRun{hang: true}, func(f *baseFixture, _ chan struct{}) {
 			f.signal <- syscall.SIGTERM
 			f.signal <- syscall.SIGTERM
 		}, "did not stop within 30s"},
-		{"too slow", &fakeRun{hang: true}, func(f *fixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "did not stop within 30s"},
-		{"it stops by itself, and hangs", &fakeRun{hang: true, stopping: closed()}, func(*fixture, chan struct{}) {}, "did not stop within 30s"},
-		{"too slow at the demo's end", &fakeRun{hang: true}, func(_ *fixture, over chan struct{}) { close(over) }, "did not stop within 30s"},
+		{"too slow", &fakeRun{hang: true}, func(f *baseFixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "did not stop within 30s"},
+		{"it stops by itself, and hangs", &fakeRun{hang: true, stopping: closed()}, func(*baseFixture, chan struct{}) {}, "did not stop within 30s"},
+		{"too slow at the demo's end", &fakeRun{hang: true}, func(_ *baseFixture, over chan struct{}) { close(over) }, "did not stop within 30s"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -193,7 +194,7 @@ func (m *serviceManager) next(t *testing.T) string {
 }
 
 func TestServiceManagerIsNotified(t *testing.T) {
-	m, f, run := newManager(t), newFixture(t), newFakeRun()
+	m, f, run := newManager(t), newBaseFixture(t), newFakeRun()
 	f.vars["NOTIFY_SOCKET"] = m.conn.LocalAddr().String()
 	done := make(chan error, 1)
 	go func() {
@@ -215,8 +216,12 @@ func TestServiceManagerIsNotified(t *testing.T) {
 
 // The watchdog needs a response from the agent's own API; a live process is not enough.
 func TestWatchdog(t *testing.T) {
-	m, api := newManager(t), newFakeAPI(t)
-	api.on("GET /v1/health", answer{status: 503, body: map[string]string{"status": "no_quorum"}}) // alive, but without a quorum
+	m := newManager(t)
+	api := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { // alive, but without a quorum
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprint(w, `{"status":"no_quorum"}`)
+	})
 	socket := filepath.Join(t.TempDir(), "s")
 	socketAt(t, socket, api)
 	vars := map[string]string{"NOTIFY_SOCKET": m.conn.LocalAddr().String(), "WATCHDOG_USEC": "30000"}

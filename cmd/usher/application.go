@@ -189,7 +189,7 @@ func (c *call) applicationAdd() error {
 }
 
 func (c *call) applications() named[api.Application, api.ApplicationSpec] {
-	return named[api.Application, api.ApplicationSpec]{c, "application", c.api.Application, c.api.PutApplication, c.api.RemoveApplication, c.applicationPrint}
+	return newNamed(c, "application", c.api.Application, c.api.PutApplication, c.api.RemoveApplication, (*call).applicationPrint)
 }
 
 func (c *call) applicationSet() error {
@@ -198,7 +198,7 @@ func (c *call) applicationSet() error {
 	if err != nil {
 		return err
 	}
-	return all.set(a.Name, a.Etag, a.ApplicationSpec, c.applicationSpec)
+	return all.set(a.Name, a.Etag, a.ApplicationSpec, (*call).applicationSpec)
 }
 
 func (c *call) applicationList() error {

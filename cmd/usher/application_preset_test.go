@@ -8,7 +8,7 @@ import (
 )
 
 func TestPresetsWorkDuringAnUpgrade(t *testing.T) {
-	for level, want := range map[uint32]bool{levelCores - 1: false, levelCores: true} {
+	for level, want := range map[uint32]bool{9: false, 10: true} {
 		server := newFakeAPI(t)
 		server.fill()
 		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: level})

@@ -209,7 +209,7 @@ func auditVerdict(v api.AuditCheck) error {
 		return failed(fmt.Sprintf("export the entries from these nodes and from another one, and compare them: usher audit export --after %d --address ADDRESS", after),
 			"the audit log differs on %s%s", strings.Join(different, ", "), where)
 	case api.AuditIncomplete:
-		return &failure{exitIncomplete, fmt.Errorf("incomplete: could not get the audit log from %s", strings.Join(missing, ", ")), "try again when these nodes are reachable; see usher node list"}
+		return newFailure(exitIncomplete, fmt.Errorf("incomplete: could not get the audit log from %s", strings.Join(missing, ", ")), "try again when these nodes are reachable; see usher node list")
 	}
 	return nil
 }

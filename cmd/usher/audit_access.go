@@ -41,7 +41,7 @@ func (c *call) auditAccess() error {
 		})
 	}
 	if err == nil && len(l.Missing) > 0 {
-		return &failure{exitIncomplete, fmt.Errorf("incomplete: no response from %s", nodeNames(l.Missing)), "try again when these nodes are reachable; see usher node list"}
+		return newFailure(exitIncomplete, fmt.Errorf("incomplete: no response from %s", nodeNames(l.Missing)), "try again when these nodes are reachable; see usher node list")
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"net"
 	"os"
@@ -29,12 +30,12 @@ func rowsFrom(t *testing.T, end uint64, revisions ...uint64) answer {
 func lines(t *testing.T, revisions ...uint64) string {
 	t.Helper()
 	var b strings.Builder
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
 	for _, rev := range revisions {
-		line, err := auditLine(api.Audit{Revision: rev, At: testNow(), Actor: "token:<a>", Result: api.AuditDone})
-		if err != nil {
+		if err := enc.Encode(api.Audit{Revision: rev, At: testNow(), Actor: "token:<a>", Result: api.AuditDone}); err != nil {
 			t.Fatal(err)
 		}
-		b.Write(line)
 	}
 	return b.String()
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 
 	"github.com/urfave/cli/v2"
-
-	"github.com/ushercluster/usher/agent/api"
 )
 
 func (p *program) centralCommand() *cli.Command {
@@ -33,7 +31,7 @@ func (c *call) centralShow() error {
 }
 
 func (c *call) centralMove() error {
-	g := &progress{p: c.program}
+	g := c.newProgress()
 	defer g.done()
 	g.show("moving the central role")
 	r, err := invokeWith(c, c.api.MoveCentral, c.arg(0))

@@ -29,10 +29,10 @@ func (p *program) connect(ctx context.Context, c *cli.Context) (*api.Client, err
 		case l != nil && l.isValid(p.now()):
 			return p.client(ctx, c, l.Address, false)
 		case l != nil: // Do not fall back to the local agent: it may belong to another cluster, or grant more rights.
-			return nil, &failure{
+			return nil, newFailure(
 				exitDenied, fmt.Errorf("your login at %s has expired", printable(l.Address)),
-				"usher login " + printable(l.Address) + ", or usher logout to use the agent on this machine",
-			}
+				"usher login "+printable(l.Address)+", or usher logout to use the agent on this machine",
+			)
 		}
 	}
 	return p.connectLocal(ctx, c)
@@ -61,7 +61,7 @@ func (p *program) client(ctx context.Context, c *cli.Context, address string, lo
 	}
 	client, err := api.NewClient(api.ClientConfig{Address: address, Token: token, UserAgent: "usher/" + p.build.Version})
 	if err != nil {
-		return nil, &failure{exitUsage, err, "set --address or USHER_ADDRESS to unix:/path, http://host:port or https://host:port"}
+		return nil, newFailure(exitUsage, err, "set --address or USHER_ADDRESS to unix:/path, http://host:port or https://host:port")
 	}
 	return client, nil
 }
@@ -143,10 +143,10 @@ func (p *program) token(ctx context.Context, c *cli.Context, local bool) (string
 		}
 	}
 	if err != nil {
-		return "", &failure{exitDenied, fmt.Errorf("API token: %w", err), "pass a file that contains an API token with --token-file, or set USHER_TOKEN"}
+		return "", newFailure(exitDenied, fmt.Errorf("API token: %w", err), "pass a file that contains an API token with --token-file, or set USHER_TOKEN")
 	}
 	if _, err := pki.ParseAPIToken(text); err != nil {
-		return "", &failure{exitDenied, fmt.Errorf("API token in %s: %w", where, err), "copy the token again, or create one on a node with usher token create"}
+		return "", newFailure(exitDenied, fmt.Errorf("API token in %s: %w", where, err), "copy the token again, or create one on a node with usher token create")
 	}
 	return text, nil
 }
@@ -265,7 +265,7 @@ func newestItems[T any](c *call, n int, list lister[T]) (api.List[T], error) {
 
 // pollUntil calls check at the polling interval until it returns true or an error, or the command is interrupted.
 func (c *call) pollUntil(check func(*progress) (over bool, err error)) error {
-	g := &progress{p: c.program}
+	g := c.newProgress()
 	defer g.done()
 	t := time.NewTicker(c.poll)
 	defer t.Stop()
@@ -286,7 +286,7 @@ func (c *call) pollUntil(check func(*progress) (over bool, err error)) error {
 // operation continues in the cluster.
 func explainInterrupt(err error, continues, next string) error {
 	if errors.Is(err, context.Canceled) {
-		return &failure{exitFailed, errors.New("interrupted: " + continues), next}
+		return newFailure(exitFailed, errors.New("interrupted: "+continues), next)
 	}
 	return err
 }

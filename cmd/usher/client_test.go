@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -53,7 +54,8 @@ func TestTheOwnSocketIsFound(t *testing.T) {
 
 func TestWithoutASocketItIsTheDefaultPort(t *testing.T) {
 	// The test does not connect, because a real agent may listen on that port.
-	got := newFixture(t).localAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
+	p := &program{env: func(string) (string, bool) { return "", false }, facts: config.Facts{UserDir: t.TempDir()}}
+	got := p.localAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
 	if want := "http://127.0.0.1:14748"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

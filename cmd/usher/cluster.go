@@ -6,7 +6,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/transport"
 )
 

@@ -195,7 +195,7 @@ func unknownCommand(word string, path, commands []*cli.Command) error {
 	return usage(next, "%s has no command %q", commandName(path), word)
 }
 
-// missingCommand is the error for a command group without a subcommand.
+// missingCommand returns the error for a command group without a subcommand.
 func missingCommand(c *cli.Command) error {
 	var names []string
 	for _, sub := range c.Subcommands {

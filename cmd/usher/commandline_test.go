@@ -1,7 +1,6 @@
 package main
 
 import (
-	"io"
 	"strings"
 	"testing"
 )
@@ -39,11 +38,11 @@ func FuzzParseLine(f *testing.F) {
 	f.Add("node remove bi-1 --yes")
 	f.Add("--output json setting set a b -- c")
 	f.Add("agent --engine= -- --")
-	p := &program{stdout: io.Discard, stderr: io.Discard}
+	p := newFixture(f)
 	f.Fuzz(func(t *testing.T, s string) {
 		l, err := parseLine(p.globals(), p.commands(), strings.Split(s, " "))
 		if err != nil {
-			if e := explain(err); e.code != exitUsage || e.next == "" {
+			if e := p.explain(err); e.code != exitUsage || e.next == "" {
 				t.Errorf("%q: exit %d, next %q", s, e.code, e.next)
 			}
 			return

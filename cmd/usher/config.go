@@ -26,7 +26,7 @@ func (p *program) configure(c *cli.Context) (cfg config.Config, origins config.O
 	file := config.Layer{}
 	if path != "" {
 		if file, err = config.ReadFile(path); err != nil && !named && errors.Is(err, fs.ErrPermission) {
-			return cfg, nil, path, &failure{exitDenied, err, "run the command with sudo; or, to use a node that you own, specify its directory with --data-dir"}
+			return cfg, nil, path, newFailure(exitDenied, err, "run the command with sudo; or, to use a node that you own, specify its directory with --data-dir")
 		} else if err != nil {
 			return cfg, nil, path, configFileError(err)
 		}

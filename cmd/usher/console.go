@@ -9,8 +9,6 @@ import (
 	"runtime"
 
 	"github.com/urfave/cli/v2"
-
-	"github.com/ushercluster/usher/agent/api"
 )
 
 func (p *program) consoleCommand() *cli.Command {

@@ -24,7 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-func (p *program) debugCommand() *cli.Command {
+func (h *host) debugCommand() *cli.Command {
 	return &cli.Command{
 		Name: "debug", Usage: "collect diagnostic data in one file",
 		Description: "Writes a compressed archive with this node's version, configuration, usher doctor results, status, nodes, " +
@@ -38,7 +38,7 @@ func (p *program) debugCommand() *cli.Command {
 			inRange(withDefaultInt(intFlag("seconds", "how many seconds to profile the CPU, 1 to 60"), 10), 1, 60),
 			boolFlag("force", "replace an existing file"),
 		}, configFlags("data-dir", "socket", "bind", "door", "advertise")...),
-		Action: p.debug,
+		Action: h.debug,
 	}
 }
 
@@ -73,40 +73,40 @@ func omittedData() []string {
 	}
 }
 
-func (p *program) debug(c *cli.Context) error {
+func (h *host) debug(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
 	if path := c.String("output-file"); path != "" {
-		if err := p.checkOutputPath(c, path); err != nil {
+		if err := checkOutputPath(c, path); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := p.untilSignal(c.Context)
+	ctx, cancel := h.untilSignal(c.Context)
 	defer cancel()
-	g := &progress{p: p}
+	g := h.newProgress()
 	defer g.done()
-	b, err := p.collectDebug(ctx, c, g)
+	b, err := h.collectDebug(ctx, c, g)
 	if err != nil {
 		return err
 	}
-	name := fmt.Sprintf("usher-debug-%s-%s", b.node, p.now().UTC().Format("20060102-150405"))
+	name := fmt.Sprintf("usher-debug-%s-%s", b.node, h.now().UTC().Format("20060102-150405"))
 	path := c.String("output-file")
 	if path == "" {
 		path = name + ".tar.gz"
 	}
 	g.show("writing %s", path)
-	size, err := p.writeBundle(c, b, name, path)
+	size, err := h.writeBundle(c, b, name, path)
 	if err != nil {
 		return err
 	}
 	g.done()
 	a := debugResult{File: path, Bytes: size, Parts: b.contents(), Missing: b.missing, LeftOut: omittedData()}
-	return p.emit(c, a, func(o *printer) { o.debug(a) })
+	return h.emit(c, a, func(o *printer) { o.debug(a) })
 }
 
 // checkOutputPath returns an error if the bundle cannot be written to path, or would replace a file without --force.
-func (p *program) checkOutputPath(c *cli.Context, path string) error {
+func checkOutputPath(c *cli.Context, path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.IsDir() {
 		return failed("specify a file in that directory", "%s is a directory", path)
@@ -137,7 +137,7 @@ func (p *program) writeBundle(c *cli.Context, b *bundle, name, path string) (siz
 			return fmt.Errorf("write bundle: %w", err)
 		}
 		size = info.Size()
-		return p.checkOutputPath(c, path) // it may have been created in the meantime
+		return checkOutputPath(c, path) // it may have been created in the meantime
 	})
 	return size, err
 }
@@ -164,13 +164,13 @@ func (o *printer) debug(a debugResult) {
 
 // collectDebug collects the parts of a bundle one by one. A part that fails is listed as missing. Collection stops only on an
 // interrupt, or if the agent denies access.
-func (p *program) collectDebug(ctx context.Context, c *cli.Context, g *progress) (*bundle, error) {
+func (h *host) collectDebug(ctx context.Context, c *cli.Context, g *progress) (*bundle, error) {
 	g.show("checking the node")
-	exam, err := p.runDoctor(ctx, c)
+	exam, err := h.runDoctor(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	s := &debugCollector{program: p, cli: c, ctx: ctx, progress: g, exam: exam}
+	s := &debugCollector{host: h, cli: c, ctx: ctx, progress: g, exam: exam}
 	b := s.newBundle()
 	if exam.Node == nil {
 		s.collectOffline(b)
@@ -282,7 +282,7 @@ func (b *bundle) manifest(at time.Time) []byte {
 
 // debugCollector fills a bundle.
 type debugCollector struct {
-	*program
+	*host
 	cli      *cli.Context
 	ctx      context.Context // canceled by an interrupt
 	progress *progress
@@ -310,8 +310,8 @@ func (s *debugCollector) newBundle() *bundle {
 	}
 	b.addJSON("version.json", "the version of this command", s.build)
 	o := &printer{}
-	o.doctor(s.exam)
-	b.add("doctor.txt", "the output of usher doctor", []byte(o.b.String()))
+	o.doctor(s.exam.Checks)
+	b.add("doctor.txt", "the output of usher doctor", []byte(o.String()))
 	b.addJSON("doctor.json", "the same as JSON", s.exam)
 	return b
 }

@@ -85,7 +85,7 @@ func (a rawAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	t.Helper()
 	f := newFixture(t)
-	f.examiner = &fakeExaminer{}
+	f.host.examiner = &fakeExaminer{}
 	client := rawAPI{withAgent(t, f, examined(api.VerdictOK, api.VerdictFailed)), map[string]string{
 		"/v1/debug/config": "data_dir: /var/lib/usher\n", "/v1/debug/machine": `{"os":"linux"}`,
 		"/v1/debug/logs": `{"message":"hello"}` + "\n" + `{"component":"access","user":"ada"}` + "\n", "/v1/debug/goroutines": "goroutine 1\n", "/v1/debug/heap": "heap\n",
@@ -314,14 +314,14 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 			k.Reason = all
 			client.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{k}})
 			client.on("GET /v1/audit", api.List[api.Audit]{Items: []api.Audit{{Detail: all, Target: all}}})
-			f.examiner = &fakeExaminer{journal: all + "\n"}
+			f.host.examiner = &fakeExaminer{journal: all + "\n"}
 			test(t, f)
 		})
 	})
 	t.Run("without an agent", func(t *testing.T) {
 		f := newFixture(t)
 		f.vars["USHER_API"] = refusingAddress(t)
-		f.examiner = &fakeExaminer{journal: all + "\n", facts: doctor.Facts{
+		f.host.examiner = &fakeExaminer{journal: all + "\n", facts: doctor.Facts{
 			Now: time.Now(), Offline: "no agent answers", Identity: &doctor.Identity{Err: errors.New(all)},
 		}}
 		test(t, f)

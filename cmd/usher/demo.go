@@ -13,12 +13,18 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (p *program) demoCommand() *cli.Command {
+// initFunc creates a cluster whose first node has the configuration cfg.
+type initFunc func(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error)
+
+// demoCommand returns usher demo, which calls create to create its cluster.
+func (p *program) demoCommand(create initFunc) *cli.Command {
 	return &cli.Command{
 		Name: "demo", Usage: "run a demo cluster on this machine",
 		Description: "Starts several agents with built-in engines and a library of generated documents. Each agent is a separate " +
@@ -30,7 +36,7 @@ func (p *program) demoCommand() *cli.Command {
 			stringFlag("documents", "DIR", "serve these CSV files instead of a library"),
 			boolFlag("sign-in", "require users to sign in, as Ada or Ben"),
 		},
-		Action: p.demoRun,
+		Action: func(c *cli.Context) error { return p.demoRun(c, create) },
 		Subcommands: []*cli.Command{{
 			Name: "env", Usage: "print the environment variables that connect usher to the demo",
 			Description: "Sets USHER_ADDRESS and USHER_TOKEN, and puts the demo's usher on the PATH unless this program is already " +
@@ -55,15 +61,14 @@ const (
 	demoStopTimeout  = 8 * time.Second // agents that have not stopped by then are killed
 	demoStartTimeout = 60 * time.Second
 	votersTimeout    = 20 * time.Second // how long to wait for the nodes to become voters
-	demoLockWait     = 3 * time.Second  // how long to wait for a killed agent to release its data directory
 	demoPoll         = 100 * time.Millisecond
 )
 
-func (p *program) demoRun(c *cli.Context) (err error) {
+func (p *program) demoRun(c *cli.Context, create initFunc) (err error) {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	d, err := p.newDemo(c)
+	d, err := p.newDemo(c, create)
 	if err != nil {
 		return err
 	}
@@ -88,7 +93,7 @@ func (p *program) demoRun(c *cli.Context) (err error) {
 }
 
 // newDemo chooses the directory and the ports. Nothing is started yet.
-func (p *program) newDemo(c *cli.Context) (*demo, error) {
+func (p *program) newDemo(c *cli.Context, create initFunc) (*demo, error) {
 	n := c.Int("nodes")
 	if n < 1 || n > maxDemoNodes {
 		return nil, usage("use --nodes 1 to 9", "--nodes %d is out of range", n)
@@ -105,7 +110,7 @@ func (p *program) newDemo(c *cli.Context) (*demo, error) {
 		return nil, err
 	}
 	removeDeadDemos(os.TempDir())
-	d := &demo{p: p, base: base, claim: claim, documents: documents, signIn: c.Bool("sign-in"), began: p.now(), progress: &progress{p: p}}
+	d := &demo{p: p, create: create, base: base, claim: claim, documents: documents, signIn: c.Bool("sign-in"), began: p.now(), progress: p.newProgress()}
 	if err := d.open(n); err != nil {
 		return nil, errors.Join(err, d.close())
 	}

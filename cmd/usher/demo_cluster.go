@@ -35,6 +35,7 @@ import (
 // removes DIR after the last agent has exited. If the supervisor was killed, the last agent removes it.
 type demo struct {
 	p         *program
+	create    initFunc
 	dir       string
 	program   string // the executable that the printed commands name; see installExecutable
 	base      int
@@ -147,7 +148,7 @@ func (d *demo) args(n *demoNode) []string {
 	return []string{"agent", "--config", n.configPath(), "--demo", d.dir}
 }
 
-// startCommand is the command with which the user restarts a node.
+// startCommand returns the command with which the user restarts a node.
 func (d *demo) startCommand(n *demoNode) string { return d.command(d.args(n)...) }
 
 // launch starts the node's process.
@@ -255,7 +256,7 @@ func (d *demo) start(ctx context.Context) error {
 func (d *demo) startNodes(ctx context.Context) error {
 	d.progress.show("creating a cluster")
 	first := d.nodes[0]
-	r, err := d.p.machine.Init(ctx, first.cfg, "demo", d.p.now)
+	r, err := d.create(ctx, first.cfg, "demo", d.p.now)
 	if err != nil {
 		return fmt.Errorf("create demo cluster: %w", err)
 	}
@@ -449,7 +450,7 @@ func claimBlock(nodes, base int) (net.Listener, int) {
 	return claim, 0
 }
 
-// busyPort is the first port of the block that is in use; 0 if all are free.
+// busyPort returns the first port of the block that is in use; 0 if all are free.
 func busyPort(nodes, base int) int {
 	for i := range nodes {
 		for _, offset := range []int{portDoor, portAPI, portCluster} {

@@ -149,7 +149,7 @@ func TestDemoKilledEarly(t *testing.T) {
 	moments := map[string]func(*testing.T, *killTest) bool{
 		"its directory is there": func(t *testing.T, k *killTest) bool { return k.exists(t, "") },
 		"its supervisor runs":    func(t *testing.T, k *killTest) bool { return k.find(t, "keep") != 0 },
-		"its state is there":     func(t *testing.T, k *killTest) bool { return k.exists(t, stateName) },
+		"its state is there":     func(t *testing.T, k *killTest) bool { return k.exists(t, "demo.json") },
 		"the cluster is made":    func(t *testing.T, k *killTest) bool { return k.exists(t, "node-1/node.crt") },
 		"the first agent runs":   func(t *testing.T, k *killTest) bool { return k.find(t, "agent", "node-1") != 0 },
 		"an agent has its log":   func(t *testing.T, k *killTest) bool { return k.exists(t, "node-1/raft") },

@@ -44,7 +44,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 			if c.noExec { // the hard link then fails the same check as on a noexec mount
 				mode = 0o600
 			}
-			d := &demo{p: newFixture(t).program, dir: filepath.Join(root, "temp", demoPrefix+"1")}
+			d := &demo{p: newBaseFixture(t).program, dir: filepath.Join(root, "temp", demoPrefix+"1")}
 			d.p.executable = putFile(t, filepath.Join(root, "build", "other-name"), "the program", mode)
 			if c.cache != "" {
 				d.p.cacheDir = filepath.Join(root, c.cache)
@@ -78,7 +78,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 }
 
 func TestDemoCopiesItsProgramOnWindows(t *testing.T) {
-	d := &demo{p: newFixture(t).program, dir: t.TempDir()}
+	d := &demo{p: newBaseFixture(t).program, dir: t.TempDir()}
 	d.p.facts.Windows, d.p.executable = true, putFile(t, filepath.Join(t.TempDir(), "main.exe"), "the program", 0o700)
 	if err := d.installExecutable(); err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestDemoEnvSetsPath(t *testing.T) {
 	installed := putFile(t, filepath.Join(t.TempDir(), "usher"), "this version", 0o700)
 	older := putFile(t, filepath.Join(t.TempDir(), "usher"), "an older version", 0o700)
 	start := func(name string, base int, age time.Duration, keeps bool) *demo {
-		d := &demo{p: newFixture(t).program, dir: filepath.Join(temp, demoPrefix+name), base: base, began: ago(age)}
+		d := &demo{p: newBaseFixture(t).program, dir: filepath.Join(temp, demoPrefix+name), base: base, began: ago(age)}
 		d.p.executable = installed
 		err := os.Mkdir(d.dir, 0o700)
 		if keeps {
@@ -140,7 +140,7 @@ func TestDemoEnvSetsPath(t *testing.T) {
 			"$env:PATH = " + powerShellQuote(filepath.Dir(newest.program)+";") + " + $env:PATH\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFixture(t)
+			f := envFixture(t)
 			f.executable, f.facts.Windows = c.executable, c.windows
 			t.Setenv("PATH", strings.TrimSuffix(c.onPath, "usher"))
 			t.Setenv("TMPDIR", temp)
@@ -164,7 +164,7 @@ func TestDemoCommandQuoting(t *testing.T) {
 		"$HOME `id` \"x\" *;&!": "'$HOME `id` \"x\" *;&!'",
 		"@a,b":                  "'@a,b'",
 	} {
-		d := &demo{p: newFixture(t).program, program: "printf"}
+		d := &demo{p: newBaseFixture(t).program, program: "printf"}
 		line := d.command("%s|", word)
 		if out, err := exec.Command("sh", "-c", line).Output(); string(out) != word+"|" {
 			t.Errorf("%s printed %q (%v)", line, out, err)
@@ -185,7 +185,7 @@ func TestDemoRecognizesGoRun(t *testing.T) {
 		"/home/ada/go/bin/usher":                                 "usher demo",
 		"/home/ada/go-build/usher":                               "usher demo",
 	} {
-		f := newFixture(t)
+		f := envFixture(t)
 		f.executable = executable
 		if _, _, err := f.do("demo", "env"); !strings.HasSuffix(err, "next: start one with "+want+"\n") {
 			t.Errorf("%s: %q, want the hint %q", executable, err, want)

@@ -93,9 +93,9 @@ func TestDemoSignIn(t *testing.T) {
 			t.Errorf("at %s: %s %s", n.Door, p.address, p.text)
 		}
 	}
-	putFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, demoLibrary, demoSaved+".csv"), "city\nOslo\n", 0o600)
+	putFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, "documents", "cities.csv"), "city\nOslo\n", 0o600)
 	await(t, "Ada opens the document that the printed command saves", func() bool {
-		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/"+demoSaved).text, "Oslo")
+		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/cities").text, "Oslo")
 	})
 	for _, n := range ready.Nodes {
 		if n.Name == first.row("door") {

@@ -86,8 +86,8 @@ func (p *program) runSupervisor(c *cli.Context) error {
 
 // reportSupervisorError passes the error to the demo, which prints it.
 func (p *program) reportSupervisorError(err error) error {
-	f := explain(err)
-	return errors.Join(err, p.emitJSONLine(supervisorReply{Error: f.what.Error(), Next: f.next}))
+	f := p.explain(err)
+	return errors.Join(err, p.emitJSONLine(supervisorReply{Error: f.Error(), Next: f.next}))
 }
 
 // startSupervisor returns when the directory exists and its orphanGuard is listening.
@@ -248,17 +248,18 @@ func (f *guardClient) context(parent context.Context) (context.Context, context.
 	}
 }
 
-// open opens the agent with the given function. For a demo node it retries briefly while the data directory is locked: if the user
+// openWhenUnlocked calls open. For a demo node it retries briefly while the data directory is locked: if the user
 // pastes the kill and restart commands together, the killed process may not have exited yet.
-func (f *guardClient) open(ctx context.Context, open func() (runningAgent, error)) (runningAgent, error) {
-	giveUp := time.After(demoLockWait)
+func openWhenUnlocked(ctx context.Context, inDemo bool, open func() (runningAgent, error)) (runningAgent, error) {
+	const lockWait, retryInterval = 3 * time.Second, 100 * time.Millisecond
+	giveUp := time.After(lockWait)
 	for {
 		a, err := open()
-		if !isLocked(err) || f.dir == "" {
+		if !isLocked(err) || !inDemo {
 			return a, err
 		}
 		select {
-		case <-time.After(demoPoll):
+		case <-time.After(retryInterval):
 		case <-giveUp:
 			return nil, err
 		case <-ctx.Done():

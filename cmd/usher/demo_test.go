@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"github.com/urfave/cli/v2"
 	"io"
 	"net"
 	"net/http"
@@ -72,7 +73,7 @@ func newDemoTest(t *testing.T, nodes int) *demoTest {
 	t.Setenv("TMP", d.temp)
 	t.Setenv("STUB_NODES", fmt.Sprint(nodes))
 	t.Setenv(stubEnv, "agent")
-	d.executable, d.program.machine = self, stubMachine{}
+	d.executable, d.host.machine = self, stubMachine{}
 	return d
 }
 
@@ -192,7 +193,7 @@ func TestDemoEnv(t *testing.T) {
 	if code, _, err := other.do("demo", "env", "--port-base", "1"); code != exitFailed || !strings.Contains(err, "port base 1") {
 		t.Errorf("another base: exit %d: %s", code, err)
 	}
-	dirs := demoDirs(d.temp)
+	dirs, _ := filepath.Glob(filepath.Join(d.temp, demoPrefix+"*"))
 	if len(dirs) != 1 {
 		t.Fatal(dirs)
 	}
@@ -227,7 +228,11 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 		t.Errorf("told %q", message)
 	}
 	args := []string{"agent", "--config", filepath.Join(victim.DataDir, "usher.yaml"), "--demo", filepath.Dir(victim.DataDir)}
-	if want := (&demo{p: d.program, program: ready.Program}).command(args...); victim.Start != want {
+	want := shellQuote(ready.Program)
+	for _, a := range args {
+		want += " " + shellQuote(a)
+	}
+	if victim.Start != want {
 		t.Errorf("the restart command is %q, want %q", victim.Start, want)
 	}
 	again := exec.Command(ready.Program, args...)
@@ -268,7 +273,7 @@ func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			until := time.Now().Add(c.lasts)
-			_, err := (&guardClient{dir: c.dir}).open(t.Context(), func() (runningAgent, error) {
+			_, err := openWhenUnlocked(t.Context(), c.dir != "", func() (runningAgent, error) {
 				if time.Now().Before(until) {
 					return nil, c.err
 				}
@@ -308,6 +313,13 @@ func TestDemoWithoutDocuments(t *testing.T) {
 		t.Errorf("exit %d: %s", code, err)
 	}
 	d.nothingLeft(t)
+}
+
+// envFixture returns a program that can run usher demo env.
+func envFixture(t *testing.T) *baseFixture {
+	f := newBaseFixture(t)
+	f.tree = func() []*cli.Command { return []*cli.Command{f.demoCommand(nil)} }
+	return f
 }
 
 func TestDemoPorts(t *testing.T) {
@@ -372,7 +384,7 @@ func TestNewestDemo(t *testing.T) {
 	temp := shortTempDir(t)
 	put := func(name string, base int, age time.Duration, ready, lives bool) {
 		t.Helper()
-		d := &demo{p: newFixture(t).program, dir: filepath.Join(temp, demoPrefix+name), base: base, began: ago(age)}
+		d := &demo{p: newBaseFixture(t).program, dir: filepath.Join(temp, demoPrefix+name), base: base, began: ago(age)}
 		if err := os.Mkdir(d.dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -408,7 +420,7 @@ func TestNewestDemo(t *testing.T) {
 	}
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("TMP", temp)
-	code, _, err := newFixture(t).do("demo", "env", "--port-base", "3")
+	code, _, err := envFixture(t).do("demo", "env", "--port-base", "3")
 	if want := fmt.Sprintf("usher: the demo with port base 3 (process %d) is still starting\nnext: ", os.Getpid()); code != exitFailed || !strings.HasPrefix(err, want) {
 		t.Errorf("exit %d: %s", code, err)
 	}
@@ -423,13 +435,13 @@ func TestDemoPrints(t *testing.T) {
 		{golden: "demo-sign-in.txt", dir: "/tmp/Ada's files/usher-demo-1", program: "/tmp/Ada's files/usher-demo-1/bin/usher", signIn: true},
 		{golden: "demo-windows.txt", dir: "C:/Ada's files/usher-demo-1", program: "C:/Ada's files/usher-demo-1/bin/usher.exe", windows: true},
 	} {
-		d := &demo{p: newFixture(t).program, dir: c.dir, program: c.program, base: demoBase, task: "sales", began: ago(4200 * time.Millisecond)}
+		d := &demo{p: newBaseFixture(t).program, dir: c.dir, program: c.program, base: demoBase, task: "sales", began: ago(4200 * time.Millisecond)}
 		d.p.facts.Windows = c.windows
 		d.addNodes(2)
 		ready := &demoReady{Cluster: "demo", Token: "t", Console: "http://127.0.0.1:18081/console/link/abc"}
 		for i, n := range d.nodes {
 			ready.Nodes = append(ready.Nodes, readyNode{
-				ID: stubID(i), Name: n.name, PID: 100 + i, Door: loopbackURL(n.door), API: loopbackURL(n.api), Engine: "http://127.0.0.1:4000",
+				Name: n.name, PID: 100 + i, Door: loopbackURL(n.door), API: loopbackURL(n.api), Engine: "http://127.0.0.1:4000",
 				Start: d.startCommand(n),
 			})
 		}
@@ -438,7 +450,7 @@ func TestDemoPrints(t *testing.T) {
 		}
 		o := &printer{}
 		d.print(o, demoState{Ready: ready})
-		golden(t, c.golden, o.b.String())
+		golden(t, c.golden, o.String())
 	}
 }
 
@@ -481,7 +493,7 @@ func TestMain(m *testing.M) {
 	case "patient": // run the real program with a long election timeout, for a busy machine
 		signals := make(chan os.Signal, 4)
 		signal.Notify(signals, stopSignals()...)
-		p := systemProgram(signals)
+		p := systemHost(signals)
 		p.machine = patientMachine{}
 		os.Exit(p.run(os.Args[1:]))
 	case "broken":
@@ -494,10 +506,10 @@ func TestMain(m *testing.M) {
 }
 
 // stubProgram returns the real program, with a stub agent that only serves the admin API.
-func stubProgram() *program {
+func stubProgram() *host {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, stopSignals()...)
-	p := systemProgram(signals)
+	p := systemHost(signals)
 	p.machine = stubMachine{}
 	return p
 }

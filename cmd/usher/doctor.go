@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-func (p *program) doctorCommand() *cli.Command {
+func (h *host) doctorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "doctor", Usage: "diagnose problems with this node",
 		Description: fmt.Sprintf("Checks this node's configuration, data directory, certificates, ports, disk, memory and clock, its "+
@@ -31,7 +31,7 @@ func (p *program) doctorCommand() *cli.Command {
 			"The exit code is 1 if any check failed, and otherwise 0, even if there are warnings.",
 			int(doctor.CertificateWarning/(24*time.Hour)), doctor.ClockWarning, doctor.SyncWarning, doctor.FilesWarning, doctor.ClockFailed, doctor.SyncFailed),
 		Flags:  configFlags("data-dir", "socket", "bind", "door", "advertise"),
-		Action: p.doctor,
+		Action: h.doctor,
 	}
 }
 
@@ -76,67 +76,67 @@ type doctorResult struct {
 	config *config.Config // nil if the configuration is invalid, or the agent is on another machine
 }
 
-func (p *program) doctor(c *cli.Context) error {
+func (h *host) doctor(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	ctx, cancel := p.untilSignal(c.Context)
+	ctx, cancel := h.untilSignal(c.Context)
 	defer cancel()
-	a, err := p.runDoctor(ctx, c)
+	a, err := h.runDoctor(ctx, c)
 	if err != nil {
 		return err
 	}
-	if err := p.emit(c, a, func(o *printer) { o.doctor(a) }); err != nil {
+	if err := h.emit(c, a, func(o *printer) { o.doctor(a.Checks) }); err != nil {
 		return err
 	}
 	if a.Failed > 0 {
-		return &failure{exitFailed, fmt.Errorf("%s failed", plural(a.Failed, "check")), "follow the next steps above, beginning with the first"}
+		return newFailure(exitFailed, fmt.Errorf("%s failed", plural(a.Failed, "check")), "follow the next steps above, beginning with the first")
 	}
 	return nil
 }
 
 // runDoctor asks the agent to check its node. If no local agent responds, it runs the offline checks itself.
-func (p *program) runDoctor(ctx context.Context, c *cli.Context) (doctorResult, error) {
+func (h *host) runDoctor(ctx context.Context, c *cli.Context) (doctorResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
-	local := p.address(c) == "" || isSocket(p.address(c))
-	file, cfg, err := p.fileConfig(c)
+	local := h.address(c) == "" || isSocket(h.address(c))
+	file, cfg, err := h.fileConfig(c)
 	if err != nil && !isConfigFault(err) {
 		return doctorResult{}, err
 	}
-	if errors.Is(err, fs.ErrPermission) && local && !p.hasToken(c) {
-		return doctorResult{}, &failure{exitDenied, err, "run the command with sudo"}
+	if errors.Is(err, fs.ErrPermission) && local && !h.hasToken(c) {
+		return doctorResult{}, newFailure(exitDenied, err, "run the command with sudo")
 	}
-	client, err2 := p.connectTo(ctx, c, cfg)
+	client, err2 := h.connectTo(ctx, c, cfg)
 	if err2 != nil {
 		return doctorResult{}, err2
 	}
 	defer client.Close()
-	out := doctorResult{At: p.now().UTC()}
+	out := doctorResult{At: h.now().UTC()}
 	if local {
 		out.Checks = append(out.Checks, doctor.JudgeConfig(doctor.Config{Path: file, Err: err}))
 		if err == nil {
 			out.config = &cfg
 		}
 	}
-	answers, err := p.agentResponds(ctx, client)
+	answers, err := probeAgent(ctx, client)
 	switch {
 	case err != nil:
 		return doctorResult{}, err
 	case answers:
-		err = p.examineByAgent(ctx, client, &out, local)
+		err = h.examineByAgent(ctx, client, &out, local)
 	case !local:
 		return doctorResult{}, fmt.Errorf("%w at %s", api.ErrUnreachable, client.Address())
 	default:
-		p.examineOffline(ctx, cfg, client.Address(), &out)
+		h.examineOffline(ctx, cfg, client.Address(), &out)
 	}
 	n := api.Tally(out.Checks)
 	out.Failed, out.Warned = n[api.VerdictFailed], n[api.VerdictWarning]
 	return out, err
 }
 
-// agentResponds reports whether an agent responds, even with an error.
-func (p *program) agentResponds(ctx context.Context, client *api.Client) (bool, error) {
+// probeAgent reports whether an agent responds, even with an error.
+func probeAgent(ctx context.Context, client *api.Client) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	_, err := client.Health(ctx)
@@ -145,14 +145,14 @@ func (p *program) agentResponds(ctx context.Context, client *api.Client) (bool, 
 	case err == nil, errors.As(err, &refused):
 		return true, nil
 	case errors.Is(err, fs.ErrPermission):
-		return false, &failure{exitDenied, err, "run it as root or as the agent's user: sudo usher ..."}
+		return false, newFailure(exitDenied, err, "run it as root or as the agent's user: sudo usher ...")
 	case errors.Is(err, api.ErrUnreachable):
 		return false, nil
 	}
 	return false, err
 }
 
-func (p *program) examineByAgent(ctx context.Context, client *api.Client, out *doctorResult, local bool) error {
+func (h *host) examineByAgent(ctx context.Context, client *api.Client, out *doctorResult, local bool) error {
 	r, err := client.Doctor(ctx)
 	if isCode(err, api.CodeNotFound) {
 		return failed("upgrade usher on that node and restart its agent", "the agent at %s is older than this command and cannot run the checks", client.Address())
@@ -163,7 +163,7 @@ func (p *program) examineByAgent(ctx context.Context, client *api.Client, out *d
 	out.Node, out.At = &r.Node, r.At
 	out.Checks = append(out.Checks, doctor.JudgeAgent(client.Address(), "", 0))
 	if local {
-		if unit := p.examiner.Unit(ctx); unit != nil {
+		if unit := h.examiner.Unit(ctx); unit != nil {
 			out.Checks = append(out.Checks, doctor.JudgeUnit(unit, true))
 		}
 	}
@@ -171,9 +171,9 @@ func (p *program) examineByAgent(ctx context.Context, client *api.Client, out *d
 	return nil
 }
 
-func (p *program) examineOffline(ctx context.Context, cfg config.Config, tried string, out *doctorResult) {
-	unit := p.examiner.Unit(ctx)
-	f := p.examiner.Examine(ctx, cfg)
+func (h *host) examineOffline(ctx context.Context, cfg config.Config, tried string, out *doctorResult) {
+	unit := h.examiner.Unit(ctx)
+	f := h.examiner.Examine(ctx, cfg)
 	if unit != nil && unit.Limit > 0 {
 		f.Files = &doctor.Files{Limit: unit.Limit, Open: -1}
 	}
@@ -195,21 +195,21 @@ func (o *printer) verdict(v api.Verdict) string {
 	return color + word + plain
 }
 
-func (o *printer) doctor(a doctorResult) {
+func (o *printer) doctor(checks []api.Line) {
 	width := 0
-	for _, l := range a.Checks {
+	for _, l := range checks {
 		width = max(width, len([]rune(printable(l.Check))))
 	}
-	for _, l := range a.Checks {
+	for _, l := range checks {
 		check := printable(l.Check)
 		for len([]rune(check)) < width {
 			check += " "
 		}
-		o.b.WriteString(o.verdict(l.Verdict) + "  " + check + "  " + printable(l.Seen) + "\n")
+		o.WriteString(o.verdict(l.Verdict) + "  " + check + "  " + printable(l.Seen) + "\n")
 		if l.Next != "" {
-			o.b.WriteString("         next: " + printable(l.Next) + "\n")
+			o.WriteString("         next: " + printable(l.Next) + "\n")
 		}
 	}
-	n := api.Tally(a.Checks)
-	o.line("\n%s: %d ok, %s, %d failed, %d skipped", plural(len(a.Checks), "check"), n[api.VerdictOK], plural(n[api.VerdictWarning], "warning"), n[api.VerdictFailed], n[api.VerdictSkipped])
+	n := api.Tally(checks)
+	o.line("\n%s: %d ok, %s, %d failed, %d skipped", plural(len(checks), "check"), n[api.VerdictOK], plural(n[api.VerdictWarning], "warning"), n[api.VerdictFailed], n[api.VerdictSkipped])
 }

@@ -81,7 +81,7 @@ func TestDoctorGolden(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFixture(t)
-				f.examiner = &fakeExaminer{unit: tt.unit}
+				f.host.examiner = &fakeExaminer{unit: tt.unit}
 				api := withAgent(t, f, tt.answer)
 				if tt.change != nil {
 					tt.change(f)
@@ -111,7 +111,7 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 			Peers:    []doctor.Peer{{Name: "bi-2", Addrs: []string{"10.0.0.2:14747"}, Err: errors.New("connection refused")}},
 		},
 	}
-	f.examiner = e
+	f.host.examiner = e
 	file, addr := filepath.Join(t.TempDir(), "usher.yaml"), refusingAddress(t)
 	if err := os.WriteFile(file, []byte("data_dir: /var/lib/usher\napi:\n  listen: "+addr+"\nengines: [none]\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -144,7 +144,7 @@ func TestDoctorOfAnotherMachine(t *testing.T) { synctest.Test(t, testDoctorOfAno
 
 func testDoctorOfAnotherMachine(t *testing.T) {
 	f := newFixture(t)
-	f.examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded", Active: "failed"}}
+	f.host.examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded", Active: "failed"}}
 	api := withAgent(t, f, examined(api.VerdictOK))
 	code, out, err := f.do("doctor", "--address", api.URL)
 	if code != 0 || strings.Contains(out, "configuration") || strings.Contains(out, "service") {
@@ -163,7 +163,7 @@ func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	}
 	defer ln.Close()
 	f := newFixture(t)
-	f.examiner = &fakeExaminer{facts: doctor.Facts{Now: testNow(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
+	f.host.examiner = &fakeExaminer{facts: doctor.Facts{Now: testNow(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
 	f.vars["USHER_API"] = ln.Addr().String()
 	code, out, _ := f.do("doctor")
 	if code != exitFailed || !strings.Contains(out, "process 77 holds the data directory, and nobody answers at http://"+ln.Addr().String()) {
@@ -184,7 +184,7 @@ func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
 		}
 		defer client.Close()
 		began := time.Now()
-		answers, err := newFixture(t).agentResponds(t.Context(), client)
+		answers, err := probeAgent(t.Context(), client)
 		if took := time.Since(began); answers || err != nil || took > doctorTimeout/2 {
 			t.Errorf("after %v: %t, %v", took, answers, err)
 		}

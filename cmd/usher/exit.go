@@ -42,17 +42,22 @@ func (f *failure) Unwrap() error { return f.what }
 
 // usage returns an error for an invalid command line. next tells the user what to do; what and args format the message.
 func usage(next, what string, args ...any) error {
-	return &failure{exitUsage, fmt.Errorf(what, args...), next}
+	return newFailure(exitUsage, fmt.Errorf(what, args...), next)
+}
+
+// newFailure returns an error with the given exit code. next tells the user what to do, and may be empty.
+func newFailure(code int, err error, next string) *failure {
+	return &failure{code: code, what: err, next: next}
 }
 
 // failed returns an error with the general exit code 1. next tells the user what to do, and may be empty.
 func failed(next, what string, args ...any) error {
-	return &failure{exitFailed, fmt.Errorf(what, args...), next}
+	return newFailure(exitFailed, fmt.Errorf(what, args...), next)
 }
 
 // permanent returns an error that a restart will not fix. next tells the user what to do.
 func permanent(next, what string, args ...any) error {
-	return &failure{exitPermanent, fmt.Errorf(what, args...), next}
+	return newFailure(exitPermanent, fmt.Errorf(what, args...), next)
 }
 
 // flagError is called by the flag library for errors that parseLine did not find.
@@ -65,7 +70,7 @@ func (p *program) report(err error) int {
 	if err == nil {
 		return exitDone
 	}
-	f := explain(err)
+	f := p.explain(err)
 	what := strings.TrimRight(f.what.Error(), "\n")
 	fmt.Fprintln(p.stderr, "usher: "+what)
 	if f.next != "" {
@@ -76,49 +81,34 @@ func (p *program) report(err error) int {
 
 // explain determines the exit code and the next step for an error. Commands return their errors instead of printing them, so every
 // error passes through here.
-func explain(err error) *failure {
+func (p *program) explain(err error) *failure {
 	var f *failure
 	var problem *api.Problem
-	var refused *pki.JoinError
-	var problems config.Problems
+	var local *failure
+	if p.explainLocal != nil {
+		local = p.explainLocal(err)
+	}
 	switch {
 	case errors.Is(err, errInterrupted):
-		return &failure{exitFailed, errInterrupted, ""}
+		return newFailure(exitFailed, errInterrupted, "")
 	case errors.As(err, &f):
 		return f
 	case errors.As(err, &problem):
 		return explainProblem(err, problem)
-	case errors.As(err, &refused):
-		return joinFailure(err, refused)
-	case errors.As(err, &problems):
-		return &failure{exitPermanent, err, ""} // each problem names its own next step
-	case isRemoved(err):
-		return &failure{exitPermanent, err, "usher leave --purge clears the data directory, so that the machine can join again"}
-	case diskFull(err): // checked before isPermanent, because space may be freed
-		return &failure{exitFailed, err, "free up space on that file system; usher doctor shows how much is left"}
-	case isDamaged(err):
-		return &failure{exitPermanent, err, "check the disk; then run usher join-token create --replace NODE on another node, run " +
-			"usher leave --purge here, and join with that token; see docs/runbook.md, A node's state is damaged"}
-	case isRolledBack(err):
-		return &failure{exitFailed, err, "start the agent again: it will set its old state aside and fetch the current state from the cluster"}
-	case portBusy(err): // checked before isPermanent, because the port may become free
-		return &failure{exitFailed, err, "stop the program that is using the port, or choose another port"}
-	case portForbidden(err):
-		return &failure{exitPermanent, err, "ports below 1024 require a privilege; grant it to the service with install.sh --low-ports, or choose another port"}
-	case isPermanent(err):
-		return &failure{exitPermanent, err, "fix the problem and start again; usher agent --print-config shows where each value comes from"}
+	case local != nil:
+		return local
 	case errors.Is(err, api.ErrUnreachable) && errors.Is(err, fs.ErrPermission):
-		return &failure{exitDenied, err, "only root and the agent's user may use the agent's socket: use sudo, or --address with a token in USHER_TOKEN"}
+		return newFailure(exitDenied, err, "only root and the agent's user may use the agent's socket: use sudo, or --address with a token in USHER_TOKEN")
 	case errors.Is(err, api.ErrUnreachable):
-		return &failure{exitUnreachable, err, "is the agent running? start it with usher agent, or connect to another one with --address"}
+		return newFailure(exitUnreachable, err, "is the agent running? start it with usher agent, or connect to another one with --address")
 	case errors.Is(err, context.Canceled):
-		return &failure{exitFailed, errors.New("interrupted"), ""}
+		return newFailure(exitFailed, errors.New("interrupted"), "")
 	}
-	return &failure{exitFailed, err, ""}
+	return newFailure(exitFailed, err, "")
 }
 
 func explainProblem(err error, p *api.Problem) *failure {
-	f := &failure{exitFailed, err, p.Next}
+	f := newFailure(exitFailed, err, p.Next)
 	switch p.Code {
 	case api.CodeNoQuorum, api.CodeNotLeader:
 		f.code = exitNoQuorum
@@ -156,7 +146,7 @@ func explainProblem(err error, p *api.Problem) *failure {
 func withNextStep(err error, code api.Code, next string) error {
 	var p *api.Problem
 	if errors.As(err, &p) && p.Code == code && p.Next == "" {
-		return &failure{exitFailed, err, next}
+		return newFailure(exitFailed, err, next)
 	}
 	return err
 }
@@ -166,4 +156,32 @@ func (f *failure) defaultNext(next string) {
 	if f.next == "" {
 		f.next = next
 	}
+}
+
+// explainNodeError determines the exit code and the next step for an error of the local node. It returns nil for other errors.
+func explainNodeError(err error) *failure {
+	var refused *pki.JoinError
+	var problems config.Problems
+	switch {
+	case errors.As(err, &refused):
+		return joinFailure(err, refused)
+	case errors.As(err, &problems):
+		return newFailure(exitPermanent, err, "") // each problem names its own next step
+	case isRemoved(err):
+		return newFailure(exitPermanent, err, "usher leave --purge clears the data directory, so that the machine can join again")
+	case diskFull(err): // checked before isPermanent, because space may be freed
+		return newFailure(exitFailed, err, "free up space on that file system; usher doctor shows how much is left")
+	case isDamaged(err):
+		return newFailure(exitPermanent, err, "check the disk; then run usher join-token create --replace NODE on another node, run "+
+			"usher leave --purge here, and join with that token; see docs/runbook.md, A node's state is damaged")
+	case isRolledBack(err):
+		return newFailure(exitFailed, err, "start the agent again: it will set its old state aside and fetch the current state from the cluster")
+	case portBusy(err): // checked before isPermanent, because the port may become free
+		return newFailure(exitFailed, err, "stop the program that is using the port, or choose another port")
+	case portForbidden(err):
+		return newFailure(exitPermanent, err, "ports below 1024 require a privilege; grant it to the service with install.sh --low-ports, or choose another port")
+	case isPermanent(err):
+		return newFailure(exitPermanent, err, "fix the problem and start again; usher agent --print-config shows where each value comes from")
+	}
+	return nil
 }

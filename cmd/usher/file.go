@@ -66,7 +66,7 @@ func (p *program) fileCommand() *cli.Command {
 				Name: "remove", Usage: "delete files from a library", ArgsUsage: "LIBRARY/PATH...",
 				Description: "Their past versions can be restored for a while.",
 				Flags:       []cli.Flag{boolFlag("recursive", "also delete folders and their contents"), dry(), yesFlag()},
-				Action:      p.action(arity{1, -1}, (*call).fileRemove),
+				Action:      p.action(between(1, -1), (*call).fileRemove),
 			},
 		},
 	}

@@ -372,7 +372,7 @@ func (c *call) putResult(p uploadPlan, out changeResult) error {
 	if err := c.emitChanged(out); err != nil || len(busy) == 0 {
 		return err
 	}
-	return &failure{exitIncomplete, fmt.Errorf("%s skipped:%s", plural(len(busy), "file"), strings.Join(busy, "")), "run the command again when these files are no longer in use"}
+	return newFailure(exitIncomplete, fmt.Errorf("%s skipped:%s", plural(len(busy), "file"), strings.Join(busy, "")), "run the command again when these files are no longer in use")
 }
 
 // comparison is the result of comparing the contents of a local directory and a library folder.

@@ -483,7 +483,7 @@ func TestParseSize(t *testing.T) {
 }
 
 func TestMeter(t *testing.T) {
-	f, now := newFixture(t), testNow()
+	f, now := newBaseFixture(t), testNow()
 	f.now = func() time.Time { return now }
 	m := f.newMeter("sent", 3, 100<<20)
 	for _, step := range []time.Duration{900 * time.Millisecond, 600 * time.Millisecond, time.Second, 10 * time.Second} {

@@ -48,7 +48,7 @@ func columnWidths(head []string, rows [][]string) (whole, least []int) {
 	return whole, least
 }
 
-// tableWidth is the width of a table with two spaces between its columns.
+// tableWidth returns the width of a table with two spaces between its columns.
 func tableWidth(columns []int) int {
 	sum := 2 * (len(columns) - 1)
 	for _, w := range columns {

@@ -36,7 +36,7 @@ log.level  https://bi.example.com/a/very/long/path  how much is logged
 		o := &printer{width: tt.width}
 		o.table(head, rows())
 		var got []string
-		for line := range strings.Lines(o.b.String()) {
+		for line := range strings.Lines(o.String()) {
 			got = append(got, strings.TrimRight(line, " \n"))
 		}
 		if diff := cmp.Diff(strings.TrimSpace(tt.want), strings.Join(got, "\n")); diff != "" {

@@ -49,7 +49,7 @@ func gcPercent(live uint64) int {
 	return int(max(minHeapGrowth*100/max(live, 1<<20), 100))
 }
 
-// liveHeapBytes is the size of the heap after the last collection.
+// liveHeapBytes returns the size of the heap after the last collection.
 func liveHeapBytes() uint64 {
 	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(s)

@@ -59,7 +59,7 @@ func grantFlags() []cli.Flag {
 }
 
 func (c *call) grants() named[api.Grant, api.GrantSpec] {
-	return named[api.Grant, api.GrantSpec]{c, "grant", c.api.Grant, c.api.PutGrant, c.api.RemoveGrant, c.grantPrint}
+	return newNamed(c, "grant", c.api.Grant, c.api.PutGrant, c.api.RemoveGrant, (*call).grantPrint)
 }
 
 // grantSpec updates s with the flags that are set on the command line.
@@ -164,7 +164,7 @@ func (c *call) grantSet() error {
 	if err != nil {
 		return err
 	}
-	return all.set(g.Name, g.Etag, g.GrantSpec, c.grantSpec)
+	return all.set(g.Name, g.Etag, g.GrantSpec, (*call).grantSpec)
 }
 
 func (c *call) grantShow() error { return c.grants().show() }

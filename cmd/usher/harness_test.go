@@ -28,7 +28,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 func golden(t *testing.T, name, got string) {
 	t.Helper()
@@ -49,30 +49,44 @@ func golden(t *testing.T, name, got string) {
 
 func testNow() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 
-// fixture is a program with a fake environment.
-type fixture struct {
+// baseFixture is a program with a fake environment and no commands.
+type baseFixture struct {
 	*program
 	out, err bytes.Buffer
 	vars     map[string]string
 	signal   chan os.Signal
-	machine  *fakeMachine
 }
 
-func newFixture(t *testing.T) *fixture {
+// fixture is the whole program with a fake environment and a fake local node.
+type fixture struct {
+	*baseFixture
+	host    *host
+	machine *fakeMachine
+}
+
+func newFixture(t testing.TB) *fixture {
+	f := &fixture{baseFixture: newBaseFixture(t), machine: &fakeMachine{}}
+	f.host = &host{program: f.program, machine: f.machine}
+	addCommands(f.host)
+	return f
+}
+
+// newBaseFixture returns a fixture whose directories are removed when the test ends.
+func newBaseFixture(t testing.TB) *baseFixture {
 	t.Helper()
-	f := &fixture{vars: map[string]string{}, signal: make(chan os.Signal, 4), machine: &fakeMachine{}}
+	f := &baseFixture{vars: map[string]string{}, signal: make(chan os.Signal, 4)}
 	f.program = &program{
 		stdin: strings.NewReader(""), stdout: &f.out, stderr: &f.err,
 		env:   func(k string) (string, bool) { v, ok := f.vars[k]; return v, ok },
 		facts: config.Facts{UserDir: t.TempDir(), Hostname: "bi-1"},
-		now:   testNow, signals: f.signal, machine: f.machine, executable: "/usr/bin/usher",
+		now:   testNow, signals: f.signal, executable: "/usr/bin/usher",
 		build: build{Version: "v0.1.0", Commit: "abc", Go: "go1.26", Platform: "test/test"}, poll: time.Millisecond, configDir: t.TempDir(),
 	}
 	return f
 }
 
 // do runs one command line and returns its output.
-func (f *fixture) do(args ...string) (code int, out, err string) {
+func (f *baseFixture) do(args ...string) (code int, out, err string) {
 	f.out.Reset()
 	f.err.Reset()
 	code = f.run(args)

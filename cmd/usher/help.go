@@ -13,7 +13,30 @@ const about = `usher routes each user to the application server that holds their
 alongside stateful application servers and turns them into a cluster, without a shared
 disk or a single point of failure.`
 
-const helpWidth = 96
+const (
+	helpWidth    = 96
+	commandWidth = len("application") // the longest top-level command, so that all groups line up
+)
+
+// group lists top-level commands under a heading in the help. It returns the commands.
+func group(heading string, commands ...*cli.Command) []*cli.Command {
+	for _, c := range commands {
+		c.Category = heading
+	}
+	return commands
+}
+
+// byHeading splits the visible commands into runs that have the same heading.
+func byHeading(all []*cli.Command) [][]*cli.Command {
+	var groups [][]*cli.Command
+	for i, c := range visible(all) {
+		if i == 0 || c.Category != groups[len(groups)-1][0].Category {
+			groups = append(groups, nil)
+		}
+		groups[len(groups)-1] = append(groups[len(groups)-1], c)
+	}
+	return groups
+}
 
 // helpText returns the help for the command at path, or for usher itself if path is empty.
 func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) string {
@@ -22,8 +45,10 @@ func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) 
 		h.line(about)
 		h.section("Usage")
 		h.line("  usher COMMAND [flags] [arguments]")
-		h.section("Commands")
-		h.commands(commands)
+		for _, g := range byHeading(commands) {
+			h.section(g[0].Category)
+			h.commands(g, commandWidth)
+		}
 		h.section("Global flags")
 		h.flags(globals)
 		h.section("Exit codes")
@@ -42,7 +67,7 @@ func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) 
 	}
 	if len(visible(c.Subcommands)) > 0 {
 		h.section("Commands")
-		h.commands(c.Subcommands)
+		h.commands(c.Subcommands, 0)
 	}
 	if len(visibleFlags(c.Flags)) > 0 {
 		h.section("Flags")
@@ -52,7 +77,7 @@ func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) 
 	return h.b.String()
 }
 
-// synopsis is the usage line of the command at path.
+// synopsis returns the usage line of the command at path.
 func synopsis(path []*cli.Command) string {
 	c := path[len(path)-1]
 	s := commandName(path)
@@ -90,10 +115,10 @@ type helpWriter struct{ b strings.Builder }
 func (h *helpWriter) line(s string)    { h.b.WriteString(s + "\n") }
 func (h *helpWriter) section(s string) { h.b.WriteString("\n" + s + ":\n") }
 
-func (h *helpWriter) commands(all []*cli.Command) {
+func (h *helpWriter) commands(all []*cli.Command, nameWidth int) {
 	var rows [][2]string
 	for _, c := range visible(all) {
-		rows = append(rows, [2]string{c.Name, c.Usage})
+		rows = append(rows, [2]string{fmt.Sprintf("%-*s", nameWidth, c.Name), c.Usage})
 	}
 	h.columns(rows)
 }
@@ -191,6 +216,7 @@ func (p *program) manual() string {
 	m.line("Commands that read data print a table or, with `--output json`, the same JSON as the\n" +
 		"admin API. Commands that change something print the result. Errors go to standard\n" +
 		"error: first what failed, then a line that starts with `next:` and says what to do.\n")
+	m.overview(p.commands())
 	m.line("## Global flags\n\nThese flags may appear anywhere on the command line.\n")
 	m.flags(p.globals())
 	m.line("## Exit codes\n\n| code | meaning |\n|---|---|")
@@ -206,10 +232,29 @@ type manual struct{ b strings.Builder }
 
 func (m *manual) line(format string, args ...any) { fmt.Fprintf(&m.b, format+"\n", args...) }
 
+// overview lists the top-level commands by purpose, each with a link to its first section.
+func (m *manual) overview(all []*cli.Command) {
+	m.line("## Commands by purpose\n")
+	for _, g := range byHeading(all) {
+		m.line("### %s\n", g[0].Category)
+		for _, c := range g {
+			anchor := "usher-" + c.Name
+			if !hasSection(c) {
+				anchor += "-" + c.Subcommands[0].Name
+			}
+			m.line("- [`%s`](#%s): %s", c.Name, anchor, c.Usage)
+		}
+		m.line("")
+	}
+}
+
+// hasSection reports whether a command has its own section in the manual, which is the case if it runs without a subcommand.
+func hasSection(c *cli.Command) bool { return len(c.Subcommands) == 0 || len(c.Flags) > 0 }
+
 func (m *manual) commands(path, all []*cli.Command) {
 	for _, c := range visible(all) {
 		here := append(path[:len(path):len(path)], c)
-		if c.Usage != "" && (len(c.Subcommands) == 0 || len(c.Flags) > 0) {
+		if hasSection(c) {
 			m.line("## %s\n\n```\n%s\n```\n\n%s.\n", commandName(here), synopsis(here), capitalize(c.Usage))
 			if c.Description != "" {
 				m.line("%s\n", codeBlocks(c.Description))

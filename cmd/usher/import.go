@@ -113,7 +113,7 @@ func (c *call) mustBeAdmin() error {
 		return err
 	}
 	if !fsm.Role(who.Role).Includes(fsm.RoleAdmin) {
-		return &failure{exitDenied, fmt.Errorf("this command requires the role admin, but you have the role %s", who.Role), "use sudo on a node, or an admin's token"}
+		return newFailure(exitDenied, fmt.Errorf("this command requires the role admin, but you have the role %s", who.Role), "use sudo on a node, or an admin's token")
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (c *call) importChanges(cluster string, all []qlikview.Change) error {
 	if !c.cli.Bool("yes") {
 		preview := &printer{}
 		preview.importTable(all)
-		fmt.Fprint(c.stderr, preview.b.String())
+		fmt.Fprint(c.stderr, preview.String())
 	}
 	if err := c.confirm("apply these changes to cluster %s", cluster); err != nil {
 		return err

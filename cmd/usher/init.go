@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (p *program) initCommand() *cli.Command {
+func (h *host) initCommand() *cli.Command {
 	flags := append([]cli.Flag{withDefault(stringFlag("cluster-name", "NAME", "name of the cluster"), "usher")},
 		configFlags("data-dir", "name", "bind", "advertise")...)
 	return &cli.Command{
@@ -30,7 +30,7 @@ func (p *program) initCommand() *cli.Command {
 			"the join token and the recovery key, which are never shown again. Run it once per cluster; all other machines " +
 			"join.",
 		Flags:  flags,
-		Action: p.initRun,
+		Action: h.initRun,
 	}
 }
 
@@ -56,51 +56,51 @@ type initResult struct {
 	HeldTasks []scheduler.Repeat `json:"held_tasks,omitempty"` // paused by a restore
 }
 
-func (p *program) initRun(c *cli.Context) error {
+func (h *host) initRun(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	cfg, err := p.nodeConfig(c)
+	cfg, err := h.nodeConfig(c)
 	if err != nil {
 		return err
 	}
 	if err := checkClusterName(c.String("cluster-name")); err != nil {
 		return err
 	}
-	ctx, cancel := p.untilSignal(c.Context)
+	ctx, cancel := h.untilSignal(c.Context)
 	defer cancel()
-	r, err := p.machine.Init(ctx, cfg, c.String("cluster-name"), p.now)
+	r, err := h.machine.Init(ctx, cfg, c.String("cluster-name"), h.now)
 	if err != nil {
 		return initFailure(cfg, err)
 	}
-	return p.printNewCluster(c, cfg, r)
+	return h.printNewCluster(c, cfg, r)
 }
 
 // printNewCluster prints the secrets and next steps for a new cluster.
-func (p *program) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult) error {
-	p.survive(syscall.SIGPIPE) // if the output fails, the cleanup below must still run
+func (h *host) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult) error {
+	h.survive(syscall.SIGPIPE) // if the output fails, the cleanup below must still run
 	file, err := saveAdminToken(cfg.DataDir, r.AdminToken)
 	if err != nil {
-		fmt.Fprintf(p.stderr, "usher: the admin token could not be saved, so write it down now: %v\n", err)
+		fmt.Fprintf(h.stderr, "usher: the admin token could not be saved, so write it down now: %v\n", err)
 	}
 	answer := initResult{
 		ClusterID: r.ClusterID, ClusterName: r.ClusterName, NodeID: string(r.NodeID), NodeName: r.NodeName, ClusterAddr: r.Advertise,
 		DataDir: r.DataDir, AdminToken: r.AdminToken, AdminTokenFile: file, JoinToken: r.JoinToken, JoinUses: r.JoinUses,
 		JoinExpires: r.JoinExpires, RecoveryKey: r.RecoveryKey, Libraries: r.Libraries, ConsoleLink: r.ConsoleLink,
-		JoinCommand: joinLine(r.JoinToken, []string{r.Advertise}, p.isService(c)), HeldTasks: r.Held,
+		JoinCommand: joinLine(r.JoinToken, []string{r.Advertise}, h.isService(c)), HeldTasks: r.Held,
 	}
-	err = p.emit(c, answer, func(o *printer) { o.initResult(p, c, answer) })
+	err = h.emit(c, answer, func(o *printer) { o.initResult(h, c, answer) })
 	if err == nil || r.RecoveryKey == "" {
 		return err
 	}
 	// The recovery key was not shown and is not stored: such a cluster must not be used.
-	if perr := p.machine.Purge(cfg.DataDir); perr != nil {
+	if perr := h.machine.Purge(cfg.DataDir); perr != nil {
 		return permanent("usher leave --purge, then usher init again", "the recovery key is lost, so the cluster in %s must be removed: %w", cfg.DataDir, errors.Join(err, perr))
 	}
 	return failed("run the command again with a writable standard output", "no cluster was created, because its recovery key could not be printed: %w", err)
 }
 
-func (o *printer) initResult(p *program, c *cli.Context, a initResult) {
+func (o *printer) initResult(h *host, c *cli.Context, a initResult) {
 	o.facts(
 		"cluster", a.ClusterName+" ("+a.ClusterID+")",
 		"node", a.NodeName+" ("+a.NodeID+")",
@@ -109,8 +109,8 @@ func (o *printer) initResult(p *program, c *cli.Context, a initResult) {
 		"admin token", a.AdminToken,
 		"saved in", a.AdminTokenFile,
 	)
-	o.line("\nStart this node:\n\n  %s", p.startCommand(c))
-	o.line("\nJoin other machines (for %s, expires %s):\n\n  %s", plural(a.JoinUses, "machine"), p.relativeTime(a.JoinExpires), a.JoinCommand)
+	o.line("\nStart this node:\n\n  %s", h.startCommand(c))
+	o.line("\nJoin other machines (for %s, expires %s):\n\n  %s", plural(a.JoinUses, "machine"), h.relativeTime(a.JoinExpires), a.JoinCommand)
 	if a.ConsoleLink != "" {
 		o.line("\nWhen the node is running, open this link on this machine to sign in to the console. It can be used once, within an "+
 			"hour:\n\n  %s", a.ConsoleLink)
@@ -142,19 +142,19 @@ func (o *printer) librariesToRestore(all []setup.Library) {
 const startService = "systemctl enable --now usher"
 
 // isService reports whether the command line refers to the node that systemd runs on this machine.
-func (p *program) isService(c *cli.Context) bool {
-	path, _ := p.configFile(c)
-	if path == "" || path != p.defaultConfig {
+func (h *host) isService(c *cli.Context) bool {
+	path, _ := h.configFile(c)
+	if path == "" || path != h.defaultConfig {
 		return false
 	}
-	unit := p.examiner.Unit(c.Context)
+	unit := h.examiner.Unit(c.Context)
 	return unit != nil && unit.Load == "loaded"
 }
 
 // startCommand returns the command that starts the node. Unless the node is a service, the command repeats the current flags,
 // because the data directory does not store them.
-func (p *program) startCommand(c *cli.Context) string {
-	if p.isService(c) {
+func (h *host) startCommand(c *cli.Context) string {
+	if h.isService(c) {
 		return startService
 	}
 	var flags []string

@@ -101,7 +101,7 @@ func TestNextStepIsTheService(t *testing.T) {
 	} {
 		f := newFixture(t)
 		f.fixtureInit(f.installed(t, ""))
-		f.examiner = &fakeExaminer{unit: tt.unit}
+		f.host.examiner = &fakeExaminer{unit: tt.unit}
 		code, out, err := f.do("init")
 		for _, want := range tt.want {
 			if code != 0 || !strings.Contains(out, want) {

@@ -11,13 +11,13 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-func (p *program) joinCommand() *cli.Command {
+func (h *host) joinCommand() *cli.Command {
 	return &cli.Command{
 		Name: "join", Usage: "join this machine to a cluster, without starting the agent", ArgsUsage: "HOST[:PORT]...",
 		Description: "The join token comes from --join-token-file or USHER_JOIN_TOKEN, never from an argument. The command retries " +
 			"until a member admits this machine. usher agent --join does the same, and then starts the agent.",
 		Flags:  configFlags("data-dir", "name", "bind", "advertise", "door", "join-token-file"),
-		Action: p.joinRun,
+		Action: h.joinRun,
 	}
 }
 
@@ -31,11 +31,11 @@ type joinResult struct {
 	Warnings    []string `json:"warnings"`
 }
 
-func (p *program) joinRun(c *cli.Context) error {
+func (h *host) joinRun(c *cli.Context) error {
 	if err := between(1, -1).check(c); err != nil {
 		return err
 	}
-	cfg, err := p.nodeConfig(c)
+	cfg, err := h.nodeConfig(c)
 	if err != nil {
 		return err
 	}
@@ -43,15 +43,15 @@ func (p *program) joinRun(c *cli.Context) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	switch has, err := p.machine.HasIdentity(cfg.DataDir); {
+	switch has, err := h.machine.HasIdentity(cfg.DataDir); {
 	case err != nil:
 		return err
 	case has:
-		return permanent("start it with "+p.startCommand(c)+", or choose another directory with --data-dir", "there is already a node in %s", cfg.DataDir)
+		return permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir", "there is already a node in %s", cfg.DataDir)
 	}
-	g := &progress{p: p}
+	g := h.newProgress()
 	defer g.done()
-	a, err := p.join(c.Context, cfg, func(line string) { g.show("%s", line) })
+	a, err := h.join(c.Context, cfg, func(line string) { g.show("%s", line) })
 	g.done()
 	if config.IsAddressMissing(err) { // permanent here: unlike the agent, this command is not retried by a service manager
 		return permanent("specify an address of this machine with --advertise and --bind", "%w", err)
@@ -60,24 +60,24 @@ func (p *program) joinRun(c *cli.Context) error {
 		return err
 	}
 	out := joinResult{ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts, Warnings: a.Warnings}
-	return p.emit(c, out, func(o *printer) {
+	return h.emit(c, out, func(o *printer) {
 		o.line("%s is a node of %s", a.NodeName, a.ClusterName)
 		for _, w := range a.Warnings {
 			o.line("warning: %s", w)
 		}
-		o.line("\nStart it:\n\n  %s", p.startCommand(c))
+		o.line("\nStart it:\n\n  %s", h.startCommand(c))
 	})
 }
 
 // join reads the join token and joins the cluster.
-func (p *program) join(ctx context.Context, cfg config.Config, report func(string)) (pki.JoinAnswer, error) {
-	ctx, cancel := p.untilSignal(ctx)
+func (h *host) join(ctx context.Context, cfg config.Config, report func(string)) (pki.JoinAnswer, error) {
+	ctx, cancel := h.untilSignal(ctx)
 	defer cancel()
-	token, err := p.joinToken(ctx, cfg)
+	token, err := h.joinToken(ctx, cfg)
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
-	return p.machine.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: p.now, Progress: report})
+	return h.machine.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: h.now, Progress: report})
 }
 
 func (p *program) joinToken(ctx context.Context, cfg config.Config) (string, error) {
@@ -95,7 +95,7 @@ func (p *program) joinToken(ctx context.Context, cfg config.Config) (string, err
 
 // joinFailure determines the exit code and the next step for a rejected join.
 func joinFailure(err error, refused *pki.JoinError) *failure {
-	f := &failure{exitFailed, err, refused.Next}
+	f := newFailure(exitFailed, err, refused.Next)
 	switch {
 	case refused.Code == pki.JoinNoQuorum:
 		f.code = exitNoQuorum

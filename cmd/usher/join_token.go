@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-func (p *program) joinTokenCommand() *cli.Command {
+func (h *host) joinTokenCommand() *cli.Command {
 	return &cli.Command{
 		Name: "join-token", Usage: "manage the tokens that machines use to join the cluster",
 		Subcommands: []*cli.Command{
@@ -22,19 +22,19 @@ func (p *program) joinTokenCommand() *cli.Command {
 					stringFlag("replace", "NODE", "let the new machine replace this node and take its name"),
 					boolFlag("quiet", "print only the token"),
 				},
-				Action: p.action(exactly(0), (*call).joinTokenCreate),
+				Action: h.action(exactly(0), h.joinTokenCreate),
 			},
-			{Name: "list", Usage: "list the join tokens, without their secrets", Action: p.action(exactly(0), (*call).joinTokenList)},
+			{Name: "list", Usage: "list the join tokens, without their secrets", Action: h.action(exactly(0), (*call).joinTokenList)},
 			{
 				Name: "revoke", Usage: "revoke a join token", ArgsUsage: "ID",
 				Description: "Nodes that have already joined with the token stay in the cluster.",
-				Action:      p.action(exactly(1), (*call).joinTokenRevoke),
+				Action:      h.action(exactly(1), (*call).joinTokenRevoke),
 			},
 		},
 	}
 }
 
-func (c *call) joinTokenCreate() error {
+func (h *host) joinTokenCreate(c *call) error {
 	spec := api.JoinTokenSpec{Uses: c.cli.Int("uses"), TTL: api.Duration(c.cli.Duration("ttl")), Replace: c.cli.String("replace")}
 	t, err := invokeWith(c, c.api.CreateJoinToken, spec)
 	if err != nil {
@@ -45,7 +45,7 @@ func (c *call) joinTokenCreate() error {
 		if c.cli.Bool("quiet") {
 			return
 		}
-		service := c.isService(c.cli)
+		service := h.isService(c.cli)
 		o.line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", plural(t.Uses, "machine"), c.relativeTime(t.Expires))
 		o.line("  %s", joinLine(t.Token, t.Contacts, service))
 		if !service {

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
-func (p *program) leaveCommand() *cli.Command {
+func (h *host) leaveCommand() *cli.Command {
 	return &cli.Command{
 		Name: "leave", Usage: "remove this machine from its cluster permanently",
 		Description: "The cluster removes the node, and its agent stops. --purge also deletes the node's identity, log and caches, " +
@@ -22,7 +22,7 @@ func (p *program) leaveCommand() *cli.Command {
 			boolFlag("force", "leave even if the cluster would lose its quorum"),
 			yesFlag(),
 		}, configFlags("data-dir")...),
-		Action: p.localAction(exactly(0), (*call).leave),
+		Action: h.localAction(exactly(0), h.leave),
 	}
 }
 
@@ -34,7 +34,7 @@ type leaveResult struct {
 	Purged   string `json:"purged,omitempty"`
 }
 
-func (c *call) leave() error {
+func (h *host) leave(c *call) error {
 	cfg, err := c.nodeConfig(c.cli)
 	if err != nil {
 		return err
@@ -43,13 +43,13 @@ func (c *call) leave() error {
 	s, err := invoke(c, c.api.Status, api.Stale())
 	switch {
 	case purge && errors.Is(err, api.ErrUnreachable):
-		return c.purgeOnly(cfg)
+		return h.purgeOnly(c, cfg)
 	case err != nil:
 		return err
 	}
 	what := ""
 	if purge {
-		if id, err := c.machine.NodeID(cfg.DataDir); err != nil || id != s.Node.ID {
+		if id, err := h.machine.NodeID(cfg.DataDir); err != nil || id != s.Node.ID {
 			return failed("specify that node's directory with --data-dir, or omit --purge",
 				"the agent at %s is node %s, which is not the node in %s", c.api.Address(), s.Node.Name, cfg.DataDir)
 		}
@@ -66,7 +66,7 @@ func (c *call) leave() error {
 	}
 	out := leaveResult{NodeID: string(s.Node.ID), NodeName: s.Node.Name, Removed: true}
 	if purge {
-		if err := c.purge(cfg); err != nil {
+		if err := h.purge(c, cfg); err != nil {
 			return err
 		}
 		out.Purged = cfg.DataDir
@@ -77,8 +77,8 @@ func (c *call) leave() error {
 	})
 }
 
-func (c *call) purgeOnly(cfg config.Config) error {
-	has, err := c.machine.HasIdentity(cfg.DataDir)
+func (h *host) purgeOnly(c *call, cfg config.Config) error {
+	has, err := h.machine.HasIdentity(cfg.DataDir)
 	if err == nil && !has {
 		return failed("specify the node's directory with --data-dir", "there is no node in %s", cfg.DataDir)
 	}
@@ -87,7 +87,7 @@ func (c *call) purgeOnly(cfg config.Config) error {
 	if err := c.confirm("remove this node's files in %s", cfg.DataDir); err != nil {
 		return err
 	}
-	if err := c.purge(cfg); err != nil {
+	if err := h.purge(c, cfg); err != nil {
 		return err
 	}
 	out := leaveResult{Purged: cfg.DataDir}
@@ -101,10 +101,10 @@ func (o *printer) purged(a leaveResult) {
 }
 
 // purge deletes the node's files. It retries while the agent that was just removed still holds the directory's lock.
-func (c *call) purge(cfg config.Config) error {
+func (h *host) purge(c *call, cfg config.Config) error {
 	tries := 0
 	return c.pollUntil(func(g *progress) (bool, error) {
-		err := c.machine.Purge(cfg.DataDir)
+		err := h.machine.Purge(cfg.DataDir)
 		if tries++; isLocked(err) && tries <= maxPurgeTries {
 			g.show("waiting for the agent to stop")
 			return false, nil

@@ -185,7 +185,7 @@ func (c *call) awaitFolders(l api.Library) (api.Library, error) {
 }
 
 func (c *call) libraries() named[api.Library, api.LibrarySpec] {
-	return named[api.Library, api.LibrarySpec]{c, "library", c.api.Library, c.api.PutLibrary, c.api.RemoveLibrary, c.libraryPrint}
+	return newNamed(c, "library", c.api.Library, c.api.PutLibrary, c.api.RemoveLibrary, (*call).libraryPrint)
 }
 
 func (c *call) librarySet() error {
@@ -195,7 +195,7 @@ func (c *call) librarySet() error {
 		return err
 	}
 	spec := api.LibrarySpec{Mode: l.Mode, Copies: &l.Copies, Least: &l.Least, Quota: l.Quota, Tags: l.Tags, Ignore: l.Ignore}
-	return all.set(l.Name, l.Etag, spec, c.librarySpec)
+	return all.set(l.Name, l.Etag, spec, (*call).librarySpec)
 }
 
 func (c *call) libraryList() error {

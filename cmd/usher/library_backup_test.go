@@ -131,6 +131,7 @@ func TestBackupVerifies(t *testing.T) {
 
 // TestBackupKeepsWhatMayBeNeeded checks that a backup asks before it drops files that the library may have lost by accident.
 func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
+	const manyFiles = 20 // the smallest loss that needs confirmation
 	many := map[string]string{}
 	for i := range manyFiles {
 		many[fmt.Sprint(i)] = "x"

@@ -136,7 +136,7 @@ func (o *printer) preset(all []presetLibrary, made []api.Library) {
 	o.line("see docs/migration.md for the next steps")
 }
 
-// folderOf is the path of a library's folder, and whether it is the same on all nodes that have one.
+// folderOf returns the path of a library's folder, and whether it is the same on all nodes that have one.
 func folderOf(l api.Library) (string, bool) {
 	first := ""
 	for _, n := range l.Carriers {

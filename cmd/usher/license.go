@@ -153,7 +153,7 @@ func (c *call) confirmLosses(losses []string) error {
 	}
 	o := &printer{}
 	o.losses(losses)
-	fmt.Fprint(c.stderr, o.b.String())
+	fmt.Fprint(c.stderr, o.String())
 	return c.confirm("apply the license anyway")
 }
 
@@ -219,7 +219,7 @@ func (c *call) licenseExport() error {
 	if err != nil {
 		return err
 	}
-	return c.printResult(f, func(o *printer) { o.b.WriteString(f.Text) }) // printed verbatim, so that it can be saved to a file
+	return c.printResult(f, func(o *printer) { o.WriteString(f.Text) }) // printed verbatim, so that it can be saved to a file
 }
 
 func (p *program) licenseCommand() *cli.Command {

@@ -2,8 +2,6 @@ package main
 
 import (
 	"fmt"
-
-	"github.com/ushercluster/usher/agent/api"
 )
 
 func (c *call) turnedAway() error {

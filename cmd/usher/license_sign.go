@@ -103,7 +103,7 @@ func (p *program) licenseSign(c *cli.Context) error {
 			fmt.Fprintln(p.stderr, "note: "+note)
 		}
 		if out == "" {
-			o.b.Write(signed) // printed verbatim, so that it can be saved to a file
+			o.Write(signed) // printed verbatim, so that it can be saved to a file
 			return
 		}
 		o.facts("license", out, "signed by", a.Signer)

@@ -15,7 +15,7 @@ func TestJoinTokenOnAnInstalledMachine(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	f.vars["USHER_ADDRESS"] = server.URL
 	f.installed(t, "")
-	f.examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded"}}
+	f.host.examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded"}}
 	server.on("POST /v1/join-tokens", api.NewJoinToken{Token: "ushj_x", Contacts: []string{"10.0.0.1:14747", "[fd00::2]:14747"}})
 	const want = "USHER_JOIN_TOKEN=ushj_x usher join 10.0.0.1:14747 '[fd00::2]:14747' && systemctl enable --now usher\n"
 	if code, out, err := f.do("join-token", "create"); code != 0 || !strings.Contains(out, want) {
@@ -28,7 +28,7 @@ func TestDayHasTheExtremesOfMinutes(t *testing.T) {
 	f.vars["USHER_ADDRESS"] = server.URL
 	server.answers["GET /v1/figures"] = func(r *http.Request) answer {
 		if r.URL.Query().Has("step") {
-			return answer{status: 200, body: api.Figures{Step: api.Duration(barTime), Nodes: []int{2}, Sessions: []int{9}, Requests: []int{60}}}
+			return answer{status: 200, body: api.Figures{Step: api.Duration(30 * time.Minute), Nodes: []int{2}, Sessions: []int{9}, Requests: []int{60}}}
 		}
 		return answer{status: 200, body: api.Figures{Step: api.Duration(time.Minute), Nodes: []int{3, 2, 3}, Sessions: []int{1, 9, 4}, Requests: []int{10, 20, 30}}}
 	}

@@ -19,6 +19,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
+// host is a program with access to this machine's node.
+type host struct {
+	*program
+	machine  machine
+	examiner localExaminer
+	options  agent.Options // only NoDetection, ReloadDelay and LogBudget are used, which a build with the lab tag sets
+}
+
+// newHost returns a host for the real machine.
+func newHost(p *program) *host {
+	return &host{program: p, machine: systemMachine{version: p.build.Version}, examiner: systemExaminer{}}
+}
+
 // machine is the set of operations on the local node. Tests replace it with a fake.
 type machine interface {
 	HasIdentity(dataDir string) (bool, error)

@@ -25,6 +25,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
+	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
@@ -33,15 +34,80 @@ func main() {
 	umask := restrictUmask() // before any file is created, because some dependencies use mode 0644
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, stopSignals()...)
-	p := systemProgram(signals)
+	p := systemHost(signals)
 	p.umask = umask
 	// Unlike signal.Ignore, a handler is not inherited by the programs that tasks start.
 	p.catch = func(sig os.Signal) { signal.Notify(make(chan os.Signal, 1), sig) }
 	os.Exit(p.run(os.Args[1:]))
 }
 
+// systemHost returns the program for the real machine, with all commands.
+func systemHost(signals <-chan os.Signal) *host {
+	h := newHost(systemProgram(signals))
+	h.now = wallClock(h.env)
+	h.options = agent.Options{NoDetection: noDetection(h.env), ReloadDelay: reloadDelay(h.env), LogBudget: logBudget}
+	addCommands(h)
+	return h
+}
+
+// addCommands gives the program the commands of all subjects, grouped and ordered as usher --help lists them.
+func addCommands(h *host) {
+	p := h.program
+	p.explainLocal = explainNodeError
+	p.tree = func() []*cli.Command {
+		return slices.Concat(
+			group("Get started", p.demoCommand(h.machine.Init), p.importCommand()),
+			group("Set up and run a node", machineCommands(h)...),
+			group("Operate the cluster", clusterCommands(p)...),
+			group("Serve applications", sessionCommands(p)...),
+			group("Control access", append(accessCommands(p), p.licenseCommand())...),
+			group("Schedule tasks", taskCommands(p)...),
+			group("Replicate files", fileCommands(p)...),
+			group("Diagnose, back up and recover", append(repairCommands(h), h.snapshotCommand())...),
+		)
+	}
+}
+
+// machineCommands returns the commands that set up, run and remove the local node.
+func machineCommands(h *host) []*cli.Command {
+	return []*cli.Command{h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), h.engineCommand(), h.validateCommand(), h.leaveCommand()}
+}
+
+// repairCommands returns the commands that diagnose and recover the local node.
+func repairCommands(h *host) []*cli.Command {
+	return []*cli.Command{h.doctorCommand(), h.debugCommand(), h.recoverCommand()}
+}
+
+// clusterCommands returns the commands that operate a cluster.
+func clusterCommands(p *program) []*cli.Command {
+	return []*cli.Command{p.statusCommand(), p.consoleCommand(), p.warningCommand(), p.nodeCommand(), p.settingCommand(), p.auditCommand(), p.centralCommand(), p.clusterCommand(), p.caCommand()}
+}
+
+// sessionCommands returns the commands for applications, sessions and their placement.
+func sessionCommands(p *program) []*cli.Command {
+	return []*cli.Command{p.applicationCommand(), p.sessionCommand(), p.documentCommand(), p.catalogueCommand(), p.ruleCommand(), p.routeCommand()}
+}
+
+// accessCommands returns the commands for sign-in, grants and tokens.
+func accessCommands(p *program) []*cli.Command {
+	return []*cli.Command{p.providerCommand(), p.userCommand(), p.grantCommand(), p.userTokenCommand(), p.tokenCommand(), p.loginCommand(), p.logoutCommand(), p.whoamiCommand()}
+}
+
+// taskCommands returns the commands for tasks and their secrets.
+func taskCommands(p *program) []*cli.Command {
+	return []*cli.Command{p.taskCommand(), p.secretCommand()}
+}
+
+// fileCommands returns the commands for libraries and their files.
+func fileCommands(p *program) []*cli.Command {
+	return []*cli.Command{p.libraryCommand(), p.fileCommand()}
+}
+
 // program holds everything that a command takes from its environment, so that tests can replace it.
 type program struct {
+	tree         func() []*cli.Command // builds the commands, in the order of the help
+	explainLocal func(error) *failure  // explains errors of the local node, and returns nil for others; may be nil
+
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	terminal       terminals
@@ -51,16 +117,14 @@ type program struct {
 	signals        <-chan os.Signal
 	catch          func(os.Signal) // installs a signal handler that does nothing; may be nil
 	daemon         *daemon         // see becomeDaemon; nil for other commands
-	machine        machine         // operations on the local node
 	executable     string          // path of this binary, which the demo runs as its agents
 	build          build
 	poll           time.Duration // interval of pollUntil
-	examiner       localExaminer
-	defaultConfig  string      // path of the installed configuration file
-	systemSocket   string      // where an installed agent listens
-	configDir      string      // the user's configuration directory, or ""
-	cacheDir       string      // the user's cache directory, or ""
-	umask          os.FileMode // the original umask, which applies to downloaded files
+	defaultConfig  string        // path of the installed configuration file
+	systemSocket   string        // where an installed agent listens
+	configDir      string        // the user's configuration directory, or ""
+	cacheDir       string        // the user's cache directory, or ""
+	umask          os.FileMode   // the original umask, which applies to downloaded files
 }
 
 // terminals records which of the standard streams are terminals.
@@ -81,7 +145,6 @@ func systemProgram(signals <-chan os.Signal) *program {
 	if err != nil {
 		executable = os.Args[0] // only the demo needs the path, and it reports a wrong one
 	}
-	b := readBuild()
 	configDir, _ := os.UserConfigDir()
 	cacheDir, _ := os.UserCacheDir()
 	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if standard output is not a terminal
@@ -92,9 +155,9 @@ func systemProgram(signals <-chan os.Signal) *program {
 			out: term.IsTerminal(int(os.Stdout.Fd())),
 			err: term.IsTerminal(int(os.Stderr.Fd())), width: width, readSecret: readHidden,
 		},
-		env: os.LookupEnv, facts: systemFacts(os.LookupEnv), now: wallClock(os.LookupEnv), signals: signals,
-		machine: systemMachine{version: b.Version}, executable: executable, build: b, poll: defaultPoll,
-		examiner: systemExaminer{}, defaultConfig: defaultConfigFile, configDir: configDir, cacheDir: cacheDir,
+		env: os.LookupEnv, facts: systemFacts(os.LookupEnv), now: time.Now, signals: signals,
+		executable: executable, build: readBuild(), poll: defaultPoll,
+		defaultConfig: defaultConfigFile, configDir: configDir, cacheDir: cacheDir,
 		systemSocket: filepath.Join(config.SystemRuntimeDir, datadir.Socket),
 	}
 }
@@ -183,12 +246,7 @@ func (p *program) app() *cli.App {
 
 // commands lists every command in the order of the help.
 func (p *program) commands() []*cli.Command {
-	all := []*cli.Command{
-		p.initCommand(), p.joinCommand(), p.agentCommand(), p.demoCommand(), p.engineCommand(), p.doctorCommand(), p.debugCommand(),
-		p.statusCommand(), p.consoleCommand(), p.clusterCommand(), p.caCommand(), p.centralCommand(), p.nodeCommand(), p.sessionCommand(), p.documentCommand(),
-		p.settingCommand(), p.applicationCommand(), p.providerCommand(), p.userCommand(), p.userTokenCommand(), p.grantCommand(), p.catalogueCommand(), p.auditCommand(), p.warningCommand(), p.ruleCommand(), p.routeCommand(), p.taskCommand(), p.secretCommand(), p.libraryCommand(), p.fileCommand(), p.licenseCommand(), p.joinTokenCommand(), p.tokenCommand(), p.loginCommand(), p.logoutCommand(), p.whoamiCommand(), p.snapshotCommand(), p.importCommand(), p.recoverCommand(), p.leaveCommand(),
-		p.validateCommand(), p.versionCommand(), p.completionCommand(), p.docsCommand(),
-	}
+	all := append(p.tree(), group("Other commands", p.versionCommand(), p.completionCommand(), p.docsCommand())...)
 	for _, c := range all {
 		finish(c, "usher "+c.Name)
 		c.HelpName = c.Name // the flag library prepends the program's name

@@ -15,7 +15,17 @@ type named[T, S any] struct {
 	get    func(context.Context, string, ...api.Option) (T, error)
 	put    func(context.Context, string, S, ...api.Option) (T, error)
 	remove func(context.Context, string, ...api.Option) error
-	print  func(T) error
+	print  func(*call, T) error
+}
+
+// newNamed returns the commands for a kind of resource, given its client methods and a function that prints one.
+func newNamed[T, S any](c *call, noun string,
+	get func(context.Context, string, ...api.Option) (T, error),
+	put func(context.Context, string, S, ...api.Option) (T, error),
+	remove func(context.Context, string, ...api.Option) error,
+	show func(*call, T) error,
+) named[T, S] {
+	return named[T, S]{c, noun, get, put, remove, show}
 }
 
 // one fetches the resource named by the first argument.
@@ -28,7 +38,7 @@ func (n named[T, S]) show() error {
 	if err != nil {
 		return err
 	}
-	return n.print(one)
+	return n.print(n.call, one)
 }
 
 // add creates a resource. It fails if the name is taken.
@@ -43,11 +53,11 @@ func (n named[T, S]) add(name string, spec S) (T, error) {
 }
 
 // set calls change to apply the flags to spec, and stores the result. It fails if the resource no longer has the given ETag.
-func (n named[T, S]) set(name, etag string, spec S, change func(*S) error) error {
+func (n named[T, S]) set(name, etag string, spec S, change func(*call, *S) error) error {
 	if n.cli.NumFlags() == 0 {
 		return usage("see usher "+n.noun+" set --help", "there is nothing to change")
 	}
-	if err := change(&spec); err != nil {
+	if err := change(n.call, &spec); err != nil {
 		return err
 	}
 	one, err := callGuarded(n.call, func(ctx context.Context, widen api.Option) (T, error) {
@@ -56,7 +66,7 @@ func (n named[T, S]) set(name, etag string, spec S, change func(*S) error) error
 	if err != nil {
 		return err
 	}
-	return n.print(one)
+	return n.print(n.call, one)
 }
 
 // delete removes a resource. It fails if the resource no longer has the given ETag.

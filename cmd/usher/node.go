@@ -302,7 +302,7 @@ func (c *call) nodeRemove() error {
 		return struct{}{}, c.api.RemoveNode(ctx, string(n.ID), c.cli.Bool("force"))
 	})
 	if isCode(err, api.CodeNoQuorum) {
-		return &failure{exitNoQuorum, err, noQuorumAdvice(c.cli.Bool("force"))}
+		return newFailure(exitNoQuorum, err, noQuorumAdvice(c.cli.Bool("force")))
 	}
 	if err != nil {
 		return err
@@ -341,7 +341,7 @@ func (c *call) signOutWarning() string {
 	return "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
 }
 
-// noQuorumAdvice is the next step if a node cannot be removed without a quorum.
+// noQuorumAdvice returns the next step if a node cannot be removed without a quorum.
 func noQuorumAdvice(force bool) string {
 	next := "start the missing voters, which usher status lists; if most of the voters and their disks are permanently lost, run " +
 		"usher recover on a survivor"

@@ -33,7 +33,7 @@ func (c *call) nodeDoctor() error {
 	if err != nil {
 		return err
 	}
-	if err := c.printResult(d, func(o *printer) { o.doctor(doctorResult{Checks: d.Checks}) }); err != nil {
+	if err := c.printResult(d, func(o *printer) { o.doctor(d.Checks) }); err != nil {
 		return err
 	}
 	if n := api.Tally(d.Checks)[api.VerdictFailed]; n > 0 {

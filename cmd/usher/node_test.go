@@ -25,6 +25,7 @@ func TestDrainedAndReplaced(t *testing.T) {
 }
 
 func TestDrainWaitsForRuns(t *testing.T) {
+	const settledPolls = 4 // an engine is polled at least this often
 	const run = "nightly@2030-01-02T02:30:00Z"
 	busy, idle := drained(&api.Count{Revision: drainedAt}), drained(&api.Count{Revision: drainedAt})
 	busy.Runs = []string{run}

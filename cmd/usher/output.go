@@ -29,7 +29,7 @@ func (p *program) emit(c *cli.Context, v any, asText func(*printer)) error {
 	}
 	out := &printer{color: p.color(), width: p.terminal.width}
 	asText(out)
-	if _, err := io.WriteString(p.stdout, out.b.String()); err != nil {
+	if _, err := io.WriteString(p.stdout, out.String()); err != nil {
 		return fmt.Errorf("print: %w", err)
 	}
 	return nil
@@ -92,7 +92,7 @@ func (p *program) color() bool {
 
 // printer collects a command's text output.
 type printer struct {
-	b     strings.Builder
+	strings.Builder
 	color bool
 	width int // the width at which tables wrap, or 0 for no wrapping
 }
@@ -103,7 +103,7 @@ func (o *printer) line(format string, args ...any) {
 			args[i] = printable(s)
 		}
 	}
-	fmt.Fprintf(&o.b, format+"\n", args...)
+	fmt.Fprintf(o, format+"\n", args...)
 }
 
 // facts prints names and values in two columns; empty values are left out.
@@ -114,7 +114,7 @@ func (o *printer) facts(pairs ...string) {
 	}
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
-			fmt.Fprintf(&o.b, "%-*s  %s\n", width, pairs[i], o.colorWord(printable(pairs[i+1])))
+			fmt.Fprintf(o, "%-*s  %s\n", width, pairs[i], o.colorWord(printable(pairs[i+1])))
 		}
 	}
 }
@@ -145,9 +145,9 @@ func (o *printer) table(head []string, rows [][]string) {
 			if n > 0 {
 				cell = o.colorWord(cell)
 			}
-			o.b.WriteString(cell + pad)
+			o.WriteString(cell + pad)
 		}
-		o.b.WriteByte('\n')
+		o.WriteByte('\n')
 	}
 }
 

@@ -33,7 +33,7 @@ func TestPrintable(t *testing.T) {
 func TestTablesAreAligned(t *testing.T) {
 	o := &printer{}
 	o.table([]string{"USER", "SEAT"}, [][]string{{"山田 太郎", "named"}, {"Mu\u0308ller", "named"}, {"👩\u200d💻", "named"}})
-	for line := range strings.Lines(o.b.String()) {
+	for line := range strings.Lines(o.String()) {
 		if at := strings.Index(line, "named"); at >= 0 && columnsOf(line[:at]) != 11 {
 			t.Errorf("%q", line)
 		}

@@ -169,7 +169,7 @@ func (c *call) providerAdd() error {
 }
 
 func (c *call) providers() named[api.Provider, api.ProviderChange] {
-	return named[api.Provider, api.ProviderChange]{c, "provider", c.api.Provider, c.api.PutProvider, c.api.RemoveProvider, c.providerPrint}
+	return newNamed(c, "provider", c.api.Provider, c.api.PutProvider, c.api.RemoveProvider, (*call).providerPrint)
 }
 
 func (c *call) providerSet() error {
@@ -178,7 +178,7 @@ func (c *call) providerSet() error {
 	if err != nil {
 		return err
 	}
-	return all.set(p.Name, p.Etag, api.ProviderChange{ProviderSpec: p.ProviderSpec}, c.providerChange)
+	return all.set(p.Name, p.Etag, api.ProviderChange{ProviderSpec: p.ProviderSpec}, (*call).providerChange)
 }
 
 func (c *call) providerList() error {
@@ -277,9 +277,9 @@ func (c *call) providerTest() error {
 	test := func(ctx context.Context) (api.ProviderTest, error) { return c.api.TestProvider(ctx, c.arg(0)) }
 	if user := c.cli.String("user"); user != "" {
 		password := ""
-		if c.program.terminal.in {
+		if c.terminal.in {
 			var err error
-			if password, err = c.program.askSecret(c.ctx, "password of "+user+" (leave empty to only look up the user)"); err != nil {
+			if password, err = c.askSecret(c.ctx, "password of "+user+" (leave empty to only look up the user)"); err != nil {
 				return err
 			}
 		}

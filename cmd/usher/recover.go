@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-func (p *program) recoverCommand() *cli.Command {
+func (h *host) recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "recover", Usage: "rebuild the cluster from this node after most voters are permanently lost",
 		Description: `Use this when the disks of most voters are lost, so that the cluster cannot regain a quorum. Run it on the survivor with the newest state, while its agent is stopped. It shows this node's state and which other nodes respond, backs up the state, and turns this node into a single-node cluster. All other nodes are permanently removed. To reuse their machines, run usher leave --purge on them and join again.
@@ -24,7 +24,7 @@ Acknowledged changes are stored on a majority of the voters; any that never reac
 			repeatedFlag("ignore", "NODE", "treat this node as lost, because another machine has its address or its disk cannot be trusted"),
 			yesFlag(),
 		}, configFlags("data-dir")...),
-		Action: p.recoverRun,
+		Action: h.recoverRun,
 	}
 }
 
@@ -55,39 +55,39 @@ type otherNode struct {
 	Error     string `json:"error,omitempty"`
 }
 
-func (p *program) recoverRun(c *cli.Context) error {
+func (h *host) recoverRun(c *cli.Context) error {
 	if err := exactly(0).check(c); err != nil {
 		return err
 	}
-	cfg, err := p.nodeConfig(c)
+	cfg, err := h.nodeConfig(c)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := p.untilSignal(c.Context)
+	ctx, cancel := h.untilSignal(c.Context)
 	defer cancel()
-	fmt.Fprintln(p.stderr, "reading this node's log and contacting the other nodes ...")
-	r, err := p.machine.Recover(ctx, cfg, setup.RecoverOptions{
-		Now: p.now, By: p.user(), Ignore: c.StringSlice("ignore"),
+	fmt.Fprintln(h.stderr, "reading this node's log and contacting the other nodes ...")
+	r, err := h.machine.Recover(ctx, cfg, setup.RecoverOptions{
+		Now: h.now, By: currentUser(), Ignore: c.StringSlice("ignore"),
 		Confirm: func(r setup.Recovery) error {
 			before := &printer{}
-			before.recovery(p, r)
-			fmt.Fprint(p.stderr, before.b.String())
-			return p.confirm(ctx, c, "make %s a single-node cluster and remove %s permanently", r.Node, plural(len(r.Others), "other node"))
+			before.recovery(h.program, r)
+			fmt.Fprint(h.stderr, before.String())
+			return h.confirm(ctx, c, "make %s a single-node cluster and remove %s permanently", r.Node, plural(len(r.Others), "other node"))
 		},
 	})
 	if err != nil {
-		return p.recoverFailure(cfg.DataDir, r, err)
+		return h.recoverFailure(cfg.DataDir, r, err)
 	}
 	if r.Finished {
-		return p.emit(c, recoverResult{Done: true}, func(o *printer) {
-			o.line("an interrupted recovery has been completed\nnext: start the agent with %s, then create a join token: usher join-token create", p.startCommand(c))
+		return h.emit(c, recoverResult{Done: true}, func(o *printer) {
+			o.line("an interrupted recovery has been completed\nnext: start the agent with %s, then create a join token: usher join-token create", h.startCommand(c))
 		})
 	}
-	return p.emit(c, recoverResultOf(r), func(o *printer) {
+	return h.emit(c, recoverResultOf(r), func(o *printer) {
 		o.line("%s is now a single-node cluster", r.Node)
 		o.facts("state as it was found", r.Backup)
 		o.line("\nnext: start the agent with %s; on every machine that should rejoin, run usher leave --purge and join with a token "+
-			"from usher join-token create", p.startCommand(c))
+			"from usher join-token create", h.startCommand(c))
 	})
 }
 
@@ -149,7 +149,7 @@ func (p *program) recoverFailure(dir string, r setup.Recovery, err error) error 
 	case errors.Is(err, setup.ErrQuorumAnswers):
 		who := &printer{}
 		who.recovery(p, r)
-		fmt.Fprint(p.stderr, who.b.String())
+		fmt.Fprint(p.stderr, who.String())
 		return permanent("the cluster is not lost: start this agent, and remove lost nodes with usher node remove NODE; if another "+
 			"machine has a lost node's address, exclude that node with --ignore", "%w", err)
 	case errors.Is(err, setup.ErrNoOther):
@@ -169,8 +169,8 @@ func (p *program) recoverFailure(dir string, r setup.Recovery, err error) error 
 	return err
 }
 
-// user returns the name of the user who runs the command, for the audit log.
-func (p *program) user() string {
+// currentUser returns the name of the user who runs the command, for the audit log.
+func currentUser() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username
 	}

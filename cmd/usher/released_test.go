@@ -366,7 +366,7 @@ func releasedCodes(*testing.T) []string {
 		api.CodeClosing, api.CodeUnknownOutcome, api.CodeTimeout,
 		api.Code(fsm.CodeExists), api.Code(fsm.CodeExpired), api.Code(fsm.CodeExhausted), api.Code(fsm.CodeRevoked), api.Code(fsm.CodeState), api.Code(fsm.CodeLimit), api.Code(fsm.CodeFeature), api.Code(fsm.CodeSeat),
 	} {
-		out = append(out, fmt.Sprintf("error %s exit %d", code, explain(&api.Problem{Code: code}).code))
+		out = append(out, fmt.Sprintf("error %s exit %d", code, new(program).explain(&api.Problem{Code: code}).code))
 	}
 	return out
 }

@@ -251,7 +251,7 @@ func (c *call) sessionID(word string) (string, error) {
 		for _, n := range l.Missing {
 			names = append(names, nodeName(n))
 		}
-		return "", &failure{exitUnreachable, fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, strings.Join(names, ", ")), "try again when these nodes are reachable"}
+		return "", newFailure(exitUnreachable, fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, strings.Join(names, ", ")), "try again when these nodes are reachable")
 	}
 	return "", failed("usher session list shows the session IDs", "there is no session that begins with %s", word)
 }

@@ -155,7 +155,7 @@ func (c *call) settingExport() error {
 	if err != nil {
 		return fmt.Errorf("print settings: %w", err)
 	}
-	return c.printResult(s, func(o *printer) { o.b.Write(text) })
+	return c.printResult(s, func(o *printer) { o.Write(text) })
 }
 
 // maxSettingFile is the size limit for a settings file in bytes, which matches the API's limit.

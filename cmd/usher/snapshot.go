@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 )
 
-func (p *program) snapshotCommand() *cli.Command {
+func (h *host) snapshotCommand() *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Usage: "save, inspect and restore the cluster's state",
 		Subcommands: []*cli.Command{
@@ -34,19 +34,19 @@ func (p *program) snapshotCommand() *cli.Command {
 					boolFlag("stale", "save the responding node's state, even if it may be out of date"),
 					boolFlag("force", "replace an existing file"),
 				},
-				Action: p.action(exactly(1), (*call).snapshotSave),
+				Action: h.action(exactly(1), (*call).snapshotSave),
 			},
 			{
 				Name: "inspect", Usage: "verify a snapshot file and show its contents", ArgsUsage: "FILE",
 				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole state is decrypted and read.",
 				Flags:       []cli.Flag{recoveryKeyFlag()},
-				Action:      p.snapshotInspect,
+				Action:      h.snapshotInspect,
 			},
 			{
 				Name: "list", Usage: "list the snapshots that nodes have saved automatically",
-				Action: p.action(exactly(0), (*call).snapshotList),
+				Action: h.action(exactly(0), (*call).snapshotList),
 			},
-			p.snapshotRestoreCommand(),
+			h.snapshotRestoreCommand(),
 		},
 	}
 }
@@ -138,7 +138,7 @@ func (c *call) snapshotList() error {
 		}))
 	})
 	if err == nil && len(l.Failures) > 0 {
-		return &failure{exitIncomplete, fmt.Errorf("incomplete: %s", printable(strings.Join(l.Failures, "; "))), "let the agent's user read that directory, or choose another one with --snapshot-dir"}
+		return newFailure(exitIncomplete, fmt.Errorf("incomplete: %s", printable(strings.Join(l.Failures, "; "))), "let the agent's user read that directory, or choose another one with --snapshot-dir")
 	}
 	return err
 }
@@ -159,7 +159,7 @@ func (c *call) snapshotSave() error {
 	if c.cli.Bool("stale") {
 		opts = append(opts, api.Stale())
 	}
-	g := &progress{p: c.program}
+	g := c.newProgress()
 	err := writeAtomically(path, func(f *os.File) error {
 		err := c.api.Snapshot(c.ctx, &progressWriter{Writer: f, interval: 16 << 20, report: func(n int64) { g.show("%s", bytesText(uint64(n))) }}, opts...)
 		g.done()
@@ -181,7 +181,7 @@ func (c *call) snapshotSave() error {
 	if err != nil {
 		return err
 	}
-	a, err := c.inspect(path, nil)
+	a, err := inspect(path, nil)
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (p *program) snapshotInspect(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a, err := p.inspect(c.Args().First(), with)
+	a, err := inspect(c.Args().First(), with)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (p *program) snapshotInspect(c *cli.Context) error {
 }
 
 // inspect verifies a snapshot file. If key is not nil, it also decrypts the whole file.
-func (p *program) inspect(path string, key *pki.RecoveryKey) (snapshotResult, error) {
+func inspect(path string, key *pki.RecoveryKey) (snapshotResult, error) {
 	f, err := openSnapshotFile(path)
 	if err != nil {
 		return snapshotResult{}, err

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func (p *program) snapshotRestoreCommand() *cli.Command {
+func (h *host) snapshotRestoreCommand() *cli.Command {
 	flags := []cli.Flag{
 		recoveryKeyFlag(),
 		boolFlag("foreign", "with --over: accept a snapshot of another cluster, such as the one that this cluster was restored from"),
@@ -32,16 +32,16 @@ func (p *program) snapshotRestoreCommand() *cli.Command {
 
 With --over, a running cluster keeps its nodes, tokens, sessions and history, and gets the snapshot's settings and tasks. The command first shows the differences, including those that it does not restore: applications, grants, rules, providers, users, libraries and secrets.`,
 		Flags:  append(flags, configFlags("data-dir", "name", "bind", "advertise")...),
-		Action: p.snapshotRestore,
+		Action: h.snapshotRestore,
 	}
 }
 
-func (p *program) snapshotRestore(c *cli.Context) error {
+func (h *host) snapshotRestore(c *cli.Context) error {
 	if c.Bool("over") && c.IsSet("cluster-name") {
 		return usage("omit --cluster-name", "with --over the running cluster keeps its name")
 	}
 	if c.Bool("over") {
-		return p.action(exactly(1), (*call).restoreInPlace)(c)
+		return h.action(exactly(1), (*call).restoreInPlace)(c)
 	}
 	if err := exactly(1).check(c); err != nil {
 		return err
@@ -51,13 +51,13 @@ func (p *program) snapshotRestore(c *cli.Context) error {
 			return err
 		}
 	}
-	cfg, err := p.nodeConfig(c)
+	cfg, err := h.nodeConfig(c)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := p.untilSignal(c.Context)
+	ctx, cancel := h.untilSignal(c.Context)
 	defer cancel()
-	key, err := p.mustRecoveryKey(ctx, c)
+	key, err := h.mustRecoveryKey(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (p *program) snapshotRestore(c *cli.Context) error {
 		return err
 	}
 	defer f.Close()
-	r, err := p.machine.Restore(ctx, cfg, setup.RestoreOptions{From: f, Key: key, ClusterName: c.String("cluster-name"), By: p.user(), Now: p.now})
+	r, err := h.machine.Restore(ctx, cfg, setup.RestoreOptions{From: f, Key: key, ClusterName: c.String("cluster-name"), By: currentUser(), Now: h.now})
 	switch {
 	case err != nil && isPermanent(err), err != nil && isLocked(err), errors.Is(err, config.ErrAdvertise):
 		return initFailure(cfg, err)
@@ -76,7 +76,7 @@ func (p *program) snapshotRestore(c *cli.Context) error {
 	case err != nil:
 		return unreadableSnapshot(path, err)
 	}
-	return p.printNewCluster(c, cfg, r)
+	return h.printNewCluster(c, cfg, r)
 }
 
 // change is a difference between a snapshot and the running cluster.
@@ -124,7 +124,7 @@ func (c *call) restoreInPlace() error {
 		preview.changes(out.Changes)
 	}
 	preview.omissions(out.LeftOut)
-	fmt.Fprint(c.stderr, preview.b.String())
+	fmt.Fprint(c.stderr, preview.String())
 	if err := c.applyChanges(out.Changes, settings); err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ func (o *printer) staleNotice(s api.Status) {
 	if o.color {
 		text = red + text + plain
 	}
-	o.b.WriteString(text + "\n\n")
+	o.WriteString(text + "\n\n")
 }
 
 // staleNotice returns a function that prints a warning line if the response with metadata m is stale. It fetches the status to say

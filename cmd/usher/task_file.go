@@ -28,7 +28,7 @@ func (c *call) taskExport() error {
 	if err != nil {
 		return fmt.Errorf("print tasks: %w", err)
 	}
-	return c.printResult(file, func(o *printer) { o.b.Write(text) })
+	return c.printResult(file, func(o *printer) { o.Write(text) })
 }
 
 func (c *call) taskImport() error {
@@ -67,7 +67,7 @@ func (c *call) taskImport() error {
 	if slices.ContainsFunc(changes, func(ch taskspec.Change) bool { return ch.Does == "change" || ch.Does == "remove" }) {
 		o := &printer{}
 		show(o)
-		fmt.Fprint(c.stderr, o.b.String())
+		fmt.Fprint(c.stderr, o.String())
 		if err := c.confirm("make these changes"); err != nil {
 			return err
 		}

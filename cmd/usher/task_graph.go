@@ -34,7 +34,7 @@ func (c *call) taskGraph() error {
 		if len(all.Tasks) == 0 {
 			o.line("no task starts another")
 		}
-		o.b.WriteString(all.tree())
+		o.WriteString(all.tree())
 	})
 }
 

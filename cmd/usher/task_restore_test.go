@@ -13,8 +13,8 @@ func TestRestoreListsHeldTasks(t *testing.T) {
 	var o printer
 	o.heldTasks([]scheduler.Repeat{{Task: "bill", Due: testNow()}, {Task: "mail", Open: []string{"mail@2030-01-02T02:30:00Z"}}})
 	for _, want := range []string{"bill  " + testNow().Format("2006-01-02T15:04"), "mail@2030-01-02T02:30:00Z", "usher task resume --all"} {
-		if !strings.Contains(o.b.String(), want) {
-			t.Errorf("%q is missing in:\n%s", want, o.b.String())
+		if !strings.Contains(o.String(), want) {
+			t.Errorf("%q is missing in:\n%s", want, o.String())
 		}
 	}
 }

@@ -174,7 +174,7 @@ func (c *call) taskOutput() error {
 		if err != nil {
 			return err
 		}
-		return c.printResult(out, func(o *printer) { o.b.WriteString(printableLines(out.Text)) })
+		return c.printResult(out, func(o *printer) { o.WriteString(printableLines(out.Text)) })
 	}
 	var out api.Output
 	name := c.arg(0)

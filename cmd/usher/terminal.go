@@ -18,6 +18,9 @@ type progress struct {
 	last string
 }
 
+// newProgress returns an empty status line.
+func (p *program) newProgress() *progress { return &progress{p: p} }
+
 func (g *progress) show(format string, args ...any) {
 	text := printable(fmt.Sprintf(format, args...))
 	if text == g.last {

@@ -138,7 +138,7 @@ func (c *call) tokenRotate() error {
 		old = "expires within " + spec.Overlap.String()
 	}
 	if err := c.printToken(t, fmt.Sprintf(" The old one, %s, %s.", c.arg(0), old)); err != nil {
-		return failed(explain(err).next, "%w; the old one, %s, %s", err, c.arg(0), old)
+		return failed(c.explain(err).next, "%w; the old one, %s, %s", err, c.arg(0), old)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 type meter struct {
 	*program
 	mu              sync.Mutex
-	line            progress
+	line            *progress
 	what            string
 	began, shown    time.Time
 	files, allFiles int
@@ -31,7 +31,7 @@ const (
 )
 
 func (p *program) newMeter(what string, files int, bytes int64) *meter {
-	return &meter{program: p, line: progress{p: p}, what: what, began: p.now(), allFiles: files, allBytes: bytes}
+	return &meter{program: p, line: p.newProgress(), what: what, began: p.now(), allFiles: files, allBytes: bytes}
 }
 
 // add records additional completed files and bytes.

@@ -53,14 +53,14 @@ func (c *call) newPassword() (string, error) {
 	if file := c.cli.String("password-file"); file != "" {
 		return pki.ReadSecret(file, "", c.stdinReader(c.ctx))
 	}
-	if !c.program.terminal.in {
+	if !c.terminal.in {
 		return "", usage("specify a file with --password-file, or - for standard input", "cannot prompt for the password: standard input is not a terminal")
 	}
-	first, err := c.program.askSecret(c.ctx, "new password for "+c.arg(0))
+	first, err := c.askSecret(c.ctx, "new password for "+c.arg(0))
 	if err != nil {
 		return "", err
 	}
-	again, err := c.program.askSecret(c.ctx, "repeat the password")
+	again, err := c.askSecret(c.ctx, "repeat the password")
 	switch {
 	case err != nil:
 		return "", err

@@ -107,7 +107,7 @@ func TestPresetsSeeTheirProducts(t *testing.T) {
 // TestRestoreKeepsWhatProtects checks the settings that restore --over leaves as they are.
 func TestRestoreKeepsWhatProtects(t *testing.T) {
 	then, err := fsm.New(fsm.Options{}).View().Preview(&fsm.InitCluster{
-		UUID: "1", Name: "prod", Node: fsm.Node{ID: id1, Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},
+		UUID: "1", Name: "prod", Node: fsm.Node{ID: "aaaaaaaaaaaaaaaa", Name: "bi-1", Class: "server", Weight: 100, FeatureLevel: fsm.FeatureLevel},
 		JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"}, DataKey: fsm.DataKey{ID: 1},
 	}, &fsm.SealSetting{Key: "user.jwt_secret", KeyID: 1, Sealed: []byte("x")}, &fsm.SetSetting{Key: "log.level", Value: "debug"},
 		&fsm.SetSetting{Key: "scheduler.pause", Value: "then"}, &fsm.SetSetting{Key: "sign_in.provider", Value: "old"})

@@ -189,7 +189,7 @@ func TestInterruptEndsOnlyTheWait(t *testing.T) {
 		line           []string
 		at, says, next string
 	}{
-		{[]string{"ca", "rotate", "--yes"}, "GET /v1/ca", "the rotation continues", "next: usher ca show"},
+		{[]string{"ca", "rotate", "--yes"}, "GET /v1/ca", "the rotation continues", "next: run usher ca show"},
 		{[]string{"node", "drain", "bi-1"}, "GET /v1/nodes/" + string(id1), "bi-1 is still draining", "usher node activate bi-1"},
 		{[]string{"central", "move", "bi-2"}, "POST /v1/central/move", "may still move", "next: usher central show"},
 		{[]string{"task", "run", "nightly", "--wait"}, "GET /v1/occurrences/nightly@2030-01-02T02:30:00Z", "the run continues", "usher task cancel nightly@2030-01-02T02:30:00Z"},

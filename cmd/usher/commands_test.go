@@ -481,7 +481,7 @@ func TestStaleGolden(t *testing.T) {
 			api.on("GET /v1/nodes", stale(nodes()))
 			api.on("GET /v1/sessions", stale(sessions()))
 			asText := runCommand(t, f, api, args...)
-			if !strings.Contains(asText, "no quorum: 1 of 3 servers reachable; state as of index 812, 42 s old\n") {
+			if !strings.Contains(asText, "no quorum: 1 of 3 voters reachable; state as of index 812, 42 s old\n") {
 				t.Error("the stale notice is missing")
 			}
 			programs := runCommand(t, f, api, append(args, "--output", "json")...)

@@ -260,7 +260,7 @@ func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"a.csv": "a", "b.csv": "b"}, l.texts()); code != exitIncomplete || diff != "" {
 		t.Errorf("exit %d (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
-	for _, part := range []string{filepath.Join(dir, "a.csv") + ": changed while it was read", "ignores them: 1 file like *.pgo", "1 file left"} {
+	for _, part := range []string{filepath.Join(dir, "a.csv") + ": changed while it was read", "ignores them: 1 file matching *.pgo", "1 file skipped"} {
 		if !strings.Contains(err, part) {
 			t.Errorf("it does not say %q: %s", part, err)
 		}
@@ -432,12 +432,12 @@ func TestNamesThatALibraryCannotHave(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, nil)
 	dir := writeFiles(t, t.TempDir(), map[string]string{"ok": "", "a:b": "", "nul.txt": "", "what?/1": "", "what?/2": "", "x": "", "X": ""})
 	code, _, err := l.run(f, "file", "put", dir, "documents")
-	want := `usher: 4 names cannot be in a library:
+	want := `usher: 4 names cannot be used in a library:
   "a:b" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
   "nul.txt" cannot be a file's path: Windows has a device of that name
   "what?" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
-  DIR/X and DIR/x are one file on Windows
-next: rename or move what cannot be in a library, then repeat; nothing was changed
+  DIR/X and DIR/x would be the same file on Windows
+next: rename or move these files, then try again; nothing was changed
 `
 	if diff := cmp.Diff(want, strings.ReplaceAll(err, dir, "DIR")); code != exitFailed || diff != "" || l.uploads > 0 {
 		t.Errorf("exit %d, %d uploads (-want +got):\n%s", code, l.uploads, diff)

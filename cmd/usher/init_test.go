@@ -98,7 +98,7 @@ func TestLocalFailures(t *testing.T) {
 		{"agent, no node", nil, false, nil, []string{"agent"}, exitPermanent, "next: create a cluster with usher init"},
 		{"agent, no token", nil, false, nil, []string{"agent", "--join", "10.0.0.1"}, exitPermanent, "there is no join token"},
 		{"agent, bad engine", nil, true, nil, []string{"agent", "--engine", "localhost:3838"}, exitPermanent, "--engine: engines: "},
-		{"agent, same engine twice", nil, true, nil, []string{"agent", "--engine", "a=http://x:1", "--engine", "a=http://x:2"}, exitPermanent, "two engines are called a"},
+		{"agent, same engine twice", nil, true, nil, []string{"agent", "--engine", "a=http://x:1", "--engine", "a=http://x:2"}, exitPermanent, "two engines are named a"},
 		{"agent, no such file", nil, true, nil, []string{"agent", "--config", "/absent/usher.yaml"}, exitPermanent, "next: specify a readable file"},
 		{"agent, file of the environment", nil, true, map[string]string{"USHER_CONFIG": "/absent/usher.yaml"}, []string{"agent"}, exitPermanent, "/absent/usher.yaml"},
 		{"agent, permanent", perm("the port is taken"), true, nil, []string{"agent"}, exitPermanent, "the port is taken"},

@@ -168,7 +168,7 @@ func TestBackupIntoOtherDirectories(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a"})
 	for says, files := range map[string]map[string]string{
 		"is no backup":                     {"letter.txt": "x"},
-		"has the backup of library photos": {"manifest.json": `{"library": "photos"}`},
+		"already contains a backup of library photos": {"manifest.json": `{"library": "photos"}`},
 		"cannot be a file's path":          {"manifest.json": `{"library": "documents", "files": [{"path": "../../x", "revision": 1}]}`},
 	} {
 		dir := writeFiles(t, t.TempDir(), files)
@@ -188,9 +188,9 @@ func TestRestore(t *testing.T) {
 		uploads int
 		says    string
 	}{
-		{"only looks", []string{"--dry-run"}, map[string]string{"a.csv": "", "copy.csv": "", "b.csv": "newer", "changed.csv": "", "late.csv": ""}, 0, "2 files to bring back"},
-		{"what is missing", nil, map[string]string{"a.csv": "a", "copy.csv": "a", "b.csv": "newer", "changed.csv": "", "late.csv": ""}, 1, "No node that answers has the bytes of 2 files"},
-		{"all", []string{"--all"}, map[string]string{"a.csv": "a", "copy.csv": "a", "b.csv": "newer", "changed.csv": "before", "late.csv": "", "unknown.csv": "u"}, 3, "No node that answers has the bytes of 1 file,"},
+		{"only looks", []string{"--dry-run"}, map[string]string{"a.csv": "", "copy.csv": "", "b.csv": "newer", "changed.csv": "", "late.csv": ""}, 0, "2 files to restore"},
+		{"what is missing", nil, map[string]string{"a.csv": "a", "copy.csv": "a", "b.csv": "newer", "changed.csv": "", "late.csv": ""}, 1, "No reachable node has the contents of 2 files"},
+		{"all", []string{"--all"}, map[string]string{"a.csv": "a", "copy.csv": "a", "b.csv": "newer", "changed.csv": "before", "late.csv": "", "unknown.csv": "u"}, 3, "No reachable node has the contents of 1 file,"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -32,7 +32,7 @@ func TestLogin(t *testing.T) {
 	fake.answers["GET /v1/whoami"], fake.answers["DELETE /v1/sign-in"] = destination(who), destination(struct{}{})
 	f.stdin = strings.NewReader("sealed\n")
 	code, out, messages := f.do("login", fake.URL+"/")
-	if code != 0 || !strings.Contains(out, "you are ada at "+fake.URL+", with the role admin, in 8h") {
+	if code != 0 || !strings.Contains(out, "you are ada at "+fake.URL+", with the role admin; the login expires in 8h") {
 		t.Fatalf("%d %s%s", code, out, messages)
 	}
 	_, secret, _ := strings.Cut(strings.TrimPrefix(token, "Bearer "+api.LoginPrefix+"sealed"), ".")

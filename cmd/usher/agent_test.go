@@ -2,94 +2,26 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/rs/zerolog"
-
-	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 )
-
-// serveIn runs serve in a synctest bubble.
-func serveIn(t *testing.T, run *fakeRun, drive func(f *baseFixture, over chan struct{})) (err error) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		f := newBaseFixture(t)
-		run.started, run.ready, run.release = make(chan struct{}), make(chan struct{}), make(chan struct{})
-		f.signal = make(chan os.Signal, 4)
-		f.signals = f.signal
-		over, done := make(chan struct{}), make(chan error, 1)
-		go func() {
-			done <- f.serve(t.Context(), run, serveOptions{stop: over, stopTimeout: 30 * time.Second, log: zerolog.Nop()})
-		}()
-		<-run.started
-		drive(f, over)
-		err = <-done
-		close(run.release) // in production, the process would have exited by now
-		synctest.Wait()
-	})
-	return err
-}
-
-func closed() chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}
-
-func TestServeStops(t *testing.T) {
-	crash := errors.New("raft log failed")
-	tests := []struct {
-		name  string
-		run   *fakeRun
-		drive func(f *baseFixture, over chan struct{})
-		want  string
-	}{
-		{"signal", &fakeRun{}, func(f *baseFixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, ""},
-		{"error while stopping", &fakeRun{err: crash}, func(f *baseFixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "raft log failed"},
-		{"the demo ends", &fakeRun{}, func(_ *baseFixture, over chan struct{}) { close(over) }, ""},
-		{"second signal", &fakeRun{hang: true}, func(f *baseFixture, _ chan struct{}) {
-			f.signal <- syscall.SIGTERM
-			time.Sleep(time.Second)
-			f.signal <- syscall.SIGINT
-		}, "second signal"},
-		{"second signal after the demo's end", &fakeRun{hang: true}, func(f *baseFixture, over chan struct{}) {
-			close(over)
-			synctest.Wait()
-			f.signal <- syscall.SIGINT
-		}, "second signal"},
-		{"the same signal twice", &fakeRun{hang: true}, func(f *baseFixture, _ chan struct{}) {
-			f.signal <- syscall.SIGTERM
-			f.signal <- syscall.SIGTERM
-		}, "did not stop within 30s"},
-		{"too slow", &fakeRun{hang: true}, func(f *baseFixture, _ chan struct{}) { f.signal <- syscall.SIGTERM }, "did not stop within 30s"},
-		{"it stops by itself, and hangs", &fakeRun{hang: true, stopping: closed()}, func(*baseFixture, chan struct{}) {}, "did not stop within 30s"},
-		{"too slow at the demo's end", &fakeRun{hang: true}, func(_ *baseFixture, over chan struct{}) { close(over) }, "did not stop within 30s"},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			err := serveIn(t, tt.run, tt.drive)
-			if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
-				t.Errorf("got %v, want %q", err, tt.want)
-			}
-		})
-	}
-}
 
 // An agent that is still joining also stops when its demo ends.
 func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
-	f, dir, joining := newFixture(t), filepath.Join(t.TempDir(), demoPrefix+"1"), make(chan struct{})
-	f.vars["USHER_JOIN_TOKEN"] = "ushj_x"
+	f, dir, joining := newFixture(t), filepath.Join(t.TempDir(), demo.DirPrefix+"1"), make(chan struct{})
+	f.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
 	f.machine.joining = func(ctx context.Context) error {
 		close(joining)
 		<-ctx.Done()
@@ -98,162 +30,29 @@ func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	l, err := openOrphanGuard(dir)
+	l, err := demo.OpenOrphanGuard(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
 		<-joining
-		l.release(0)
+		l.Release(0)
 	}()
-	code, _, stderr := f.do("agent", "--demo", dir, "--join", "10.0.0.1")
-	if code != exitFailed || !strings.Contains(stderr, "usher: the demo ended while this agent was starting\nnext: ") {
+	code, _, stderr := f.Do("agent", "--demo", dir, "--join", "10.0.0.1")
+	if code != command.ExitFailed || !strings.Contains(stderr, "usher: the demo ended while this agent was starting\nnext: ") {
 		t.Errorf("exit %d: %s", code, stderr)
-	}
-}
-
-// A function that ignores its context is abandoned after a moment.
-func TestRunInterruptibly(t *testing.T) {
-	why, own := errors.New("over"), errors.New("its own error")
-	tests := []struct {
-		name string
-		f    func(ctx context.Context, forever chan struct{}) error
-		end  bool
-		took time.Duration
-		want error
-	}{
-		{"it works", func(context.Context, chan struct{}) error { return nil }, false, 0, nil},
-		{"it fails", func(context.Context, chan struct{}) error { return own }, false, 0, own},
-		{"it listens", func(ctx context.Context, _ chan struct{}) error { <-ctx.Done(); return ctx.Err() }, true, 0, why},
-		{"it is done all the same", func(context.Context, chan struct{}) error { time.Sleep(time.Second); return nil }, true, time.Second, nil},
-		{"it hangs", func(_ context.Context, forever chan struct{}) error { <-forever; return nil }, true, stopGrace, why},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithCancelCause(t.Context())
-				defer cancel(nil)
-				if tt.end {
-					time.AfterFunc(0, func() { cancel(why) })
-				}
-				forever, began := make(chan struct{}), time.Now()
-				_, err := runInterruptibly(ctx, func() (int, error) { return 1, tt.f(ctx, forever) })
-				if took := time.Since(began); !errors.Is(err, tt.want) || took != tt.took {
-					t.Errorf("%v after %s, want %v after %s", err, took, tt.want, tt.took)
-				}
-				close(forever) // in production, the process would have exited by now
-			})
-		})
-	}
-}
-
-// serviceManager records the notifications that it receives.
-type serviceManager struct {
-	conn     *net.UnixConn
-	messages chan string
-	wg       sync.WaitGroup
-}
-
-func newManager(t *testing.T) *serviceManager {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "notify")
-	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	if err != nil {
-		t.Skip("no datagram sockets here:", err)
-	}
-	m := &serviceManager{conn: conn, messages: make(chan string, 64)}
-	m.wg.Go(func() {
-		b := make([]byte, 4096)
-		for {
-			n, err := conn.Read(b)
-			if err != nil {
-				return
-			}
-			select {
-			case m.messages <- string(b[:n]):
-			default: // The watchdog keeps sending, also when the test no longer reads.
-			}
-		}
-	})
-	t.Cleanup(func() {
-		_ = conn.Close()
-		m.wg.Wait()
-	})
-	return m
-}
-
-func (m *serviceManager) next(t *testing.T) string {
-	t.Helper()
-	select {
-	case s := <-m.messages:
-		return s
-	case <-time.After(time.Minute):
-		t.Fatal("the service manager was told nothing")
-		return ""
-	}
-}
-
-func TestServiceManagerIsNotified(t *testing.T) {
-	m, f, run := newManager(t), newBaseFixture(t), newFakeRun()
-	f.vars["NOTIFY_SOCKET"] = m.conn.LocalAddr().String()
-	done := make(chan error, 1)
-	go func() {
-		done <- f.serve(t.Context(), run, serveOptions{stopTimeout: time.Minute, log: zerolog.Nop()})
-	}()
-	<-run.started
-	close(run.ready)
-	if got := m.next(t); !strings.HasPrefix(got, "READY=1\nSTATUS=door 10.0.0.1:8080") {
-		t.Errorf("told %q", got)
-	}
-	f.signal <- syscall.SIGTERM
-	if got := m.next(t); got != "STOPPING=1" {
-		t.Errorf("told %q", got)
-	}
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
-}
-
-// The watchdog needs a response from the agent's own API; a live process is not enough.
-func TestWatchdog(t *testing.T) {
-	m := newManager(t)
-	api := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { // alive, but without a quorum
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusServiceUnavailable)
-		fmt.Fprint(w, `{"status":"no_quorum"}`)
-	})
-	socket := filepath.Join(t.TempDir(), "s")
-	socketAt(t, socket, api)
-	vars := map[string]string{"NOTIFY_SOCKET": m.conn.LocalAddr().String(), "WATCHDOG_USEC": "30000"}
-	n, err := newNotifier(func(k string) (string, bool) { v, ok := vars[k]; return v, ok })
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
-	stop := n.startWatchdog(context.Background(), agent.Addrs{Socket: socket})
-	for range 3 {
-		if got := m.next(t); got != "WATCHDOG=1" {
-			t.Errorf("told %q", got)
-		}
-	}
-	stop()
-	if agentResponds(context.Background(), socket+".absent", time.Second) {
-		t.Error("an agent that does not answer counts as alive")
-	}
-	if !agentResponds(context.Background(), "", time.Second) {
-		t.Error("an agent without a socket counts as dead")
 	}
 }
 
 func TestAgentJoinsOnce(t *testing.T) {
 	f := newFixture(t)
-	f.vars["USHER_JOIN_TOKEN"] = "ushj_x"
-	f.machine.runs = newFakeRun()
+	f.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
+	f.machine.runs = commandtest.NewAgent()
 	go func() {
-		<-f.machine.runs.started
-		f.signal <- os.Interrupt
+		<-f.machine.runs.Started
+		f.Signal <- os.Interrupt
 	}()
-	code, _, err := f.do("agent", "--join", "10.0.0.1")
+	code, _, err := f.Do("agent", "--join", "10.0.0.1")
 	if code != 0 || len(f.machine.joined) != 1 || f.machine.joined[0].Token != "ushj_x" {
 		t.Errorf("exit %d, joined %d times: %s", code, len(f.machine.joined), err)
 	}
@@ -262,12 +61,168 @@ func TestAgentJoinsOnce(t *testing.T) {
 			t.Errorf("a line that is no JSON among the logs: %q", line)
 		}
 	}
-	f.machine.has, f.machine.runs = true, newFakeRun()
+	f.machine.has, f.machine.runs = true, commandtest.NewAgent()
 	go func() {
-		<-f.machine.runs.started
-		f.signal <- os.Interrupt
+		<-f.machine.runs.Started
+		f.Signal <- os.Interrupt
 	}()
-	if code, _, err := f.do("agent", "--join", "10.0.0.1"); code != 0 || len(f.machine.joined) != 1 {
+	if code, _, err := f.Do("agent", "--join", "10.0.0.1"); code != 0 || len(f.machine.joined) != 1 {
 		t.Errorf("a node joined again: exit %d: %s", code, err)
+	}
+}
+
+// runAgent starts usher agent with a fake node in the current bubble. The channel receives its exit code.
+func runAgent(t *testing.T, f *fixture) <-chan int {
+	t.Helper()
+	f.machine.has, f.machine.runs = true, commandtest.NewAgent()
+	close(f.machine.runs.Ready)
+	code, dir := make(chan int, 1), t.TempDir()
+	go func() { code <- f.Run([]string{"agent", "--data-dir", dir}) }()
+	synctest.Wait()
+	return code
+}
+
+func TestHangupStopsOnlyAnAgentWithATerminal(t *testing.T) {
+	for _, terminal := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.Terminal.Err = terminal
+			code := runAgent(t, f)
+			for range 3 { // logrotate sends one every night
+				f.Signal <- syscall.SIGHUP
+				time.Sleep(24 * time.Hour)
+			}
+			if stopped := len(code) > 0; stopped != terminal {
+				t.Fatalf("with terminal %v: stopped %v", terminal, stopped)
+			}
+			f.Signal <- syscall.SIGTERM
+			if got := <-code; got != 0 {
+				t.Errorf("exit %d: %s", got, &f.Err)
+			}
+		})
+	}
+}
+
+func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		r, w := io.Pipe()
+		defer r.Close()
+		f.Stderr = w
+		code := runAgent(t, f)
+		f.Signal <- syscall.SIGTERM
+		time.Sleep(10 * time.Second)
+		if len(code) == 0 {
+			t.Error("the agent is blocked by its log")
+		}
+	})
+}
+
+func TestEnginePortBusy(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	f := newFixture(t)
+	code, _, stderr := f.Do("engine", "--documents", t.TempDir(), "--listen", ln.Addr().String())
+	if code != command.ExitFailed || !strings.Contains(stderr, "next: stop the program that is using the port, or choose another address with --listen") {
+		t.Errorf("exit %d: %s", code, stderr)
+	}
+}
+
+func TestEngineCommandStops(t *testing.T) {
+	f := newFixture(t)
+	f.Signal <- os.Interrupt
+	if code, _, err := f.Do("engine", "--documents", t.TempDir(), "--listen", "127.0.0.1:0"); code != 0 {
+		t.Errorf("exit %d: %s", code, err)
+	}
+}
+
+func TestPrintConfig(t *testing.T) {
+	f := newFixture(t)
+	f.Facts.UserDir = "/home/ada/.local/share"
+	path := filepath.Join(t.TempDir(), "usher.yaml")
+	if err := os.WriteFile(path, []byte("door: {listen: ':80'}\nlog: {level: debug}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f.Vars["USHER_LOG_LEVEL"] = "warn"
+	f.Vars["USHER_ENGINE"] = "http://127.0.0.1:1" // the flag overrides this
+	args := []string{"agent", "--print-config", "--config", path, "--engine", "http://127.0.0.1:3838", "--engine", "py=http://127.0.0.1:8888"}
+	code, out, err := f.Do(args...)
+	commandtest.Golden(t, "print-config.txt", strings.ReplaceAll(transcript(args, code, out, err, ""), path, "usher.yaml"))
+	if f.machine.cfg.DataDir != "" {
+		t.Error("an agent was opened")
+	}
+	code, out, err = f.Do(append(args, "--door", "nonsense")...)
+	if code != command.ExitPermanent || !strings.Contains(out, "listen: nonsense # from --door") || !strings.Contains(err, "is not a valid address") {
+		t.Errorf("a bad one: exit %d\n%s%s", code, out, err)
+	}
+}
+
+// A boolean flag may have a value, but does not need one.
+func TestSwitchFields(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "usher.yaml")
+	if err := os.WriteFile(path, []byte("door: {proxy_protocol: true}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name, env, flag, want string
+	}{
+		{"file", "", "", "proxy_protocol: true # from " + path + ":1"},
+		{"environment", "false", "", "proxy_protocol: false # from USHER_DOOR_PROXY_PROTOCOL"},
+		{"flag", "false", "--door-proxy-protocol", "proxy_protocol: true # from --door-proxy-protocol"},
+		{"flag with a value", "true", "--door-proxy-protocol=false", "proxy_protocol: false # from --door-proxy-protocol"},
+		{"neither", "on", "", "\"on\" is neither true nor false"},
+	} {
+		f := newFixture(t)
+		f.Facts.UserDir, f.Vars["USHER_DOOR_PROXY_PROTOCOL"] = "/home/ada/.local/share", c.env
+		args := []string{"agent", "--print-config", "--config", path}
+		if c.flag != "" {
+			args = append(args, c.flag)
+		}
+		if _, out, err := f.Do(args...); !strings.Contains(out+err, c.want) {
+			t.Errorf("%s:\n%s%s", c.name, out, err)
+		}
+	}
+}
+
+func TestValidate(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	tests := []struct {
+		path, want string
+		code       int
+	}{
+		{write("good.yaml", "engines: [http://127.0.0.1:3838]\n"), "valid configuration", 0},
+		{write("capitals.yaml", "door: {proxy_protocol: True}\nlog: {level: WARN}\n"), "valid configuration", 0},
+		{write("bad.yaml", "engines: [http://127.0.0.1:3838, ftp://x]\ndor: 1\n"), "bad.yaml:2: dor: there is no such key", command.ExitPermanent},
+		{write("engine.yaml", "engines: [ftp://x]\ndoor: {listen: x}\n"), "engine.yaml:2: door.listen", command.ExitPermanent},
+		{write("engine2.yaml", "engines: [ftp://x]\n"), "engine2.yaml:1: engines: engine \"ftp://x\"", command.ExitPermanent},
+		{write("good.csv", "a,b\n1,2\n3,4\n"), "valid document with 2 rows", 0},
+		{write("Umsätze 2026.CSV", "Monat;Umsatz\n2026.10;1.234\n"), `text, because "1.234" may be more than a thousand or not`, 0},
+		{write("a;b.csv", "a\n1\n"), "the engine cannot serve a file with this name: its name has a ;", command.ExitFailed},
+		{write("bad.csv", "a,b\n1,2\n3\n"), "bad.csv: line 3", command.ExitFailed},
+		{write("tasks.yaml", "# all\ntasks:\n  a: {document: d, every: 1h}\n"), "next: usher task import " + filepath.Join(dir, "tasks.yaml") + " --dry-run checks such a file", command.ExitFailed},
+		{write("settings.json", `{"settings": {}}`), "cluster settings", command.ExitFailed},
+		{write("site.lef", "1600000000000123\nSample;;;\nPRODUCTLEVEL;50;;\nAB12-CD34-EF56-GH78-JK90\n"), "next: usher license check", command.ExitFailed},
+		{write("config.xml", "\uFEFF<?xml version=\"1.0\"?>\n<Config/>"), "next: usher import qlikview --config", command.ExitFailed},
+		{filepath.Join(dir, "absent.csv"), "no such file", command.ExitFailed},
+		{filepath.Join(dir, "absent.yaml"), "no such file or directory\nnext: specify a readable file\n", command.ExitPermanent},
+	}
+	for _, tt := range tests {
+		t.Run(filepath.Base(tt.path), func(t *testing.T) {
+			f := newFixture(t)
+			code, out, err := f.Do("validate", tt.path)
+			if code != tt.code || !strings.Contains(out+err, tt.want) {
+				t.Errorf("exit %d, want %q:\n%s%s", code, tt.want, out, err)
+			}
+		})
 	}
 }

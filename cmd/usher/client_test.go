@@ -1,34 +1,18 @@
 package main
 
 import (
-	"flag"
-	"net"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"github.com/urfave/cli/v2"
-
-	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
-
-// socketAt serves the API on a Unix socket.
-func socketAt(t *testing.T, path string, h http.Handler) {
-	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	ln, err := net.Listen("unix", path)
-	if err != nil {
-		t.Skip("no Unix sockets here:", err)
-	}
-	srv := &http.Server{Handler: h}
-	t.Cleanup(func() { _ = srv.Close() })
-	go func() { _ = srv.Serve(ln) }()
-}
 
 func TestTheOwnSocketIsFound(t *testing.T) {
 	for name, args := range map[string][]string{
@@ -38,33 +22,24 @@ func TestTheOwnSocketIsFound(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
-			dir := filepath.Join(f.facts.UserDir, "usher")
+			dir := filepath.Join(f.Facts.UserDir, "usher")
 			if name == "own directory" {
 				dir = t.TempDir()
 				args = append(args, dir)
 			}
-			socketAt(t, filepath.Join(dir, datadir.Socket), api)
-			code, _, err := f.do(args...)
-			if code != exitDone || api.requests() == "" {
+			commandtest.SocketAt(t, filepath.Join(dir, datadir.Socket), api)
+			code, _, err := f.Do(args...)
+			if code != command.ExitDone || api.requests() == "" {
 				t.Errorf("exit %d: %s", code, err)
 			}
 		})
 	}
 }
 
-func TestWithoutASocketItIsTheDefaultPort(t *testing.T) {
-	// The test does not connect, because a real agent may listen on that port.
-	p := &program{env: func(string) (string, bool) { return "", false }, facts: config.Facts{UserDir: t.TempDir()}}
-	got := p.localAddress(cli.NewContext(cli.NewApp(), flag.NewFlagSet("status", flag.ContinueOnError), nil))
-	if want := "http://127.0.0.1:14748"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
 func TestUnreachable(t *testing.T) {
 	f, addr := newFixture(t), refusingAddress(t)
-	code, out, stderr := f.do("status", "--address", "http://"+addr)
-	if code != exitUnreachable || out != "" || !strings.Contains(stderr, addr) || !strings.Contains(stderr, "\nnext: ") {
+	code, out, stderr := f.Do("status", "--address", "http://"+addr)
+	if code != command.ExitUnreachable || out != "" || !strings.Contains(stderr, addr) || !strings.Contains(stderr, "\nnext: ") {
 		t.Errorf("exit %d, %q, %q", code, out, stderr)
 	}
 }
@@ -90,12 +65,12 @@ func TestToken(t *testing.T) {
 		{name: "file", args: []string{"--token-file", file}, want: good},
 		{name: "file beats environment", args: []string{"--token-file", file}, vars: map[string]string{"USHER_TOKEN": "x"}, want: good},
 		{name: "stdin", args: []string{"--token-file", "-"}, stdin: good, want: good},
-		{name: "not a token", vars: map[string]string{"USHER_TOKEN": "hunter2"}, code: exitDenied, says: "API token in USHER_TOKEN: "},
-		{name: "truncated", vars: map[string]string{"USHER_TOKEN": good[:30]}, code: exitDenied, says: "truncated: it has 30 of"},
-		{name: "truncated on the way", args: []string{"--token-file", "-"}, stdin: good[:40], code: exitDenied, says: "API token in standard input: "},
-		{name: "another file", args: []string{"--token-file", "client_test.go"}, code: exitDenied, says: "over 4096 bytes"},
-		{name: "a bad file", args: []string{"--token-file", "testdata/settings.json"}, code: exitDenied, says: "API token in testdata/settings.json: "},
-		{name: "no file", args: []string{"--token-file", file + ".absent"}, code: exitDenied, says: "no such file"},
+		{name: "not a token", vars: map[string]string{"USHER_TOKEN": "hunter2"}, code: command.ExitDenied, says: "API token in USHER_TOKEN: "},
+		{name: "truncated", vars: map[string]string{"USHER_TOKEN": good[:30]}, code: command.ExitDenied, says: "truncated: it has 30 of"},
+		{name: "truncated on the way", args: []string{"--token-file", "-"}, stdin: good[:40], code: command.ExitDenied, says: "API token in standard input: "},
+		{name: "another file", args: []string{"--token-file", "client_test.go"}, code: command.ExitDenied, says: "over 4096 bytes"},
+		{name: "a bad file", args: []string{"--token-file", "testdata/settings.json"}, code: command.ExitDenied, says: "API token in testdata/settings.json: "},
+		{name: "no file", args: []string{"--token-file", file + ".absent"}, code: command.ExitDenied, says: "no such file"},
 		// The admin token in the data directory must not be sent to an address that the user specified.
 		{name: "own token stays here", own: true, want: ""},
 	}
@@ -108,13 +83,13 @@ func TestToken(t *testing.T) {
 				return answer{status: 200, body: statusOK()}
 			}
 			for k, v := range tt.vars {
-				f.vars[k] = v
+				f.Vars[k] = v
 			}
-			f.stdin = strings.NewReader(tt.stdin)
+			f.Stdin = strings.NewReader(tt.stdin)
 			if tt.own {
 				writeOwnToken(t, f, good)
 			}
-			code, _, err := f.do(append([]string{"status", "--output", "json", "--address", api.URL}, tt.args...)...)
+			code, _, err := f.Do(append([]string{"status", "--output", "json", "--address", api.URL}, tt.args...)...)
 			if code != tt.code || got != tt.want {
 				t.Errorf("exit %d, token %q: %s", code, got, err)
 			}
@@ -130,7 +105,7 @@ func TestToken(t *testing.T) {
 
 func writeOwnToken(t *testing.T, f *fixture, token string) {
 	t.Helper()
-	dir := filepath.Join(f.facts.UserDir, "usher")
+	dir := filepath.Join(f.Facts.UserDir, "usher")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -148,8 +123,8 @@ func TestTheOwnTokenIsUsedForTheOwnAgent(t *testing.T) {
 		return answer{status: 200, body: statusOK()}
 	}
 	writeOwnToken(t, f, good)
-	socketAt(t, filepath.Join(f.facts.UserDir, "usher", datadir.Socket), api)
-	if code, _, err := f.do("status", "--output", "json"); code != 0 || got != "Bearer "+good {
+	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), api)
+	if code, _, err := f.Do("status", "--output", "json"); code != 0 || got != "Bearer "+good {
 		t.Errorf("exit %d, %q: %s", code, got, err)
 	}
 }
@@ -162,8 +137,8 @@ func TestTimeout(t *testing.T) {
 		return answer{status: 200, body: statusOK()}
 	}
 	t.Cleanup(func() { close(release) })
-	code, _, err := f.do("status", "--address", api.URL, "--timeout", "20ms")
-	if code != exitUnreachable {
+	code, _, err := f.Do("status", "--address", api.URL, "--timeout", "20ms")
+	if code != command.ExitUnreachable {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }
@@ -172,13 +147,13 @@ func TestInterruptEndsACall(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	release := make(chan struct{})
 	api.answers["GET /v1/status"] = func(*http.Request) answer {
-		f.signal <- os.Interrupt
+		f.Signal <- os.Interrupt
 		<-release
 		return answer{status: 200, body: statusOK()}
 	}
 	t.Cleanup(func() { close(release) })
-	code, _, err := f.do("status", "--address", api.URL)
-	if code != exitFailed || err != "usher: interrupted\n" {
+	code, _, err := f.Do("status", "--address", api.URL)
+	if code != command.ExitFailed || err != "usher: interrupted\n" {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }
@@ -198,14 +173,87 @@ func TestInterruptEndsOnlyTheWait(t *testing.T) {
 		api.fill()
 		release := make(chan struct{})
 		api.answers[tt.at] = func(*http.Request) answer {
-			f.signal <- os.Interrupt
+			f.Signal <- os.Interrupt
 			<-release
 			return answer{status: 200, body: statusOK()}
 		}
 		t.Cleanup(func() { close(release) })
-		code, _, err := f.do(append(tt.line, "--address", api.URL)...)
-		if code != exitFailed || !strings.Contains(err, tt.says) || !strings.Contains(err, tt.next) {
+		code, _, err := f.Do(append(tt.line, "--address", api.URL)...)
+		if code != command.ExitFailed || !strings.Contains(err, tt.says) || !strings.Contains(err, tt.next) {
 			t.Errorf("%s: exit %d: %s", tt.line, code, err)
 		}
+	}
+}
+
+func TestColourOnlyOnATerminal(t *testing.T) {
+	tests := []struct {
+		name     string
+		terminal bool
+		vars     map[string]string
+		want     bool
+	}{
+		{"terminal", true, nil, true},
+		{"pipe", false, nil, false},
+		{"NO_COLOR", true, map[string]string{"NO_COLOR": "1"}, false},
+		{"dumb", true, map[string]string{"TERM": "dumb"}, false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			f, api := newFixture(t), newFakeAPI(t)
+			api.fill()
+			f.Terminal.Out = tt.terminal
+			for k, v := range tt.vars {
+				f.Vars[k] = v
+			}
+			runCommand(t, f, api, "node", "list")
+			if got := strings.Contains(f.Out.String(), "\x1b["); got != tt.want {
+				t.Errorf("coloured %v, want %v", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestConfirm(t *testing.T) {
+	for in, want := range map[string]int{"y\n": command.ExitDone, "yes\n": command.ExitDone, "n\n": command.ExitFailed, "\n": command.ExitFailed, "": command.ExitFailed} {
+		f, api := newFixture(t), newFakeAPI(t)
+		api.fill()
+		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(in), api.URL
+		code, _, err := f.Do("node", "remove", "bi-1")
+		if removed := strings.Contains(api.requests(), http.MethodDelete); code != want || removed != (want == command.ExitDone) {
+			t.Errorf("answer %q: exit %d, removed %v\n%s", in, code, removed, err)
+		}
+	}
+}
+
+// An interrupt ends a question, and the prompt for a secret.
+func TestInterruptEndsTheWaitForStandardInput(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range [][]string{
+		{"recover"}, // interrupted at its confirmation prompt
+		{"status", "--token-file", "-"},
+		{"setting", "import", "-"},
+		{"join", "10.0.0.1", "--join-token-file", "-", "--advertise", "10.0.0.2"},
+		{"snapshot", "inspect", file, "--recovery-key-file", "-"},
+		{"snapshot", "restore", file, "--recovery-key-file", "-"},
+		{"snapshot", "restore", file, "--recovery-key-file", "-", "--over"},
+	} {
+		t.Run(strings.Join(line[:min(2, len(line))], " "), func(t *testing.T) {
+			f := newFixture(t)
+			synctest.Test(t, func(t *testing.T) {
+				in, nobody := io.Pipe()
+				defer nobody.Close()
+				f.Stdin, f.Terminal.In = in, true
+				f.Signal = make(chan os.Signal, 1)
+				f.Signals = f.Signal
+				f.Signal <- os.Interrupt
+				code, _, err := f.Do(line...)
+				if code != command.ExitFailed || !strings.HasSuffix(err, "usher: interrupted\n") {
+					t.Errorf("exit %d: %s", code, err)
+				}
+			})
+		})
 	}
 }

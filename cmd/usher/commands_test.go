@@ -11,14 +11,15 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // runCommand runs a command line against the API and returns its transcript.
 func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 	t.Helper()
-	f.vars["USHER_ADDRESS"] = api.URL
-	code, out, err := f.do(args...)
+	f.Vars["USHER_ADDRESS"] = api.URL
+	code, out, err := f.Do(args...)
 	return strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API")
 }
 
@@ -38,10 +39,10 @@ func TestCommandsGolden(t *testing.T) {
 			asText := runCommand(t, f, api, tt.args...)
 			api.fill() // reset the fake, because some responses are sequences
 			programs := runCommand(t, f, api, append(tt.args, "--output", "json")...)
-			if out := f.out.String(); !json.Valid([]byte(out)) {
+			if out := f.Out.String(); !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, imports, "settings.yaml"))
+			commandtest.Golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, imports, "settings.yaml"))
 		})
 	}
 	// Every command must be tested.
@@ -50,7 +51,7 @@ func TestCommandsGolden(t *testing.T) {
 	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true,
 		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true, "snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"license keygen": true, "license sign": true}
-	for _, c := range f.commands() {
+	for _, c := range f.Commands() {
 		for _, sub := range c.Subcommands {
 			if name := c.Name + " " + sub.Name; !covered[name] && !elsewhere[name] {
 				t.Errorf("usher %s has no golden file", name)
@@ -258,8 +259,8 @@ func TestTheAuthorityIsPrintedAsPEM(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()
 	runCommand(t, f, api, "cluster", "ca")
-	if block, rest := pem.Decode(f.out.Bytes()); block == nil || len(rest) > 0 {
-		t.Errorf("it is not one PEM block:\n%s", f.out.String())
+	if block, rest := pem.Decode(f.Out.Bytes()); block == nil || len(rest) > 0 {
+		t.Errorf("it is not one PEM block:\n%s", f.Out.String())
 	}
 }
 
@@ -276,7 +277,7 @@ func TestErrorsGolden(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
 			tt.fill(api)
-			golden(t, filepath.Join("errors", tt.name+".txt"), runCommand(t, f, api, tt.args...))
+			commandtest.Golden(t, filepath.Join("errors", tt.name+".txt"), runCommand(t, f, api, tt.args...))
 		})
 	}
 }
@@ -443,13 +444,13 @@ func commandErrors() []errorCase {
 			a.on("GET /v1/nodes/"+string(id1), drained(nil))
 		}},
 		{"session-ambiguous", []string{"session", "show", "e8de93a0"}, func(a *fakeAPI) {
-			l := sessions()
+			l := sampleSessions()
 			l.Items = append(l.Items, l.Items[0], l.Items[0]) // one session is listed twice, as it is during a move
 			l.Items[1].ID = sid2
 			a.on("GET /v1/sessions", l)
 		}},
 		{"session-absent", []string{"session", "close", "0123456789abcdef"}, func(a *fakeAPI) {
-			l := sessions()
+			l := sampleSessions()
 			l.Missing = nil
 			a.on("GET /v1/sessions", l)
 		}},
@@ -479,13 +480,13 @@ func TestStaleGolden(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.on("GET /v1/status", stale(statusAlone()))
 			api.on("GET /v1/nodes", stale(nodes()))
-			api.on("GET /v1/sessions", stale(sessions()))
+			api.on("GET /v1/sessions", stale(sampleSessions()))
 			asText := runCommand(t, f, api, args...)
 			if !strings.Contains(asText, "no quorum: 1 of 3 voters reachable; state as of index 812, 42 s old\n") {
 				t.Error("the stale notice is missing")
 			}
 			programs := runCommand(t, f, api, append(args, "--output", "json")...)
-			golden(t, filepath.Join("stale", name+".txt"), asText+"\n"+programs)
+			commandtest.Golden(t, filepath.Join("stale", name+".txt"), asText+"\n"+programs)
 		})
 	}
 }
@@ -496,7 +497,7 @@ func TestStatusWithoutTasks(t *testing.T) {
 	s.Counts.Tasks, s.Counts.TasksPaused, s.Counts.Running, s.Counts.TasksUnknown = 0, 0, 0, true
 	api.on("GET /v1/status", s)
 	api.on("GET /v1/nodes", nodes())
-	if _, out, err := f.do("status", "--address", api.URL); !strings.Contains(out, "tasks     not known until there is a quorum\n") {
+	if _, out, err := f.Do("status", "--address", api.URL); !strings.Contains(out, "tasks     not known until there is a quorum\n") {
 		t.Errorf("%s%s", out, err)
 	}
 }
@@ -506,7 +507,7 @@ func TestRouteOfASessionThatMoved(t *testing.T) {
 	fake.fill()
 	fake.on("GET /v1/route", api.Route{Door: ref(id1, "bi-1"), Session: sid1, Moved: moved(), Verdict: "the session stays"})
 	runCommand(t, f, fake, "route", "explain", "--session", sid1)
-	if out := f.out.String(); !strings.Contains(out, "from shiny on bi-2: node-lost") {
+	if out := f.Out.String(); !strings.Contains(out, "from shiny on bi-2: node-lost") {
 		t.Errorf("it does not say that the session moved:\n%s", out)
 	}
 }

@@ -21,6 +21,8 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
 )
 
 // unpacked returns the files of a bundle.
@@ -85,7 +87,7 @@ func (a rawAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func agentFixture(t *testing.T) (*fixture, rawAPI) {
 	t.Helper()
 	f := newFixture(t)
-	f.host.examiner = &fakeExaminer{}
+	f.host.Examiner = &fakeExaminer{}
 	client := rawAPI{withAgent(t, f, examined(api.VerdictOK, api.VerdictFailed)), map[string]string{
 		"/v1/debug/config": "data_dir: /var/lib/usher\n", "/v1/debug/machine": `{"os":"linux"}`,
 		"/v1/debug/logs": `{"message":"hello"}` + "\n" + `{"component":"access","user":"ada"}` + "\n", "/v1/debug/goroutines": "goroutine 1\n", "/v1/debug/heap": "heap\n",
@@ -103,7 +105,7 @@ func TestDebugBundle(t *testing.T) { synctest.Test(t, testDebugBundle) }
 func testDebugBundle(t *testing.T) {
 	f, _ := agentFixture(t)
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
-	code, out, err := f.do("debug", "--output-file", path, "--seconds", "1")
+	code, out, err := f.Do("debug", "--output-file", path, "--seconds", "1")
 	if code != 0 {
 		t.Fatalf("exit %d: %s", code, err)
 	}
@@ -142,8 +144,8 @@ func testDebugWithoutAPart(t *testing.T) {
 	client.pages["/v1/debug/cpu"] = "no profile"
 	client.on("GET /v1/settings", refused(503, api.CodeNoQuorum, "no quorum", ""))
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
-	code, out, err := f.do("debug", "--output-file", path, "--seconds", "1", "--output", "json")
-	var a debugResult
+	code, out, err := f.Do("debug", "--output-file", path, "--seconds", "1", "--output", "json")
+	var a machine.DebugResult
 	if e := json.Unmarshal([]byte(out), &a); e != nil || code != 0 {
 		t.Fatalf("exit %d: %s%s", code, out, err)
 	}
@@ -167,13 +169,13 @@ func testDebugReplacesNothing(t *testing.T) {
 	if err := os.WriteFile(path, []byte("dear"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, _ := f.do("debug", "--output-file", path, "--seconds", "1"); code != exitFailed || api.requests() != "" {
+	if code, _, _ := f.Do("debug", "--output-file", path, "--seconds", "1"); code != command.ExitFailed || api.requests() != "" {
 		t.Errorf("exit %d", code)
 	}
 	if b, _ := os.ReadFile(path); string(b) != "dear" {
 		t.Errorf("the file holds %q", b)
 	}
-	if code, _, err := f.do("debug", "--output-file", path, "--seconds", "1", "--force"); code != 0 {
+	if code, _, err := f.Do("debug", "--output-file", path, "--seconds", "1", "--force"); code != 0 {
 		t.Errorf("exit %d: %s", code, err)
 	}
 	unpacked(t, path) // also checks the file's mode
@@ -184,8 +186,8 @@ func TestDebugWantsADirectory(t *testing.T) { synctest.Test(t, testDebugWantsADi
 
 func testDebugWantsADirectory(t *testing.T) {
 	f, api := agentFixture(t)
-	code, _, err := f.do("debug", "--output-file", filepath.Join(t.TempDir(), "no", "b.tar.gz"))
-	if code != exitFailed || !strings.Contains(err, "next: create the directory") || api.requests() != "" {
+	code, _, err := f.Do("debug", "--output-file", filepath.Join(t.TempDir(), "no", "b.tar.gz"))
+	if code != command.ExitFailed || !strings.Contains(err, "next: create the directory") || api.requests() != "" {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }
@@ -198,8 +200,8 @@ func testDebugIsRefused(t *testing.T) {
 	delete(client.pages, "/v1/debug/config")
 	client.on("GET /v1/debug/config", refused(403, api.CodeDenied, "this needs the role admin", ""))
 	dir := t.TempDir()
-	code, _, err := f.do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"))
-	if code != exitDenied {
+	code, _, err := f.Do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"))
+	if code != command.ExitDenied {
 		t.Errorf("exit %d: %s", code, err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
@@ -215,15 +217,15 @@ func testDebugInterrupted(t *testing.T) {
 	block := make(chan struct{})
 	api.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/debug/cpu" {
-			f.signal <- os.Interrupt
+			f.Signal <- os.Interrupt
 			<-block
 		}
 		api.ServeHTTP(w, r)
 	})
 	defer close(block)
 	dir := t.TempDir()
-	code, _, err := f.do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"), "--seconds", "1")
-	if code != exitFailed || !strings.Contains(err, "interrupted") {
+	code, _, err := f.Do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"), "--seconds", "1")
+	if code != command.ExitFailed || !strings.Contains(err, "interrupted") {
 		t.Errorf("exit %d: %s", code, err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
@@ -268,10 +270,10 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 	all += " http://ada:" + planted["password"] + "@engine/ " + `"password":"` + planted["password"] + `" `
 	all = strings.ReplaceAll(all, " "+planted["password"]+" ", " ") // a password without any context cannot be recognized
 	test := func(t *testing.T, f *fixture) {
-		f.vars["USHER_DATA_DIR"], f.vars["USHER_ENGINE_SECRET_FILE"], f.vars["USHER_TOKEN"] = dir, secret, token.Reveal()
-		f.vars["USHER_DOOR_CERT"], f.vars["USHER_DOOR_KEY"] = filepath.Join(dir, "door.crt"), doorFile
+		f.Vars["USHER_DATA_DIR"], f.Vars["USHER_ENGINE_SECRET_FILE"], f.Vars["USHER_TOKEN"] = dir, secret, token.Reveal()
+		f.Vars["USHER_DOOR_CERT"], f.Vars["USHER_DOOR_KEY"] = filepath.Join(dir, "door.crt"), doorFile
 		path := filepath.Join(t.TempDir(), "b.tar.gz")
-		code, out, err := f.do("debug", "--output-file", path, "--seconds", "1")
+		code, out, err := f.Do("debug", "--output-file", path, "--seconds", "1")
 		if code != 0 {
 			t.Fatalf("exit %d: %s", code, err)
 		}
@@ -279,7 +281,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		parts["standard output"], parts["standard error"] = out, err
 		found := false
 		for name, text := range parts {
-			if plain, err := decompressed([]byte(text)); err == nil { // a profile
+			if plain, err := machine.Decompressed([]byte(text)); err == nil { // a profile
 				text = string(plain)
 			}
 			found = found || strings.Contains(text, "(secret)")
@@ -314,14 +316,14 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 			k.Reason = all
 			client.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{k}})
 			client.on("GET /v1/audit", api.List[api.Audit]{Items: []api.Audit{{Detail: all, Target: all}}})
-			f.host.examiner = &fakeExaminer{journal: all + "\n"}
+			f.host.Examiner = &fakeExaminer{journal: all + "\n"}
 			test(t, f)
 		})
 	})
 	t.Run("without an agent", func(t *testing.T) {
 		f := newFixture(t)
-		f.vars["USHER_API"] = refusingAddress(t)
-		f.host.examiner = &fakeExaminer{journal: all + "\n", facts: doctor.Facts{
+		f.Vars["USHER_API"] = refusingAddress(t)
+		f.host.Examiner = &fakeExaminer{journal: all + "\n", facts: doctor.Facts{
 			Now: time.Now(), Offline: "no agent answers", Identity: &doctor.Identity{Err: errors.New(all)},
 		}}
 		test(t, f)

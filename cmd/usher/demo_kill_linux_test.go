@@ -16,6 +16,10 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 )
 
 // These tests run the real program and kill it at chosen moments. They need Linux, which lists every process with its environment.
@@ -31,7 +35,7 @@ type killTest struct {
 // newKillTest makes the directory. When the test ends, it kills the processes that are left.
 func newKillTest(t *testing.T) *killTest {
 	t.Helper()
-	k := &killTest{temp: shortTempDir(t)}
+	k := &killTest{temp: commandtest.ShortTempDir(t)}
 	t.Cleanup(func() {
 		for _, pid := range k.processes(t) {
 			_ = kill(pid)
@@ -63,7 +67,7 @@ func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd 
 	}
 	cmd := exec.Command(self, args...)
 	cmd.Env = append(os.Environ(), stubEnv+"="+stub, "STUB_NODES=3", "TMPDIR="+k.temp)
-	ownGroup(cmd)
+	platform.OwnGroup(cmd)
 	return cmd
 }
 
@@ -105,7 +109,7 @@ next:
 // exists reports whether the demo has created a file with that name.
 func (k *killTest) exists(t *testing.T, name string) bool {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join(k.temp, demoPrefix+"*", name))
+	found, err := filepath.Glob(filepath.Join(k.temp, demo.DirPrefix+"*", name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +179,7 @@ func TestDemoKilledEarly(t *testing.T) {
 	}
 }
 
-// An agent whose join address never responds retries forever, so only the orphanGuard can stop it.
+// An agent whose join address never responds retries forever, so only the OrphanGuard can stop it.
 func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real")
@@ -205,7 +209,7 @@ func TestSupervisorWithBrokenOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	var exit *exec.ExitError
-	if err := supervisor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != exitFailed {
+	if err := supervisor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed {
 		t.Errorf("it ended with %v", err)
 	}
 	k.nothingLeft(t)
@@ -237,7 +241,7 @@ func TestDemoSupervisorKilled(t *testing.T) {
 			}
 			err := k.parent.Wait()
 			var exit *exec.ExitError
-			if !both && (!errors.As(err, &exit) || exit.ExitCode() != exitFailed || !strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
+			if !both && (!errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed || !strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
 				t.Errorf("%v: %s", err, k.errs.String())
 			}
 			k.nothingLeft(t)
@@ -285,7 +289,7 @@ func TestDemosStartedTogether(t *testing.T) {
 			case <-stop:
 				return
 			default:
-				removeDeadDemos(k.temp)
+				demo.RemoveDeadDemos(k.temp)
 			}
 		}
 	}()

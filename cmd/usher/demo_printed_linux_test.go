@@ -14,6 +14,9 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 )
 
 // goRunDemo is a demo started the way go run starts one: from an executable in a work directory, by a parent that does not forward
@@ -32,13 +35,13 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	d := &goRunDemo{killTest: newKillTest(t), home: filepath.Join(t.TempDir(), "Ada's $home")}
 	d.executable = filepath.Join(t.TempDir(), "go-build1", "b001", "exe", "usher")
 	self, err := os.Executable()
-	if err := errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), copyProgram(self, d.executable), os.Chmod(d.temp, 0o777)); err != nil {
+	if err := errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), demo.CopyProgram(self, d.executable), os.Chmod(d.temp, 0o777)); err != nil {
 		t.Fatal(err)
 	}
 	d.parent = exec.Command("sh", "-c", `trap : INT; "$0" demo; exit`, d.executable)
 	d.parent.Env = d.env(stub, "TMPDIR=.")
 	d.parent.Dir, d.parent.Stderr = d.temp, &d.errs
-	ownGroup(d.parent)
+	platform.OwnGroup(d.parent)
 	out, err := d.parent.StdoutPipe()
 	if err := errors.Join(err, d.parent.Start()); err != nil {
 		t.Fatal(err)
@@ -112,7 +115,7 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 		})
 	}
 
-	putFile(t, filepath.Join(path, "usher"), "#!/bin/sh\necho an older usher; exit 1\n", 0o700)
+	commandtest.PutFile(t, filepath.Join(path, "usher"), "#!/bin/sh\necho an older usher; exit 1\n", 0o700)
 	if out := run("usher version"); strings.Contains(out, "older") {
 		t.Errorf("usher version printed %q", out)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 // page is what a browser shows.
@@ -93,7 +94,7 @@ func TestDemoSignIn(t *testing.T) {
 			t.Errorf("at %s: %s %s", n.Door, p.address, p.text)
 		}
 	}
-	putFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, "documents", "cities.csv"), "city\nOslo\n", 0o600)
+	commandtest.PutFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, "documents", "cities.csv"), "city\nOslo\n", 0o600)
 	await(t, "Ada opens the document that the printed command saves", func() bool {
 		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/cities").text, "Oslo")
 	})

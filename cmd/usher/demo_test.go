@@ -6,11 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"github.com/urfave/cli/v2"
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -20,14 +18,18 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -41,15 +43,15 @@ type demoTest struct {
 }
 
 // startDemo starts a demo and waits until it is ready.
-func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demoReady) {
+func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demo.Ready) {
 	t.Helper()
 	d := newDemoTest(t, nodes)
 	outR, outW := io.Pipe()
 	errR, errW := io.Pipe()
-	d.stdout, d.stderr = outW, errW
+	d.Stdout, d.Stderr = outW, errW
 	d.out, d.errs = bufio.NewReader(outR), bufio.NewReader(errR)
 	go func() {
-		d.ended <- d.run(append([]string{"demo", "--output", "json", "--nodes", fmt.Sprint(nodes)}, args...))
+		d.ended <- d.Run(append([]string{"demo", "--output", "json", "--nodes", fmt.Sprint(nodes)}, args...))
 		_ = errors.Join(outW.Close(), errW.Close())
 	}()
 	quiet := make(chan struct{})
@@ -64,7 +66,7 @@ func startDemo(t *testing.T, nodes int, args ...string) (*demoTest, demoReady) {
 
 func newDemoTest(t *testing.T, nodes int) *demoTest {
 	t.Helper()
-	d := &demoTest{fixture: newFixture(t), temp: shortTempDir(t), ended: make(chan int, 1)}
+	d := &demoTest{fixture: newFixture(t), temp: commandtest.ShortTempDir(t), ended: make(chan int, 1)}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -73,19 +75,8 @@ func newDemoTest(t *testing.T, nodes int) *demoTest {
 	t.Setenv("TMP", d.temp)
 	t.Setenv("STUB_NODES", fmt.Sprint(nodes))
 	t.Setenv(stubEnv, "agent")
-	d.executable, d.host.machine = self, stubMachine{}
+	d.Executable, d.host.Node = self, stubMachine{}
 	return d
-}
-
-// shortTempDir is like t.TempDir without the test's name, because the path of a socket has room for about 100 bytes.
-func shortTempDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return dir
 }
 
 // hangDeadline is a generous timeout for operations that take two seconds on an idle machine.
@@ -101,10 +92,10 @@ func (d *demoTest) untilReady() {
 	}
 }
 
-func readReady(t *testing.T, r *bufio.Reader) demoReady {
+func readReady(t *testing.T, r *bufio.Reader) demo.Ready {
 	t.Helper()
 	line, err := r.ReadString('\n')
-	var ready demoReady
+	var ready demo.Ready
 	if err := errors.Join(err, json.Unmarshal([]byte(line), &ready)); err != nil {
 		t.Fatalf("%q: %v", line, err)
 	}
@@ -147,9 +138,9 @@ func (d *demoTest) nothingLeft(t *testing.T) {
 
 func (d *demoTest) stop(t *testing.T, s os.Signal) {
 	t.Helper()
-	d.signal <- s
+	d.Signal <- s
 	go func() { _, _ = io.Copy(io.Discard, d.errs) }()
-	if code := <-d.ended; code != exitDone {
+	if code := <-d.ended; code != command.ExitDone {
 		t.Errorf("exit %d", code)
 	}
 	d.nothingLeft(t)
@@ -182,18 +173,18 @@ func TestDemoReadyAndStopped(t *testing.T) {
 func TestDemoEnv(t *testing.T) {
 	d, ready := startDemo(t, 1)
 	other := newFixture(t)
-	other.executable = d.executable
+	other.Executable = d.Executable
 	t.Setenv("PATH", "")
-	code, out, err := other.do("demo", "env")
+	code, out, err := other.Do("demo", "env")
 	want := "export USHER_ADDRESS=" + ready.Nodes[0].API + "\nexport USHER_TOKEN=usht_stub\n" +
-		"export PATH=" + shellQuote(filepath.Dir(ready.Program)) + ":\"$PATH\"\n"
+		"export PATH=" + output.ShellQuote(filepath.Dir(ready.Program)) + ":\"$PATH\"\n"
 	if code != 0 || out != want {
 		t.Errorf("exit %d: %q, want %q\n%s", code, out, want, err)
 	}
-	if code, _, err := other.do("demo", "env", "--port-base", "1"); code != exitFailed || !strings.Contains(err, "port base 1") {
+	if code, _, err := other.Do("demo", "env", "--port-base", "1"); code != command.ExitFailed || !strings.Contains(err, "port base 1") {
 		t.Errorf("another base: exit %d: %s", code, err)
 	}
-	dirs, _ := filepath.Glob(filepath.Join(d.temp, demoPrefix+"*"))
+	dirs, _ := filepath.Glob(filepath.Join(d.temp, demo.DirPrefix+"*"))
 	if len(dirs) != 1 {
 		t.Fatal(dirs)
 	}
@@ -201,7 +192,7 @@ func TestDemoEnv(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	d.stop(t, os.Interrupt)
-	if code, _, err := other.do("demo", "env"); code != exitFailed || !strings.Contains(err, "next: start one with usher demo") {
+	if code, _, err := other.Do("demo", "env"); code != command.ExitFailed || !strings.Contains(err, "next: start one with usher demo") {
 		t.Errorf("after its end: exit %d: %s", code, err)
 	}
 }
@@ -228,9 +219,9 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 		t.Errorf("told %q", message)
 	}
 	args := []string{"agent", "--config", filepath.Join(victim.DataDir, "usher.yaml"), "--demo", filepath.Dir(victim.DataDir)}
-	want := shellQuote(ready.Program)
+	want := output.ShellQuote(ready.Program)
 	for _, a := range args {
-		want += " " + shellQuote(a)
+		want += " " + output.ShellQuote(a)
 	}
 	if victim.Start != want {
 		t.Errorf("the restart command is %q, want %q", victim.Start, want)
@@ -253,44 +244,16 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	if err := again.Wait(); err != nil {
 		t.Errorf("started again: %v", err)
 	}
-	if code, _, err := newFixture(t).do(args...); code != exitPermanent || !strings.Contains(err, "is no longer running") {
+	if code, _, err := newFixture(t).Do(args...); code != command.ExitPermanent || !strings.Contains(err, "is no longer running") {
 		t.Errorf("started after the end: exit %d: %s", code, err)
-	}
-}
-
-func TestDemoNodeWaitsForItsKilledPredecessor(t *testing.T) {
-	locked := fmt.Errorf("open: %w", &pki.LockedError{})
-	for name, c := range map[string]struct {
-		dir     string
-		err     error
-		lasts   time.Duration
-		succeed bool
-	}{
-		"the killed agent is still ending": {"demo", locked, time.Second, true},
-		"the agent was not killed":         {"demo", locked, time.Minute, false},
-		"another error":                    {"demo", os.ErrPermission, time.Second, false},
-		"no demo":                          {"", locked, time.Second, false},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			until := time.Now().Add(c.lasts)
-			_, err := openWhenUnlocked(t.Context(), c.dir != "", func() (runningAgent, error) {
-				if time.Now().Before(until) {
-					return nil, c.err
-				}
-				return newFakeRun(), nil
-			})
-			if c.succeed && err != nil || !c.succeed && !errors.Is(err, c.err) {
-				t.Errorf("%s: %v", name, err)
-			}
-		})
 	}
 }
 
 func TestDemoThatCannotStart(t *testing.T) {
 	d := newDemoTest(t, 3)
 	t.Setenv(stubEnv, "broken")
-	code, out, err := d.do("demo", "--output", "json")
-	if code != exitFailed || out != "" || !strings.Contains(err, "node-1 exited during startup (exit status 3)") || !strings.Contains(err, "broken on purpose") {
+	code, out, err := d.Do("demo", "--output", "json")
+	if code != command.ExitFailed || out != "" || !strings.Contains(err, "node-1 exited during startup (exit status 3)") || !strings.Contains(err, "broken on purpose") {
 		t.Errorf("exit %d: %s%s", code, out, err)
 	}
 	d.nothingLeft(t)
@@ -299,8 +262,8 @@ func TestDemoThatCannotStart(t *testing.T) {
 func TestDemoInterruptedWhileItStarts(t *testing.T) {
 	d := newDemoTest(t, 3)
 	t.Setenv("STUB_NODES", "0") // the cluster never becomes ready
-	d.signal <- syscall.SIGTERM
-	if code, _, err := d.do("demo"); code != exitFailed || !strings.Contains(err, "interrupted") {
+	d.Signal <- syscall.SIGTERM
+	if code, _, err := d.Do("demo"); code != command.ExitFailed || !strings.Contains(err, "interrupted") {
 		t.Errorf("exit %d: %s", code, err)
 	}
 	d.nothingLeft(t)
@@ -308,169 +271,11 @@ func TestDemoInterruptedWhileItStarts(t *testing.T) {
 
 func TestDemoWithoutDocuments(t *testing.T) {
 	d := newDemoTest(t, 1)
-	code, _, err := d.do("demo", "--documents", t.TempDir())
-	if code != exitUsage || !strings.Contains(err, "there is no CSV file") {
+	code, _, err := d.Do("demo", "--documents", t.TempDir())
+	if code != command.ExitUsage || !strings.Contains(err, "there is no CSV file") {
 		t.Errorf("exit %d: %s", code, err)
 	}
 	d.nothingLeft(t)
-}
-
-// envFixture returns a program that can run usher demo env.
-func envFixture(t *testing.T) *baseFixture {
-	f := newBaseFixture(t)
-	f.tree = func() []*cli.Command { return []*cli.Command{f.demoCommand(nil)} }
-	return f
-}
-
-func TestDemoPorts(t *testing.T) {
-	base, claim, err := claimPorts(3, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer claim.Close()
-	// The first block is reserved, although no agent listens on its ports yet.
-	next, other, err := claimPorts(3, 0)
-	if err != nil || next == base {
-		t.Fatalf("two have the block at %d: %v", next, err)
-	}
-	_ = other.Close()
-	if _, _, err := claimPorts(3, base); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", base+portClaim)) {
-		t.Errorf("a block that is taken: %v", err)
-	}
-	// Any other demo on this machine may take the block that was just released. None uses the upper part of
-	// the block that this test still holds.
-	next = base + 5*portsPerNode
-	ln, err := net.Listen("tcp", loopbackAddr(next+portsPerNode+portCluster))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	if _, _, err := claimPorts(3, next); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", next+portsPerNode+portCluster)) {
-		t.Errorf("a busy port: %v", err)
-	}
-	again, other, err := claimPorts(1, next)
-	if err != nil || again != next {
-		t.Fatalf("what was refused is still held: %v", err)
-	}
-	_ = other.Close()
-}
-
-func TestRemoveDeadDemos(t *testing.T) {
-	temp := shortTempDir(t)
-	make := func(name, file string) string {
-		dir := filepath.Join(temp, name)
-		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, file), []byte("{}"), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		return dir
-	}
-	dead, alive := make(demoPrefix+"1", stateName), make(demoPrefix+"2", stateName)
-	stranger, other := make(demoPrefix+"3", "thesis.txt"), make("something", stateName)
-	l, err := openOrphanGuard(alive)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.release(time.Second)
-	removeDeadDemos(temp)
-	for dir, want := range map[string]bool{dead: false, alive: true, stranger: true, other: true} {
-		if _, err := os.Stat(dir); (err == nil) != want {
-			t.Errorf("%s is there: %v, want %v", filepath.Base(dir), err == nil, want)
-		}
-	}
-}
-
-// The newest demo that is ready is used; one that is starting only if there is no other.
-func TestNewestDemo(t *testing.T) {
-	temp := shortTempDir(t)
-	put := func(name string, base int, age time.Duration, ready, lives bool) {
-		t.Helper()
-		d := &demo{p: newBaseFixture(t).program, dir: filepath.Join(temp, demoPrefix+name), base: base, began: ago(age)}
-		if err := os.Mkdir(d.dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if lives {
-			l, err := openOrphanGuard(d.dir)
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { l.release(time.Second) })
-		}
-		var r *demoReady
-		if ready {
-			r = &demoReady{Token: name, Nodes: []readyNode{{Name: "node-1"}}}
-		}
-		if err := d.writeState(r); err != nil {
-			t.Fatal(err)
-		}
-	}
-	put("old", 1, time.Hour, true, true)
-	put("new", 2, time.Minute, true, true)
-	put("starts", 3, time.Second, false, true)
-	put("dead", 4, time.Millisecond, true, false)
-	for base, want := range map[int]string{0: "new", 1: "old", 2: "new"} {
-		if s, found := newestDemo(demoDirs(temp), base); found == 0 || !s.ready() || s.Ready.Token != want {
-			t.Errorf("at %d: %+v, want %s", base, s, want)
-		}
-	}
-	if s, found := newestDemo(demoDirs(temp), 3); found == 0 || s.ready() {
-		t.Errorf("one that starts: %+v, %v", s, found)
-	}
-	if s, found := newestDemo(demoDirs(temp), 4); found != 0 {
-		t.Errorf("one that is dead: %+v", s)
-	}
-	t.Setenv("TMPDIR", temp)
-	t.Setenv("TMP", temp)
-	code, _, err := envFixture(t).do("demo", "env", "--port-base", "3")
-	if want := fmt.Sprintf("usher: the demo with port base 3 (process %d) is still starting\nnext: ", os.Getpid()); code != exitFailed || !strings.HasPrefix(err, want) {
-		t.Errorf("exit %d: %s", code, err)
-	}
-}
-
-func TestDemoPrints(t *testing.T) {
-	for _, c := range []struct {
-		golden, dir, program string
-		signIn, windows      bool
-	}{
-		{golden: "demo.txt", dir: "/tmp/usher-demo-1", program: "/home/ada/.cache/usher-demo-1/usher"},
-		{golden: "demo-sign-in.txt", dir: "/tmp/Ada's files/usher-demo-1", program: "/tmp/Ada's files/usher-demo-1/bin/usher", signIn: true},
-		{golden: "demo-windows.txt", dir: "C:/Ada's files/usher-demo-1", program: "C:/Ada's files/usher-demo-1/bin/usher.exe", windows: true},
-	} {
-		d := &demo{p: newBaseFixture(t).program, dir: c.dir, program: c.program, base: demoBase, task: "sales", began: ago(4200 * time.Millisecond)}
-		d.p.facts.Windows = c.windows
-		d.addNodes(2)
-		ready := &demoReady{Cluster: "demo", Token: "t", Console: "http://127.0.0.1:18081/console/link/abc"}
-		for i, n := range d.nodes {
-			ready.Nodes = append(ready.Nodes, readyNode{
-				Name: n.name, PID: 100 + i, Door: loopbackURL(n.door), API: loopbackURL(n.api), Engine: "http://127.0.0.1:4000",
-				Start: d.startCommand(n),
-			})
-		}
-		if c.signIn {
-			ready.SignIn = d.usersURL()
-		}
-		o := &printer{}
-		d.print(o, demoState{Ready: ready})
-		golden(t, c.golden, o.String())
-	}
-}
-
-// The demo's identity provider signs in anyone, so it must listen only on loopback.
-func TestDemoProviderIsForThisMachineAlone(t *testing.T) {
-	for address, good := range map[string]bool{"127.0.0.1:80": true, "[::1]:80": true, "0.0.0.0:80": false, "[::]:80": false, "192.0.2.1:80": false} {
-		_, err := newDemoProvider(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)), "secret", "")
-		if (err == nil) != good {
-			t.Errorf("at %s: %v", address, err)
-		}
-	}
-}
-
-func TestVotersOf(t *testing.T) {
-	want := []int{1, 2, 3, 3, 5, 5, 5, 5, 5}
-	for n, w := range want {
-		if got := votersOf(n + 1); got != w {
-			t.Errorf("votersOf(%d) = %d, want %d", n+1, got, w)
-		}
-	}
 }
 
 func kill(pid int) error {
@@ -492,37 +297,37 @@ func TestMain(m *testing.M) {
 		main()
 	case "patient": // run the real program with a long election timeout, for a busy machine
 		signals := make(chan os.Signal, 4)
-		signal.Notify(signals, stopSignals()...)
+		signal.Notify(signals, platform.StopSignals()...)
 		p := systemHost(signals)
-		p.machine = patientMachine{}
-		os.Exit(p.run(os.Args[1:]))
+		p.Node = patientMachine{}
+		os.Exit(p.Run(os.Args[1:]))
 	case "broken":
 		if len(os.Args) > 1 && os.Args[1] == "agent" {
 			fmt.Fprintln(os.Stderr, "the stub is broken on purpose")
 			os.Exit(3)
 		}
 	}
-	os.Exit(stubProgram().run(os.Args[1:]))
+	os.Exit(stubProgram().Run(os.Args[1:]))
 }
 
 // stubProgram returns the real program, with a stub agent that only serves the admin API.
-func stubProgram() *host {
+func stubProgram() *machine.Host {
 	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, stopSignals()...)
+	signal.Notify(signals, platform.StopSignals()...)
 	p := systemHost(signals)
-	p.machine = stubMachine{}
+	p.Node = stubMachine{}
 	return p
 }
 
 // patientMachine runs agents with a long election timeout, so that a second without CPU time does not trigger an election.
-type patientMachine struct{ systemMachine }
+type patientMachine struct{ machine.SystemNode }
 
-func (m patientMachine) Open(cfg config.Config, o agent.Options) (runningAgent, error) {
+func (m patientMachine) Open(cfg config.Config, o agent.Options) (machine.RunningAgent, error) {
 	cfg.Cluster.ElectionTimeout = 5 * time.Second
-	return m.systemMachine.Open(cfg, o)
+	return m.SystemNode.Open(cfg, o)
 }
 
-type stubMachine struct{ systemMachine }
+type stubMachine struct{ machine.SystemNode }
 
 func (stubMachine) HasIdentity(string) (bool, error) { return true, nil }
 
@@ -530,17 +335,17 @@ func (stubMachine) Init(context.Context, config.Config, string, func() time.Time
 	return setup.InitResult{ClusterName: "demo", AdminToken: "usht_stub", JoinToken: "ushj_stub"}, nil
 }
 
-func (stubMachine) Open(cfg config.Config, _ agent.Options) (runningAgent, error) {
+func (stubMachine) Open(cfg config.Config, _ agent.Options) (machine.RunningAgent, error) {
 	ln, err := net.Listen("tcp", cfg.API.Listen)
 	if err != nil {
 		return nil, err
 	}
-	return &stubAgent{cfg: cfg, ln: ln, fakeRun: newFakeRun()}, nil
+	return &stubAgent{cfg: cfg, ln: ln, Agent: commandtest.NewAgent()}, nil
 }
 
 // stubAgent answers the demo's requests until the process ends.
 type stubAgent struct {
-	*fakeRun
+	*commandtest.Agent
 	cfg config.Config
 	ln  net.Listener
 }
@@ -590,7 +395,7 @@ const stubChanges = "changes.json"
 // uploadedToStubs returns the paths of the files that the demo uploaded to the stub agents.
 func uploadedToStubs(t *testing.T, temp string) (paths []string) {
 	t.Helper()
-	files, _ := filepath.Glob(filepath.Join(temp, demoPrefix+"*", "*", stubChanges)) // the pattern is valid
+	files, _ := filepath.Glob(filepath.Join(temp, demo.DirPrefix+"*", "*", stubChanges)) // the pattern is valid
 	for _, f := range files {
 		var all api.FileChanges
 		b, err := os.ReadFile(f)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -16,6 +15,9 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
 )
 
 // fakeExaminer returns fixed diagnostic results.
@@ -38,7 +40,7 @@ func (e *fakeExaminer) Journal(context.Context) ([]byte, error) { return []byte(
 
 // examined returns a doctor response with the given verdicts.
 func examined(verdicts ...api.Verdict) api.Doctor {
-	d := api.Doctor{Node: ref(id1, "bi-1"), At: testNow()}
+	d := api.Doctor{Node: ref(id1, "bi-1"), At: commandtest.Now()}
 	names := []string{"identity", "disk space", "reach bi-2", "clock"}
 	for i, v := range verdicts {
 		l := api.Line{Check: names[i], Verdict: v, Seen: "as it is\x1b[2J"} // the escape sequence must not reach the terminal
@@ -51,14 +53,14 @@ func examined(verdicts ...api.Verdict) api.Doctor {
 }
 
 // withAgent gives a fixture a local agent. Call it inside a synctest bubble: the clock stands still there while the
-// server waits on its real socket, so the short responseTimeout cannot expire on a busy machine.
+// server waits on its real socket, so the short ResponseTimeout cannot expire on a busy machine.
 func withAgent(t *testing.T, f *fixture, answer any) *fakeAPI {
 	t.Helper()
 	client := newFakeAPI(t)
 	client.fill()
 	client.on("GET /v1/health", api.Health{Status: api.HealthOK})
 	client.on("POST /v1/doctor", answer)
-	f.vars["USHER_API"] = strings.TrimPrefix(client.URL, "http://")
+	f.Vars["USHER_API"] = strings.TrimPrefix(client.URL, "http://")
 	return client
 }
 
@@ -73,28 +75,28 @@ func TestDoctorGolden(t *testing.T) {
 	}{
 		{name: "well", answer: examined(api.VerdictOK, api.VerdictOK), unit: unit},
 		{name: "warnings", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped)},
-		{name: "failed", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictFailed, api.VerdictFailed), code: exitFailed},
-		{name: "denied", answer: refused(403, api.CodeDenied, "this needs the role operator", ""), code: exitDenied},
-		{name: "too-old", answer: refused(404, api.CodeNotFound, "there is nothing at /v1/doctor", ""), code: exitFailed},
-		{name: "bad-configuration", answer: examined(api.VerdictOK), code: exitFailed, change: func(f *fixture) { f.vars["USHER_LOG_LEVEL"] = "loud" }},
+		{name: "failed", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictFailed, api.VerdictFailed), code: command.ExitFailed},
+		{name: "denied", answer: refused(403, api.CodeDenied, "this needs the role operator", ""), code: command.ExitDenied},
+		{name: "too-old", answer: refused(404, api.CodeNotFound, "there is nothing at /v1/doctor", ""), code: command.ExitFailed},
+		{name: "bad-configuration", answer: examined(api.VerdictOK), code: command.ExitFailed, change: func(f *fixture) { f.Vars["USHER_LOG_LEVEL"] = "loud" }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFixture(t)
-				f.host.examiner = &fakeExaminer{unit: tt.unit}
+				f.host.Examiner = &fakeExaminer{unit: tt.unit}
 				api := withAgent(t, f, tt.answer)
 				if tt.change != nil {
 					tt.change(f)
 				}
 				var b strings.Builder
 				for _, args := range [][]string{{"doctor"}, {"doctor", "--output", "json"}} {
-					code, out, err := f.do(args...)
+					code, out, err := f.Do(args...)
 					if code != tt.code {
 						t.Errorf("exit %d, want %d", code, tt.code)
 					}
 					b.WriteString(strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API") + "\n")
 				}
-				golden(t, filepath.Join("doctor", tt.name+".txt"), b.String())
+				commandtest.Golden(t, filepath.Join("doctor", tt.name+".txt"), b.String())
 			})
 		})
 	}
@@ -106,26 +108,26 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 	e := &fakeExaminer{
 		unit: &doctor.Unit{Load: "loaded", Active: "failed", Result: "exit-code", File: "enabled", Limit: 1024},
 		facts: doctor.Facts{
-			Now: testNow(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/var/lib/usher", Mode: os.ModeDir | 0o700, Holder: 4711},
-			Identity: &doctor.Identity{ID: id1, Ends: testNow().Add(-time.Hour), CAEnds: testNow().Add(10_000 * time.Hour)},
+			Now: commandtest.Now(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/var/lib/usher", Mode: os.ModeDir | 0o700, Holder: 4711},
+			Identity: &doctor.Identity{ID: id1, Ends: commandtest.Now().Add(-time.Hour), CAEnds: commandtest.Now().Add(10_000 * time.Hour)},
 			Peers:    []doctor.Peer{{Name: "bi-2", Addrs: []string{"10.0.0.2:14747"}, Err: errors.New("connection refused")}},
 		},
 	}
-	f.host.examiner = e
+	f.host.Examiner = e
 	file, addr := filepath.Join(t.TempDir(), "usher.yaml"), refusingAddress(t)
 	if err := os.WriteFile(file, []byte("data_dir: /var/lib/usher\napi:\n  listen: "+addr+"\nengines: [none]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f.defaultConfig = file
-	code, out, err := f.do("doctor")
+	f.DefaultConfig = file
+	code, out, err := f.Do("doctor")
 	stable := strings.NewReplacer(file, "/etc/usher/usher.yaml", addr, "127.0.0.1:1")
-	golden(t, filepath.Join("doctor", "alone.txt"), stable.Replace(transcript([]string{"doctor"}, code, out, err, "")))
-	if e.lastRead.DataDir != "/var/lib/usher" || code != exitFailed {
+	commandtest.Golden(t, filepath.Join("doctor", "alone.txt"), stable.Replace(transcript([]string{"doctor"}, code, out, err, "")))
+	if e.lastRead.DataDir != "/var/lib/usher" || code != command.ExitFailed {
 		t.Errorf("looked at %s, exit %d", e.lastRead.DataDir, code)
 	}
-	code, out, _ = f.do("doctor", "--output", "json")
-	var a doctorResult
-	if e := json.Unmarshal([]byte(out), &a); e != nil || code != exitFailed || a.Node != nil || a.Failed != len(failedOf(a.Checks)) || a.Failed < 3 {
+	code, out, _ = f.Do("doctor", "--output", "json")
+	var a machine.DoctorResult
+	if e := json.Unmarshal([]byte(out), &a); e != nil || code != command.ExitFailed || a.Node != nil || a.Failed != len(failedOf(a.Checks)) || a.Failed < 3 {
 		t.Errorf("exit %d, %+v (%v)", code, a, e)
 	}
 }
@@ -144,13 +146,13 @@ func TestDoctorOfAnotherMachine(t *testing.T) { synctest.Test(t, testDoctorOfAno
 
 func testDoctorOfAnotherMachine(t *testing.T) {
 	f := newFixture(t)
-	f.host.examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded", Active: "failed"}}
+	f.host.Examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded", Active: "failed"}}
 	api := withAgent(t, f, examined(api.VerdictOK))
-	code, out, err := f.do("doctor", "--address", api.URL)
+	code, out, err := f.Do("doctor", "--address", api.URL)
 	if code != 0 || strings.Contains(out, "configuration") || strings.Contains(out, "service") {
 		t.Errorf("exit %d: %s%s", code, out, err)
 	}
-	if code, _, err := f.do("doctor", "--address", "http://"+refusingAddress(t)); code != exitUnreachable {
+	if code, _, err := f.Do("doctor", "--address", "http://"+refusingAddress(t)); code != command.ExitUnreachable {
 		t.Errorf("exit %d: %s", code, err)
 	}
 }
@@ -163,30 +165,10 @@ func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	}
 	defer ln.Close()
 	f := newFixture(t)
-	f.host.examiner = &fakeExaminer{facts: doctor.Facts{Now: testNow(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
-	f.vars["USHER_API"] = ln.Addr().String()
-	code, out, _ := f.do("doctor")
-	if code != exitFailed || !strings.Contains(out, "process 77 holds the data directory, and nobody answers at http://"+ln.Addr().String()) {
+	f.host.Examiner = &fakeExaminer{facts: doctor.Facts{Now: commandtest.Now(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
+	f.Vars["USHER_API"] = ln.Addr().String()
+	code, out, _ := f.Do("doctor")
+	if code != command.ExitFailed || !strings.Contains(out, "process 77 holds the data directory, and nobody answers at http://"+ln.Addr().String()) {
 		t.Errorf("exit %d: %s", code, out)
 	}
-}
-
-// An agent that never responds must leave the doctor time for its own checks.
-func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		client, err := api.NewClient(api.ClientConfig{Address: "unix:/sock", Dial: func(context.Context, string, string) (net.Conn, error) {
-			ours, theirs := net.Pipe()
-			go func() { _, _ = io.Copy(io.Discard, theirs) }()
-			return ours, nil
-		}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer client.Close()
-		began := time.Now()
-		answers, err := probeAgent(t.Context(), client)
-		if took := time.Since(began); answers || err != nil || took > doctorTimeout/2 {
-			t.Errorf("after %v: %t, %v", took, answers, err)
-		}
-	})
 }

@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +21,8 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -133,7 +134,7 @@ func (l *fakeLibrary) put(ch api.FileChange) {
 		l.past = append(l.past, was)
 	}
 	if delete(l.files, ch.Path); !ch.Delete {
-		l.files[ch.Path] = api.File{Row: api.Row{Etag: fmt.Sprint(l.revision)}, Library: "documents", Path: ch.Path, Revision: l.revision, Content: ch.Content, Size: int64(len(l.bytes[ch.Content])), Executable: ch.Executable, Changed: ago(time.Hour)}
+		l.files[ch.Path] = api.File{Row: api.Row{Etag: fmt.Sprint(l.revision)}, Library: "documents", Path: ch.Path, Revision: l.revision, Content: ch.Content, Size: int64(len(l.bytes[ch.Content])), Executable: ch.Executable, Changed: commandtest.Ago(time.Hour)}
 	}
 }
 
@@ -146,8 +147,8 @@ func (l *fakeLibrary) texts() map[string]string {
 }
 
 func (l *fakeLibrary) run(f *fixture, args ...string) (code int, out, err string) {
-	f.vars["USHER_ADDRESS"] = l.URL
-	return f.do(args...)
+	f.Vars["USHER_ADDRESS"] = l.URL
+	return f.Do(args...)
 }
 
 func writeFiles(t *testing.T, dir string, files map[string]string) string {
@@ -228,7 +229,7 @@ func TestPutLeavesNothingHalfDone(t *testing.T) {
 			writeFiles(t, dir, map[string]string{"a.csv": "longer"})
 		}, "changed while it was read"},
 		{"interrupted", dir, func(ctx context.Context, f *fixture) {
-			f.signal <- os.Interrupt
+			f.Signal <- os.Interrupt
 			<-ctx.Done()
 		}, "interrupted"},
 	}
@@ -238,7 +239,7 @@ func TestPutLeavesNothingHalfDone(t *testing.T) {
 			var once sync.Once
 			l.receiving = func(ctx context.Context, _ string) { once.Do(func() { tt.meets(ctx, f) }) }
 			code, out, err := l.run(f, "file", "put", tt.puts, "documents")
-			if code != exitFailed || !strings.Contains(err, tt.says) || len(l.changes) != 0 {
+			if code != command.ExitFailed || !strings.Contains(err, tt.says) || len(l.changes) != 0 {
 				t.Errorf("exit %d, %d publications: %s%s", code, len(l.changes), out, err)
 			}
 		})
@@ -257,7 +258,7 @@ func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
 	}
 	put := []string{"file", "put", dir, "documents", "--delete", "--yes"}
 	code, out, err := l.run(f, put...)
-	if diff := cmp.Diff(map[string]string{"a.csv": "a", "b.csv": "b"}, l.texts()); code != exitIncomplete || diff != "" {
+	if diff := cmp.Diff(map[string]string{"a.csv": "a", "b.csv": "b"}, l.texts()); code != command.ExitIncomplete || diff != "" {
 		t.Errorf("exit %d (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
 	for _, part := range []string{filepath.Join(dir, "a.csv") + ": changed while it was read", "ignores them: 1 file matching *.pgo", "1 file skipped"} {
@@ -274,28 +275,6 @@ func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
 	}
 }
 
-func TestBusyNow(t *testing.T) {
-	in := func(err error) error { return unreadable(&fs.PathError{Op: "open", Path: "a.qvw", Err: err}) }
-	for _, tt := range []struct {
-		err  error
-		busy bool
-	}{
-		{in(syscall.EBUSY), true},
-		{in(syscall.ETXTBSY), true},
-		{in(fs.ErrNotExist), true},
-		{in(fs.ErrPermission), true},
-		{in(syscall.EIO), false},
-		{fmt.Errorf("%w: %w", api.ErrUnreachable, fs.ErrNotExist), false}, // the missing file is the agent's socket
-	} {
-		if why := (uploadPlan{dir: "share"}).skipReason(tt.err); (why != "") != tt.busy {
-			t.Errorf("%v: %q", tt.err, why)
-		}
-		if why := (uploadPlan{}).skipReason(tt.err); why != "" {
-			t.Errorf("a single file, %v: %q", tt.err, why)
-		}
-	}
-}
-
 func TestPutInParts(t *testing.T) {
 	have := map[string]string{}
 	for i := range fsm.MaxPublished {
@@ -304,7 +283,7 @@ func TestPutInParts(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "a"})
 	f, l := newFixture(t), newFakeLibrary(t, have)
 	put := []string{"file", "put", dir, "documents", "--delete", "--yes"}
-	if code, _, err := l.run(f, put...); code != exitFailed || !strings.Contains(err, "--in-parts") || l.uploads > 0 {
+	if code, _, err := l.run(f, put...); code != command.ExitFailed || !strings.Contains(err, "--in-parts") || l.uploads > 0 {
 		t.Errorf("exit %d, %d uploads: %s", code, l.uploads, err)
 	}
 	code, out, err := l.run(f, append(put, "--in-parts")...)
@@ -313,45 +292,12 @@ func TestPutInParts(t *testing.T) {
 	}
 }
 
-// sized is an fs.FileInfo that provides only a size.
-type sized struct {
-	fs.FileInfo
-	size int64
-}
-
-func (s sized) Size() int64 { return s.size }
-
-func TestPartsOf(t *testing.T) {
-	for _, tt := range []struct {
-		gib  []int64
-		want []int
-	}{
-		{nil, []int{0}},
-		{[]int64{1, 2, 5}, []int{3}},
-		{[]int64{1, 2, 6, 8, 1}, []int{2, 1, 1, 1}},
-		{[]int64{100, 1}, []int{1, 1}},
-		{make([]int64, fsm.MaxPublished+1), []int{fsm.MaxPublished, 1}},
-	} {
-		var files []*localFile
-		for _, n := range tt.gib {
-			files = append(files, &localFile{info: sized{size: n << 30}})
-		}
-		var got []int
-		for _, part := range batchesOf(files) {
-			got = append(got, len(part))
-		}
-		if diff := cmp.Diff(tt.want, got); diff != "" {
-			t.Errorf("%d files (-want +got):\n%s", len(files), diff)
-		}
-	}
-}
-
 // An unmounted share looks as if everything were deleted.
 func TestPutOfNothingDeletesNothing(t *testing.T) {
 	have := map[string]string{"a.csv": "a"}
 	l := newFakeLibrary(t, have)
 	code, _, err := l.run(newFixture(t), "file", "put", t.TempDir(), "documents", "--delete", "--yes")
-	if code != exitFailed || !strings.Contains(err, "is it mounted?") || !cmp.Equal(have, l.texts()) {
+	if code != command.ExitFailed || !strings.Contains(err, "is it mounted?") || !cmp.Equal(have, l.texts()) {
 		t.Errorf("exit %d, left %v: %s", code, l.texts(), err)
 	}
 }
@@ -360,10 +306,10 @@ func TestGetDirectory(t *testing.T) {
 	have := map[string]string{"a.csv": "new", "same.csv": "same", "2030/jan.csv": "1,2"}
 	l := newFakeLibrary(t, have)
 	f := newFixture(t)
-	f.umask = 0o027
+	f.Umask = 0o027
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "mine", "same.csv": "same", "other": "x"})
 	before := readFiles(t, dir)
-	if code, _, err := l.run(f, "file", "get", "documents", dir); code != exitFailed || !strings.Contains(err, "add --force") || !cmp.Equal(before, readFiles(t, dir)) {
+	if code, _, err := l.run(f, "file", "get", "documents", dir); code != command.ExitFailed || !strings.Contains(err, "add --force") || !cmp.Equal(before, readFiles(t, dir)) {
 		t.Errorf("exit %d: %s%v", code, err, readFiles(t, dir))
 	}
 	code, out, err := l.run(f, "file", "get", "documents", dir, "--force")
@@ -373,7 +319,7 @@ func TestGetDirectory(t *testing.T) {
 		t.Errorf("exit %d (-want +got):\n%s\n%s%s", code, diff, out, err)
 	}
 	info, statErr := os.Stat(filepath.Join(dir, "2030", "jan.csv"))
-	if statErr != nil || !info.ModTime().Equal(ago(time.Hour)) || os.PathSeparator == '/' && info.Mode() != 0o640 {
+	if statErr != nil || !info.ModTime().Equal(commandtest.Ago(time.Hour)) || os.PathSeparator == '/' && info.Mode() != 0o640 {
 		t.Errorf("%v, %v, %v", info.ModTime(), info.Mode(), statErr)
 	}
 }
@@ -411,7 +357,7 @@ func TestGetLeavesNothingHalfDone(t *testing.T) {
 			l, dir := newFakeLibrary(t, map[string]string{"jan.csv": "1,2"}), t.TempDir()
 			l.sends = sends
 			code, _, err := l.run(newFixture(t), "file", "get", "documents/jan.csv", dir)
-			if left := readFiles(t, dir); code != exitFailed || len(left) > 0 || !strings.Contains(err, "jan.csv") {
+			if left := readFiles(t, dir); code != command.ExitFailed || len(left) > 0 || !strings.Contains(err, "jan.csv") {
 				t.Errorf("exit %d, left %v: %s", code, left, err)
 			}
 		})
@@ -439,7 +385,7 @@ func TestNamesThatALibraryCannotHave(t *testing.T) {
   DIR/X and DIR/x would be the same file on Windows
 next: rename or move these files, then try again; nothing was changed
 `
-	if diff := cmp.Diff(want, strings.ReplaceAll(err, dir, "DIR")); code != exitFailed || diff != "" || l.uploads > 0 {
+	if diff := cmp.Diff(want, strings.ReplaceAll(err, dir, "DIR")); code != command.ExitFailed || diff != "" || l.uploads > 0 {
 		t.Errorf("exit %d, %d uploads (-want +got):\n%s", code, l.uploads, diff)
 	}
 }
@@ -448,70 +394,7 @@ func TestQuotaIsCheckedFirst(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, nil)
 	l.spec.Quota, l.spec.Bytes = 10, 8
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a": "xxx"})
-	if code, _, err := l.run(f, "file", "put", filepath.Join(dir, "a"), "documents/"); code != exitFailed || !strings.Contains(err, "its quota is 10 B") || l.uploads > 0 {
+	if code, _, err := l.run(f, "file", "put", filepath.Join(dir, "a"), "documents/"); code != command.ExitFailed || !strings.Contains(err, "its quota is 10 B") || l.uploads > 0 {
 		t.Errorf("exit %d, %d uploads: %s", code, l.uploads, err)
-	}
-}
-
-func TestParsePlace(t *testing.T) {
-	tests := map[string]location{
-		"documents":            {library: "documents"},
-		"documents/":           {library: "documents", into: true},
-		"documents/a/b.csv":    {library: "documents", path: "a/b.csv"},
-		"documents/a/":         {library: "documents", path: "a", into: true},
-		"documents/u\u0308ber": {library: "documents", path: "über"},
-	}
-	for text, want := range tests {
-		if got, err := parseLocation(text); err != nil || got != want {
-			t.Errorf("%s: %+v, %v", text, got, err)
-		}
-	}
-	for _, text := range []string{"", "/a", "documents//a", "documents/../a", "documents/.usher/x"} {
-		if got, err := parseLocation(text); err == nil {
-			t.Errorf("%q: %+v", text, got)
-		}
-	}
-}
-
-func TestParseSize(t *testing.T) {
-	tests := map[string]int64{"0": 0, "512": 512, "20MB": 20_000_000, "20MiB": 20 << 20, "1.5g": 3 << 29, "3 TiB": 3 << 40, "7B": 7, "": -1, "x": -1, "-1": -1, "1XB": -1, "NaN": -1, "99999999TiB": -1}
-	for text, want := range tests {
-		if got, err := parseSize(text); got != max(want, 0) || (err != nil) != (want < 0) {
-			t.Errorf("%q: %d, %v, want %d", text, got, err, want)
-		}
-	}
-}
-
-func TestMeter(t *testing.T) {
-	f, now := newBaseFixture(t), testNow()
-	f.now = func() time.Time { return now }
-	m := f.newMeter("sent", 3, 100<<20)
-	for _, step := range []time.Duration{900 * time.Millisecond, 600 * time.Millisecond, time.Second, 10 * time.Second} {
-		now = now.Add(step)
-		m.add(0, 10<<20)
-	}
-	m.done()
-	want := "sent 20.0 MiB of 100.0 MiB, 0 of 3 files, 13.3 MiB/s, 6s left\nsent 40.0 MiB of 100.0 MiB, 0 of 3 files, 3.2 MiB/s, 18s left\n"
-	if got := f.err.String(); got != want {
-		t.Errorf("got:\n%swant:\n%s", got, want)
-	}
-}
-
-// TestSpelledThere checks that a file with a decomposed Unicode name, as macOS writes it, is replaced rather than duplicated.
-func TestSpelledThere(t *testing.T) {
-	dir := t.TempDir()
-	old := filepath.Join(dir, "Ma\u0308rz", "u\u0308ber.qvw")
-	if err := os.MkdirAll(filepath.Dir(old), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(old, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for rel, want := range map[string]string{
-		"März/über.qvw": old, "März/neu.qvw": filepath.Join(dir, "Ma\u0308rz", "neu.qvw"), "März 2/ö": filepath.Join(dir, "März 2", "ö"),
-	} {
-		if got := pathOnDisk(dir, filepath.FromSlash(rel)); got != want {
-			t.Errorf("%s: %q, want %q", rel, got, want)
-		}
 	}
 }

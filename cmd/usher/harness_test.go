@@ -1,96 +1,40 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
-
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *update {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(got), 0o644)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", path, diff)
-	}
-}
-
-func testNow() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
-
-// baseFixture is a program with a fake environment and no commands.
-type baseFixture struct {
-	*program
-	out, err bytes.Buffer
-	vars     map[string]string
-	signal   chan os.Signal
-}
-
 // fixture is the whole program with a fake environment and a fake local node.
 type fixture struct {
-	*baseFixture
-	host    *host
+	*commandtest.Fixture
+	host    *machine.Host
 	machine *fakeMachine
 }
 
 func newFixture(t testing.TB) *fixture {
-	f := &fixture{baseFixture: newBaseFixture(t), machine: &fakeMachine{}}
-	f.host = &host{program: f.program, machine: f.machine}
+	f := &fixture{Fixture: commandtest.NewFixture(t), machine: &fakeMachine{}}
+	f.host = &machine.Host{Program: f.Program, Node: f.machine}
 	addCommands(f.host)
 	return f
-}
-
-// newBaseFixture returns a fixture whose directories are removed when the test ends.
-func newBaseFixture(t testing.TB) *baseFixture {
-	t.Helper()
-	f := &baseFixture{vars: map[string]string{}, signal: make(chan os.Signal, 4)}
-	f.program = &program{
-		stdin: strings.NewReader(""), stdout: &f.out, stderr: &f.err,
-		env:   func(k string) (string, bool) { v, ok := f.vars[k]; return v, ok },
-		facts: config.Facts{UserDir: t.TempDir(), Hostname: "bi-1"},
-		now:   testNow, signals: f.signal, executable: "/usr/bin/usher",
-		build: build{Version: "v0.1.0", Commit: "abc", Go: "go1.26", Platform: "test/test"}, poll: time.Millisecond, configDir: t.TempDir(),
-	}
-	return f
-}
-
-// do runs one command line and returns its output.
-func (f *baseFixture) do(args ...string) (code int, out, err string) {
-	f.out.Reset()
-	f.err.Reset()
-	code = f.run(args)
-	return code, f.out.String(), f.err.String()
 }
 
 // transcript formats a run for a golden file.
@@ -218,7 +162,7 @@ type fakeMachine struct {
 	err     error // returned by every call
 	joined  []setup.JoinOptions
 	cfg     config.Config
-	runs    *fakeRun
+	runs    *commandtest.Agent
 	held    int // the number of purges that fail because an agent is still running
 	joining func(context.Context) error
 	purged  string
@@ -248,7 +192,7 @@ func (m *fakeMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinO
 	return pki.JoinAnswer{ClusterID: "c", ClusterName: "prod", NodeName: cfg.Node.Name, Contacts: []string{"10.0.0.1:14747"}}, m.err
 }
 
-func (m *fakeMachine) Open(cfg config.Config, _ agent.Options) (runningAgent, error) {
+func (m *fakeMachine) Open(cfg config.Config, _ agent.Options) (machine.RunningAgent, error) {
 	m.cfg = cfg
 	if m.err != nil {
 		return nil, m.err
@@ -283,35 +227,6 @@ func (m *fakeMachine) Purge(dir string) error {
 	return nil
 }
 
-// fakeRun is an agent that runs until it is stopped, or hangs.
-type fakeRun struct {
-	started  chan struct{}
-	ready    chan struct{}
-	stopping chan struct{}
-	hang     bool
-	release  chan struct{} // ends a hang
-	err      error
-}
-
-func newFakeRun() *fakeRun {
-	return &fakeRun{started: make(chan struct{}), ready: make(chan struct{}), stopping: make(chan struct{})}
-}
-
-func (r *fakeRun) Run(ctx context.Context) error {
-	close(r.started)
-	<-ctx.Done()
-	if r.hang {
-		<-r.release
-	}
-	return r.err
-}
-func (r *fakeRun) Ready() <-chan struct{}    { return r.ready }
-func (r *fakeRun) Stopping() <-chan struct{} { return r.stopping }
-func (r *fakeRun) ID() peer.ID               { return "aaaaaaaaaaaaaaaa" }
-func (r *fakeRun) Addrs() agent.Addrs {
-	return agent.Addrs{Cluster: "10.0.0.1:14747", Advertise: "10.0.0.1:14747", Door: "10.0.0.1:8080", API: "127.0.0.1:14748"}
-}
-
 const (
 	id1 = peer.ID("aaaaaaaaaaaaaaaa")
 	id2 = peer.ID("bbbbbbbbbbbbbbbb")
@@ -323,14 +238,12 @@ const (
 
 func ref(id peer.ID, name string) api.Ref { return api.Ref{ID: id, Name: name} }
 
-func ago(d time.Duration) time.Time { return testNow().Add(-d) }
-
 func node1() api.Node {
 	half := 500
 	return api.Node{
 		ID: id1, Name: "bi-1", Class: peer.ClassServer, ClusterAddr: "10.0.0.1:14747", Door: "10.0.0.1:8080", Version: "v0.1.0",
-		Boot: 3, Joined: ago(50 * time.Hour), State: peer.StateActive, Weight: 100, Tags: []string{"big", "reload"},
-		Status: peer.StatusAlive, Since: ago(3 * time.Minute), Central: true, Voter: true, Self: true,
+		Boot: 3, Joined: commandtest.Ago(50 * time.Hour), State: peer.StateActive, Weight: 100, Tags: []string{"big", "reload"},
+		Status: peer.StatusAlive, Since: commandtest.Ago(3 * time.Minute), Central: true, Voter: true, Self: true,
 		Load: api.NodeLoad{ReportAge: api.Duration(time.Second), CPUPermille: 123, MemFreeBytes: 3 << 30, MemTotalBytes: 8 << 30, Sessions: 7},
 		Engines: []api.Engine{
 			{ID: peer.MakeEngineID(id1, "shiny"), Name: "shiny", Health: peer.Healthy, Sessions: 7, InFlight: 1, LoadPermille: &half, Documents: []string{"sales", "people"},
@@ -360,7 +273,7 @@ func nodes() api.List[api.Node] {
 
 func statusOK() api.Status {
 	return api.Status{
-		Cluster: api.ClusterRef{ID: "7f3c", Name: "prod"}, Node: ref(id1, "bi-1"), Version: "v0.1.0", Started: ago(26 * time.Hour),
+		Cluster: api.ClusterRef{ID: "7f3c", Name: "prod"}, Node: ref(id1, "bi-1"), Version: "v0.1.0", Started: commandtest.Ago(26 * time.Hour),
 		Quorum: true, Central: &api.Ref{ID: id1, Name: "bi-1"}, Index: 812, Servers: api.Servers{Voters: 3, Reachable: 2},
 		Counts: api.Counts{Nodes: 3, NodesAlive: 2, Engines: 2, EnginesHealthy: 1, Sessions: 7, Tasks: 4, TasksPaused: 1, Running: 2},
 		Door:   "10.0.0.1:8080", API: "127.0.0.1:14748", NewUsers: &api.NewUsers{Admitted: true, Refused: []api.Refusal{}}, Warnings: []string{"clock of bi-2 is 3 s off"},
@@ -373,11 +286,11 @@ func statusAlone() api.Status {
 	return s
 }
 
-func sessions() api.List[api.Session] {
+func sampleSessions() api.List[api.Session] {
 	return api.List[api.Session]{
 		Items: []api.Session{{
 			ID: sid1, Engine: peer.MakeEngineID(id1, "shiny"), Node: ref(id1, "bi-1"), User: "ada", Client: "192.0.2.7", Documents: []string{"sales"},
-			Created: ago(90 * time.Minute), LastSeen: ago(4 * time.Second), Requests: 17, InFlight: 1, WebSockets: 2,
+			Created: commandtest.Ago(90 * time.Minute), LastSeen: commandtest.Ago(4 * time.Second), Requests: 17, InFlight: 1, WebSockets: 2,
 			Moved: moved(),
 		}},
 		Missing: []api.Ref{ref(id2, "bi-2")},
@@ -385,7 +298,7 @@ func sessions() api.List[api.Session] {
 }
 
 func moved() *api.Move {
-	return &api.Move{From: peer.MakeEngineID(id2, "shiny"), Node: ref(id2, "bi-2"), Reason: "node-lost", At: ago(30 * time.Minute)}
+	return &api.Move{From: peer.MakeEngineID(id2, "shiny"), Node: ref(id2, "bi-2"), Reason: "node-lost", At: commandtest.Ago(30 * time.Minute)}
 }
 
 func settings() api.List[api.Setting] {
@@ -399,20 +312,20 @@ func task1() api.Task {
 	return api.Task{
 		Name:     "nightly",
 		TaskSpec: api.TaskSpec{Document: "sales", Cron: "30 2 * * *", Zone: "Europe/Berlin", Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
-		By:       "token:abc", Next: []time.Time{testNow().Add(5 * time.Hour)}, Last: occurrence("succeeded"),
+		By:       "token:abc", Next: []time.Time{commandtest.Now().Add(5 * time.Hour)}, Last: occurrence("succeeded"),
 	}
 }
 
 func occurrence(state string) *api.Occurrence {
 	o := api.Occurrence{
-		ID: "nightly@2030-01-02T02:30:00Z", Task: "nightly", Due: ago(34 * time.Minute), State: state, Attempt: 1, Fence: 9,
+		ID: "nightly@2030-01-02T02:30:00Z", Task: "nightly", Due: commandtest.Ago(34 * time.Minute), State: state, Attempt: 1, Fence: 9,
 		Node: &api.Ref{ID: id1, Name: "bi-1"}, Engine: "shiny",
 	}
 	switch state {
 	case "succeeded":
-		o.Ended, o.Rows, o.Took = ago(33*time.Minute), 20000, api.Duration(1500*time.Millisecond)
+		o.Ended, o.Rows, o.Took = commandtest.Ago(33*time.Minute), 20000, api.Duration(1500*time.Millisecond)
 	case "failed":
-		o.Ended, o.Error = ago(33*time.Minute), "line 7: too many fields"
+		o.Ended, o.Error = commandtest.Ago(33*time.Minute), "line 7: too many fields"
 	}
 	return &o
 }
@@ -420,8 +333,8 @@ func occurrence(state string) *api.Occurrence {
 // retried returns a run that was retried after its first node was lost.
 func retried() api.Occurrence {
 	o := *occurrence("succeeded")
-	o.Asked, o.Claimed, o.Started, o.Renewed, o.Attempt, o.Fence = o.Due, ago(33*time.Minute), ago(33*time.Minute), ago(33*time.Minute), 2, 17
-	o.History = []api.Attempt{{Number: 1, Node: id2, Fence: 9, Started: o.Due, Ended: ago(33 * time.Minute), State: "lost", Error: "node did not renew its lease for 45s"}}
+	o.Asked, o.Claimed, o.Started, o.Renewed, o.Attempt, o.Fence = o.Due, commandtest.Ago(33*time.Minute), commandtest.Ago(33*time.Minute), commandtest.Ago(33*time.Minute), 2, 17
+	o.History = []api.Attempt{{Number: 1, Node: id2, Fence: 9, Started: o.Due, Ended: commandtest.Ago(33 * time.Minute), State: "lost", Error: "node did not renew its lease for 45s"}}
 	return o
 }
 
@@ -429,12 +342,12 @@ func retried() api.Occurrence {
 func rotating(phase string, waits ...api.Ref) api.Authority {
 	old, next := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
 	a := api.Authority{
-		Phase: phase, Since: ago(time.Minute), Waits: waits, Roots: []api.Root{{Fingerprint: next, Signs: true, From: ago(time.Minute), Until: ago(-20 * 365 * 24 * time.Hour)}},
-		Members: []api.Certificate{{Node: ref(id1, "bi-1"), Issuer: next, From: ago(time.Minute), Until: ago(-30 * 24 * time.Hour)}},
+		Phase: phase, Since: commandtest.Ago(time.Minute), Waits: waits, Roots: []api.Root{{Fingerprint: next, Signs: true, From: commandtest.Ago(time.Minute), Until: commandtest.Ago(-20 * 365 * 24 * time.Hour)}},
+		Members: []api.Certificate{{Node: ref(id1, "bi-1"), Issuer: next, From: commandtest.Ago(time.Minute), Until: commandtest.Ago(-30 * 24 * time.Hour)}},
 	}
 	if len(waits) > 0 {
-		a.Roots = append(a.Roots, api.Root{Fingerprint: old, From: ago(time.Hour), Until: ago(-time.Hour)})
-		a.Members = append(a.Members, api.Certificate{Node: waits[0], Issuer: old, From: ago(time.Hour), Until: ago(-24 * time.Hour)})
+		a.Roots = append(a.Roots, api.Root{Fingerprint: old, From: commandtest.Ago(time.Hour), Until: commandtest.Ago(-time.Hour)})
+		a.Members = append(a.Members, api.Certificate{Node: waits[0], Issuer: old, From: commandtest.Ago(time.Hour), Until: commandtest.Ago(-24 * time.Hour)})
 	}
 	return a
 }
@@ -467,13 +380,13 @@ func (a *fakeAPI) fill() {
 	a.on("POST /v1/central/move", api.Central{Node: &api.Ref{ID: id3, Name: "bi-3"}, Term: 6, Quorum: true})
 	a.on("POST /v1/cluster/rename", api.Cluster{ID: "7f3c", Name: "new"})
 	a.on("GET /v1/cluster", api.Cluster{ID: "7f3c", Name: "new", Fingerprints: []string{"ab12"}, Authorities: []string{"-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"}})
-	a.on("GET /v1/sessions", sessions())
-	a.on("GET /v1/sessions/"+sid1, sessions().Items[0])
+	a.on("GET /v1/sessions", sampleSessions())
+	a.on("GET /v1/sessions/"+sid1, sampleSessions().Items[0])
 	a.on("POST /v1/sessions/"+sid1+"/move", api.MovedSession{ID: sid1, From: peer.MakeEngineID(id1, "shiny"), To: peer.MakeEngineID(id3, "shiny"), Node: ref(id3, "bi-3"), WebSockets: 2, Requests: 1})
 	a.on("DELETE /v1/sessions/"+sid1, struct{}{})
 	a.on("GET /v1/engines", api.List[api.Engine]{Items: node1().Engines})
 	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}}}})
-	a.on("GET /v1/documents/sales", api.Document{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}, Sessions: sessions().Items})
+	a.on("GET /v1/documents/sales", api.Document{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}, Sessions: sampleSessions().Items})
 	a.fillNode()
 	a.fillSettings()
 	a.fillAudit()
@@ -484,24 +397,24 @@ func (a *fakeAPI) fill() {
 
 // fillNode sets the responses to requests about another node.
 func (a *fakeAPI) fillNode() {
-	day := api.Figures{From: ago(4 * time.Hour), Step: api.Duration(30 * time.Minute), Sessions: []int{0, 7, -1, 412}, Users: []int{0, 6, -1, 398}, Requests: []int{0, 80, -1, 8123}, Failures: []int{0, 0, -1, 3},
+	day := api.Figures{From: commandtest.Ago(4 * time.Hour), Step: api.Duration(30 * time.Minute), Sessions: []int{0, 7, -1, 412}, Users: []int{0, 6, -1, 398}, Requests: []int{0, 80, -1, 8123}, Failures: []int{0, 0, -1, 3},
 		AnswerP50: []int{0, 12, -1, 20}, AnswerP95: []int{0, 40, -1, 84}, CPU: []int{20, 100, -1, 380}, Memory: []int{300, 300, -1, 610}, Running: []int{0, 1, -1, 0}, Failed: []int{0, 0, -1, 1}, Nodes: []int{3, 3, -1, 2}}
-	day.Absences = []api.Absence{{Node: api.Ref{ID: "bbbbbbbbbbbbbbbb", Name: "bi-1"}, From: ago(3 * time.Hour), Until: ago(3*time.Hour - 40*time.Second)}}
+	day.Absences = []api.Absence{{Node: api.Ref{ID: "bbbbbbbbbbbbbbbb", Name: "bi-1"}, From: commandtest.Ago(3 * time.Hour), Until: commandtest.Ago(3*time.Hour - 40*time.Second)}}
 	a.on("GET /v1/figures", day)
 	a.on("GET /v1/nodes/bi-1/log", api.NodeLog{Node: ref(id1, "bi-1"), Before: 7, Lines: []api.LogLine{
-		{At: ago(time.Hour), Level: "warn", Message: "engine refused a probe", Fields: map[string]string{"engine": "shiny", "error": "connection refused\x1b[2J"}},
+		{At: commandtest.Ago(time.Hour), Level: "warn", Message: "engine refused a probe", Fields: map[string]string{"engine": "shiny", "error": "connection refused\x1b[2J"}},
 	}})
-	a.on("POST /v1/nodes/bi-1/doctor", api.Doctor{Node: ref(id1, "bi-1"), At: ago(0), Checks: []api.Line{{Check: "clock", Verdict: api.VerdictOK, Seen: "3ms off"}}})
+	a.on("POST /v1/nodes/bi-1/doctor", api.Doctor{Node: ref(id1, "bi-1"), At: commandtest.Ago(0), Checks: []api.Line{{Check: "clock", Verdict: api.VerdictOK, Seen: "3ms off"}}})
 	a.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{
-		Items:   []api.SavedSnapshot{{Node: ref(id1, "bi-1"), Name: "aaaaaaaa-20300102T030405Z.usher-snapshot", At: ago(time.Hour), Size: 123_456}},
+		Items:   []api.SavedSnapshot{{Node: ref(id1, "bi-1"), Name: "aaaaaaaa-20300102T030405Z.usher-snapshot", At: commandtest.Ago(time.Hour), Size: 123_456}},
 		Missing: []api.Ref{ref(id2, "bi-2")},
 	})
 	a.on("GET /v1/audit/access", api.List[api.Access]{Items: []api.Access{
-		{At: ago(time.Minute), Kind: api.AccessRefused, User: "ben", Document: "=finance", Application: "default", Client: "10.9.0.2", Reason: "not_granted", Node: ref(id1, "bi-1")},
-		{At: ago(time.Hour), Kind: api.AccessOpened, User: "ada", Document: "sales", Application: "default", Client: "10.9.0.1", Session: "0102030405060708", Node: ref(id2, "bi-2")},
+		{At: commandtest.Ago(time.Minute), Kind: api.AccessRefused, User: "ben", Document: "=finance", Application: "default", Client: "10.9.0.2", Reason: "not_granted", Node: ref(id1, "bi-1")},
+		{At: commandtest.Ago(time.Hour), Kind: api.AccessOpened, User: "ada", Document: "sales", Application: "default", Client: "10.9.0.1", Session: "0102030405060708", Node: ref(id2, "bi-2")},
 	}})
 	a.on("GET /v1/turned-away", api.List[api.TurnedAway]{Items: []api.TurnedAway{
-		{User: "ada", Document: "sales", Reason: "No license seat is free for this session.", Count: 3, First: ago(2 * time.Hour), Last: ago(time.Minute), Node: ref(id1, "bi-1")},
+		{User: "ada", Document: "sales", Reason: "No license seat is free for this session.", Count: 3, First: commandtest.Ago(2 * time.Hour), Last: commandtest.Ago(time.Minute), Node: ref(id1, "bi-1")},
 	}})
 	a.on("GET /v1/seats/days", api.List[api.SeatDay]{Items: []api.SeatDay{{Day: "2030-01-02", Kind: "named", Taken: 2}, {Day: "2030-01-01", Kind: "document", Taken: 1}}})
 	engine := node1().Engines[0]
@@ -531,8 +444,8 @@ func (a *fakeAPI) fillSettings() {
 	a.on("GET /v1/settings/export", api.Settings{Settings: map[string]string{"door.show_node": "true", "log.level": "debug"}})
 	a.on("POST /v1/settings/import", api.Settings{Settings: map[string]string{"log.level": "debug"}})
 	audit := api.List[api.Audit]{Items: []api.Audit{
-		{Revision: 9, At: ago(time.Hour), Actor: "token:abc", Via: ref(id1, "bi-1"), Action: "setting.set", Target: "log.level", Detail: "debug", Result: api.AuditDone},
-		{Revision: 8, At: ago(2 * time.Hour), Actor: "local:root", Via: ref(id3, ""), Action: "setting.set", Target: "log.level", Detail: "loud", Result: api.AuditRefused, Code: "invalid"},
+		{Revision: 9, At: commandtest.Ago(time.Hour), Actor: "token:abc", Via: ref(id1, "bi-1"), Action: "setting.set", Target: "log.level", Detail: "debug", Result: api.AuditDone},
+		{Revision: 8, At: commandtest.Ago(2 * time.Hour), Actor: "local:root", Via: ref(id3, ""), Action: "setting.set", Target: "log.level", Detail: "loud", Result: api.AuditRefused, Code: "invalid"},
 	}}
 	a.on("GET /v1/settings-history", audit)
 	a.on("GET /v1/settings/log.level/history", audit)
@@ -540,11 +453,11 @@ func (a *fakeAPI) fillSettings() {
 
 func auditRows() []api.Audit {
 	return []api.Audit{
-		{Revision: 9, At: ago(time.Hour), Actor: "token:abc", From: "192.0.2.7", Via: ref(id1, "bi-1"), Action: "node.set", Target: string(id2), Name: "bi-2", Result: api.AuditDone,
+		{Revision: 9, At: commandtest.Ago(time.Hour), Actor: "token:abc", From: "192.0.2.7", Via: ref(id1, "bi-1"), Action: "node.set", Target: string(id2), Name: "bi-2", Result: api.AuditDone,
 			Changes: []api.AuditChange{{Field: "weight", Before: "100", After: "50"}, {Field: "tags", After: "a,b"}, {Field: "public_name", Before: "x"}}},
-		{Revision: 8, At: ago(2 * time.Hour), Actor: "token:abc", From: "192.0.2.7", Via: ref(id1, "bi-1"), Action: "setting.set", Target: "log.level", Detail: "error", Result: api.AuditDone,
+		{Revision: 8, At: commandtest.Ago(2 * time.Hour), Actor: "token:abc", From: "192.0.2.7", Via: ref(id1, "bi-1"), Action: "setting.set", Target: "log.level", Detail: "error", Result: api.AuditDone,
 			Changes: []api.AuditChange{{Before: "warn", After: "error"}}},
-		{Revision: 7, At: ago(3 * time.Hour), Actor: "local:root", Via: ref(id3, ""), Action: "task.run", Target: "nightly", Detail: "by hand", Result: api.AuditRefused, Code: "state"},
+		{Revision: 7, At: commandtest.Ago(3 * time.Hour), Actor: "local:root", Via: ref(id3, ""), Action: "task.run", Target: "nightly", Detail: "by hand", Result: api.AuditRefused, Code: "state"},
 	}
 }
 
@@ -563,7 +476,7 @@ func (a *fakeAPI) fillAudit() {
 func rule1() api.Rule {
 	return api.Rule{
 		Name: "app", Action: api.RuleOpens, Resource: "App_*", Condition: "node.is_central == false &&\n  'fast' in node.tags", Priority: 100, Comment: "reloads come first",
-		By: "token:abc", At: ago(time.Hour),
+		By: "token:abc", At: commandtest.Ago(time.Hour),
 	}
 }
 
@@ -574,18 +487,18 @@ func batchRule() api.Rule {
 func (a *fakeAPI) fillRules() {
 	failed := api.Warning{
 		ID: "task_failed/nightly", Code: api.WarnTaskFailed, Severity: api.SeverityWarning, Object: api.WarningObject{Kind: "task", Name: "nightly"},
-		Text: "the last run of task nightly failed", Next: "usher task history nightly", Since: ago(3 * time.Hour), Event: true,
+		Text: "the last run of task nightly failed", Next: "usher task history nightly", Since: commandtest.Ago(3 * time.Hour), Event: true,
 	}
 	seen := failed
-	seen.Acknowledged = &api.Acknowledgement{By: "token:ada", At: ago(2 * time.Hour), Note: "known"}
+	seen.Acknowledged = &api.Acknowledgement{By: "token:ada", At: commandtest.Ago(2 * time.Hour), Note: "known"}
 	silent := failed
-	silent.Silenced = &api.Silence{By: "token:ada", At: ago(0), Until: ago(-48 * time.Hour), Reason: "we move"}
+	silent.Silenced = &api.Silence{By: "token:ada", At: commandtest.Ago(0), Until: commandtest.Ago(-48 * time.Hour), Reason: "we move"}
 	a.on("GET /v1/warnings", api.List[api.Warning]{Items: []api.Warning{
 		{ID: "no_quorum", Code: api.WarnNoQuorum, Severity: api.SeverityCritical, Object: api.WarningObject{Kind: "cluster"}, Text: "no quorum: 1 of 3 servers reachable"}, failed, seen, silent,
 	}})
 	a.on("POST /v1/warnings/acknowledge", seen)
 	a.on("POST /v1/warnings/silence", silent)
-	a.on("POST /v1/warnings/test", api.AlarmTest{Node: ref(id1, "bi-1"), Until: ago(-10 * time.Minute), MetricsRead: &api.TokenUse{At: ago(time.Minute), From: "192.0.2.9"}})
+	a.on("POST /v1/warnings/test", api.AlarmTest{Node: ref(id1, "bi-1"), Until: commandtest.Ago(-10 * time.Minute), MetricsRead: &api.TokenUse{At: commandtest.Ago(time.Minute), From: "192.0.2.9"}})
 	a.on("GET /v1/rules", api.List[api.Rule]{Items: []api.Rule{rule1(), {Name: "finance", Action: api.RuleOpens, Resource: "Finance*", Condition: "'finance' in node.tags", Priority: 10}, batchRule()}})
 	a.on("GET /v1/rules/app", rule1())
 	a.on("PUT /v1/rules/app", rule1())
@@ -612,12 +525,12 @@ func (a *fakeAPI) fillTasks() {
 	past := task1()
 	past.Usual = api.Duration(24 * time.Minute)
 	for i, state := range []string{"succeeded", "failed", "succeeded"} {
-		past.Runs = append(past.Runs, api.PastRun{ID: "nightly@" + ago(time.Duration(3-i)*24*time.Hour).Format(time.RFC3339), State: state, Ended: ago(time.Duration(3-i) * 24 * time.Hour), Took: api.Duration(time.Duration(20+i) * time.Minute)})
+		past.Runs = append(past.Runs, api.PastRun{ID: "nightly@" + commandtest.Ago(time.Duration(3-i)*24*time.Hour).Format(time.RFC3339), State: state, Ended: commandtest.Ago(time.Duration(3-i) * 24 * time.Hour), Took: api.Duration(time.Duration(20+i) * time.Minute)})
 	}
 	a.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{past, {Name: "quick", TaskSpec: api.TaskSpec{Document: "people", Every: api.Duration(30 * time.Second)}},
 		{Name: "report", TaskSpec: api.TaskSpec{HTTP: &api.HTTPCall{Method: "GET", URL: "https://example.com/"}, Triggers: []string{"all-of nightly quick within 2h"}}, After: []string{"nightly", "quick"}},
 		{Name: "tell", TaskSpec: api.TaskSpec{Program: "tell", Triggers: []string{"after report any", "cron x"}}, After: []string{"report"}, Error: "cron \"x\": a field is missing"}}})
-	secret := api.Secret{Name: "hook", At: ago(time.Hour), Tasks: []string{"report"}}
+	secret := api.Secret{Name: "hook", At: commandtest.Ago(time.Hour), Tasks: []string{"report"}}
 	a.on("PUT /v1/secrets/hook", secret)
 	a.on("GET /v1/secrets", api.List[api.Secret]{Items: []api.Secret{secret}})
 	a.on("DELETE /v1/secrets/hook", struct{}{})
@@ -627,7 +540,7 @@ func (a *fakeAPI) fillTasks() {
 		api.Output{Attempt: 1, Node: ref(id1, "bi-1"), Text: "20000 rows\n", From: 40, Next: 51, Done: true})
 	shown := task1()
 	shown.Runs, shown.Usual = past.Runs, past.Usual
-	shown.Chain = []api.Link{{Task: "load", Step: -1, State: "succeeded", At: ago(50 * time.Minute)}, {Task: "report", Step: 1, Paused: true}, {Task: "tell", Step: 2, HeldBy: []string{"report"}, State: "failed", At: ago(time.Hour), Error: "exit code 1"}}
+	shown.Chain = []api.Link{{Task: "load", Step: -1, State: "succeeded", At: commandtest.Ago(50 * time.Minute)}, {Task: "report", Step: 1, Paused: true}, {Task: "tell", Step: 2, HeldBy: []string{"report"}, State: "failed", At: commandtest.Ago(time.Hour), Error: "exit code 1"}}
 	a.on("GET /v1/tasks/nightly", shown)
 	a.on("PUT /v1/tasks/nightly", task1())
 	a.on("PUT /v1/tasks/weekly", task1())
@@ -645,24 +558,24 @@ func (a *fakeAPI) fillTasks() {
 
 func library1() api.Library {
 	return api.Library{
-		Row: api.Row{Etag: "7"}, Name: "documents", Copies: 2, Least: 1, Quota: 10 << 30, Tags: []string{"big"}, Ignore: []string{"*.tmp"}, Files: 2, Bytes: 3 << 30, Latest: 800, By: "local:root", At: ago(50 * time.Hour),
+		Row: api.Row{Etag: "7"}, Name: "documents", Copies: 2, Least: 1, Quota: 10 << 30, Tags: []string{"big"}, Ignore: []string{"*.tmp"}, Files: 2, Bytes: 3 << 30, Latest: 800, By: "local:root", At: commandtest.Ago(50 * time.Hour),
 		Carriers: []api.Carrier{
-			{Node: ref(id1, "bi-1"), Folder: "/srv/usher/documents", Complete: true, At: ago(30 * time.Second)},
-			{Node: ref(id2, "bi-2"), Folder: "/srv/usher/documents", Missing: 3, At: ago(time.Second)},
+			{Node: ref(id1, "bi-1"), Folder: "/srv/usher/documents", Complete: true, At: commandtest.Ago(30 * time.Second)},
+			{Node: ref(id2, "bi-2"), Folder: "/srv/usher/documents", Missing: 3, At: commandtest.Ago(time.Second)},
 		},
 	}
 }
 
 func libraryFile(path string, revision uint64, size int64) api.File {
 	return api.File{
-		Row: api.Row{Etag: fmt.Sprint(revision)}, Library: "documents", Path: path, Revision: revision, Content: strings.Repeat("ab", 32), Size: size, Changed: ago(3 * time.Hour),
-		At: ago(2 * time.Hour), By: "token:ada", Nodes: []api.Ref{ref(id1, "bi-1"), ref(id2, "bi-2")},
+		Row: api.Row{Etag: fmt.Sprint(revision)}, Library: "documents", Path: path, Revision: revision, Content: strings.Repeat("ab", 32), Size: size, Changed: commandtest.Ago(3 * time.Hour),
+		At: commandtest.Ago(2 * time.Hour), By: "token:ada", Nodes: []api.Ref{ref(id1, "bi-1"), ref(id2, "bi-2")},
 	}
 }
 
 func (a *fakeAPI) fillApplications() {
 	grafana := api.Application{
-		Row: api.Row{Etag: "7"}, Name: "grafana", By: "local:root", At: ago(time.Hour), EngineIDs: []peer.EngineID{peer.MakeEngineID(id1, "grafana"), peer.MakeEngineID(id2, "grafana")},
+		Row: api.Row{Etag: "7"}, Name: "grafana", By: "local:root", At: commandtest.Ago(time.Hour), EngineIDs: []peer.EngineID{peer.MakeEngineID(id1, "grafana"), peer.MakeEngineID(id2, "grafana")},
 		ApplicationSpec: api.ApplicationSpec{
 			Hosts: []string{"grafana.example"}, Engines: []string{"grafana*"}, AnswerHeaders: map[string]string{"Server": ""},
 			Settings: map[string]string{"session.scope": "browser", "engine.health_probe": "/api/health 200"},
@@ -680,7 +593,7 @@ func (a *fakeAPI) fillApplications() {
 
 func (a *fakeAPI) fillProviders() {
 	corp := api.Provider{
-		Row: api.Row{Etag: "7"}, Name: "corp", By: "local:root", At: ago(time.Hour), HasSecret: true, InUse: true, Callback: "https://bi.example/usher/sign-in/callback",
+		Row: api.Row{Etag: "7"}, Name: "corp", By: "local:root", At: commandtest.Ago(time.Hour), HasSecret: true, InUse: true, Callback: "https://bi.example/usher/sign-in/callback",
 		ProviderSpec: api.ProviderSpec{
 			Issuer: "https://login.corp.example", ClientID: "usher", Allow: []string{"group:analysts"}, Scopes: []string{"email", "profile"},
 			NameClaim: "preferred_username", GroupsClaim: "groups",
@@ -694,12 +607,12 @@ func (a *fakeAPI) fillProviders() {
 		OK: true, Callback: corp.Callback, HostProblems: []string{"browsers will refuse wiki.example: this node's door has no certificate for it (--door-cert)"},
 	})
 	a.on("POST /v1/users/ada@corp.example/sign-out", struct{}{})
-	night := api.User{Row: api.Row{Etag: "9"}, Name: "night", Groups: []string{"guests"}, By: "local:root", At: ago(time.Hour)}
+	night := api.User{Row: api.Row{Etag: "9"}, Name: "night", Groups: []string{"guests"}, By: "local:root", At: commandtest.Ago(time.Hour)}
 	a.on("GET /v1/users", api.List[api.User]{Items: []api.User{night}})
 	a.on("GET /v1/users/night", night)
 	export := api.UserToken{
 		ID: "k7qm2xwa", User: "ada@corp.example", Groups: []string{"finance"}, Application: "default", Note: "nightly export", State: api.TokenValid,
-		Expires: ago(-30 * 24 * time.Hour), By: "local:root", Born: ago(0),
+		Expires: commandtest.Ago(-30 * 24 * time.Hour), By: "local:root", Born: commandtest.Ago(0),
 	}
 	a.on("GET /v1/user-tokens", api.List[api.UserToken]{Items: []api.UserToken{export}})
 	a.on("POST /v1/user-tokens", api.NewUserToken{UserToken: export, Secret: "ushd_k7qm2xwa_secret"})
@@ -707,16 +620,16 @@ func (a *fakeAPI) fillProviders() {
 	a.on("PUT /v1/users/night", night)
 	a.on("DELETE /v1/users/night", struct{}{})
 	a.on("PUT /v1/providers/adfs", api.Provider{
-		Row: api.Row{Etag: "9"}, Name: "adfs", By: "local:root", At: ago(time.Hour), HasSecret: true, Callback: "https://bi.example.com/usher/sign-in/callback",
+		Row: api.Row{Etag: "9"}, Name: "adfs", By: "local:root", At: commandtest.Ago(time.Hour), HasSecret: true, Callback: "https://bi.example.com/usher/sign-in/callback",
 		ProviderSpec: api.ProviderSpec{Kind: "saml", MetadataURL: "https://login.corp.example/metadata.xml", GroupsClaim: "groups", Allow: []string{"group:analysts"}},
 	})
 	a.on("GET /v1/providers/adfs/metadata", api.ProviderMetadata{
 		XML: "<EntityDescriptor>\n</EntityDescriptor>\n", EntityID: "https://bi.example.com/usher/sign-in/metadata", Callback: "https://bi.example.com/usher/sign-in/callback",
 		Address: "https://bi.example.com/usher/sign-in/metadata",
 	})
-	a.on("PUT /v1/providers/own", api.Provider{Row: api.Row{Etag: "8"}, Name: "own", By: "local:root", At: ago(time.Hour), ProviderSpec: api.ProviderSpec{Kind: "local", Allow: []string{"everybody"}}})
+	a.on("PUT /v1/providers/own", api.Provider{Row: api.Row{Etag: "8"}, Name: "own", By: "local:root", At: commandtest.Ago(time.Hour), ProviderSpec: api.ProviderSpec{Kind: "local", Allow: []string{"everybody"}}})
 	directory := api.Provider{
-		Row: api.Row{Etag: "8"}, Name: "directory", By: "local:root", At: ago(time.Hour), HasSecret: true,
+		Row: api.Row{Etag: "8"}, Name: "directory", By: "local:root", At: commandtest.Ago(time.Hour), HasSecret: true,
 		ProviderSpec: api.ProviderSpec{Kind: "ldap", URLs: []string{"ldaps://dc1.corp.example", "ldaps://dc2.corp.example"}, BindName: "usher@corp.example", Allow: []string{"group:analysts"}},
 	}
 	a.on("PUT /v1/providers/directory", directory)
@@ -728,10 +641,10 @@ func (a *fakeAPI) fillProviders() {
 
 func (a *fakeAPI) fillGrants() {
 	finance := api.Grant{
-		Row: api.Row{Etag: "7"}, Name: "finance", By: "local:root", At: ago(time.Hour),
+		Row: api.Row{Etag: "7"}, Name: "finance", By: "local:root", At: commandtest.Ago(time.Hour),
 		GrantSpec: api.GrantSpec{Application: "default", Document: "Finance*", To: []string{"group:finance", "user:ada"}},
 	}
-	wiki := api.Grant{Row: api.Row{Etag: "8"}, Name: "hook", By: "local:root", At: ago(time.Hour), GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hook", To: []string{"anyone"}}}
+	wiki := api.Grant{Row: api.Row{Etag: "8"}, Name: "hook", By: "local:root", At: commandtest.Ago(time.Hour), GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hook", To: []string{"anyone"}}}
 	a.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{finance, wiki}})
 	finance.Warnings = []string{"application default signs nobody in"}
 	a.on("GET /v1/grants/finance", finance)
@@ -742,7 +655,7 @@ func (a *fakeAPI) fillGrants() {
 func (a *fakeAPI) fillCatalogue() {
 	const at = "/v1/catalogue/sales"
 	sales := api.CatalogueEntry{
-		Row: api.Row{Etag: "7"}, Document: "sales", By: "local:root", At: ago(time.Hour), PictureType: "image/png", PictureBytes: 1234,
+		Row: api.Row{Etag: "7"}, Document: "sales", By: "local:root", At: commandtest.Ago(time.Hour), PictureType: "image/png", PictureBytes: 1234,
 		CatalogueSpec: api.CatalogueSpec{Title: "Sales today", Text: "What was sold since midnight", Category: "Sales"},
 	}
 	a.on("GET /v1/catalogue", api.List[api.CatalogueEntry]{Items: []api.CatalogueEntry{sales}})
@@ -762,15 +675,15 @@ func (a *fakeAPI) fillLibraries() {
 	a.on("PUT "+at, l)
 	a.on("GET "+at+"/folder", api.LibraryFolder{
 		Folder: "/srv/usher/documents", Missing: []string{"2030/rates.csv", "sales.qvw"}, Problem: "folder /srv/usher/documents: the folder has files that are not the library's; if it shall be used: usher library confirm documents",
-		Aside: []api.AsideFile{{Path: "rates.csv", Kept: ".usher/aside/1/rates.csv", At: ago(time.Hour), Size: 7}},
+		Aside: []api.AsideFile{{Path: "rates.csv", Kept: ".usher/aside/1/rates.csv", At: commandtest.Ago(time.Hour), Size: 7}},
 	}, api.LibraryFolder{Folder: "/srv/usher/documents", Free: 5 << 30})
 	a.on("POST "+at+"/confirm", struct{}{})
 	a.on("POST "+at+"/clean", api.Cleaned{Versions: 12, Bytes: 3 << 30})
 	sales, rates := libraryFile("sales.qvw", 800, 3<<30), libraryFile("2030/rates.csv", 790, 70)
-	gone := api.File{Library: "documents", Path: "sales.qvw", Revision: 795, Deleted: true, At: ago(3 * time.Hour), By: "token:ada"}
+	gone := api.File{Library: "documents", Path: "sales.qvw", Revision: 795, Deleted: true, At: commandtest.Ago(3 * time.Hour), By: "token:ada"}
 	past := libraryFile("sales.qvw", 780, 2<<30)
 	a.on("GET "+at+"/files", api.List[api.File]{Items: []api.File{rates, sales}})
-	a.on("GET "+at+"/browse", api.List[api.Entry]{Items: []api.Entry{{Path: "2030/", Folder: true, Files: 2, Size: 3 << 20, At: ago(time.Hour), By: "token:ada", Revision: 790}, {Path: "sales.qvw", Files: 1, Size: sales.Size, At: sales.At, By: sales.By, Revision: sales.Revision}}})
+	a.on("GET "+at+"/browse", api.List[api.Entry]{Items: []api.Entry{{Path: "2030/", Folder: true, Files: 2, Size: 3 << 20, At: commandtest.Ago(time.Hour), By: "token:ada", Revision: 790}, {Path: "sales.qvw", Files: 1, Size: sales.Size, At: sales.At, By: sales.By, Revision: sales.Revision}}})
 	a.on("GET "+at+"/missing", api.List[api.File]{Items: []api.File{sales}, Missing: []api.Ref{ref(id2, "bi-2")}})
 	a.on("GET "+at+"/files/sales.qvw", api.FileVersions{Items: []api.File{sales, gone, past}})
 	a.on("POST "+at+"/uploads", api.Upload{Content: strings.Repeat("cd", 32), Size: 7})
@@ -780,18 +693,18 @@ func (a *fakeAPI) fillLibraries() {
 }
 
 func (a *fakeAPI) fillTokens() {
-	join := api.JoinToken{ID: "jjjjjjjj", State: api.TokenUsedUp, Uses: 2, Used: 2, Expires: testNow().Add(time.Hour), By: "init", Born: ago(time.Hour)}
+	join := api.JoinToken{ID: "jjjjjjjj", State: api.TokenUsedUp, Uses: 2, Used: 2, Expires: commandtest.Now().Add(time.Hour), By: "init", Born: commandtest.Ago(time.Hour)}
 	a.on("GET /v1/join-tokens", api.List[api.JoinToken]{Items: []api.JoinToken{join}})
 	a.on("POST /v1/join-tokens", api.NewJoinToken{JoinToken: join, Token: "ushj_secret", Contacts: []string{"10.0.0.1:14747", "10.0.0.2:14747"}})
 	a.on("DELETE /v1/join-tokens/jjjjjjjj", join)
-	token := api.Token{ID: "tttttttt", Name: "ci", Role: "operator", State: api.TokenValid, By: "local:root", Born: ago(time.Hour)}
+	token := api.Token{ID: "tttttttt", Name: "ci", Role: "operator", State: api.TokenValid, By: "local:root", Born: commandtest.Ago(time.Hour)}
 	limited := api.Token{
 		ID: "uuuuuuuu", Name: "reloads", Role: "runner", Documents: []string{"sales*", "hr"}, Tags: []string{"night"}, State: api.TokenValid, By: "token:tttttttt",
-		Born: ago(80 * 24 * time.Hour), Expires: testNow().Add(10 * 24 * time.Hour), LastUse: &api.TokenUse{At: ago(4 * time.Minute), From: "192.0.2.7", Node: ref(id2, "bi-2")},
+		Born: commandtest.Ago(80 * 24 * time.Hour), Expires: commandtest.Now().Add(10 * 24 * time.Hour), LastUse: &api.TokenUse{At: commandtest.Ago(4 * time.Minute), From: "192.0.2.7", Node: ref(id2, "bi-2")},
 	}
 	a.on("GET /v1/tokens", api.List[api.Token]{Items: []api.Token{token, limited}})
 	a.on("GET /v1/tokens/tttttttt", limited)
-	a.on("POST /v1/sign-in/links", api.SignInLink{URL: "http://127.0.0.1:14748/console/link/abc", Expires: testNow().Add(2 * time.Minute)})
+	a.on("POST /v1/sign-in/links", api.SignInLink{URL: "http://127.0.0.1:14748/console/link/abc", Expires: commandtest.Now().Add(2 * time.Minute)})
 	a.on("GET /v1/whoami", api.Whoami{Kind: "token", ID: limited.ID, Name: limited.Name, Role: limited.Role, Documents: limited.Documents, Tags: limited.Tags, Tasks: []string{"load*"}, Expires: limited.Expires, Node: ref(id1, "bi-1")})
 	a.on("POST /v1/tokens/tttttttt/rotate", api.NewToken{Token: limited, Secret: "usht_secret"})
 	a.on("POST /v1/tokens/tttttttt/sign-out", token)

@@ -4,17 +4,21 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 func TestManualIsFresh(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "cli.md")
-	_, got, _ := newFixture(t).do("docs")
-	if *update {
+	_, got, _ := newFixture(t).Do("docs")
+	if *commandtest.Update {
 		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -27,11 +31,11 @@ func TestManualIsFresh(t *testing.T) {
 
 func TestCompletionGolden(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		code, out, err := newFixture(t).do("completion", shell)
+		code, out, err := newFixture(t).Do("completion", shell)
 		if code != 0 {
 			t.Fatal(err)
 		}
-		golden(t, filepath.Join("completion", shell+".txt"), out)
+		commandtest.Golden(t, filepath.Join("completion", shell+".txt"), out)
 	}
 }
 
@@ -41,7 +45,7 @@ func TestBashCompletes(t *testing.T) {
 	if err != nil {
 		t.Skip("no bash here")
 	}
-	_, script, _ := newFixture(t).do("completion", "bash")
+	_, script, _ := newFixture(t).Do("completion", "bash")
 	tests := map[string]string{
 		"usher no":                     "node",
 		"usher node dr":                "drain",
@@ -70,19 +74,19 @@ func TestHelpIsComplete(t *testing.T) {
 		for _, c := range all {
 			here := append(path[:len(path):len(path)], c)
 			if c.Usage == "" || strings.HasSuffix(c.Usage, ".") {
-				t.Errorf("%s: usage %q", commandName(here), c.Usage)
+				t.Errorf("%s: usage %q", command.CommandName(here), c.Usage)
 			}
 			for _, fl := range c.Flags {
-				if _, help := flagHelp(fl); help == "" {
-					t.Errorf("%s --%s says nothing", commandName(here), fl.Names()[0])
+				if _, help := command.FlagHelp(fl); help == "" {
+					t.Errorf("%s --%s says nothing", command.CommandName(here), fl.Names()[0])
 				}
 			}
 			walk(here, c.Subcommands)
 		}
 	}
-	walk(nil, f.commands())
-	_, out, _ := f.do("--help")
-	for _, c := range exitCodes() {
+	walk(nil, f.Commands())
+	_, out, _ := f.Do("--help")
+	for _, c := range command.ExitCodes() {
 		if !strings.Contains(out, c[1]) {
 			t.Errorf("--help does not tell exit code %s", c[0])
 		}
@@ -112,13 +116,93 @@ func TestUsageGolden(t *testing.T) {
 	unreachable := refusingAddress(t)
 	for _, line := range lines {
 		f := newFixture(t)
-		f.vars["USHER_ADDRESS"] = "http://" + unreachable
+		f.Vars["USHER_ADDRESS"] = "http://" + unreachable
 		args := strings.Fields(strings.ReplaceAll(line, "'* * * * *'", "*****"))
-		code, out, err := f.do(args...)
+		code, out, err := f.Do(args...)
 		b.WriteString(transcript(args, code, out, err, "") + "\n")
-		if code == exitUsage && !strings.Contains(err, "next: ") {
+		if code == command.ExitUsage && !strings.Contains(err, "next: ") {
 			t.Errorf("usher %s: a usage error without the next step:\n%s", line, err)
 		}
 	}
-	golden(t, "usage.txt", b.String())
+	commandtest.Golden(t, "usage.txt", b.String())
+}
+
+// A command's flags may appear anywhere after it, and global flags anywhere at all.
+func TestParseLine(t *testing.T) {
+	f := newFixture(t)
+	tests := map[string]string{
+		"status --output json":                    "usher --output=json status",
+		"--output=json status":                    "usher --output=json status",
+		"node show bi-1 --output json":            "usher --output=json node show -- bi-1",
+		"node remove bi-1 --yes --force=false":    "usher node remove --yes --force=false -- bi-1",
+		"node remove -- --yes":                    "usher node remove -- --yes",
+		"setting import - --reset":                "usher setting import --reset -- -",
+		"status --token-file -":                   "usher --token-file=- status",
+		"node show help":                          "usher node show -- help",
+		"agent -engine a=b --engine http://x/?,":  "usher agent --engine=a=b --engine=http://x/?,",
+		"demo env --port-base 1 --timeout 3s":     "usher --timeout=3s demo env --port-base=1",
+		"setting set k --timeout 3s v":            "usher --timeout=3s setting set -- k v",
+		"task add t --document -x --every 1h -- ": "usher task add --document=-x --every=1h -- t",
+	}
+	for in, want := range tests {
+		l, err := command.ParseLine(f.Globals(), f.Commands(), strings.Fields(in))
+		if err != nil {
+			t.Errorf("%s: %v", in, err)
+			continue
+		}
+		if got := strings.Join(l.Argv(), " "); got != want {
+			t.Errorf("%s\n got  %s\n want %s", in, got, want)
+		}
+	}
+}
+
+func FuzzParseLine(f *testing.F) {
+	f.Add("node remove bi-1 --yes")
+	f.Add("--output json setting set a b -- c")
+	f.Add("agent --engine= -- --")
+	p := newFixture(f)
+	f.Fuzz(func(t *testing.T, s string) {
+		l, err := command.ParseLine(p.Globals(), p.Commands(), strings.Split(s, " "))
+		if err != nil {
+			if e := p.Explain(err); e.Code != command.ExitUsage || e.Next == "" {
+				t.Errorf("%q: exit %d, next %q", s, e.Code, e.Next)
+			}
+			return
+		}
+		again, err := command.ParseLine(p.Globals(), p.Commands(), l.Argv()[1:])
+		if err != nil || strings.Join(again.Argv(), "\x00") != strings.Join(l.Argv(), "\x00") {
+			t.Errorf("%q: arranged twice it is another line: %q, %q, %v", s, l.Argv(), again.Argv(), err)
+		}
+	})
+}
+
+// TestSecretsAreNotArguments checks that every flag whose name suggests a secret takes a file, because all users of a machine can
+// see a process's arguments.
+func TestSecretsAreNotArguments(t *testing.T) {
+	secret, file := regexp.MustCompile(`(^|-)(token|secret|password|key)(-|$)`), regexp.MustCompile("`FILE`")
+	p, seen := newFixture(t), 0
+	check := func(command string, flags []cli.Flag) {
+		for _, f := range flags {
+			name := f.Names()[0]
+			if !secret.MatchString(name) {
+				continue
+			}
+			seen++
+			if doc, ok := f.(cli.DocGenerationFlag); !ok || !file.MatchString(doc.GetUsage()) {
+				t.Errorf("usher %s --%s takes a secret on the command line", command, name)
+			}
+		}
+	}
+	check("", p.Globals())
+	var walk func(before string, all []*cli.Command)
+	walk = func(before string, all []*cli.Command) {
+		for _, c := range all {
+			check(before+c.Name, c.Flags)
+			walk(before+c.Name+" ", c.Subcommands)
+		}
+	}
+	walk("", p.Commands())
+	if seen < 5 {
+		t.Errorf("only %d flags were looked at", seen)
+	}
 }

@@ -13,10 +13,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
 )
 
 func sampleToken(t *testing.T) string {
@@ -33,16 +38,16 @@ func TestInitGolden(t *testing.T) {
 	f := newFixture(t)
 	f.fixtureInit(dir)
 	args := []string{"init", "--data-dir", dir, "--cluster-name", "prod", "--advertise", "10.0.0.1"}
-	code, out, err := f.do(args...)
+	code, out, err := f.Do(args...)
 	text := transcript(args, code, out, err, "")
-	code, out, err = f.do(append(args, "--output", "json")...)
+	code, out, err = f.Do(append(args, "--output", "json")...)
 	text += "\n" + transcript(append(args, "--output", "json"), code, out, err, "")
-	golden(t, "init.txt", strings.ReplaceAll(text, dir, "/data"))
+	commandtest.Golden(t, "init.txt", strings.ReplaceAll(text, dir, "/data"))
 	saved, readErr := os.ReadFile(filepath.Join(dir, datadir.AdminToken))
 	if readErr != nil || string(saved) != "usht_admin\n" {
 		t.Errorf("saved %q, %v", saved, readErr)
 	}
-	if info, err := os.Stat(filepath.Join(dir, datadir.AdminToken)); err == nil && !f.facts.Windows && info.Mode().Perm() != 0o600 {
+	if info, err := os.Stat(filepath.Join(dir, datadir.AdminToken)); err == nil && !f.Facts.Windows && info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v", info.Mode())
 	}
 }
@@ -52,7 +57,7 @@ func (f *fixture) fixtureInit(dir string) {
 	f.machine.initial = setup.InitResult{
 		ConsoleLink: "http://127.0.0.1:14748/console/link/abc",
 		ClusterID:   "7f3c0000-0000-4000-8000-000000000000", NodeID: id1, NodeName: "bi-1", Advertise: "10.0.0.1:14747", DataDir: dir,
-		AdminToken: "usht_admin", JoinToken: "ushj_join", JoinUses: 10, JoinExpires: testNow().Add(24 * time.Hour), RecoveryKey: "abcde-fghij",
+		AdminToken: "usht_admin", JoinToken: "ushj_join", JoinUses: 10, JoinExpires: commandtest.Now().Add(24 * time.Hour), RecoveryKey: "abcde-fghij",
 	}
 }
 
@@ -63,11 +68,11 @@ func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 // If the recovery key cannot be printed, no one could decrypt the cluster's snapshots, so init must undo its work.
 func TestInitThatCannotPrintMakesNoCluster(t *testing.T) {
 	f := newFixture(t)
-	f.stdout = fullDisk{}
+	f.Stdout = fullDisk{}
 	f.machine.initial = setup.InitResult{RecoveryKey: "abcde-fghij"}
 	dir := t.TempDir()
-	code, _, err := f.do("init", "--data-dir", dir)
-	if code != exitFailed || !strings.Contains(err, "no cluster was created") || f.machine.purged != dir {
+	code, _, err := f.Do("init", "--data-dir", dir)
+	if code != command.ExitFailed || !strings.Contains(err, "no cluster was created") || f.machine.purged != dir {
 		t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
 	}
 }
@@ -83,39 +88,39 @@ func TestLocalFailures(t *testing.T) {
 		code int
 		want string // expected in standard error
 	}{
-		{"init twice", fmt.Errorf("%w: %w", config.ErrPermanent, pki.ErrHasIdentity), false, nil, []string{"init"}, exitPermanent, "next: start the existing node"},
-		{"init, a directory that others may read", perm("mode 0777"), false, nil, []string{"init"}, exitPermanent, "next: fix the problem"},
-		{"init, full disk", fmt.Errorf("open raft log: %w", syscall.ENOSPC), false, nil, []string{"init"}, exitFailed, "next: free up space"},
-		{"init, bad name", nil, false, nil, []string{"init", "--cluster-name", "A B"}, exitUsage, "is not a valid cluster name"},
-		{"init, ambiguous address", fmt.Errorf("%w: two", config.ErrAdvertise), false, nil, []string{"init"}, exitPermanent, "next: add --advertise"},
-		{"init, agent runs", &pki.LockedError{Path: "x", PID: 1}, false, nil, []string{"init"}, exitFailed, "next: stop the agent"},
-		{"init, bad flag value", nil, false, nil, []string{"init", "--bind", "14747"}, exitPermanent, "--bind: cluster.bind: \"14747\" is not a valid address\nnext: "},
-		{"join, node there", nil, true, nil, []string{"join", "10.0.0.1"}, exitPermanent, "there is already a node"},
-		{"join, no token", nil, false, nil, []string{"join", "10.0.0.1"}, exitPermanent, "next: create one on a node"},
-		{"join, refused", &pki.JoinError{Code: pki.JoinExpired, Message: "expired", Next: "make a new one"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitFailed, "next: make a new one"},
-		{"join, no quorum", &pki.JoinError{Code: pki.JoinNoQuorum, Message: "no quorum"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, exitNoQuorum, "no quorum"},
-		{"join, bad contact", nil, false, nil, []string{"join", "http://x"}, exitPermanent, "is not a valid address"},
-		{"agent, no node", nil, false, nil, []string{"agent"}, exitPermanent, "next: create a cluster with usher init"},
-		{"agent, no token", nil, false, nil, []string{"agent", "--join", "10.0.0.1"}, exitPermanent, "there is no join token"},
-		{"agent, bad engine", nil, true, nil, []string{"agent", "--engine", "localhost:3838"}, exitPermanent, "--engine: engines: "},
-		{"agent, same engine twice", nil, true, nil, []string{"agent", "--engine", "a=http://x:1", "--engine", "a=http://x:2"}, exitPermanent, "two engines are named a"},
-		{"agent, no such file", nil, true, nil, []string{"agent", "--config", "/absent/usher.yaml"}, exitPermanent, "next: specify a readable file"},
-		{"agent, file of the environment", nil, true, map[string]string{"USHER_CONFIG": "/absent/usher.yaml"}, []string{"agent"}, exitPermanent, "/absent/usher.yaml"},
-		{"agent, permanent", perm("the port is taken"), true, nil, []string{"agent"}, exitPermanent, "the port is taken"},
-		{"agent, full disk", fmt.Errorf("%w: lock data directory: %w", config.ErrPermanent, syscall.ENOSPC), true, nil, []string{"agent"}, exitFailed, "next: free up space"},
-		{"agent, busy port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, syscall.EADDRINUSE), true, nil, []string{"agent"}, exitFailed, "next: stop the program that is using the port"},
-		{"agent, low port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, &net.OpError{Op: "listen", Net: "tcp", Err: syscall.EACCES}), true, nil, []string{"agent"}, exitPermanent, "next: ports below 1024"},
-		{"agent, passing", errors.New("disk is busy"), true, nil, []string{"agent"}, exitFailed, "disk is busy"},
-		{"agent, demo is over", nil, true, nil, []string{"agent", "--demo", "/absent"}, exitPermanent, "is no longer running"},
+		{"init twice", fmt.Errorf("%w: %w", config.ErrPermanent, pki.ErrHasIdentity), false, nil, []string{"init"}, command.ExitPermanent, "next: start the existing node"},
+		{"init, a directory that others may read", perm("mode 0777"), false, nil, []string{"init"}, command.ExitPermanent, "next: fix the problem"},
+		{"init, full disk", fmt.Errorf("open raft log: %w", syscall.ENOSPC), false, nil, []string{"init"}, command.ExitFailed, "next: free up space"},
+		{"init, bad name", nil, false, nil, []string{"init", "--cluster-name", "A B"}, command.ExitUsage, "is not a valid cluster name"},
+		{"init, ambiguous address", fmt.Errorf("%w: two", config.ErrAdvertise), false, nil, []string{"init"}, command.ExitPermanent, "next: add --advertise"},
+		{"init, agent runs", &pki.LockedError{Path: "x", PID: 1}, false, nil, []string{"init"}, command.ExitFailed, "next: stop the agent"},
+		{"init, bad flag value", nil, false, nil, []string{"init", "--bind", "14747"}, command.ExitPermanent, "--bind: cluster.bind: \"14747\" is not a valid address\nnext: "},
+		{"join, node there", nil, true, nil, []string{"join", "10.0.0.1"}, command.ExitPermanent, "there is already a node"},
+		{"join, no token", nil, false, nil, []string{"join", "10.0.0.1"}, command.ExitPermanent, "next: create one on a node"},
+		{"join, refused", &pki.JoinError{Code: pki.JoinExpired, Message: "expired", Next: "make a new one"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, command.ExitFailed, "next: make a new one"},
+		{"join, no quorum", &pki.JoinError{Code: pki.JoinNoQuorum, Message: "no quorum"}, false, map[string]string{"USHER_JOIN_TOKEN": "t"}, []string{"join", "10.0.0.1"}, command.ExitNoQuorum, "no quorum"},
+		{"join, bad contact", nil, false, nil, []string{"join", "http://x"}, command.ExitPermanent, "is not a valid address"},
+		{"agent, no node", nil, false, nil, []string{"agent"}, command.ExitPermanent, "next: create a cluster with usher init"},
+		{"agent, no token", nil, false, nil, []string{"agent", "--join", "10.0.0.1"}, command.ExitPermanent, "there is no join token"},
+		{"agent, bad engine", nil, true, nil, []string{"agent", "--engine", "localhost:3838"}, command.ExitPermanent, "--engine: engines: "},
+		{"agent, same engine twice", nil, true, nil, []string{"agent", "--engine", "a=http://x:1", "--engine", "a=http://x:2"}, command.ExitPermanent, "two engines are named a"},
+		{"agent, no such file", nil, true, nil, []string{"agent", "--config", "/absent/usher.yaml"}, command.ExitPermanent, "next: specify a readable file"},
+		{"agent, file of the environment", nil, true, map[string]string{"USHER_CONFIG": "/absent/usher.yaml"}, []string{"agent"}, command.ExitPermanent, "/absent/usher.yaml"},
+		{"agent, permanent", perm("the port is taken"), true, nil, []string{"agent"}, command.ExitPermanent, "the port is taken"},
+		{"agent, full disk", fmt.Errorf("%w: lock data directory: %w", config.ErrPermanent, syscall.ENOSPC), true, nil, []string{"agent"}, command.ExitFailed, "next: free up space"},
+		{"agent, busy port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, syscall.EADDRINUSE), true, nil, []string{"agent"}, command.ExitFailed, "next: stop the program that is using the port"},
+		{"agent, low port", fmt.Errorf("%w: open door: %w", config.ErrPermanent, &net.OpError{Op: "listen", Net: "tcp", Err: syscall.EACCES}), true, nil, []string{"agent"}, command.ExitPermanent, "next: ports below 1024"},
+		{"agent, passing", errors.New("disk is busy"), true, nil, []string{"agent"}, command.ExitFailed, "disk is busy"},
+		{"agent, demo is over", nil, true, nil, []string{"agent", "--demo", "/absent"}, command.ExitPermanent, "is no longer running"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFixture(t)
 			f.machine.err, f.machine.has = tt.err, tt.has
 			for k, v := range tt.vars {
-				f.vars[k] = v
+				f.Vars[k] = v
 			}
-			code, _, err := f.do(tt.args...)
+			code, _, err := f.Do(tt.args...)
 			if code != tt.code || !strings.Contains(err, tt.want) {
 				t.Errorf("exit %d, want %d with %q:\n%s", code, tt.code, tt.want, err)
 			}
@@ -140,15 +145,15 @@ func TestLostCertificate(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFixture(t)
-			f.vars["USHER_JOIN_TOKEN"] = "ushj_x"
+			f.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
 			dir := t.TempDir()
 			for _, name := range tt.files {
 				if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
-			code, _, err := f.do(append([]string{"agent", "--data-dir", dir}, tt.args...)...)
-			if code != exitPermanent || !strings.Contains(err, tt.want) || len(f.machine.joined) > 0 {
+			code, _, err := f.Do(append([]string{"agent", "--data-dir", dir}, tt.args...)...)
+			if code != command.ExitPermanent || !strings.Contains(err, tt.want) || len(f.machine.joined) > 0 {
 				t.Errorf("exit %d, joined %d times: %s", code, len(f.machine.joined), err)
 			}
 		})
@@ -157,9 +162,9 @@ func TestLostCertificate(t *testing.T) {
 
 func TestJoin(t *testing.T) {
 	f := newFixture(t)
-	f.stdin = strings.NewReader("ushj_secret\n")
-	code, out, err := f.do("join", "10.0.0.1", "10.0.0.2:9", "--join-token-file", "-", "--output", "json")
-	var a joinResult
+	f.Stdin = strings.NewReader("ushj_secret\n")
+	code, out, err := f.Do("join", "10.0.0.1", "10.0.0.2:9", "--join-token-file", "-", "--output", "json")
+	var a machine.JoinResult
 	if code != 0 || json.Unmarshal([]byte(out), &a) != nil || a.ClusterName != "prod" {
 		t.Fatalf("exit %d: %s%s", code, out, err)
 	}
@@ -172,4 +177,164 @@ func TestJoin(t *testing.T) {
 	if !strings.Contains(err, "asking 10.0.0.1") {
 		t.Errorf("no progress: %q", err)
 	}
+}
+
+// installed writes an installed configuration file, and returns the data directory that it names.
+func (f *fixture) installed(t *testing.T, more string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	f.DefaultConfig = filepath.Join(t.TempDir(), "usher.yaml")
+	if err := os.WriteFile(f.DefaultConfig, []byte("data_dir: "+dir+"\nnode: {name: installed}\n"+more), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// Without any flags, the recovery commands act on the node that the service runs.
+func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
+	key, err := pki.NewRecoveryKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "snapshot")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	other := filepath.Join(t.TempDir(), "other.yaml")
+	if err := os.WriteFile(other, []byte("node: {name: other}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, command := range [][]string{
+		{"init"}, {"join", "10.0.0.1"}, {"agent", "--join", "10.0.0.1"}, {"recover", "--yes"},
+		{"snapshot", "restore", file}, {"leave", "--purge", "--yes"},
+	} {
+		for _, named := range []struct {
+			how  string
+			args []string
+			env  string
+			want string // the node's name, or "" for the host name
+		}{
+			{"nothing", nil, "", "installed"},
+			{"--config", []string{"--config", other}, "", "other"},
+			{"USHER_CONFIG", nil, "USHER_CONFIG=" + other, "other"},
+			{"--data-dir", []string{"--data-dir", t.TempDir()}, "", "bi-1"},
+			{"USHER_DATA_DIR", nil, "USHER_DATA_DIR=" + t.TempDir(), "bi-1"},
+		} {
+			t.Run(command[0]+" and "+named.how, func(t *testing.T) {
+				f := newFixture(t)
+				dir := f.installed(t, "")
+				f.Vars["USHER_JOIN_TOKEN"], f.Vars["USHER_RECOVERY_KEY"], f.Vars["USHER_ADDRESS"] = "ushj_x", key.Reveal(), "unix:/absent.sock"
+				f.machine.has, f.machine.err = command[0] == "leave", errors.New("that is enough")
+				if key, value, is := strings.Cut(named.env, "="); is {
+					f.Vars[key] = value
+				}
+				_, _, err := f.Do(append(append([]string{}, command...), named.args...)...)
+				if command[0] == "leave" {
+					if (f.machine.purged == dir) != (named.want == "installed") {
+						t.Errorf("purged %s, installed is %s: %s", f.machine.purged, dir, err)
+					}
+				} else if got := f.machine.cfg.Node.Name; got != named.want {
+					t.Errorf("worked on the node %q, want %q: %s", got, named.want, err)
+				}
+				if messages := strings.Contains(err, f.DefaultConfig); messages != (named.want == "installed") {
+					t.Errorf("said which file: %v\n%s", messages, err)
+				}
+			})
+		}
+	}
+}
+
+// API commands find the installed agent, wherever it listens.
+func TestClientFindsTheInstalledAgent(t *testing.T) {
+	f := newFixture(t)
+	client := newFakeAPI(t)
+	client.fill()
+	f.installed(t, fmt.Sprintf("api: {socket: 'off', listen: '%s'}\n", strings.TrimPrefix(client.URL, "http://")))
+	if code, out, err := f.Do("status"); code != 0 {
+		t.Errorf("exit %d: %s%s", code, out, err)
+	}
+}
+
+// Under systemd, the suggested next step is to start the service, not to run an agent as root.
+func TestNextStepIsTheService(t *testing.T) {
+	for _, tt := range []struct {
+		unit *doctor.Unit
+		want []string
+	}{
+		{&doctor.Unit{Load: "loaded"}, []string{"systemctl enable --now usher", "usher join 10.0.0.1:14747 && systemctl enable --now usher"}},
+		{&doctor.Unit{Load: "not-found"}, []string{"  usher agent\n", "usher agent --join 10.0.0.1:14747"}},
+		{nil, []string{"  usher agent\n", "usher agent --join 10.0.0.1:14747"}},
+	} {
+		f := newFixture(t)
+		f.fixtureInit(f.installed(t, ""))
+		f.host.Examiner = &fakeExaminer{unit: tt.unit}
+		code, out, err := f.Do("init")
+		for _, want := range tt.want {
+			if code != 0 || !strings.Contains(out, want) {
+				t.Errorf("exit %d, without %q:\n%s%s", code, want, out, err)
+			}
+		}
+	}
+}
+
+func TestJoinTokenOnAnInstalledMachine(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	f.Vars["USHER_ADDRESS"] = server.URL
+	f.installed(t, "")
+	f.host.Examiner = &fakeExaminer{unit: &doctor.Unit{Load: "loaded"}}
+	server.on("POST /v1/join-tokens", api.NewJoinToken{Token: "ushj_x", Contacts: []string{"10.0.0.1:14747", "[fd00::2]:14747"}})
+	const want = "USHER_JOIN_TOKEN=ushj_x usher join 10.0.0.1:14747 '[fd00::2]:14747' && systemctl enable --now usher\n"
+	if code, out, err := f.Do("join-token", "create"); code != 0 || !strings.Contains(out, want) {
+		t.Errorf("exit %d: %s%s", code, out, err)
+	}
+}
+
+func TestLeave(t *testing.T) {
+	api := newFakeAPI(t)
+	api.fill()
+	f := newFixture(t)
+	f.Vars["USHER_ADDRESS"] = api.URL
+	t.Run("purge", func(t *testing.T) {
+		f.machine.id, f.machine.held = id1, 3 // the agent takes a while to end
+		code, out, err := f.Do("leave", "--purge", "--yes", "--data-dir", "/data")
+		if code != 0 || f.machine.purged != "/data" || !strings.Contains(api.requests(), "DELETE /v1/nodes/"+string(id1)) {
+			t.Errorf("exit %d, purged %q: %s%s", code, f.machine.purged, out, err)
+		}
+	})
+	t.Run("the agent that answers is another node", func(t *testing.T) {
+		f.machine.id, f.machine.purged = id2, ""
+		code, _, err := f.Do("leave", "--purge", "--yes")
+		if code != command.ExitFailed || f.machine.purged != "" || strings.Contains(api.requests(), "DELETE") {
+			t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+		}
+	})
+	t.Run("without purge", func(t *testing.T) {
+		f.machine.purged = ""
+		code, _, err := f.Do("leave", "--yes")
+		if code != 0 || f.machine.purged != "" || !strings.Contains(api.requests(), "DELETE") {
+			t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+		}
+	})
+	t.Run("no agent", func(t *testing.T) {
+		f.Vars["USHER_ADDRESS"] = "unix:/absent.sock"
+		if code, _, _ := f.Do("leave", "--yes"); code != command.ExitUnreachable {
+			t.Errorf("without purge: exit %d", code)
+		}
+		if code, _, err := f.Do("leave", "--purge", "--yes"); code != command.ExitFailed || !strings.Contains(err, "there is no node in") {
+			t.Errorf("no node: exit %d: %s", code, err)
+		}
+		f.machine.has = true
+		if code, _, err := f.Do("leave", "--purge"); code != command.ExitUsage || f.machine.purged != "" {
+			t.Errorf("not asked: exit %d: %s", code, err)
+		}
+		if code, _, err := f.Do("leave", "--purge", "--yes", "--data-dir", "/data"); code != 0 || f.machine.purged != "/data" {
+			t.Errorf("exit %d, purged %q: %s", code, f.machine.purged, err)
+		}
+	})
+	t.Run("the agent does not end", func(t *testing.T) {
+		f.machine.held = 1 << 20
+		if code, _, err := f.Do("leave", "--purge", "--yes"); code != command.ExitFailed || !strings.Contains(err, "next: stop the agent") {
+			t.Errorf("exit %d: %s", code, err)
+		}
+	})
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
 // TestLibraryPrepare checks that new files in the directory belong to the group regardless of the umask, and that an existing
@@ -17,7 +19,7 @@ func TestLibraryPrepare(t *testing.T) {
 		group = 12345
 	}
 	dir := filepath.Join(t.TempDir(), "usher")
-	code, _, errs := newFixture(t).do("library", "prepare", dir, "--group", strconv.Itoa(group))
+	code, _, errs := newFixture(t).Do("library", "prepare", dir, "--group", strconv.Itoa(group))
 	if strings.Contains(errs, "access control lists") {
 		t.Skip("the file system here has no access control lists")
 	}
@@ -49,7 +51,7 @@ func TestLibraryPrepare(t *testing.T) {
 	if err := os.Chmod(dir, 0o711); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errs := newFixture(t).do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "was not changed") {
+	if code, _, errs := newFixture(t).Do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "was not changed") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o711 {
@@ -58,10 +60,10 @@ func TestLibraryPrepare(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Dir(dir)); len(left) != 1 {
 		t.Errorf("left beside it: %v", left)
 	}
-	if code, _, errs := newFixture(t).do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
+	if code, _, errs := newFixture(t).Do("library", "prepare", filepath.Join(dir+"2", "libraries"), "--group", strconv.Itoa(group)); code == 0 || !strings.Contains(errs, "or create "+dir+"2") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
-	if code, _, errs := newFixture(t).do("library", "prepare", dir+"2", "--group", "no such group"); code != exitUsage || !strings.Contains(errs, "no such group") {
+	if code, _, errs := newFixture(t).Do("library", "prepare", dir+"2", "--group", "no such group"); code != command.ExitUsage || !strings.Contains(errs, "no such group") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/license"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -57,14 +59,14 @@ func TestLicenseSignGolden(t *testing.T) {
 		{"license", "sign", "-", "--key", "-"},
 		{"license", "sign"},
 	} {
-		code, out, err := newFixture(t).do(args...)
+		code, out, err := newFixture(t).Do(args...)
 		text := transcript(args, code, out, err, "")
 		if args[len(args)-1] != at("fixed.key") && strings.Contains(text, "keygen") {
 			text = drawn.ReplaceAllString(text, "usher-license-$1-(drawn)")
 		}
 		b.WriteString(text + "\n")
 	}
-	golden(t, "license.txt", strings.ReplaceAll(b.String(), dir, "/dir"))
+	commandtest.Golden(t, "license.txt", strings.ReplaceAll(b.String(), dir, "/dir"))
 }
 
 // TestLicenseKeyFile checks that only its owner can read a key file, that it is not replaced
@@ -72,7 +74,7 @@ func TestLicenseSignGolden(t *testing.T) {
 func TestLicenseKeyFile(t *testing.T) {
 	f := newFixture(t)
 	key := filepath.Join(t.TempDir(), "vendor.key")
-	if code, out, err := f.do("license", "keygen", "--out", key); code != 0 || strings.Contains(out+err, "usher-license-key-") {
+	if code, out, err := f.Do("license", "keygen", "--out", key); code != 0 || strings.Contains(out+err, "usher-license-key-") {
 		t.Fatalf("exit %d: %s%s", code, out, err)
 	}
 	first, err := os.ReadFile(key)
@@ -80,17 +82,17 @@ func TestLicenseKeyFile(t *testing.T) {
 	if err := errors.Join(err, statErr); err != nil {
 		t.Fatal(err)
 	}
-	if !f.facts.Windows && info.Mode().Perm() != 0o600 {
+	if !f.Facts.Windows && info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v", info.Mode())
 	}
-	if code, _, _ := f.do("license", "keygen", "--out", key); code != exitFailed {
+	if code, _, _ := f.Do("license", "keygen", "--out", key); code != command.ExitFailed {
 		t.Errorf("exit %d", code)
 	}
 	if now, err := os.ReadFile(key); err != nil || string(now) != string(first) {
 		t.Errorf("the key was replaced, %v", err)
 	}
-	f.stdin = strings.NewReader("TOKENS;5\n")
-	code, out, errText := f.do("license", "sign", "-", "--key", key)
+	f.Stdin = strings.NewReader("TOKENS;5\n")
+	code, out, errText := f.Do("license", "sign", "-", "--key", key)
 	public, err := license.PublicOf(string(first))
 	if l, perr := license.Parse([]byte(out)); code != 0 || err != nil || perr != nil || l.Signer != public || l.Text != "TOKENS;5\n" {
 		t.Errorf("exit %d, %v, %v: %s%s", code, err, perr, out, errText)
@@ -178,7 +180,7 @@ func licenseErrors() []errorCase {
 func licenseNow() api.License {
 	day := func(m time.Month, d int) time.Time { return time.Date(2030, m, d, 0, 0, 0, 0, time.UTC) }
 	return api.License{
-		Row: api.Row{Etag: "700"}, Standing: "ending", Ends: day(1, 20), Until: day(6, 30), Serial: "1600 0123", By: "token:tttttttt", At: ago(time.Hour),
+		Row: api.Row{Etag: "700"}, Standing: "ending", Ends: day(1, 20), Until: day(6, 30), Serial: "1600 0123", By: "token:tttttttt", At: commandtest.Ago(time.Hour),
 		Terms:   []api.LicenseTerm{{Kind: "nodes", Count: 2, Valid: true}, {Kind: "named", Count: 25, Until: day(1, 20), Valid: true}, {Kind: "named", Count: 40, From: day(1, 20)}},
 		Unknown: []string{"PRODUCTLEVEL;10"},
 		Nodes:   api.LicenseNodes{Active: 2, Limit: 2, Standby: []api.StandbyNode{{Node: ref(id3, "bi-3"), Reason: "the license allows no more active nodes"}}},
@@ -197,10 +199,10 @@ func licenseChange() api.LicenseChange {
 func seats() []api.Seat {
 	on := []api.Ref{ref(id1, "bi-1"), ref(id2, "bi-2")}
 	return []api.Seat{
-		{Kind: "document", State: api.SeatAssigned, User: "@bob", Document: "sales, north", By: "token:tttttttt", Since: ago(48 * time.Hour)},
-		{Kind: "named", State: api.SeatInUse, User: "ada", Machine: "192.0.2.7", Sessions: 2, Nodes: on, Since: ago(time.Hour)},
-		{Kind: "named", State: api.SeatReleased, User: "cy", Machine: "192.0.2.8", Sessions: 1, Nodes: on[:1], Since: ago(time.Hour)},
-		{Kind: "usage", State: api.SeatReturning, Document: "sales", Since: ago(time.Hour), Free: testNow().Add(27 * 24 * time.Hour)},
+		{Kind: "document", State: api.SeatAssigned, User: "@bob", Document: "sales, north", By: "token:tttttttt", Since: commandtest.Ago(48 * time.Hour)},
+		{Kind: "named", State: api.SeatInUse, User: "ada", Machine: "192.0.2.7", Sessions: 2, Nodes: on, Since: commandtest.Ago(time.Hour)},
+		{Kind: "named", State: api.SeatReleased, User: "cy", Machine: "192.0.2.8", Sessions: 1, Nodes: on[:1], Since: commandtest.Ago(time.Hour)},
+		{Kind: "usage", State: api.SeatReturning, Document: "sales", Since: commandtest.Ago(time.Hour), Free: commandtest.Now().Add(27 * 24 * time.Hour)},
 	}
 }
 
@@ -210,19 +212,19 @@ func (a *fakeAPI) fillLicense() {
 	a.on("PUT /v1/license", licenseChange())
 	a.on("DELETE /v1/license", api.License{Standing: "none"})
 	a.on("GET /v1/license/history", api.List[api.LicenseEntry]{Items: []api.LicenseEntry{
-		{Number: 2, Removed: true, By: "local:root", At: ago(time.Hour)},
-		{Number: 1, Serial: "1600 0123", Terms: licenseNow().Terms, Until: testNow().Add(time.Hour), By: "token:tttttttt", At: ago(2 * time.Hour)},
+		{Number: 2, Removed: true, By: "local:root", At: commandtest.Ago(time.Hour)},
+		{Number: 1, Serial: "1600 0123", Terms: licenseNow().Terms, Until: commandtest.Now().Add(time.Hour), By: "token:tttttttt", At: commandtest.Ago(2 * time.Hour)},
 	}})
 	a.on("GET /v1/license/file", api.LicenseFile{LicenseSpec: api.LicenseSpec{Text: "NAMED_CALS;25\n", Serial: "1600 0123"}, Withheld: true})
 	a.on("GET /v1/seats", api.List[api.Seat]{Items: seats()})
 	a.on("POST /v1/seats", seats()[1])
-	finance := api.SeatGroup{Group: "finance", Users: 12, InUse: 3, By: "token:tttttttt", At: ago(time.Hour)}
-	a.on("GET /v1/seats/groups", api.List[api.SeatGroup]{Items: []api.SeatGroup{{Group: "cn=board,dc=corp", By: "local:root", At: ago(2 * time.Hour)}, finance}})
+	finance := api.SeatGroup{Group: "finance", Users: 12, InUse: 3, By: "token:tttttttt", At: commandtest.Ago(time.Hour)}
+	a.on("GET /v1/seats/groups", api.List[api.SeatGroup]{Items: []api.SeatGroup{{Group: "cn=board,dc=corp", By: "local:root", At: commandtest.Ago(2 * time.Hour)}, finance}})
 	a.on("DELETE /v1/seats/groups/finance", finance)
 	finance.Warnings = []string{"others get named seats, too, while some are free, because license.assign is both"}
 	a.on("PUT /v1/seats/groups/finance", finance)
 	returning := seats()[1]
-	returning.State, returning.Free = api.SeatReturning, testNow().Add(24*time.Hour)
+	returning.State, returning.Free = api.SeatReturning, commandtest.Now().Add(24*time.Hour)
 	a.on(`DELETE /v1/seats/users/CORP\ada`, returning)
 	a.on("DELETE /v1/seats/users/ada", seats()[0])
 	a.on("DELETE /v1/seats/documents/sales", struct{}{})
@@ -232,8 +234,8 @@ func (a *fakeAPI) fillLicense() {
 func TestSeatsAsCSV(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()
-	f.vars["USHER_ADDRESS"] = api.URL
-	code, out, errText := f.do("license", "seats", "--output", "csv")
+	f.Vars["USHER_ADDRESS"] = api.URL
+	code, out, errText := f.Do("license", "seats", "--output", "csv")
 	rows, err := csv.NewReader(strings.NewReader(out)).ReadAll()
 	if code != 0 || errText != "" || err != nil {
 		t.Fatal(code, errText, err)
@@ -258,13 +260,13 @@ func TestLicenseForms(t *testing.T) {
 	} {
 		f, api := newFixture(t), newFakeAPI(t)
 		api.fill()
-		f.vars["USHER_ADDRESS"] = api.URL
-		f.stdin = strings.NewReader(in)
-		code, _, errText := f.do("license", "check", "-")
+		f.Vars["USHER_ADDRESS"] = api.URL
+		f.Stdin = strings.NewReader(in)
+		code, _, errText := f.Do("license", "check", "-")
 		if received := api.requests(); !strings.HasSuffix(strings.TrimSpace(received), want) || (received == "") != (want == "") {
 			t.Errorf("%q: asked %q", in, received)
 		}
-		if want == "" && (code != exitFailed || !strings.Contains(errText, "line 3: it is not UTF-8")) {
+		if want == "" && (code != command.ExitFailed || !strings.Contains(errText, "line 3: it is not UTF-8")) {
 			t.Errorf("%d %s", code, errText)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -125,7 +126,7 @@ func write(t *testing.T, path string, lines map[string]bool) {
 
 // releasedCommands lists the commands with their arguments, and their flags with types and defaults.
 func releasedCommands(t *testing.T) []string {
-	p := newFixture(t).program
+	p := newFixture(t).Program
 	out := []string{"usher"}
 	flags := func(all []cli.Flag) {
 		for _, f := range all {
@@ -136,23 +137,23 @@ func releasedCommands(t *testing.T) []string {
 			out = append(out, line)
 		}
 	}
-	flags(p.globals())
+	flags(p.Globals())
 	var add func(path []*cli.Command, all []*cli.Command)
 	add = func(path, all []*cli.Command) {
-		for _, c := range visible(all) {
+		for _, c := range command.Visible(all) {
 			here := append(slices.Clip(path), c)
-			out = append(out, strings.TrimSpace(strings.Join(append([]string{commandName(here)}, c.Aliases...), "|")+" "+c.ArgsUsage))
+			out = append(out, strings.TrimSpace(strings.Join(append([]string{command.CommandName(here)}, c.Aliases...), "|")+" "+c.ArgsUsage))
 			flags(c.Flags)
 			add(here, c.Subcommands)
 		}
 	}
-	add(nil, p.commands())
+	add(nil, p.Commands())
 	return out
 }
 
 // releasedOutput lists the fields of each command's JSON output, as found in this package's golden files.
 func releasedOutput(t *testing.T) []string {
-	all := newFixture(t).commands()
+	all := newFixture(t).Commands()
 	var out []string
 	err := filepath.WalkDir("testdata", func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || filepath.Ext(path) != ".txt" || strings.Contains(path, "released") {
@@ -174,7 +175,7 @@ func releasedOutput(t *testing.T) []string {
 				}
 				name, at = append(name, at[i]), at[i].Subcommands
 			}
-			out = append(out, commandName(name))
+			out = append(out, command.CommandName(name))
 			for d := json.NewDecoder(strings.NewReader(text)); ; {
 				var v any
 				if d.Decode(&v) != nil {
@@ -356,7 +357,7 @@ func releasedConfig(*testing.T) []string {
 func releasedCodes(*testing.T) []string {
 	var out []string
 	for name, code := range map[string]int{
-		"done": exitDone, "failed": exitFailed, "usage": exitUsage, "no quorum": exitNoQuorum, "unreachable": exitUnreachable, "denied": exitDenied, "incomplete": exitIncomplete, "permanent": exitPermanent,
+		"done": command.ExitDone, "failed": command.ExitFailed, "usage": command.ExitUsage, "no quorum": command.ExitNoQuorum, "unreachable": command.ExitUnreachable, "denied": command.ExitDenied, "incomplete": command.ExitIncomplete, "permanent": command.ExitPermanent,
 	} {
 		out = append(out, fmt.Sprintf("exit %d %s", code, name))
 	}
@@ -366,7 +367,7 @@ func releasedCodes(*testing.T) []string {
 		api.CodeClosing, api.CodeUnknownOutcome, api.CodeTimeout,
 		api.Code(fsm.CodeExists), api.Code(fsm.CodeExpired), api.Code(fsm.CodeExhausted), api.Code(fsm.CodeRevoked), api.Code(fsm.CodeState), api.Code(fsm.CodeLimit), api.Code(fsm.CodeFeature), api.Code(fsm.CodeSeat),
 	} {
-		out = append(out, fmt.Sprintf("error %s exit %d", code, new(program).explain(&api.Problem{Code: code}).code))
+		out = append(out, fmt.Sprintf("error %s exit %d", code, new(command.Program).Explain(&api.Problem{Code: code}).Code))
 	}
 	return out
 }

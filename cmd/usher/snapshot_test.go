@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -18,6 +19,8 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -45,7 +48,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(ago(time.Hour)), Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Known: uint64(i), Command: b}}})
+		entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(commandtest.Ago(time.Hour)), Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Known: uint64(i), Command: b}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +61,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 		t.Fatal(err)
 	}
 	h := backup.Header{
-		ClusterID: "7f3c", ClusterName: "prod", Revision: state.Revision(), AsOf: state.View().At(), Taken: ago(time.Minute), Node: "bi-1",
+		ClusterID: "7f3c", ClusterName: "prod", Revision: state.Revision(), AsOf: state.View().At(), Taken: commandtest.Ago(time.Minute), Node: "bi-1",
 		Version: "v0.1.0", FeatureLevel: 1, Rows: state.View().Rows(),
 	}
 	var b bytes.Buffer
@@ -138,8 +141,8 @@ func TestSnapshotGolden(t *testing.T) {
 	} {
 		text.WriteString(runCommand(t, f, client, args...) + "\n")
 	}
-	golden(t, "snapshot.txt", strings.ReplaceAll(text.String(), dir, "/dir"))
-	if info, err := os.Stat(file); err != nil || !f.facts.Windows && info.Mode().Perm() != 0o600 {
+	commandtest.Golden(t, "snapshot.txt", strings.ReplaceAll(text.String(), dir, "/dir"))
+	if info, err := os.Stat(file); err != nil || !f.Facts.Windows && info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
 	entries, err := os.ReadDir(dir)
@@ -147,7 +150,7 @@ func TestSnapshotGolden(t *testing.T) {
 		t.Errorf("something half-written is left: %v, %v", entries, err)
 	}
 	client.on("GET /v1/snapshot", whole[:len(whole)/2])
-	if code, _, stderr := f.do("snapshot", "save", filepath.Join(dir, "cut")); code != exitFailed || !strings.Contains(stderr, "incomplete") {
+	if code, _, stderr := f.Do("snapshot", "save", filepath.Join(dir, "cut")); code != command.ExitFailed || !strings.Contains(stderr, "incomplete") {
 		t.Errorf("cut off on its way: exit %d, %s", code, stderr)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "cut")); !errors.Is(err, os.ErrNotExist) {
@@ -158,7 +161,7 @@ func TestSnapshotGolden(t *testing.T) {
 func TestRecoverGolden(t *testing.T) {
 	var text strings.Builder
 	found := setup.Recovery{
-		Cluster: "prod", Node: "bi-3", Revision: 812, AsOf: ago(time.Hour), LastIndex: 900, LastTerm: 7, Voters: 3, Backup: "/data/before-recovery-20300102T030405",
+		Cluster: "prod", Node: "bi-3", Revision: 812, AsOf: commandtest.Ago(time.Hour), LastIndex: 900, LastTerm: 7, Voters: 3, Backup: "/data/before-recovery-20300102T030405",
 		Others: []setup.OtherServer{
 			{ID: id1, Name: "bi-1", Addr: "10.0.0.1:14747", Voter: true, Answers: true, Revision: 811, LastIndex: 899, LastTerm: 7},
 			{ID: id2, Name: "bi-2", Addr: "10.0.0.2:14747", Voter: true, Error: "connection refused"},
@@ -186,11 +189,44 @@ func TestRecoverGolden(t *testing.T) {
 		f := newFixture(t)
 		f.machine.recovery.Recovery = found
 		tt.set(f.machine)
-		code, out, err := f.do(tt.args...)
+		code, out, err := f.Do(tt.args...)
 		text.WriteString(transcript(tt.args, code, out, err, "") + "\n")
 		if i := f.machine.recovery.Ignored; strings.Contains(strings.Join(tt.args, " "), "--ignore") != (len(i) == 1) {
 			t.Errorf("%v: ignored %v", tt.args, i)
 		}
 	}
-	golden(t, "recover.txt", text.String())
+	commandtest.Golden(t, "recover.txt", text.String())
+}
+
+func TestSnapshotListNamesFailures(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"}})
+	if got := runCommand(t, f, server, "snapshot", "list"); !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "did not respond") {
+		t.Error(got)
+	}
+}
+
+// Special files such as /dev/null are not replaced. The test uses a socket.
+func TestOnlyOrdinaryFilesAreReplaced(t *testing.T) {
+	synctest.Test(t, testOnlyOrdinaryFilesAreReplaced)
+}
+
+func testOnlyOrdinaryFilesAreReplaced(t *testing.T) {
+	f, api := agentFixture(t)
+	b, _ := saved(t)
+	api.on("GET /v1/snapshot", b)
+	path := filepath.Join(t.TempDir(), "s")
+	commandtest.SocketAt(t, path, nil)
+	for _, line := range [][]string{
+		{"snapshot", "save", "--force", path},
+		{"debug", "--force", "--seconds", "1", "--output-file", path},
+	} {
+		code, _, err := f.Do(line...)
+		if code != command.ExitFailed || !strings.Contains(err, "is not a regular file") {
+			t.Errorf("%s: exit %d: %s", line[0], code, err)
+		}
+		if info, err := os.Lstat(path); err != nil || info.Mode()&fs.ModeSocket == 0 {
+			t.Errorf("%s: it is gone: %v, %v", line[0], info, err)
+		}
+	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/released"
@@ -189,7 +190,7 @@ func (u *upgrade) usher(ctx context.Context, binary string, a *cluster.Agent, ar
 		out.Reset()
 		messages.Reset()
 		err := cmd.Run()
-		if err != nil && cmd.ProcessState.ExitCode() != exitNoQuorum {
+		if err != nil && cmd.ProcessState.ExitCode() != command.ExitNoQuorum {
 			u.t.Fatalf("%s, asking %s: usher %s: %v: %s", filepath.Base(binary), a.Name, strings.Join(args, " "), err, messages.String())
 		}
 		return err

@@ -1,0 +1,265 @@
+package main
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+)
+
+func TestLogin(t *testing.T) {
+	f, fake := newFixture(t), newFakeAPI(t)
+	token := ""
+	destination := func(body any) func(*http.Request) answer {
+		return func(r *http.Request) answer {
+			token = r.Header.Get("Authorization")
+			return answer{status: 200, body: body}
+		}
+	}
+	who := api.Whoami{Kind: "user", ID: "corp/ada", Name: "ada", Role: "admin", Rule: "group:bi-admins=admin", Expires: commandtest.Now().Add(8 * time.Hour), Node: ref(id1, "bi-1")}
+	fake.on("GET /v1/sign-in", api.SignInOffer{Provider: "corp"})
+	fake.answers["GET /v1/whoami"], fake.answers["DELETE /v1/sign-in"] = destination(who), destination(struct{}{})
+	f.Stdin = strings.NewReader("sealed\n")
+	code, out, messages := f.Do("login", fake.URL+"/")
+	if code != 0 || !strings.Contains(out, "you are ada at "+fake.URL+", with the role admin; the login expires in 8h") {
+		t.Fatalf("%d %s%s", code, out, messages)
+	}
+	_, secret, _ := strings.Cut(strings.TrimPrefix(token, "Bearer "+api.LoginPrefix+"sealed"), ".")
+	sum := sha256.Sum256([]byte(secret))
+	if link := regexp.MustCompile(`/console/\?login=(\S{43})%2Cbi-1%2C2030-01-02T03%3A04%3A05Z\n`).FindStringSubmatch(messages); link == nil || link[1] != base64.RawURLEncoding.EncodeToString(sum[:]) || strings.Contains(messages, secret) {
+		t.Errorf("%s, with the secret %q", messages, secret)
+	}
+	info, err := os.Stat(f.LoginFile())
+	if err != nil || runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
+		t.Errorf("%v, %v", info, err)
+	}
+
+	login := token
+	for _, args := range [][]string{{"whoami"}, {"whoami", "--address", fake.URL}} {
+		token = ""
+		if code, out, messages := f.Do(args...); code != 0 || token != login || !strings.Contains(out, "group:bi-admins=admin") {
+			t.Errorf("%v: %d %s%s with %q", args, code, out, messages, token)
+		}
+	}
+	other := newFakeAPI(t)
+	other.answers["GET /v1/whoami"] = destination(who)
+	if f.Do("whoami", "--address", other.URL); token != "" {
+		t.Errorf("another address gets %q", token)
+	}
+	if code, _, messages := f.Do("logout"); code != 0 || token != login {
+		t.Errorf("logout: %d %s with %q", code, messages, token)
+	}
+	if l, err := f.SavedLogin(); l != nil || err != nil {
+		t.Errorf("after logout: %+v, %v", l, err)
+	}
+}
+
+func TestLoginRefused(t *testing.T) {
+	f, fake := newFixture(t), newFakeAPI(t)
+	fake.on("GET /v1/sign-in", api.SignInOffer{})
+	for address, want := range map[string]string{
+		"http://bi1.example:14748": "not a valid sign-in address", "unix:/run/usher.sock": "not a valid sign-in address", "https://bi1.example/x": "not a valid sign-in address",
+		"": "not a valid sign-in address", fake.URL: "sign-in with a company account is not enabled",
+	} {
+		if code, _, messages := f.Do("login", address); code == 0 || !strings.Contains(messages, want) {
+			t.Errorf("%q: %d %s", address, code, messages)
+		}
+	}
+}
+
+// saveLogin writes a login file, as usher login does.
+func (f *fixture) saveLogin(t *testing.T, text string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(f.LoginFile()), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(f.LoginFile(), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestThisMachineDespiteLogin checks that commands for the local node are not sent to the cluster of a saved login.
+func TestThisMachineDespiteLogin(t *testing.T) {
+	f, own, other := newFixture(t), newFakeAPI(t), newFakeAPI(t)
+	own.fill()
+	other.fill()
+	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), own)
+	f.saveLogin(t, `{"address": "`+other.URL+`", "token": "ushl_x.y", "expires": "2031-01-01T00:00:00Z"}`)
+	if code, _, messages := f.Do("status"); code != 0 || own.requests() != "" || other.requests() == "" {
+		t.Errorf("status does not go where the user has logged in: %d %s", code, messages)
+	}
+	if code, _, messages := f.Do("library", "confirm", "documents", "--yes"); code != 0 || own.requests() == "" {
+		t.Errorf("the folder of this machine is not confirmed: %d %s", code, messages)
+	}
+	if code, _, messages := f.Do("leave", "--yes"); code != 0 || !strings.Contains(own.requests(), "DELETE /v1/nodes/") {
+		t.Errorf("this machine has not left: %d %s", code, messages)
+	}
+	if received := other.requests(); received != "" {
+		t.Errorf("the other node was asked: %s", received)
+	}
+}
+
+// TestBrokenLogin checks that a corrupt login file does not prevent the use of the socket or a token.
+func TestBrokenLogin(t *testing.T) {
+	f, own := newFixture(t), newFakeAPI(t)
+	own.fill()
+	socket := filepath.Join(f.Facts.UserDir, "usher", datadir.Socket)
+	commandtest.SocketAt(t, socket, own)
+	f.saveLogin(t, `{"address": `)
+	if code, _, messages := f.Do("status"); code == 0 || !strings.Contains(messages, f.LoginFile()) {
+		t.Errorf("nothing says where the command goes: %d %s", code, messages)
+	}
+	if code, _, messages := f.Do("status", "--address", "unix:"+socket); code != 0 {
+		t.Errorf("by the socket: %d %s", code, messages)
+	}
+	token, err := pki.NewAPIToken(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Vars["USHER_TOKEN"] = token.Reveal()
+	if code, _, messages := f.Do("status"); code != 0 {
+		t.Errorf("with a token: %d %s", code, messages)
+	}
+}
+
+// TestEndedLogin: after a login has expired, commands fail instead of going to the local agent, which may belong to another cluster.
+func TestEndedLogin(t *testing.T) {
+	f, own := newFixture(t), newFakeAPI(t)
+	own.fill()
+	commandtest.SocketAt(t, filepath.Join(f.Facts.UserDir, "usher", datadir.Socket), own)
+	f.saveLogin(t, `{"address": "https://bi1.example", "token": "ushl_x.y", "expires": "2029-01-01T00:00:00Z"}`)
+	if code, out, messages := f.Do("status"); code != command.ExitDenied || own.requests() != "" || out != "" || !strings.Contains(messages, "your login at https://bi1.example has expired") {
+		t.Errorf("%d %s\n%s", code, out, messages)
+	}
+	if _, _, messages := f.Do("library", "confirm", "documents", "--yes"); messages != "" {
+		t.Errorf("what is about this machine goes there in any case: %s", messages)
+	}
+	f.Do("logout")
+	if code, _, messages := f.Do("status"); code != 0 {
+		t.Errorf("after usher logout: %d %s", code, messages)
+	}
+}
+
+// TestCommandsAskBeforeWidening checks that commands always report when they widen access, ask for confirmation on a terminal, and
+// require --yes in scripts only for side effects.
+func TestCommandsAskBeforeWidening(t *testing.T) {
+	for _, c := range []struct {
+		line, request, typed string // typed is "" without a terminal
+		named, made          bool
+	}{
+		{"setting unset door.trusted_networks", "DELETE /v1/settings/door.trusted_networks", "", true, true},
+		{"setting unset door.trusted_networks", "DELETE /v1/settings/door.trusted_networks", "n\n", true, false},
+		{"setting unset door.trusted_networks", "DELETE /v1/settings/door.trusted_networks", "y\n", true, true},
+		{"setting set door.document_patterns /x/{document}", "PUT /v1/settings/door.document_patterns", "", false, false},
+		{"setting set door.document_patterns /x/{document} --yes", "PUT /v1/settings/door.document_patterns", "", false, true},
+		{"setting import - --reset --yes", "POST /v1/settings/import", "", false, true},
+		{"application add wiki --host a --engines *", "PUT /v1/applications/wiki", "", false, false},
+		{"application set grafana --prefix /a/", "PUT /v1/applications/grafana", "", false, false},
+		{"application set grafana --unset session.scope", "PUT /v1/applications/grafana", "", true, true},
+		{"application remove grafana --yes", "DELETE /v1/applications/grafana", "", false, true},
+		{"grant set finance --path /a", "PUT /v1/grants/finance", "", false, false},
+		{"grant remove finance --yes", "DELETE /v1/grants/finance", "", false, true},
+		{"rule add app --replace --condition true", "PUT /v1/rules/app", "n\n", true, false},
+		{"rule remove app --yes", "DELETE /v1/rules/app", "", true, true},
+	} {
+		f, server, made := newFixture(t), newFakeAPI(t), false
+		server.fill()
+		server.answers[c.request] = func(r *http.Request) answer {
+			if r.Header.Get(api.HeaderWiden) == api.WidenNever {
+				return answer{status: 409, body: &api.Problem{Code: api.CodeWidensAccess, Widens: &[]api.Widening{{Text: "hr opens", Named: c.named}}}}
+			}
+			made = true
+			return answer{status: 200, body: struct{}{}}
+		}
+		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, c.typed != "", strings.NewReader(c.typed+"settings: {}")
+		code, _, stderr := f.Do(strings.Fields(c.line)...)
+		server.requests() // taking the server's lock makes it safe to read made
+		if made != c.made || (code == command.ExitDone) != c.made || !strings.Contains(stderr, "warning: hr opens") {
+			t.Errorf("%+v: made %v, exit %d, %s", c, made, code, stderr)
+		}
+	}
+}
+
+func TestGrantOfAWholeApplication(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	server.on("PUT /v1/grants/hr", api.Grant{})
+	if got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--to", "user:ada", "--yes"); !strings.Contains(got, `PUT /v1/grants/hr If-None-Match: * {"application":"hr","document":"*"`) {
+		t.Error(got)
+	}
+	if got := runCommand(t, f, server, "grant", "add", "--application", "hr", "--document", "", "--to", "user:ada", "--yes"); !strings.Contains(got, "exit 2") {
+		t.Errorf("an empty pattern: %s", got)
+	}
+}
+
+func TestPresetsWorkDuringAnUpgrade(t *testing.T) {
+	for level, want := range map[uint32]bool{9: false, 10: true} {
+		server := newFakeAPI(t)
+		server.fill()
+		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: level})
+		got := runCommand(t, newFixture(t), server, "application", "set", "grafana", "--preset", "shiny")
+		if !strings.Contains(got, "/usher-health") || strings.Contains(got, `"engine.cores":"1"`) != want {
+			t.Errorf("at level %d:\n%s", level, got)
+		}
+	}
+}
+
+// An application's first grant asks for confirmation, and lists the documents that become inaccessible.
+func TestFirstGrantAsks(t *testing.T) {
+	for _, c := range []struct {
+		in    string
+		flags []string
+		code  int
+		asks  string // the expected question, or "" for none
+	}{
+		{"n\n", nil, command.ExitFailed, "everyone except group:a. Until you add more grants, no one can open the documents sales."},
+		{"y\n", nil, command.ExitDone, "first grant of application default"},
+		{"", []string{"--yes"}, command.ExitDone, ""},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fill()
+		server.on("GET /v1/grants", api.List[api.Grant]{})
+		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(c.in), server.URL
+		code, _, err := f.Do(append([]string{"grant", "add", "--document", "Finance*", "--to", "group:a"}, c.flags...)...)
+		if put := strings.Contains(server.requests(), http.MethodPut); code != c.code || put != (code == command.ExitDone) || !strings.Contains(err, c.asks) || (c.asks == "") != (err == "") {
+			t.Errorf("%+v: exit %d, written %v\n%s", c, code, put, err)
+		}
+	}
+}
+
+type brokenPipe struct{}
+
+func (brokenPipe) Write([]byte) (int, error) {
+	return 0, &os.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.EPIPE}
+}
+
+func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
+	for _, tt := range []struct{ command, create, revoke, says string }{
+		{"token create ci --role viewer", "POST /v1/tokens", "DELETE /v1/tokens/abcdefgh", "was revoked"},
+		{"token rotate oldtoken", "POST /v1/tokens/oldtoken/rotate", "DELETE /v1/tokens/abcdefgh", "oldtoken, expires within 1h"},
+		{"join-token create", "POST /v1/join-tokens", "DELETE /v1/join-tokens/abcdefgh", "was revoked"},
+		{"user-token create ada", "POST /v1/user-tokens", "DELETE /v1/user-tokens/abcdefgh", "was revoked"},
+	} {
+		f, api := newFixture(t), newFakeAPI(t)
+		f.Vars["USHER_ADDRESS"], f.Stdout = api.URL, brokenPipe{}
+		api.on(tt.create, map[string]string{"id": "abcdefgh"})
+		api.on(tt.revoke, map[string]string{"id": "abcdefgh"})
+		code, _, err := f.Do(strings.Fields(tt.command)...)
+		if received := api.requests(); code != command.ExitFailed || !strings.Contains(received, tt.revoke) || !strings.Contains(err, tt.says) {
+			t.Errorf("%s: exit %d: %s%s", tt.command, code, err, received)
+		}
+	}
+}

@@ -1,0 +1,293 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// watchSettings runs the watch against an API whose first setting changes once, and
+// interrupts it when that has been seen.
+func watchSettings(t *testing.T, args ...string) (code int, out, err string) {
+	t.Helper()
+	f, api := newFixture(t), newFakeAPI(t)
+	later := settings()
+	later.Items[0].Value, later.Items[0].By, later.Items[0].At, later.Items[0].Modified = "false", "token:abc", commandtest.Now(), 9
+	received := 0
+	api.answers["GET /v1/settings"] = func(*http.Request) answer {
+		received++
+		if received == 1 {
+			return answer{status: 200, body: settings()}
+		}
+		if received == 3 {
+			f.Signal <- os.Interrupt // the user presses Ctrl-C
+		}
+		return answer{status: 200, body: later, header: map[string]string{"X-Usher-Index": "813"}}
+	}
+	f.Vars["USHER_ADDRESS"] = api.URL
+	return f.Do(append([]string{"setting", "watch"}, args...)...)
+}
+
+// An unset setting has no row, so its author must come from the history.
+func TestSettingWatchShowsWhoUnset(t *testing.T) {
+	f, client := newFixture(t), newFakeAPI(t)
+	unset := settings()
+	unset.Items[0].Value, unset.Items[0].Source = "false", api.SourceDefault
+	received := 0
+	client.answers["GET /v1/settings"] = func(*http.Request) answer {
+		received++
+		if received == 1 {
+			return answer{status: 200, body: settings()}
+		}
+		if received == 3 {
+			f.Signal <- os.Interrupt
+		}
+		return answer{status: 200, body: unset, header: map[string]string{"X-Usher-Index": "813"}}
+	}
+	client.on("GET /v1/settings/door.show_node/history", api.List[api.Audit]{Items: []api.Audit{
+		{Revision: 814, At: commandtest.Now(), Actor: "token:later", Action: "setting.set"},
+		{Revision: 813, At: commandtest.Ago(time.Second), Actor: "token:nobody", Action: "setting.unset", Code: "denied"},
+		{Revision: 813, At: commandtest.Ago(time.Second), Actor: "local:root", Action: "setting.unset"},
+		{Revision: 700, At: commandtest.Ago(time.Hour), Actor: "token:abc", Action: "setting.set"},
+	}})
+	f.Vars["USHER_ADDRESS"] = client.URL
+	code, out, err := f.Do("setting", "watch")
+	if want := "03:04:04Z  door.show_node  true -> false by local:root (default)\n"; code != command.ExitDone || out != want {
+		t.Errorf("exit %d\ngot  %q\nwant %q\n%s", code, out, want, err)
+	}
+}
+
+func TestSettingWatch(t *testing.T) {
+	code, out, err := watchSettings(t, "door.show_node")
+	if want := "03:04:05Z  door.show_node  true -> false by token:abc\n"; code != command.ExitDone || out != want || err != "" {
+		t.Errorf("exit %d\ngot  %q\nwant %q\n%s", code, out, want, err)
+	}
+	code, out, err = watchSettings(t, "--output", "json")
+	var ch cluster.SettingChange
+	if jsonErr := json.Unmarshal([]byte(out), &ch); code != command.ExitDone || jsonErr != nil || strings.Count(out, "\n") != 1 || ch.Old != "true" {
+		t.Errorf("exit %d, %v: %s%s", code, jsonErr, out, err)
+	}
+	if code, _, err := watchSettings(t, "no.such"); code != command.ExitFailed || !strings.Contains(err, "no.such") {
+		t.Errorf("exit %d: %s", code, err)
+	}
+}
+
+func TestSettingListCanBeRead(t *testing.T) {
+	f, api := newFixture(t), newFakeAPI(t)
+	api.fill()
+	f.Vars["USHER_ADDRESS"] = api.URL
+	code, out, err := f.Do("setting", "list", "--long")
+	if code != 0 {
+		t.Fatalf("exit %d: %s", code, err)
+	}
+	for line := range strings.Lines(out) {
+		if utf8.RuneCountInString(line) > output.ReadableWidth+1 {
+			t.Errorf("%d columns: %s", utf8.RuneCountInString(line), line)
+		}
+	}
+}
+
+func TestDayHasTheExtremesOfMinutes(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	f.Vars["USHER_ADDRESS"] = server.URL
+	server.answers["GET /v1/figures"] = func(r *http.Request) answer {
+		if r.URL.Query().Has("step") {
+			return answer{status: 200, body: api.Figures{Step: api.Duration(30 * time.Minute), Nodes: []int{2}, Sessions: []int{9}, Requests: []int{60}}}
+		}
+		return answer{status: 200, body: api.Figures{Step: api.Duration(time.Minute), Nodes: []int{3, 2, 3}, Sessions: []int{1, 9, 4}, Requests: []int{10, 20, 30}}}
+	}
+	_, out, err := f.Do("status", "--day")
+	for _, want := range []string{`nodes alive +\S +2 +3 +3\n`, `sessions +\S +1 +9 +4\n`, `requests +\S +60 +60 +60\n`} {
+		if !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("no row %q in:\n%s%s", want, out, err)
+		}
+	}
+}
+
+func TestSettingListByPrefix(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	f.Vars["USHER_ADDRESS"] = server.URL
+	server.on("GET /v1/settings", api.List[api.Setting]{Items: []api.Setting{
+		{Key: "door.max_body", Type: "size", Value: "1099511627776", Accepts: "a size", Source: "default", Help: "largest body"},
+		{Key: "door.max_head", Type: "size", Value: "1025", Source: "cluster"},
+		{Key: "session.limit", Type: "int", Value: "1024", Source: "default"},
+	}})
+	for _, tt := range []struct {
+		args     string
+		code     int
+		has, not []string
+	}{
+		{"", 0, []string{"1TiB", "1025", "1024"}, []string{"largest body"}},
+		{"door.", 0, []string{"1TiB", "a size", "largest body"}, []string{"session.limit", "1099511627776"}},
+		{"--long", 0, []string{"session.limit", "largest body"}, nil},
+		{"door. --output json", 0, []string{`"value": "1099511627776"`}, []string{"session.limit"}},
+		{"dor", command.ExitFailed, []string{`no setting begins with "dor"`}, nil},
+	} {
+		code, out, err := f.Do(strings.Fields("setting list " + tt.args)...)
+		wrong := code != tt.code
+		for _, text := range tt.has {
+			wrong = wrong || !strings.Contains(out+err, text)
+		}
+		for _, text := range tt.not {
+			wrong = wrong || strings.Contains(out, text)
+		}
+		if wrong {
+			t.Errorf("%s: exit %d:\n%s%s", tt.args, code, out, err)
+		}
+	}
+}
+
+// The cluster may replace a drained node before the command has seen that it is empty.
+func TestDrainedAndReplaced(t *testing.T) {
+	f, client := newFixture(t), newFakeAPI(t)
+	client.fill()
+	replaced := node1()
+	replaced.State, replaced.StateReason, replaced.Modified = peer.StateStandby, fsm.ReasonDrained, drainedAt+1
+	client.on("GET /v1/nodes/"+string(id1), drained(&api.Count{Sessions: 1, Revision: drainedAt}), replaced)
+	want := "bi-1 is drained after 0s: no session is left, and is on standby now\n"
+	if code, out, err := f.Do("--address", client.URL, "node", "drain", "bi-1"); code != 0 || out != want {
+		t.Errorf("exit %d, %q, %q, want %q", code, out, err, want)
+	}
+}
+
+func TestDrainWaitsForRuns(t *testing.T) {
+	const settledPolls = 4 // an engine is polled at least this often
+	const run = "nightly@2030-01-02T02:30:00Z"
+	busy, idle := drained(&api.Count{Revision: drainedAt}), drained(&api.Count{Revision: drainedAt})
+	busy.Runs = []string{run}
+	engine := api.Engine{ID: peer.MakeEngineID(id1, "shiny"), Name: "shiny", State: peer.StateDraining}
+	reloading := engine
+	reloading.Runs = busy.Runs
+	for _, tt := range []struct {
+		name, poll string
+		flags      []string
+		answers    []any
+		overdue    bool
+	}{
+		{"node", "/v1/nodes/" + string(id1), nil, []any{busy, busy, idle}, false},
+		{"deadline", "/v1/nodes/" + string(id1), []string{"--deadline", "30m"}, []any{busy}, true},
+		{"engine", "/v1/engines/" + string(engine.ID), []string{"--engine", "shiny"}, append(slices.Repeat([]any{reloading}, 2*settledPolls), engine), false},
+	} {
+		f, client := newFixture(t), newFakeAPI(t)
+		client.fill()
+		client.on("POST /v1/engines/bi-1/shiny/drain", engine)
+		client.on("GET "+tt.poll, tt.answers...)
+		now := commandtest.Now()
+		f.Now = func() time.Time { now = now.Add(time.Minute); return now }
+		code, out, err := f.Do(append([]string{"--address", client.URL, "node", "drain", "bi-1"}, tt.flags...)...)
+		if code != 0 || !strings.Contains(err, "1 run left ("+run+")") || strings.Contains(out, "still running: "+run) != tt.overdue {
+			t.Errorf("%s: exit %d\n%s%s", tt.name, code, err, out)
+		}
+		if polls := strings.Count(client.requests(), "GET "+tt.poll); polls < max(2, len(tt.answers)) {
+			t.Errorf("%s: the command ended after %d polls", tt.name, polls)
+		}
+	}
+}
+
+// rowsFrom returns an export response with entries of the given revisions, complete up to revision end. If end is 0, the response
+// is truncated.
+func rowsFrom(t *testing.T, end uint64, revisions ...uint64) answer {
+	t.Helper()
+	text := lines(t, revisions...)
+	if end > 0 {
+		text += fmt.Sprintf(`{"end":%d}`+"\n", end)
+	}
+	return answer{status: 200, body: []byte(text)}
+}
+
+// lines returns audit entries of the given revisions in export format.
+func lines(t *testing.T, revisions ...uint64) string {
+	t.Helper()
+	var b strings.Builder
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	for _, rev := range revisions {
+		if err := enc.Encode(api.Audit{Revision: rev, At: commandtest.Now(), Actor: "token:<a>", Result: api.AuditDone}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return b.String()
+}
+
+func TestExportContinuesTheFile(t *testing.T) {
+	whole := lines(t, 3, 5)
+	for name, c := range map[string]struct {
+		before string // the file's initial content, or "-" if it does not exist
+		after  int
+		want   string
+	}{
+		"a new file": {"-", 0, lines(t, 9)}, "an empty one": {"", 0, lines(t, 9)}, "some rows": {whole, 5, whole + lines(t, 9)},
+		"a torn row": {whole + lines(t, 7)[:40], 5, whole + lines(t, 9)}, "a torn row alone": {lines(t, 7)[:40], 0, lines(t, 9)},
+		"a few bytes of a row": {whole + `{"rev`, 5, whole + lines(t, 9)},
+		"something else":       {"root:x:0:0\n", -1, "root:x:0:0\n"}, "something else, torn": {whole + "root", -1, whole + "root"},
+		"much": {strings.Repeat(whole, 5000), 5, strings.Repeat(whole, 5000) + lines(t, 9)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, api := newFixture(t), newFakeAPI(t)
+			api.on("GET /v1/audit/export", rowsFrom(t, 12, 9))
+			path := filepath.Join(t.TempDir(), "audit.jsonl")
+			if c.before != "-" {
+				if err := os.WriteFile(path, []byte(c.before), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			got := runCommand(t, f, api, "audit", "export", "--to", path)
+			if received := fmt.Sprintf("after=%d\n", c.after); c.after >= 0 != strings.Contains(got, received) {
+				t.Errorf("want %s: %s", received, got)
+			}
+			if b, err := os.ReadFile(path); err != nil || string(b) != c.want {
+				t.Errorf("%v: the file holds %.200q, want %.200q", err, b, c.want)
+			}
+		})
+	}
+}
+
+// TestExportFollows checks that no entry is lost or repeated after a truncated response or a loss of quorum.
+func TestExportFollows(t *testing.T) {
+	f, client := newFixture(t), newFakeAPI(t)
+	client.on("GET /v1/audit/export", rowsFrom(t, 3, 1, 2), rowsFrom(t, 0, 5), refused(503, api.CodeNoQuorum, "no quorum", ""), rowsFrom(t, 9, 6),
+		refused(403, api.CodeDenied, "the token was revoked", ""))
+	got := runCommand(t, f, client, "audit", "export", "--follow", "--since", "2h")
+	if f.Out.String() != lines(t, 1, 2, 5, 6) || !strings.Contains(got, "exit 5") {
+		t.Errorf("%s", got)
+	}
+	for _, received := range []string{"after=0&since=2h\n", "after=3&index=3&wait=55s\n", "after=5&index=5&wait=55s\n", "after=9&index=9&wait=55s\n"} {
+		if !strings.Contains(got, received) {
+			t.Errorf("not asked for %s", received)
+		}
+	}
+}
+
+func TestInterruptedExportShowsTheRevision(t *testing.T) {
+	f, api := newFixture(t), newFakeAPI(t)
+	api.on("GET /v1/audit/export", rowsFrom(t, 3, 1))
+	f.Signal <- syscall.SIGTERM
+	got := runCommand(t, f, api, "audit", "export", "--follow")
+	if !strings.Contains(got, "exit 0") || !strings.Contains(got, "to continue: --after ") {
+		t.Errorf("%s", got)
+	}
+}
+
+func TestAuditFollow(t *testing.T) {
+	f, client := newFixture(t), newFakeAPI(t)
+	client.fill()
+	client.on("GET /v1/audit/export", rowsFrom(t, 900, 850), refused(403, api.CodeDenied, "the token was revoked", ""))
+	commandtest.Golden(t, filepath.Join("commands", "audit-follow.txt"), runCommand(t, f, client, "audit", "list", "--follow", "--limit", "3"))
+}

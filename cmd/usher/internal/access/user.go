@@ -1,0 +1,251 @@
+package access
+
+import (
+	"context"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func userCommand(p *command.Program) *cli.Command {
+	groups := command.RepeatedFlag("group", "NAME", "group that the user belongs to, for grants")
+	password := command.StringFlag("password-file", "FILE", "file that contains the password; - is standard input (default: prompt for it)")
+	return &cli.Command{
+		Name: "user", Usage: "manage local users, and sign users out",
+		Subcommands: []*cli.Command{
+			{
+				Name: "add", Usage: "add a local user with a password", ArgsUsage: "USER",
+				Description: "Local users can sign in if the active provider is of kind local or ldap. The cluster stores only a hash of the password.",
+				Flags:       []cli.Flag{password, groups}, Action: p.Action(command.Exactly(1), userAdd),
+			},
+			{
+				Name: "set", Usage: "change a local user's groups", ArgsUsage: "USER",
+				Description: "The groups that you specify replace the current ones; --group '' removes them all. The change takes " +
+					"effect after the interval sign_in.recheck.",
+				Flags: []cli.Flag{groups}, Action: p.Action(command.Exactly(1), userSet),
+			},
+			{
+				Name: "password", Usage: "change a local user's password", ArgsUsage: "USER",
+				Description: "The user is signed out everywhere.",
+				Flags:       []cli.Flag{password}, Action: p.Action(command.Exactly(1), userPassword),
+			},
+			{Name: "list", Usage: "list the local users", Action: p.Action(command.Exactly(0), userList)},
+			{
+				Name: "remove", Usage: "remove a local user", ArgsUsage: "USER", Description: "The user is signed out everywhere.",
+				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), userRemove),
+			},
+			{
+				Name: "sign-out", Usage: "sign a user out everywhere", ArgsUsage: "USER",
+				Description: "This applies to users who sign in at the door. Their sessions, WebSockets and streams end within two " +
+					"seconds. The identity provider may sign them in again without asking for a password, so lock the account " +
+					"there too.",
+				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), userSignOut),
+			},
+		},
+	}
+}
+
+// newPassword reads a password from --password-file, or prompts for it twice.
+func newPassword(c *command.Call) (string, error) {
+	if file := c.CLI.String("password-file"); file != "" {
+		return pki.ReadSecret(file, "", c.StdinReader(c.Ctx))
+	}
+	if !c.Terminal.In {
+		return "", command.Usage("specify a file with --password-file, or - for standard input", "cannot prompt for the password: standard input is not a terminal")
+	}
+	first, err := c.AskSecret(c.Ctx, "new password for "+c.Arg(0))
+	if err != nil {
+		return "", err
+	}
+	again, err := c.AskSecret(c.Ctx, "repeat the password")
+	switch {
+	case err != nil:
+		return "", err
+	case first == "":
+		return "", command.Usage("enter a password", "the password is empty")
+	case first != again:
+		return "", command.Usage("try again", "the passwords do not match")
+	}
+	return first, nil
+}
+
+func userGroups(c *command.Call) []string {
+	var groups []string
+	for _, g := range c.CLI.StringSlice("group") {
+		if g != "" {
+			groups = append(groups, g)
+		}
+	}
+	return groups
+}
+
+func userAdd(c *command.Call) error {
+	password, err := newPassword(c)
+	if err != nil {
+		return err
+	}
+	u, err := command.Request(c, func(ctx context.Context) (api.User, error) {
+		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password}, api.IfAbsent())
+	})
+	if command.IsCode(err, api.CodePrecondition) {
+		return command.Failed("change the password with usher user password "+c.Arg(0), "there is already a user %s", c.Arg(0))
+	} else if err != nil {
+		return err
+	}
+	return userPrint(c, u)
+}
+
+func userSet(c *command.Call) error {
+	if !c.CLI.IsSet("group") {
+		return command.Usage("see usher user set --help", "there is nothing to change")
+	}
+	return userChange(c, func(u *api.UserChange) error { u.Groups = userGroups(c); return nil })
+}
+
+func userPassword(c *command.Call) error {
+	return userChange(c, func(u *api.UserChange) (err error) { u.Password, err = newPassword(c); return err })
+}
+
+func userChange(c *command.Call, change func(*api.UserChange) error) error {
+	u, err := localUser(c)
+	if err != nil {
+		return err
+	}
+	to := api.UserChange{Groups: u.Groups}
+	if err := change(&to); err != nil {
+		return err
+	}
+	u, err = command.Request(c, func(ctx context.Context) (api.User, error) {
+		return c.API.PutUser(ctx, u.Name, to, api.IfMatch(u.Etag))
+	})
+	if err != nil {
+		return err
+	}
+	return userPrint(c, u)
+}
+
+func localUser(c *command.Call) (api.User, error) {
+	return command.InvokeWith(c, c.API.User, c.Arg(0))
+}
+
+func userPrint(c *command.Call, u api.User) error {
+	return c.Print(u, func(o *output.Printer) {
+		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "changed", c.RelativeTime(u.At)+" by "+u.By)
+	})
+}
+
+func userList(c *command.Call) error {
+	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "CHANGED"}, func(u api.User) []string {
+		return []string{u.Name, strings.Join(u.Groups, ", "), c.RelativeTime(u.At) + " by " + u.By}
+	})
+}
+
+func userRemove(c *command.Call) error {
+	u, err := localUser(c)
+	if err != nil {
+		return err
+	}
+	if err := c.Confirm("remove user %s and sign them out (their unsaved work will be lost)", u.Name); err != nil {
+		return err
+	}
+	_, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
+		return struct{}{}, c.API.RemoveUser(ctx, u.Name, api.IfMatch(u.Etag), widen)
+	})
+	if err != nil {
+		return err
+	}
+	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
+}
+
+func userSignOut(c *command.Call) error {
+	if err := c.Confirm("sign out user %s (their unsaved work will be lost)", c.Arg(0)); err != nil {
+		return err
+	}
+	_, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.SignOutUser(ctx, c.Arg(0)) })
+	if err != nil {
+		return err
+	}
+	return c.Print(struct{}{}, func(o *output.Printer) {
+		o.Line("user %s is signed out", c.Arg(0))
+		for _, id := range tokensOf(c, c.Arg(0)) {
+			o.Line("this user still has a valid token for programs; to revoke it, run usher user-token revoke %s", id)
+		}
+	})
+}
+
+const aboutUserTokens = `If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. The identity provider is not consulted: the token has the groups that you specify until it expires or you revoke it. For example:
+  usher user-token create ada@corp.example --group finance --note 'nightly export' --ttl 30d`
+
+func userTokenCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "user-token", Usage: "manage the tokens that let programs access applications as a user",
+		Subcommands: []*cli.Command{
+			{
+				Name: "create", Usage: "create a token for a user's program, and show it once", ArgsUsage: "USER", Description: aboutUserTokens,
+				Flags: []cli.Flag{
+					command.WithDefault(command.StringFlag("application", "NAME", "application for which the token is valid"), "default"),
+					command.RepeatedFlag("group", "NAME", "group that the token belongs to, for grants"),
+					command.StringFlag("note", "TEXT", "what the token is for"),
+					command.WithDefault(command.StringFlag("ttl", "DURATION", "time until the token expires, such as 12h or 30d, at most 365d"), "90d"),
+					command.BoolFlag("quiet", "print only the token"),
+				},
+				Action: p.Action(command.Exactly(1), userTokenCreate),
+			},
+			{Name: "list", Usage: "list the tokens of users, without their secrets", Action: p.Action(command.Exactly(0), userTokenList)},
+			{
+				Name: "revoke", Usage: "revoke a user's token immediately", ArgsUsage: "ID",
+				Description: "Its session, WebSockets and streams end within two seconds.",
+				Action:      p.Action(command.Exactly(1), userTokenRevoke),
+			},
+		},
+	}
+}
+
+func userTokenCreate(c *command.Call) error {
+	ttl, never, err := parseTTL(c.CLI.String("ttl"))
+	if err != nil || never {
+		return command.Usage("write it like 12h or 30d, at most 365d", "--ttl: invalid value %q", c.CLI.String("ttl"))
+	}
+	spec := api.UserTokenSpec{User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl)}
+	t, err := command.InvokeWith(c, c.API.CreateUserToken, spec)
+	if err != nil {
+		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
+	}
+	return command.EmitToken(c, t, t.ID, c.API.RevokeUserToken, func(o *output.Printer) {
+		o.Line("%s", t.Secret)
+		if !c.CLI.Bool("quiet") {
+			o.Line("\nToken %s acts as %s in the application %s, and expires %s. It will not be shown again. Send it as Authorization: Bearer.", t.ID, t.User, t.Application, c.RelativeTime(t.Expires))
+		}
+	})
+}
+
+func userTokenList(c *command.Call) error {
+	return command.PrintList(c, c.API.UserTokens, []string{"ID", "USER", "GROUPS", "APPLICATION", "STATE", "EXPIRES", "NOTE"}, func(t api.UserToken) []string {
+		return []string{t.ID, t.User, strings.Join(t.Groups, ", "), t.Application, t.State, c.RelativeTime(t.Expires), t.Note}
+	})
+}
+
+func userTokenRevoke(c *command.Call) error {
+	t, err := command.InvokeWith(c, c.API.RevokeUserToken, c.Arg(0))
+	if err != nil {
+		return command.WithNextStep(err, api.CodeNotFound, "usher user-token list shows the IDs")
+	}
+	return c.Print(t, func(o *output.Printer) { o.Line("token %s of %s is revoked", t.ID, t.User) })
+}
+
+// tokensOf returns the IDs of a user's valid tokens. It returns none if the caller may not list them.
+func tokensOf(c *command.Call, user string) []string {
+	l, _ := command.ListAll(c, c.API.UserTokens)
+	var ids []string
+	for _, t := range l.Items {
+		if t.State == api.TokenValid && strings.EqualFold(t.User, user) {
+			ids = append(ids, t.ID)
+		}
+	}
+	return ids
+}

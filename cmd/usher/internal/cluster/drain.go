@@ -1,0 +1,190 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// maxSilentPolls is the number of consecutive polls for which a draining node may fail to respond. If gossip reports the node as
+// lost, the wait ends sooner.
+const maxSilentPolls = 15
+
+func nodeDrain(c *command.Call) error {
+	if c.CLI.IsSet("engine") {
+		return engineDrain(c)
+	}
+	after := c.CLI.Bool("then-standby")
+	drain := c.API.Drain
+	if after {
+		drain = func(ctx context.Context, node string, s api.StateChange, opts ...api.Option) (api.Node, error) {
+			s.Then = peer.StateStandby
+			return c.API.Drain(ctx, node, s, opts...)
+		}
+	}
+	if c.CLI.Bool("detach") {
+		return nodeState(c, drain)
+	}
+	name, err := nodeOrSelf(c)
+	if err != nil {
+		return err
+	}
+	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) {
+		return drain(ctx, name, api.StateChange{Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline"))})
+	})
+	if err != nil {
+		return err
+	}
+	d, began, drained := drainProgress{since: n.Modified}, c.Now(), n.Name
+	if after {
+		if d.then = n.StateThen; d.then == "" {
+			return command.Failed("upgrade usher on every node", "%s is draining, but the responding node is too old to support --then-standby", n.Name)
+		}
+	}
+	err = c.PollUntil(func(g *command.Progress) (bool, error) {
+		if n, err = command.InvokeWith(c, c.API.Node, string(n.ID), api.Stale(), api.Counted()); err != nil {
+			return false, err
+		}
+		deadline := c.CLI.Duration("deadline")
+		d.overdue = deadline > 0 && c.Now().Sub(began) >= deadline
+		over, is, err := d.check(n)
+		if err == nil {
+			g.Show("%s %s, %s", n.Name, is, output.Duration(c.Now().Sub(began)))
+		}
+		return over, err
+	})
+	if err != nil {
+		return command.ExplainInterrupt(err, drained+" is still draining", "usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
+	}
+	is := ""
+	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it
+		is = ", and is on " + string(n.State) + " now"
+	}
+	return c.Print(n, func(o *output.Printer) {
+		o.Line("%s is drained after %s: no session is left%s", n.Name, output.Duration(c.Now().Sub(began).Round(time.Second)), is)
+		if len(n.Runs) > 0 {
+			o.Line("still running: %s", strings.Join(n.Runs, ", "))
+			o.Line("next: wait for these runs, or stop the node anyway; they then fail, and are retried if the task has attempts left")
+		}
+	})
+}
+
+// leftText describes what a drain waits for.
+func leftText(sessions int, runs []string) string {
+	if len(runs) == 0 {
+		return output.Plural(sessions, "session") + " left"
+	}
+	return fmt.Sprintf("%s and %s left (%s)", output.Plural(sessions, "session"), output.Plural(len(runs), "run"), strings.Join(runs, ", "))
+}
+
+// drainProgress tracks a drain across polls. It trusts only a session count that the draining node itself reported after it learned
+// of the drain. Load reports are ignored, because they may predate the drain or come from a lost node.
+type drainProgress struct {
+	since   uint64     // revision of the drain
+	then    peer.State // the state that follows the drain; "" for none
+	silent  int        // consecutive polls without such a count
+	overdue bool       // the deadline has passed: runs are no longer waited for
+}
+
+// check reports whether the last session and the last run have ended, and describes the progress.
+func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
+	lost := n.Status == peer.StatusFailed || n.Status == peer.StatusLeft
+	d.silent++
+	late := d.silent > maxSilentPolls
+	switch {
+	case n.Modified > d.since && d.then != "" && n.State == d.then, n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained:
+		return true, "is drained", nil
+	case n.Modified >= d.since && n.State != peer.StateDraining:
+		return false, "", command.Failed("see usher node show "+n.Name, "%s is %s: someone else has changed its state", n.Name, n.State)
+	case n.Modified < d.since && late:
+		return false, "", command.Failed("connect to another node with --address", "the responding node is behind, and has not received the drain of %s", n.Name)
+	case n.Modified < d.since:
+		return false, "will be drained: waiting for the responding node to catch up", nil
+	case n.Count == nil && lost:
+		return false, "", command.Failed("start it again, or remove it with usher node remove "+n.Name,
+			"node %s does not respond and its status is %s; its sessions are lost, unless it is only unreachable", n.Name, n.Status)
+	case n.Count == nil && late:
+		return false, "", command.Failed("check the agent on that machine, then try again", "node %s does not respond, so it may still have sessions", n.Name)
+	case n.Count == nil:
+		return false, "is draining, but not responding", nil
+	case n.Count.Revision < d.since && late:
+		return false, "", command.Failed("see usher node show "+n.Name, "%s is behind: it has not received the drain request, and may still get new sessions", n.Name)
+	case n.Count.Revision < d.since:
+		return false, "has not started draining yet", nil
+	}
+	d.silent = 0
+	empty := n.Count.Sessions == 0 && (len(n.Runs) == 0 || d.overdue)
+	if d.then != "" && empty {
+		return false, "is drained: waiting for the cluster to put it on " + string(d.then), nil
+	}
+	return empty, "is draining: " + leftText(n.Count.Sessions, n.Runs), nil
+}
+
+// engineID returns the ID of the engine that NODE and --engine select.
+func engineID(c *command.Call) (peer.EngineID, error) {
+	node, err := nodeOrSelf(c)
+	return peer.MakeEngineID(peer.ID(node), c.CLI.String("engine")), err
+}
+
+func engineState(c *command.Call, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error)) error {
+	id, err := engineID(c)
+	if err != nil {
+		return err
+	}
+	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
+		return set(ctx, id, api.StateChange{Reason: c.CLI.String("reason")})
+	})
+	if err != nil {
+		return err
+	}
+	return c.Print(e, func(o *output.Printer) { o.Line("%s on %s is %s", e.Name, output.NodeName(e.Node), string(e.State)) })
+}
+
+// engineDrain drains one engine, and waits until its sessions and reloads have ended.
+func engineDrain(c *command.Call) error {
+	if c.CLI.IsSet("deadline") || c.CLI.Bool("then-standby") {
+		return command.Usage("omit either --engine or these flags", "--deadline and --then-standby apply only to whole nodes")
+	}
+	if c.CLI.Bool("detach") {
+		return engineState(c, c.API.DrainEngine)
+	}
+	id, err := engineID(c)
+	if err != nil {
+		return err
+	}
+	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
+		return c.API.DrainEngine(ctx, id, api.StateChange{Reason: c.CLI.String("reason")})
+	})
+	if err != nil {
+		return err
+	}
+	polls, began, what := 0, c.Now(), e.Name+" on "+output.NodeName(e.Node)
+	err = c.PollUntil(func(g *command.Progress) (bool, error) {
+		if e, err = command.InvokeWith(c, c.API.Engine, e.ID, api.Stale()); err != nil {
+			return false, err
+		}
+		if e.State != peer.StateDraining && e.Modified == 0 {
+			return false, command.Failed("see usher node show "+output.NodeName(e.Node), "%s is active: someone else has changed its state", what)
+		}
+		g.Show("%s is draining: %s, %s", what, leftText(e.Sessions, e.Runs), output.Duration(c.Now().Sub(began)))
+		polls++
+		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, nil
+	})
+	if err != nil {
+		return command.ExplainInterrupt(err, what+" is still draining", "usher node activate "+output.NodeName(e.Node)+" --engine "+e.Name+" cancels it")
+	}
+	return c.Print(e, func(o *output.Printer) {
+		o.Line("%s is drained after %s: no session is left", what, output.Duration(c.Now().Sub(began).Round(time.Second)))
+	})
+}
+
+// settledPolls is the minimum number of polls before an engine without sessions is considered drained. Doors and load reports take
+// a second or two to reflect the drain.
+const settledPolls = 4

@@ -1,0 +1,399 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func nodeCommand(p *command.Program) *cli.Command {
+	reason := command.StringFlag("reason", "TEXT", "reason to record with the change")
+	engine := command.StringFlag("engine", "ENGINE", "only this engine of the node")
+	self := command.BoolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine")
+	return &cli.Command{
+		Name: "node", Usage: "list, change, drain and remove nodes",
+		Subcommands: []*cli.Command{
+			{Name: "list", Usage: "list the nodes", Action: p.Action(command.Exactly(0), nodeList)},
+			{Name: "show", Usage: "show one node with its engines", ArgsUsage: "NODE",
+				Flags:  []cli.Flag{command.BoolFlag("day", "show the node's statistics for the last 24 hours instead")},
+				Action: p.Action(command.Exactly(1), nodeShow)},
+			{
+				Name: "set", Usage: "change a node's weight, priority, tags or public name", ArgsUsage: "NODE",
+				Flags: []cli.Flag{
+					command.InRange(command.IntFlag("weight", "share of new sessions, 1 to 1000; 100 is normal"), 1, 1000),
+					command.InRange(command.IntFlag("priority", "order of activation from standby, 0 to 1000; lower numbers go first"), 0, 1000),
+					command.StringFlag("tags", "A,B", `tags for tasks; "" removes all`),
+					command.StringFlag("public-name", "NAME", `host name at which users reach the node's door; "" removes it`),
+					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines"),
+				},
+				Action: p.Action(command.Exactly(1), nodeSet),
+			},
+			{
+				Name: "drain", Usage: "stop sending new sessions and tasks to a node", ArgsUsage: "NODE",
+				Description: "Waits until all sessions and task runs on the node have ended, and shows how many remain. The command " +
+					"fails if the node does not respond: its sessions may be lost, or it may only be unreachable.",
+				Flags: []cli.Flag{
+					command.DurationInRange(command.DurationFlag("deadline", "after this time, move the remaining sessions and stop waiting for task runs; at most 720h, and no limit by default"), maxDrain), reason, command.DetachFlag(), self,
+					engine, command.BoolFlag("then-standby", "put the node on standby when it is drained, whether this command waits or not"),
+				},
+				Action: p.Action(command.Between(0, 1), nodeDrain),
+			},
+			{
+				Name: "activate", Usage: "send new sessions to a node again", ArgsUsage: "NODE", Flags: []cli.Flag{reason, self, engine},
+				Action: p.Action(command.Between(0, 1), func(c *command.Call) error {
+					if c.CLI.IsSet("engine") {
+						return engineState(c, c.API.ActivateEngine)
+					}
+					return nodeState(c, c.API.Activate)
+				}),
+			},
+			{
+				Name: "standby", Usage: "put a node on standby until it is activated", ArgsUsage: "NODE", Flags: []cli.Flag{reason, self},
+				Action: p.Action(command.Between(0, 1), func(c *command.Call) error { return nodeState(c, c.API.Standby) }),
+			},
+			{
+				Name: "log", Usage: "print the last lines of a node's log", ArgsUsage: "NODE",
+				Description: "Works from any node. Secrets are removed, and the audit log records who read the log.",
+				Flags: []cli.Flag{
+					command.StringFlag("level", "LEVEL", "minimum severity: debug, info, warn or error"),
+					command.StringFlag("search", "TEXT", "only lines that contain all of these words, ignoring case"),
+					command.StringFlag("since", "TIME", "only lines after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
+					command.InRange(command.WithDefaultInt(command.IntFlag("lines", "print at most the last N lines, 1 to 2000"), 200), 1, 2000),
+				},
+				Action: p.Action(command.Exactly(1), nodeLog),
+			},
+			{
+				Name: "doctor", Usage: "diagnose problems with a node remotely", ArgsUsage: "NODE",
+				Description: "Asks that node's agent to run the checks of usher doctor.",
+				Action:      p.Action(command.Exactly(1), nodeDoctor),
+			},
+			{
+				Name: "remove", Usage: "remove a node from the cluster permanently", ArgsUsage: "NODE",
+				Description: "The node does not need to be up: you can remove a failed node without --force as long as a majority of " +
+					"the voters is up. Its sessions are lost, and their users get new sessions on other nodes with their next " +
+					"request. The node can never return with the same identity, but after usher leave --purge the machine can " +
+					"join again with a new one. Removing a node requires a quorum. If there is none, restart the voters or, if " +
+					"most of them are permanently lost, run usher recover on a survivor.",
+				Flags:  []cli.Flag{command.BoolFlag("force", "remove the node even if the cluster would lose its quorum; nothing can then be changed until the other voters return"), command.YesFlag()},
+				Action: p.Action(command.Exactly(1), nodeRemove),
+			},
+		},
+	}
+}
+
+// maxDrain is the longest deadline that the cluster accepts.
+const maxDrain = 30 * 24 * time.Hour
+
+// nodeOrSelf returns the NODE argument or, with --self, the ID of the responding node.
+func nodeOrSelf(c *command.Call) (string, error) {
+	if !c.CLI.Bool("self") {
+		return c.Arg(0), command.Exactly(1).Check(c.CLI)
+	}
+	if name := c.Arg(0); name != "" {
+		return "", command.Usage("omit one of them", "NODE (%s) and --self cannot both be given", name)
+	}
+	s, err := command.Invoke(c, c.API.Status, api.Stale())
+	return string(s.Node.ID), err
+}
+
+func nodeList(c *command.Call) error {
+	l, err := command.ListAll(c, c.API.Nodes)
+	if err != nil {
+		return err
+	}
+	return c.PrintState(l, l.Meta, func(o *output.Printer) {
+		printNodes(o, l.Items)
+	})
+}
+
+// printNodes prints the table of nodes, and marks the responding node with an asterisk.
+func printNodes(o *output.Printer, all []api.Node) {
+	var rows [][]string
+	for _, n := range all {
+		name := n.Name
+		if n.Self {
+			name += " *"
+		}
+		healthy := 0
+		var loads []string
+		for _, e := range n.Engines {
+			if e.Health == peer.Healthy {
+				healthy++
+			}
+			if load := output.Load(e.Usage); load != "" && len(n.Engines) > 1 {
+				loads = append(loads, e.Name+" "+load)
+			} else if load != "" {
+				loads = append(loads, load)
+			}
+		}
+		rows = append(rows, []string{
+			name, n.ID.Short(), string(n.Status), string(n.State), nodeRoles(n), fmt.Sprintf("%d/%d", healthy, len(n.Engines)),
+			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, strings.Join(loads, ", "),
+		})
+	}
+	o.Table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "LOAD"}, rows)
+}
+
+func nodeRoles(n api.Node) string {
+	switch {
+	case n.Central:
+		return "central"
+	case n.Voter:
+		return "voter"
+	}
+	return string(n.Class)
+}
+
+func nodeLoad(n api.Node) string {
+	if n.Load.ReportAge == 0 || n.Status == peer.StatusFailed || n.Status == peer.StatusLeft {
+		return ""
+	}
+	return output.Percent(n.Load.CPUPermille)
+}
+
+func nodeShow(c *command.Call) error {
+	if c.CLI.Bool("day") {
+		return showStatistics(c, c.Arg(0))
+	}
+	n, err := command.InvokeWith(c, c.API.Node, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	return nodePrint(c, n)
+}
+
+func nodePrint(c *command.Call, n api.Node) error {
+	return c.PrintState(n, n.Meta, func(o *output.Printer) {
+		o.Facts(
+			"name", n.Name,
+			"id", string(n.ID),
+			"status", string(n.Status),
+			"since", c.RelativeTime(n.Since),
+			"state", string(n.State),
+			"until", c.RelativeTime(n.StateUntil),
+			"then", string(n.StateThen),
+			"reason", n.StateReason,
+			"role", nodeRoles(n),
+			"door", n.Door,
+			"public name", n.PublicName,
+			"cluster port", n.ClusterAddr,
+			"version", n.Version,
+			"starts", fmt.Sprint(n.Boot),
+			"joined", c.RelativeTime(n.Joined),
+			"weight", fmt.Sprint(n.Weight),
+			"priority", fmt.Sprint(n.Priority),
+			"tags", strings.Join(n.Tags, ","),
+			"programs", strings.Join(n.Programs, ","),
+			"runs", strings.Join(n.Runs, ", "),
+			"cpu", nodeLoad(n),
+			"memory", memory(n.Load),
+		)
+		if len(n.Engines) > 0 {
+			o.Line("")
+			printEngines(o, n.Engines)
+		}
+	})
+}
+
+func memory(l api.NodeLoad) string {
+	if l.MemTotalBytes == 0 {
+		return ""
+	}
+	return output.Bytes(l.MemFreeBytes) + " free of " + output.Bytes(l.MemTotalBytes)
+}
+
+func printEngines(o *output.Printer, all []api.Engine) {
+	var rows [][]string
+	for _, e := range all {
+		load := output.Load(e.Usage)
+		if load == "" && e.LoadPermille != nil { // older agents report only LoadPermille
+			load = output.Percent(*e.LoadPermille)
+		}
+		health := string(e.Health)
+		if e.State == peer.StateDraining {
+			health += ", draining"
+		}
+		rows = append(rows, []string{
+			e.Name, health, fmt.Sprint(e.Sessions), fmt.Sprint(e.InFlight), load, strings.Join(e.Documents, " "), e.Error,
+		})
+	}
+	o.Table([]string{"ENGINE", "HEALTH", "SESSIONS", "IN FLIGHT", "LOAD", "DOCUMENTS", "ERROR"}, rows)
+}
+
+func nodeSet(c *command.Call) error {
+	if c.CLI.IsSet("engine") {
+		return engineSet(c)
+	}
+	var u api.NodeUpdate
+	if c.CLI.IsSet("weight") {
+		n := c.CLI.Int("weight")
+		u.Weight = &n
+	}
+	if c.CLI.IsSet("priority") {
+		n := c.CLI.Int("priority")
+		u.Priority = &n
+	}
+	if c.CLI.IsSet("tags") {
+		tags := words(c.CLI.String("tags"))
+		u.Tags = &tags
+	}
+	if c.CLI.IsSet("public-name") {
+		name := c.CLI.String("public-name")
+		u.PublicName = &name
+	}
+	if u == (api.NodeUpdate{}) {
+		return command.Usage("add --weight, --priority, --tags or --public-name", "there is nothing to set")
+	}
+	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) { return c.API.UpdateNode(ctx, c.Arg(0), u) })
+	if err != nil {
+		return err
+	}
+	return nodePrint(c, n)
+}
+
+// words splits a comma-separated list.
+func words(s string) []string {
+	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+type stateFunc func(context.Context, string, api.StateChange, ...api.Option) (api.Node, error)
+
+func nodeState(c *command.Call, set stateFunc) error {
+	name, err := nodeOrSelf(c)
+	if err != nil {
+		return err
+	}
+	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) {
+		return set(ctx, name, api.StateChange{Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline"))})
+	})
+	if err != nil {
+		return err
+	}
+	return c.Print(n, func(o *output.Printer) { o.Line("%s is %s", n.Name, string(n.State)) })
+}
+
+func nodeRemove(c *command.Call) error {
+	n, err := command.InvokeWith(c, c.API.Node, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), SignOutWarning(c)); err != nil {
+		return err
+	}
+	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, c.API.RemoveNode(ctx, string(n.ID), c.CLI.Bool("force"))
+	})
+	if command.IsCode(err, api.CodeNoQuorum) {
+		return command.NewFailure(command.ExitNoQuorum, err, noQuorumAdvice(c.CLI.Bool("force")))
+	}
+	if err != nil {
+		return err
+	}
+	return c.Print(n, func(o *output.Printer) {
+		o.Line("%s (%s) is removed", n.Name, string(n.ID))
+		o.Line("its sessions are lost: their users get new ones on other nodes with their next request")
+		o.Line("next: the node can never return with this identity; to reuse the machine, run usher leave --purge on it, then usher " +
+			"join with a new join token")
+	})
+}
+
+// removalQuestion returns the confirmation question for removing a node, which states the consequences.
+func removalQuestion(n api.Node, force bool) string {
+	what := "its sessions are already lost"
+	if n.Status == peer.StatusAlive {
+		what = "its " + output.Plural(n.Load.Sessions, "session") + " will end, its agent will stop"
+	}
+	q := fmt.Sprintf("remove node %s (%s, %s) from the cluster permanently: %s, and it can never return with this identity", n.Name, n.ID.Short(), n.Status, what)
+	if force && n.Voter {
+		q += "; with --force the cluster may lose its quorum, and then nothing can be changed until the other voters return"
+	}
+	return q
+}
+
+// SignOutWarning returns a warning that removing a node signs everyone out, for the confirmation question. It returns "" if sign-in is
+// not configured, or if the setting cannot be read.
+func SignOutWarning(c *command.Call) string {
+	if c.CLI.Bool("yes") {
+		return ""
+	}
+	s, _ := command.InvokeWith(c, c.API.Setting, "sign_in.provider", api.Stale())
+	if s.Value == "" {
+		return ""
+	}
+	return "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
+}
+
+// noQuorumAdvice returns the next step if a node cannot be removed without a quorum.
+func noQuorumAdvice(force bool) string {
+	next := "start the missing voters, which usher status lists; if most of the voters and their disks are permanently lost, run " +
+		"usher recover on a survivor"
+	if force {
+		next = "--force does not help without a quorum; " + next
+	}
+	return next
+}
+
+func engineSet(c *command.Call) error {
+	if !c.CLI.IsSet("weight") {
+		return command.Usage("add --weight", "only the weight can be set for an engine")
+	}
+	weight := c.CLI.Int("weight")
+	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
+		return c.API.UpdateEngine(ctx, peer.MakeEngineID(peer.ID(c.Arg(0)), c.CLI.String("engine")), api.EngineUpdate{Weight: &weight})
+	})
+	if err != nil {
+		return err
+	}
+	return c.Print(e, func(o *output.Printer) {
+		o.Line("%s on %s has the weight %d", e.Name, output.NodeName(e.Node), e.Weight)
+	})
+}
+
+// DoctorTimeout limits all checks together. ResponseTimeout limits the wait for the agent's first response.
+const (
+	DoctorTimeout   = 10 * time.Second
+	ResponseTimeout = 2 * time.Second
+)
+
+func nodeLog(c *command.Call) error {
+	f := api.LogFilter{Level: c.CLI.String("level"), Search: c.CLI.String("search"), Since: c.CLI.String("since"), Lines: c.CLI.Int("lines")}
+	l, err := command.Request(c, func(ctx context.Context) (api.NodeLog, error) { return c.API.NodeLog(ctx, c.Arg(0), f) })
+	if err != nil {
+		return err
+	}
+	return c.Print(l, func(o *output.Printer) {
+		for _, line := range l.Lines {
+			text := []string{output.Time(line.At), strings.ToUpper(line.Level), line.Message}
+			for _, key := range slices.Sorted(maps.Keys(line.Fields)) {
+				text = append(text, key+"="+output.ShellQuote(line.Fields[key]))
+			}
+			o.Line("%s", strings.Join(text, " "))
+		}
+	})
+}
+
+func nodeDoctor(c *command.Call) error {
+	ctx, cancel := context.WithTimeout(c.Ctx, DoctorTimeout+ResponseTimeout)
+	defer cancel()
+	d, err := c.API.DoctorOf(ctx, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if err := c.Print(d, func(o *output.Printer) { o.Checks(d.Checks) }); err != nil {
+		return err
+	}
+	if n := api.Tally(d.Checks)[api.VerdictFailed]; n > 0 {
+		return command.Failed("follow the next steps above", "%s failed", output.Plural(n, "check"))
+	}
+	return nil
+}

@@ -1,0 +1,227 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func statusCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "status", Usage: "show the state of the cluster",
+		Flags:  []cli.Flag{command.BoolFlag("day", "show statistics for the last 24 hours instead")},
+		Action: p.Action(command.Exactly(0), statusRun),
+	}
+}
+
+func statusRun(c *command.Call) error {
+	if c.CLI.Bool("day") {
+		return showStatistics(c, "")
+	}
+	s, err := command.Invoke(c, c.API.Status)
+	if err != nil {
+		return err
+	}
+	var nodes api.List[api.Node]
+	if c.CLI.String("output") == command.FormatTable {
+		list := c.API.Nodes
+		if s.Stale { // the quorum has just timed out, so do not wait for it again
+			list = command.AllowStale(list)
+		}
+		if nodes, err = command.ListAll(c, list); err != nil {
+			return err
+		}
+	}
+	return c.Print(s, func(o *output.Printer) {
+		o.StaleNotice(s)
+		o.Facts(
+			"cluster", s.Cluster.Name,
+			"central", output.RefName(s.Central, "none"),
+			"servers", fmt.Sprintf("%d of %d reachable", s.Servers.Reachable, s.Servers.Voters),
+			"nodes", fmt.Sprintf("%d of %d alive", s.Counts.NodesAlive, s.Counts.Nodes),
+			"engines", fmt.Sprintf("%d of %d healthy", s.Counts.EnginesHealthy, s.Counts.Engines),
+			"sessions", fmt.Sprint(s.Counts.Sessions),
+			"tasks", taskCounts(s.Counts),
+			"index", fmt.Sprint(s.Index),
+			"asked", fmt.Sprintf("%s, usher %s, up %s", s.Node.Name, s.Version, output.Duration(c.Now().Sub(s.Started))),
+			"door", s.Door,
+		)
+		o.Line("")
+		printNodes(o, nodes.Items)
+		for _, w := range s.Warnings {
+			o.Line("warning: %s", w)
+		}
+	})
+}
+
+func taskCounts(n api.Counts) string {
+	if n.TasksUnknown {
+		return "not known until there is a quorum"
+	}
+	text := fmt.Sprint(n.Tasks)
+	if n.Running > 0 {
+		text += fmt.Sprintf(", %d running", n.Running)
+	}
+	if n.TasksPaused > 0 {
+		text += fmt.Sprintf(", %d paused", n.TasksPaused)
+	}
+	return text
+}
+
+// barTime is the period that one bar in the statistics table covers, which gives 48 bars per day.
+const barTime = 30 * time.Minute
+
+// showStatistics prints the statistics of the last 24 hours for a node, or for the cluster if node is "". JSON output has one value per
+// minute.
+func showStatistics(c *command.Call, node string) error {
+	fetch := func(step time.Duration) (api.Figures, error) {
+		return command.Request(c, func(ctx context.Context) (api.Figures, error) {
+			return c.API.Figures(ctx, api.FiguresFilter{Node: node, Step: api.Duration(step)})
+		})
+	}
+	minutes, err := fetch(0)
+	var merged api.Figures
+	if err == nil && c.CLI.String("output") == command.FormatTable {
+		merged, err = fetch(barTime)
+	}
+	if err != nil {
+		return err
+	}
+	return c.Print(minutes, func(o *output.Printer) { printStatistics(o, merged, minutes) })
+}
+
+// printStatistics prints the statistics table. f has one value per bar, and m has one per minute. The lowest, highest and last values come
+// from m, because a bar keeps only one extreme of its minutes. Requests and failures are sums, so their values are per bar.
+func printStatistics(o *output.Printer, f, m api.Figures) {
+	if !slices.ContainsFunc(f.Nodes, output.IsKnown) {
+		o.Line("no statistics yet; the first ones appear after a minute or two")
+		return
+	}
+	number := func(n int) string { return fmt.Sprint(n) }
+	millis := func(n int) string { return fmt.Sprintf("%d ms", n) }
+	var rows [][]string
+	for _, r := range []struct {
+		name         string
+		bars, values []int
+		text         func(int) string
+	}{
+		{"sessions", f.Sessions, m.Sessions, number},
+		{"users", f.Users, m.Users, number},
+		{"requests", f.Requests, f.Requests, number},
+		{"failed requests", f.Failures, f.Failures, number},
+		{"half answered in", f.AnswerP50, m.AnswerP50, millis},
+		{"95% answered in", f.AnswerP95, m.AnswerP95, millis},
+		{"cpu", f.CPU, m.CPU, output.Percent},
+		{"memory", f.Memory, m.Memory, output.Percent},
+		{"runs of tasks", f.Running, m.Running, number},
+		{"failed runs", f.Failed, f.Failed, number},
+		{"nodes alive", f.Nodes, m.Nodes, number},
+	} {
+		known := slices.DeleteFunc(slices.Clone(r.values), func(n int) bool { return !output.IsKnown(n) })
+		if len(known) == 0 || len(r.bars) == 0 {
+			continue
+		}
+		rows = append(rows, []string{r.name, output.Bars(r.bars), r.text(slices.Min(known)), r.text(slices.Max(known)), r.text(known[len(known)-1])})
+	}
+	if f.Node != nil {
+		rows = rows[:len(rows)-1] // omit "nodes alive": a single node was alive whenever it has statistics
+	}
+	o.Table([]string{"FIGURE", "LAST 24 HOURS", "LOWEST", "HIGHEST", "LAST"}, rows)
+	o.Line("\nEach bar covers %s. The last one ends at %s.", output.Duration(f.Step.D()), output.Time(f.From.Add(f.Step.D()*time.Duration(len(f.Nodes)))))
+	if len(f.Absences) > 0 {
+		o.Line("")
+		printAbsences(o, f.Absences)
+	}
+}
+
+func printAbsences(o *output.Printer, all []api.Absence) {
+	var rows [][]string
+	for _, a := range all {
+		lasted, how := "until now", "did not answer"
+		if !a.Until.IsZero() {
+			lasted = output.Duration(a.Until.Sub(a.From).Round(time.Second))
+		}
+		if a.Stopped {
+			how = "was stopped"
+		}
+		rows = append(rows, []string{a.Node.Name, output.Time(a.From), lasted, how})
+	}
+	o.Table([]string{"AWAY", "FROM", "FOR", "WHY"}, rows)
+}
+
+func consoleCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "console", Usage: "open the console in a browser, signed in as you",
+		Description: "Prints a single-use link that signs a browser in with your permissions, which come from your token or from the " +
+			"local socket. The link is valid for two minutes, only on the node that created it. It also works without a quorum.",
+		Flags:  []cli.Flag{command.BoolFlag("no-browser", "only print the link")},
+		Action: p.Action(command.Exactly(0), consoleRun),
+	}
+}
+
+func consoleRun(c *command.Call) error {
+	link, err := command.Invoke(c, c.API.MakeSignInLink)
+	if err != nil {
+		return err
+	}
+	_, remote := c.Env("SSH_CONNECTION")
+	opened := !remote && !c.CLI.Bool("no-browser") && c.CLI.String("output") != command.FormatJSON && openBrowser(c, link.URL) == nil
+	return c.Print(link, func(o *output.Printer) {
+		o.Line("%s", link.URL)
+		switch {
+		case opened:
+			o.Line("\nOpening the link in your browser. It can be used once, within two minutes.")
+		case remote:
+			o.Line("\nThe link can be used once, within two minutes. To open it on your own machine, first run this there:\n\n  %s", tunnel(link.URL))
+		default:
+			o.Line("\nOpen the link in a browser on this machine. It can be used once, within two minutes.")
+		}
+	})
+}
+
+// openBrowser opens a link in the user's browser. It passes the link in a private file, because other users can see a process's
+// arguments.
+func openBrowser(c *command.Call, link string) error {
+	opener := map[string][]string{"linux": {"xdg-open"}, "darwin": {"open"}, "windows": {"rundll32", "url.dll,FileProtocolHandler"}}[runtime.GOOS]
+	_, x := c.Env("DISPLAY")
+	_, wayland := c.Env("WAYLAND_DISPLAY")
+	_, sudo := c.Env("SUDO_USER") // under sudo, the browser would run as the wrong user
+	if opener == nil || sudo || runtime.GOOS == "linux" && !x && !wayland {
+		return exec.ErrNotFound
+	}
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		return fmt.Errorf("find the cache directory for the link: %w", err)
+	}
+	dir = filepath.Join(dir, "usher")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("create the cache directory for the link: %w", err)
+	}
+	file := filepath.Join(dir, "console.html")
+	if err := os.WriteFile(file, []byte(`<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url=`+link+`">`), 0o600); err != nil {
+		return fmt.Errorf("write the link: %w", err)
+	}
+	return exec.Command(opener[0], append(opener[1:], file)...).Start() //nolint:gosec // one of three programs, with our own file
+}
+
+// tunnel returns the ssh command with which another machine can reach the link's port on this one.
+func tunnel(link string) string {
+	host, _ := os.Hostname()
+	port := "14748"
+	if u, err := url.Parse(link); err == nil && u.Port() != "" {
+		port = u.Port()
+	}
+	return "ssh -L " + port + ":127.0.0.1:" + port + " " + host
+}

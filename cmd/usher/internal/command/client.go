@@ -1,0 +1,396 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+// connect returns a client for the admin API. If the user gave neither an address nor a token, it prefers the saved login to the
+// local agent.
+func (p *Program) connect(ctx context.Context, c *cli.Context) (*api.Client, error) {
+	if p.Address(c) == "" && !p.HasToken(c) {
+		switch l, err := p.SavedLogin(); {
+		case err != nil:
+			return nil, err
+		case l != nil && l.IsValid(p.Now()):
+			return p.client(ctx, c, l.Address, false)
+		case l != nil: // Do not fall back to the local agent: it may belong to another cluster, or grant more rights.
+			return nil, NewFailure(
+				ExitDenied, fmt.Errorf("your login at %s has expired", output.Printable(l.Address)),
+				"usher login "+output.Printable(l.Address)+", or usher logout to use the agent on this machine",
+			)
+		}
+	}
+	return p.connectLocal(ctx, c)
+}
+
+// connectLocal is like connect, but never takes the address from a saved login. It is for commands that act on this machine.
+func (p *Program) connectLocal(ctx context.Context, c *cli.Context) (*api.Client, error) {
+	if address := p.Address(c); address != "" {
+		return p.client(ctx, c, address, false)
+	}
+	return p.client(ctx, c, p.localAddress(c), true)
+}
+
+// client returns a client for address. local reports that the address is the local agent's, and was not given by the user.
+func (p *Program) client(ctx context.Context, c *cli.Context, address string, local bool) (*api.Client, error) {
+	token, err := p.Token(ctx, c, local)
+	if err != nil {
+		return nil, err
+	}
+	if token == "" && !local && !IsSocket(address) {
+		if l, err := p.validLogin(); err != nil {
+			return nil, err
+		} else if l != nil && l.Address == strings.TrimSuffix(address, "/") {
+			token = l.Token
+		}
+	}
+	client, err := api.NewClient(api.ClientConfig{Address: address, Token: token, UserAgent: "usher/" + p.Build.Version})
+	if err != nil {
+		return nil, NewFailure(ExitUsage, err, "set --address or USHER_ADDRESS to unix:/path, http://host:port or https://host:port")
+	}
+	return client, nil
+}
+
+// Address returns the value of --address or USHER_ADDRESS, or "" if neither is set.
+func (p *Program) Address(c *cli.Context) string {
+	if a := c.String("address"); a != "" {
+		return a
+	}
+	a, _ := p.Env("USHER_ADDRESS")
+	return a
+}
+
+// localAddress returns the address of the local agent's admin API: its Unix socket if that exists, and otherwise its TCP address.
+func (p *Program) localAddress(c *cli.Context) string {
+	cfg := p.LocalConfig(c)
+	system := p.systemSocket
+	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket), system); path != "" {
+		return "unix:" + path
+	}
+	if _, err := os.Stat(system); errors.Is(err, fs.ErrPermission) && !p.HasToken(c) {
+		return "unix:" + system // the permission error suggests sudo, whereas TCP would ask for a token
+	}
+	if address := listenAddress(cfg); address != "" {
+		return address
+	}
+	return "http://" + net.JoinHostPort("127.0.0.1", config.DefaultAPIPort)
+}
+
+// findSocket returns the first path that is a socket, or "" if none is.
+func findSocket(paths ...string) string {
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeSocket != 0 {
+			return path
+		}
+	}
+	return ""
+}
+
+// HasToken reports whether the caller gave a token.
+func (p *Program) HasToken(c *cli.Context) bool {
+	value, _ := p.Env("USHER_TOKEN")
+	return value != "" || c.String("token-file") != ""
+}
+
+// listenAddress returns the URL of the admin API that cfg configures, or "" if the API does not listen on TCP.
+func listenAddress(cfg config.Config) string {
+	switch {
+	case cfg.API.Listen == "":
+		return ""
+	case cfg.API.TLSCert != "":
+		return "https://" + cfg.API.Listen
+	}
+	return "http://" + cfg.API.Listen
+}
+
+// Token returns the caller's API token, or "" if there is none (a socket needs none). It falls back to the admin token in the data
+// directory only if local is true, meaning that the request goes to the local agent: that token must not be sent anywhere else unless
+// its owner asks for it.
+func (p *Program) Token(ctx context.Context, c *cli.Context, local bool) (string, error) {
+	value, _ := p.Env("USHER_TOKEN")
+	where := "USHER_TOKEN"
+	switch file := c.String("token-file"); file {
+	case "":
+	case "-":
+		where = "standard input"
+	default:
+		where = file
+	}
+	text, err := pki.ReadSecret(c.String("token-file"), value, p.StdinReader(ctx))
+	if errors.Is(err, pki.ErrNoSecret) {
+		if !local {
+			return "", nil
+		}
+		where = filepath.Join(p.LocalConfig(c).DataDir, datadir.AdminToken)
+		text, err = pki.ReadSecret(where, "", nil)
+		if err != nil {
+			return "", nil // missing or not readable
+		}
+	}
+	if err != nil {
+		return "", NewFailure(ExitDenied, fmt.Errorf("API token: %w", err), "pass a file that contains an API token with --token-file, or set USHER_TOKEN")
+	}
+	if _, err := pki.ParseAPIToken(text); err != nil {
+		return "", NewFailure(ExitDenied, fmt.Errorf("API token in %s: %w", where, err), "copy the token again, or create one on a node with usher token create")
+	}
+	return text, nil
+}
+
+// Action adapts a command that uses the admin API to the flag library. It checks the number of arguments, connects, and calls do
+// with a context that an interrupt cancels.
+func (p *Program) Action(want Arity, do func(*Call) error) cli.ActionFunc {
+	return p.actionWith(p.connect, want, do)
+}
+
+// LocalAction is like action, but does not connect to the cluster of a saved login. It is for commands that act on this machine.
+func (p *Program) LocalAction(want Arity, do func(*Call) error) cli.ActionFunc {
+	return p.actionWith(p.connectLocal, want, do)
+}
+
+func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.Client, error), want Arity, do func(*Call) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := want.Check(c); err != nil {
+			return err
+		}
+		ctx, cancel := p.UntilSignal(c.Context)
+		defer cancel()
+		client, err := connect(ctx, c)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		return do(&Call{Program: p, CLI: c, API: client, Ctx: ctx})
+	}
+}
+
+// Call holds the state of one running command that uses the admin API.
+type Call struct {
+	*Program
+	CLI *cli.Context
+	API *api.Client
+	Ctx context.Context // canceled by an interrupt
+}
+
+// withTimeout derives a context that expires after --timeout.
+func (c *Call) withTimeout() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(c.Ctx, c.CLI.Duration("timeout"))
+}
+
+// Request makes one API request, limited by --timeout.
+func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := c.withTimeout()
+	defer cancel()
+	return f(ctx)
+}
+
+// Invoke calls a client method that has no arguments, limited by --timeout.
+func Invoke[T any](c *Call, method func(context.Context, ...api.Option) (T, error), opts ...api.Option) (T, error) {
+	return Request(c, func(ctx context.Context) (T, error) { return method(ctx, opts...) })
+}
+
+// InvokeWith calls a client method that has one argument, limited by --timeout.
+func InvokeWith[A, T any](c *Call, method func(context.Context, A, ...api.Option) (T, error), arg A, opts ...api.Option) (T, error) {
+	return Request(c, func(ctx context.Context) (T, error) { return method(ctx, arg, opts...) })
+}
+
+// UntilSignal derives a context that the first signal cancels.
+func (p *Program) UntilSignal(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		select {
+		case <-p.Signals:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() {
+		cancel()
+		<-done
+	}
+}
+
+// Lister is a client method that lists a collection.
+type Lister[T any] func(context.Context, ...api.Option) (api.List[T], error)
+
+// ListAll fetches all pages of a collection. Items is never nil, so that an empty collection is [] in JSON.
+func ListAll[T any](c *Call, list Lister[T]) (api.List[T], error) {
+	return Request(c, func(ctx context.Context) (api.List[T], error) {
+		l, err := api.All(ctx, list)
+		if l.Items == nil {
+			l.Items = []T{}
+		}
+		return l, err
+	})
+}
+
+// WithFilter turns a list method with a filter into a lister.
+func WithFilter[F, T any](list func(context.Context, F, ...api.Option) (api.List[T], error), f F) Lister[T] {
+	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) { return list(ctx, f, opts...) }
+}
+
+// WithOption returns a lister that adds o to every request.
+func WithOption[T any](list Lister[T], o api.Option) Lister[T] {
+	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
+		return list(ctx, append(opts[:len(opts):len(opts)], o)...)
+	}
+}
+
+// NewestItems fetches the first n items of a list that is sorted newest first.
+func NewestItems[T any](c *Call, n int, list Lister[T]) (api.List[T], error) {
+	return Request(c, func(ctx context.Context) (api.List[T], error) {
+		l, err := list(ctx, api.Page(n, ""))
+		if l.Items == nil {
+			l.Items = []T{}
+		}
+		return l, err
+	})
+}
+
+// PollUntil calls check at the polling interval until it returns true or an error, or the command is interrupted.
+func (c *Call) PollUntil(check func(*Progress) (over bool, err error)) error {
+	g := c.NewProgress()
+	defer g.Done()
+	t := time.NewTicker(c.Poll)
+	defer t.Stop()
+	for {
+		over, err := check(g)
+		if over || err != nil {
+			return err
+		}
+		select {
+		case <-t.C:
+		case <-c.Ctx.Done():
+			return c.Ctx.Err()
+		}
+	}
+}
+
+// ExplainInterrupt returns err, unless it is a cancellation. In that case it returns an error that tells the user that the
+// operation continues in the cluster.
+func ExplainInterrupt(err error, continues, next string) error {
+	if errors.Is(err, context.Canceled) {
+		return NewFailure(ExitFailed, errors.New("interrupted: "+continues), next)
+	}
+	return err
+}
+
+func IsSocket(address string) bool { return strings.HasPrefix(address, "unix:") }
+
+// ConnectTo connects to the agent that cfg configures, unless the user gave an address.
+func (p *Program) ConnectTo(ctx context.Context, c *cli.Context, cfg config.Config) (*api.Client, error) {
+	if p.Address(c) != "" {
+		return p.connectLocal(ctx, c)
+	}
+	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket)); path != "" {
+		return p.client(ctx, c, "unix:"+path, true)
+	}
+	if address := listenAddress(cfg); address != "" {
+		return p.client(ctx, c, address, true)
+	}
+	return p.connectLocal(ctx, c)
+}
+
+// IsCode reports whether err is an API error with the given code.
+func IsCode(err error, code api.Code) bool {
+	var p *api.Problem
+	return errors.As(err, &p) && p.Code == code
+}
+
+func (c *Call) Arg(n int) string { return c.CLI.Args().Get(n) }
+
+// AllowStale returns a lister that reads the node's local state, so that it also works without a quorum.
+func AllowStale[T any](list Lister[T]) Lister[T] { return WithOption(list, api.Stale()) }
+
+// WithSearch applies --search, --sort and --state to a lister. Unset flags add nothing to the request, so older agents still accept
+// it.
+func WithSearch[T any](c *Call, list Lister[T]) Lister[T] {
+	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
+		return list(ctx, append(opts[:len(opts):len(opts)], api.Search(c.CLI.String("search")), api.Sort(c.CLI.String("sort")), api.InState(c.CLI.String("state")))...)
+	}
+}
+
+// RequestGuarded makes a change that might give more users access. If the API reports that it would, RequestGuarded prints the effects
+// and asks for confirmation. Without a terminal, --yes is required only for side effects, so that scripts can still change the
+// settings that they name explicitly.
+func RequestGuarded[T any](c *Call, write func(context.Context, api.Option) (T, error)) (T, error) {
+	send := func(consent string) (T, error) {
+		return Request(c, func(ctx context.Context) (T, error) { return write(ctx, api.Widen(consent)) })
+	}
+	out, err := send(api.WidenNever)
+	p, ok := errors.AsType[*api.Problem](err)
+	if !ok || p.Code != api.CodeWidensAccess || p.Widens == nil {
+		return out, err
+	}
+	mustConfirm := c.Terminal.In
+	for _, w := range *p.Widens {
+		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(w.Text))
+		mustConfirm = mustConfirm || !w.Named
+	}
+	if mustConfirm {
+		if err := c.Confirm("this change widens access: apply it anyway"); err != nil {
+			return out, err
+		}
+	}
+	return send(api.WidenAllow)
+}
+
+// Login holds the address and the token that usher login saves for later commands.
+type Login struct {
+	Address string    `json:"address"`
+	Token   string    `json:"token"`
+	Expires time.Time `json:"expires"`
+}
+
+func (l *Login) IsValid(now time.Time) bool { return now.Before(l.Expires) }
+
+// LoginFile returns the path of this user's saved login, or "" if the user has no configuration directory.
+func (p *Program) LoginFile() string {
+	if p.ConfigDir == "" {
+		return ""
+	}
+	return filepath.Join(p.ConfigDir, "usher", "login.json")
+}
+
+// SavedLogin returns this user's saved login, even if it has expired, or nil if there is none.
+func (p *Program) SavedLogin() (*Login, error) {
+	b, err := os.ReadFile(p.LoginFile())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	l := &Login{}
+	if err == nil {
+		err = json.Unmarshal(b, l)
+	}
+	if err != nil {
+		return nil, Failed("remove the file, or make it readable", "read login in %s: %w", p.LoginFile(), err)
+	}
+	return l, nil
+}
+
+// validLogin returns this user's saved login, or nil if there is none or it has expired.
+func (p *Program) validLogin() (*Login, error) {
+	l, err := p.SavedLogin()
+	if err != nil || l == nil || !l.IsValid(p.Now()) {
+		return nil, err
+	}
+	return l, nil
+}

@@ -1,0 +1,211 @@
+package command
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/node/config"
+)
+
+// Line is a parsed command line.
+type Line struct {
+	path   []*cli.Command // the command and its parents, from the root
+	global []string       // global flags, as --name=value
+	local  []string       // flags of the command
+	args   []string
+	help   bool
+}
+
+// Argv returns the command line in the order that the flag library requires.
+func (l Line) Argv() []string {
+	out := append([]string{"usher"}, l.global...)
+	for _, c := range l.path {
+		out = append(out, c.Name)
+	}
+	out = append(out, l.local...)
+	if len(l.args) > 0 {
+		out = append(append(out, "--"), l.args...)
+	}
+	return out
+}
+
+// ParseLine parses a command line. A command's flags may appear anywhere after it, and global flags anywhere at all; "--" ends the
+// flags. Errors for unknown commands and flags suggest the closest match.
+func ParseLine(globals []cli.Flag, commands []*cli.Command, args []string) (Line, error) {
+	a := lineParser{globals: globals, commands: commands, rest: args}
+	for len(a.rest) > 0 {
+		word := a.rest[0]
+		a.rest = a.rest[1:]
+		if word == "--" {
+			a.args = append(a.args, a.rest...)
+			break
+		}
+		step := a.parseWord
+		if strings.HasPrefix(word, "-") && word != "-" {
+			step = a.parseFlag
+		}
+		if err := step(word); err != nil {
+			return Line{}, err
+		}
+	}
+	if len(a.path) == 0 {
+		a.help = true
+	}
+	return a.Line, nil
+}
+
+type lineParser struct {
+	Line
+	globals  []cli.Flag
+	commands []*cli.Command // the commands that may come next
+	rest     []string
+}
+
+// parseWord consumes a command name or a positional argument.
+func (a *lineParser) parseWord(word string) error {
+	if len(a.commands) == 0 {
+		a.args = append(a.args, word)
+		return nil
+	}
+	if len(a.path) == 0 && word == "help" {
+		a.help = true
+		return nil
+	}
+	for _, c := range a.commands {
+		if c.HasName(word) {
+			a.path, a.commands = append(a.path, c), c.Subcommands
+			return nil
+		}
+	}
+	return unknownCommand(word, a.path, a.commands)
+}
+
+func (a *lineParser) parseFlag(word string) error {
+	name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	switch {
+	case name == "help" || name == "h":
+		a.help = true
+		return nil
+	case name == "version" && len(a.path) == 0:
+		return a.parseWord("version")
+	}
+	f, local := findFlag(a.flags(), name), true
+	if f == nil {
+		f, local = findFlag(a.globals, name), false
+	}
+	if f == nil {
+		return a.unknownFlag(name, word)
+	}
+	full := "--" + f.Names()[0]
+	if _, isBool := f.(*cli.BoolFlag); !isBool && !given {
+		if len(a.rest) == 0 {
+			return Usage("write "+full+" VALUE", "%s needs a value", full)
+		}
+		value, a.rest, given = a.rest[0], a.rest[1:], true
+	}
+	if given {
+		if err := checkValue(f, full, value); err != nil {
+			return err
+		}
+		full += "=" + value
+	}
+	if local {
+		a.local = append(a.local, full)
+	} else {
+		a.global = append(a.global, full)
+	}
+	return nil
+}
+
+// checkValue rejects a value that the flag library would fail to parse.
+func checkValue(f cli.Flag, name, value string) error {
+	var err error
+	next := ""
+	switch f.(type) {
+	case *cli.BoolFlag:
+		_, err = strconv.ParseBool(value)
+		next = "write " + name + " or " + name + "=false"
+	case *cli.IntFlag, *cli.IntSliceFlag:
+		_, err = strconv.Atoi(value)
+		next = "use a whole number"
+	case *cli.DurationFlag:
+		_, err = time.ParseDuration(value)
+		next = "write it like 500ms, 30s or 1h30m"
+	}
+	if err != nil {
+		return Usage(next, "%s: invalid value %q", name, value)
+	}
+	return nil
+}
+
+// flags returns the flags of the innermost command parsed so far.
+func (a *lineParser) flags() []cli.Flag {
+	if len(a.path) == 0 {
+		return nil
+	}
+	return a.path[len(a.path)-1].Flags
+}
+
+func findFlag(flags []cli.Flag, name string) cli.Flag {
+	for _, f := range flags {
+		if slices.Contains(f.Names(), name) {
+			return f
+		}
+	}
+	return nil
+}
+
+func (a *lineParser) unknownFlag(name, word string) error {
+	var names []string
+	for _, f := range slices.Concat(a.flags(), a.globals) {
+		names = append(names, f.Names()[0])
+	}
+	next := CommandName(a.path) + " --help lists the flags"
+	if best := config.Closest(name, names); best != "" {
+		next = "did you mean --" + best + "?"
+	} else if a.takesValue() {
+		next = "put -- before a value that begins with -, as in " + CommandName(a.path) + " KEY -- " + word
+	} else if len(a.path) == 0 {
+		next = "write the command first: usher COMMAND --" + name
+	}
+	typed, _, _ := strings.Cut(word, "=")
+	return Usage(next, "%s has no flag %s", CommandName(a.path), typed)
+}
+
+// takesValue reports whether the command's last argument is a setting's value, which may look like a flag.
+func (a *lineParser) takesValue() bool {
+	return len(a.path) > 0 && strings.HasSuffix(a.path[len(a.path)-1].ArgsUsage, " VALUE")
+}
+
+func unknownCommand(word string, path, commands []*cli.Command) error {
+	var names []string
+	for _, c := range commands {
+		names = append(names, c.Name)
+	}
+	next := CommandName(path) + " --help lists the commands"
+	if best := config.Closest(word, names); best != "" {
+		next = "did you mean " + CommandName(path) + " " + best + "?"
+	}
+	return Usage(next, "%s has no command %q", CommandName(path), word)
+}
+
+// missingCommand returns the error for a command group without a subcommand.
+func missingCommand(c *cli.Command) error {
+	var names []string
+	for _, sub := range c.Subcommands {
+		names = append(names, sub.Name)
+	}
+	return Usage("add a subcommand: "+strings.Join(names, ", "), "usher %s is a group of commands", c.Name)
+}
+
+func CommandName(path []*cli.Command) string {
+	name := "usher"
+	for _, c := range path {
+		name += " " + c.Name
+	}
+	return name
+}

@@ -1,0 +1,139 @@
+package commandtest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+var Update = flag.Bool("update", false, "rewrite the golden files")
+
+func Golden(t *testing.T, name, got string) {
+	t.Helper()
+	path := filepath.Join("testdata", name)
+	if *Update {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(got), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(string(want), got); diff != "" {
+		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", path, diff)
+	}
+}
+
+func Now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
+
+func Ago(d time.Duration) time.Time { return Now().Add(-d) }
+
+// Fixture is a program with a fake environment and no commands.
+type Fixture struct {
+	*command.Program
+	Out, Err bytes.Buffer
+	Vars     map[string]string
+	Signal   chan os.Signal
+}
+
+// Do runs one command line and returns its output.
+func (f *Fixture) Do(args ...string) (code int, out, err string) {
+	f.Out.Reset()
+	f.Err.Reset()
+	code = f.Run(args)
+	return code, f.Out.String(), f.Err.String()
+}
+
+// NewFixture returns a fixture whose directories are removed when the test ends.
+func NewFixture(t testing.TB) *Fixture {
+	t.Helper()
+	f := &Fixture{Vars: map[string]string{}, Signal: make(chan os.Signal, 4)}
+	f.Program = &command.Program{
+		Stdin: strings.NewReader(""), Stdout: &f.Out, Stderr: &f.Err,
+		Env:   func(k string) (string, bool) { v, ok := f.Vars[k]; return v, ok },
+		Facts: config.Facts{UserDir: t.TempDir(), Hostname: "bi-1"},
+		Now:   Now, Signals: f.Signal, Executable: "/usr/bin/usher",
+		Build: command.Build{Version: "v0.1.0", Commit: "abc", Go: "go1.26", Platform: "test/test"}, Poll: time.Millisecond, ConfigDir: t.TempDir(),
+	}
+	return f
+}
+
+// ShortTempDir is like t.TempDir without the test's name, because the path of a socket has room for about 100 bytes.
+func ShortTempDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "k")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
+}
+
+// PutFile writes a file with its directories, and returns its path.
+func PutFile(t *testing.T, path, text string, mode os.FileMode) string {
+	t.Helper()
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), mode)); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// SocketAt serves the API on a Unix socket.
+func SocketAt(t *testing.T, path string, h http.Handler) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	ln, err := net.Listen("unix", path)
+	if err != nil {
+		t.Skip("no Unix sockets here:", err)
+	}
+	srv := &http.Server{Handler: h}
+	t.Cleanup(func() { _ = srv.Close() })
+	go func() { _ = srv.Serve(ln) }()
+}
+
+// Agent is an agent that runs until it is stopped, or hangs.
+type Agent struct {
+	Started  chan struct{}
+	Ready    chan struct{}
+	Stopping chan struct{}
+	Hang     bool
+	Release  chan struct{} // ends a hang
+	Err      error
+}
+
+func (r *Agent) Run(ctx context.Context) error {
+	close(r.Started)
+	<-ctx.Done()
+	if r.Hang {
+		<-r.Release
+	}
+	return r.Err
+}
+func (r *Agent) Ready() <-chan struct{}    { return r.Ready }
+func (r *Agent) Stopping() <-chan struct{} { return r.Stopping }
+func (r *Agent) ID() peer.ID               { return "aaaaaaaaaaaaaaaa" }
+func (r *Agent) Addrs() agent.Addrs {
+	return agent.Addrs{Cluster: "10.0.0.1:14747", Advertise: "10.0.0.1:14747", Door: "10.0.0.1:8080", API: "127.0.0.1:14748"}
+}
+
+func NewAgent() *Agent {
+	return &Agent{Started: make(chan struct{}), Ready: make(chan struct{}), Stopping: make(chan struct{})}
+}

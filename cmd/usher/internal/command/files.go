@@ -1,0 +1,117 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/agent/door/branding"
+)
+
+// NotRegularFile returns the error for an output path that is a device, a pipe or a socket. These are never replaced: --force with
+// /dev/null would otherwise remove it for the whole machine.
+func NotRegularFile(path string) error {
+	return Failed("specify a regular file", "%s is not a regular file and cannot be replaced, even with --force", path)
+}
+
+// WriteAtomically writes a temporary file that only this user can read, and renames it when it is
+// complete and on disk.
+func WriteAtomically(path string, write func(*os.File) error) error {
+	base := filepath.Base(path)
+	// file names are limited to 255 bytes
+	f, err := os.CreateTemp(filepath.Dir(path), "."+strings.ToValidUTF8(base[:min(len(base), 200)], "")+"-")
+	if err != nil {
+		var in *fs.PathError
+		if errors.As(err, &in) { // keep the temporary name out of the message
+			err = in.Err
+		}
+		return Failed("create the directory, or choose another location", "write %s: %w", path, err)
+	}
+	err = write(f)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = durable.Rename(f.Name(), path)
+	}
+	var in *fs.PathError
+	if errors.As(err, &in) && in.Path == f.Name() { // report the final name instead of the temporary one
+		err = fmt.Errorf("%s %s: %w", in.Op, path, in.Err)
+	}
+	if err != nil {
+		if rerr := os.Remove(f.Name()); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+			return errors.Join(err, rerr)
+		}
+	}
+	return err
+}
+
+// maxPictureFile is how many bytes of a logo file are read. It exceeds the size limit for logos, so that validation can report an
+// oversized file.
+const maxPictureFile = 1 << 20
+
+// ReadLogo converts an image file to a value for site.logo. An empty path yields an empty value.
+func (c *Call) ReadLogo(path string) (string, error) {
+	in := c.StdinReader(c.Ctx)
+	switch path {
+	case "":
+		return "", nil
+	case "-":
+	default:
+		f, err := os.Open(path)
+		if err != nil {
+			return "", Failed("specify a PNG, JPEG or SVG file", "read a logo: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	b, err := io.ReadAll(io.LimitReader(in, maxPictureFile))
+	if err != nil {
+		return "", fmt.Errorf("read %s: %w", path, err)
+	}
+	value, err := branding.ReadLogo(b)
+	if err != nil {
+		return "", Failed("use a PNG, JPEG or SVG image of at most 32 KiB", "%s: %w", path, err)
+	}
+	return value, nil
+}
+
+// MaxTaskFile is the size limit for a task file in bytes. It is enough for the maximum number of tasks, even with large HTTP
+// requests.
+const MaxTaskFile = 64 << 20
+
+// ReadImport reads an exported file of at most limit bytes; - is standard input.
+func (c *Call) ReadImport(path string, limit int64) ([]byte, error) {
+	in := c.StdinReader(c.Ctx)
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, Failed("specify a file written by the export command", "read an export: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	text, err := io.ReadAll(io.LimitReader(in, limit+1))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	if int64(len(text)) > limit {
+		return nil, Failed("is it the right file?", "%s is larger than %d bytes", path, limit)
+	}
+	return text, nil
+}
+
+// ImportError returns the error for a file that cannot be parsed. If err has its own next step, that replaces next.
+func ImportError(path, next string, err error) error {
+	var fault *yamlfile.Error
+	if errors.As(err, &fault) {
+		next = fault.Next
+	}
+	return Failed(next, "%s: %w", path, err)
+}

@@ -1,0 +1,320 @@
+package command
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/rs/zerolog"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+// Program holds everything that a command takes from its environment, so that tests can replace it.
+type Program struct {
+	Tree         func() []*cli.Command // builds the commands, in the order of the help
+	ExplainLocal func(error) *Failure  // explains errors of the local node, and returns nil for others; may be nil
+
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Terminal       Terminals
+	Env            func(key string) (string, bool)
+	Facts          config.Facts
+	Now            func() time.Time
+	Signals        <-chan os.Signal
+	Catch          func(os.Signal) // installs a signal handler that does nothing; may be nil
+	daemon         *Daemon         // see BecomeDaemon; nil for other commands
+	Executable     string          // path of this binary, which the demo runs as its agents
+	Build          Build
+	Poll           time.Duration // interval of PollUntil
+	DefaultConfig  string        // path of the installed configuration file
+	systemSocket   string        // where an installed agent listens
+	ConfigDir      string        // the user's configuration directory, or ""
+	CacheDir       string        // the user's cache directory, or ""
+	Umask          os.FileMode   // the original umask, which applies to downloaded files
+}
+
+// Terminals records which of the standard streams are terminals.
+type Terminals struct {
+	In, Out, Err bool
+	readSecret   func(context.Context) (string, error) // reads a line from standard input without echo
+	width        int                                   // width of standard output in columns, or 0 if unknown
+}
+
+const (
+	defaultPoll = time.Second
+	minTimeout  = 10 * time.Millisecond
+)
+
+// SystemProgram returns a program that uses the real operating system.
+func SystemProgram(signals <-chan os.Signal) *Program {
+	executable, err := os.Executable()
+	if err != nil {
+		executable = os.Args[0] // only the demo needs the path, and it reports a wrong one
+	}
+	configDir, _ := os.UserConfigDir()
+	cacheDir, _ := os.UserCacheDir()
+	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if standard output is not a terminal
+	return &Program{
+		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
+		Terminal: Terminals{
+			In:  term.IsTerminal(int(os.Stdin.Fd())),
+			Out: term.IsTerminal(int(os.Stdout.Fd())),
+			Err: term.IsTerminal(int(os.Stderr.Fd())), width: width, readSecret: readHidden,
+		},
+		Env: os.LookupEnv, Facts: systemFacts(os.LookupEnv), Now: time.Now, Signals: signals,
+		Executable: executable, Build: readBuild(), Poll: defaultPoll,
+		DefaultConfig: defaultConfigFile, ConfigDir: configDir, CacheDir: cacheDir,
+		systemSocket: filepath.Join(config.SystemRuntimeDir, datadir.Socket),
+	}
+}
+
+// readHidden reads a line from the terminal without echoing it.
+func readHidden(ctx context.Context) (string, error) {
+	type result struct {
+		text []byte
+		err  error
+	}
+	fd := int(os.Stdin.Fd())
+	before, err := term.GetState(fd)
+	if err != nil {
+		return "", err
+	}
+	got := make(chan result, 1)
+	go func() { // a read from a terminal cannot be canceled
+		text, err := term.ReadPassword(fd)
+		got <- result{text, err}
+	}()
+	select {
+	case r := <-got:
+		return string(r.text), r.err
+	case <-ctx.Done():
+		_ = term.Restore(fd, before) // turn echo back on
+		return "", errInterrupted
+	}
+}
+
+// systemFacts returns the properties of this machine that configuration defaults depend on. Unknown ones stay empty, and validation
+// then asks the user for a value.
+func systemFacts(env func(string) (string, bool)) config.Facts {
+	f := config.Facts{Windows: runtime.GOOS == "windows", Root: os.Geteuid() == 0}
+	f.Hostname, _ = os.Hostname()
+	f.StateDir, _ = env("STATE_DIRECTORY")
+	f.RuntimeDir, _ = env("RUNTIME_DIRECTORY")
+	home, _ := os.UserHomeDir()
+	xdg, _ := env("XDG_DATA_HOME")
+	switch {
+	case f.Windows:
+		f.UserDir, _ = os.UserConfigDir()
+	case filepath.IsAbs(xdg):
+		f.UserDir = xdg
+	case home == "":
+	case runtime.GOOS == "darwin":
+		f.UserDir = filepath.Join(home, "Library", "Application Support")
+	default:
+		f.UserDir = filepath.Join(home, ".local", "share")
+	}
+	return f
+}
+
+// Run executes a command line without the program's name and returns the exit code.
+func (p *Program) Run(args []string) int {
+	l, err := ParseLine(p.Globals(), p.Commands(), args)
+	if err == nil && l.help {
+		_, err = io.WriteString(p.Stdout, helpText(p.Globals(), p.Commands(), l.path))
+		return p.report(err)
+	}
+	if err != nil {
+		return p.report(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	err = p.app().RunContext(ctx, l.Argv())
+	if d := p.daemon; d != nil {
+		p.daemon = nil
+		defer d.close()
+		return d.report(err)
+	}
+	return p.report(err)
+}
+
+// app configures the flag library. Its help, suggestions and error output are turned off, because this package provides its own.
+func (p *Program) app() *cli.App {
+	return &cli.App{
+		Name: "usher", Flags: p.Globals(), Commands: p.Commands(),
+		HideHelp: true, HideHelpCommand: true, HideVersion: true,
+		Reader: p.Stdin, Writer: p.Stdout, ErrWriter: p.Stderr,
+		DisableSliceFlagSeparator: true,
+		OnUsageError:              flagError,
+		ExitErrHandler:            func(*cli.Context, error) {}, // the caller reports errors
+		Before:                    checkGlobals,
+	}
+}
+
+// Commands lists every command in the order of the help.
+func (p *Program) Commands() []*cli.Command {
+	all := append(p.Tree(), Group("Other commands", p.versionCommand(), p.completionCommand(), p.docsCommand())...)
+	for _, c := range all {
+		finish(c, "usher "+c.Name)
+		c.HelpName = c.Name // the flag library prepends the program's name
+	}
+	return all
+}
+
+// finish applies the common options to c and its subcommands. name is the command's full name.
+func finish(c *cli.Command, name string) {
+	c.HideHelp, c.HideHelpCommand, c.OnUsageError, c.HelpName = true, true, flagError, name
+	for _, sub := range c.Subcommands {
+		finish(sub, name+" "+sub.Name)
+	}
+	if c.Action == nil {
+		c.Action = func(*cli.Context) error { return missingCommand(c) }
+	}
+}
+
+// Globals returns the flags that may appear anywhere on the command line.
+func (p *Program) Globals() []cli.Flag {
+	return []cli.Flag{
+		StringFlag("address", "ADDRESS", "address of the admin API: unix:/path, http://host:port or https://host:port; by default the local agent's [$USHER_ADDRESS]"),
+		StringFlag("token-file", "FILE", "file that holds the API token, - for standard input [$USHER_TOKEN holds the token itself]"),
+		WithDefault(StringFlag("output", "FORMAT", "output format: table or json; license seats, license quarantine and audit access also support csv"), FormatTable),
+		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION` time limit for each request to the admin API", Value: 15 * time.Second},
+	}
+}
+
+// checkGlobals validates the global flags.
+func checkGlobals(c *cli.Context) error {
+	switch f := c.String("output"); f {
+	case FormatTable, FormatJSON:
+	case FormatCSV:
+		if args := c.Args().Slice(); !slices.Contains(csvCommands(), strings.Join(args[:min(2, len(args))], " ")) {
+			names := csvCommands()
+			last := len(names) - 1
+			return Usage("use --output json", "only usher %s and usher %s print CSV", strings.Join(names[:last], ", usher "), names[last])
+		}
+	default:
+		return Usage("use --output table or --output json", "--output %q is not a valid format", f)
+	}
+	if d := c.Duration("timeout"); d < minTimeout {
+		return Usage("use a duration such as --timeout 10s, at least "+minTimeout.String(), "--timeout %s is too short", d)
+	}
+	return nil
+}
+
+// csvCommands returns the commands that support --output csv.
+func csvCommands() []string { return []string{"license seats", "license quarantine", "audit access"} }
+
+// Build describes the binary.
+type Build struct {
+	Version  string `json:"version"`
+	Commit   string `json:"commit"`
+	Go       string `json:"go"`
+	Platform string `json:"platform"`
+}
+
+// readBuild reads what the go command put into the binary: the module's version for a release,
+// "(devel)" or a pseudo-version for a build from a work tree.
+func readBuild() Build {
+	b := Build{Version: "(devel)", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return b
+	}
+	if info.Main.Version != "" {
+		b.Version = info.Main.Version
+	}
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			b.Commit = s.Value
+		}
+	}
+	return b
+}
+
+func (p *Program) versionCommand() *cli.Command {
+	return &cli.Command{
+		Name: "version", Usage: "print the version",
+		Action: func(c *cli.Context) error {
+			return p.Emit(c, p.Build, func(o *output.Printer) { o.Line("usher %s (%s, %s)", p.Build.Version, p.Build.Go, p.Build.Platform) })
+		},
+	}
+}
+
+// flushTimeout is how long an exiting daemon waits for each of its output streams to be read.
+const flushTimeout = 2 * time.Second
+
+// Daemon is a long-running program that keeps running regardless of what happens to the process that started it.
+type Daemon struct {
+	Program
+	out, err *logs.Queue
+	Drops    logs.Drops
+	ended    chan struct{}
+}
+
+// BecomeDaemon returns the program that a long-running command should use from now on. Its output is queued, so that a reader that
+// stalls or exits cannot block it. Without a terminal it also ignores SIGHUP, which then comes from tools such as logrotate. The
+// queues are flushed when the command returns.
+func (p *Program) BecomeDaemon() *Daemon {
+	d := &Daemon{Program: *p, ended: make(chan struct{})}
+	p.daemon = d
+	p.Survive(syscall.SIGPIPE)
+	d.out, d.err = logs.NewQueue(p.Stdout, &d.Drops), logs.NewQueue(p.Stderr, &d.Drops)
+	d.Stdout, d.Stderr = d.out, d.err
+	if t := p.Terminal; !t.In && !t.Out && !t.Err {
+		// Under nohup the signal is ignored, and programs started by tasks would inherit that. A handler is not inherited.
+		p.Survive(syscall.SIGHUP)
+		d.Signals = withoutHangups(p.Signals, d.ended)
+	}
+	return d
+}
+
+func (d *Daemon) close() {
+	close(d.ended)
+	d.out.Close(flushTimeout)
+	d.err.Close(flushTimeout)
+}
+
+// LogGaps makes the daemon log a warning whenever it has dropped log lines. It must be called before the first line is logged.
+func (d *Daemon) LogGaps(log zerolog.Logger) {
+	report := func(n uint64) {
+		log.Warn().Uint64("lines", n).Msg("log lines were dropped because they could not be written")
+	}
+	d.out.Resumed, d.err.Resumed = report, report
+}
+
+// withoutHangups forwards all signals except SIGHUP until ended is closed.
+func withoutHangups(signals <-chan os.Signal, ended <-chan struct{}) <-chan os.Signal {
+	out := make(chan os.Signal, cap(signals))
+	go func() {
+		for {
+			select {
+			case sig := <-signals:
+				if sig != syscall.SIGHUP && len(out) < cap(out) {
+					out <- sig
+				}
+			case <-ended:
+				return
+			}
+		}
+	}()
+	return out
+}
+
+// Survive keeps a signal from killing the process. After SIGPIPE, a write to a closed standard output returns an error instead.
+func (p *Program) Survive(sig os.Signal) {
+	if p.Catch != nil {
+		p.Catch(sig)
+	}
+}

@@ -1,0 +1,473 @@
+package demo
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
+)
+
+// demo is a cluster of processes on this machine:
+//
+//	demo ---- starts ----> usher demo keep     creates DIR and removes it
+//	  |  ---- its stdin -->  |
+//	  |                      '-- DIR/alive.sock <---.
+//	  '------ starts ----> usher agent --config DIR/node-1/usher.yaml --demo DIR
+//
+// The supervisor (usher demo keep) exits when its pipe from the demo closes, and an agent exits when its connection to the
+// supervisor closes. This works on every operating system, however the other process dies (even by kill -9), and also for agents
+// that the user has restarted in another terminal. Each connection is set up before there is anything to clean up. The supervisor
+// removes DIR after the last agent has exited. If the supervisor was killed, the last agent removes it.
+type demo struct {
+	p         *command.Program
+	create    InitFunc
+	dir       string
+	program   string // the executable that the printed commands name; see installExecutable
+	base      int
+	documents string // the user's directory of documents, or "" to generate a library
+	signIn    bool   // whether users must sign in
+	task      string // document that the task reloads
+	began     time.Time
+	progress  *command.Progress
+
+	nodes      []*demoNode
+	claim      net.Listener // reserves the block of ports
+	provider   *http.Server // nil without signIn
+	supervisor *supervisor
+	cluster    string
+	token      string
+	link       string // sign-in link for the first node's console
+	joinToken  string
+	wg         sync.WaitGroup
+	exits      chan *demoNode
+}
+
+// demoNode is one agent. The demo starts it once; after that the user may restart it.
+type demoNode struct {
+	name    string
+	dir     string // data directory
+	cfg     config.Config
+	door    int
+	api     int
+	cluster int
+	logPath string
+	pid     int
+	ended   chan struct{} // closed when the process has ended
+	err     error         // the result of the process; valid once ended is closed
+	kill    func()
+}
+
+func (d *demo) addNodes(n int) {
+	d.exits = make(chan *demoNode, n)
+	for i := range n {
+		name := fmt.Sprintf("node-%d", i+1)
+		first := d.base + i*portsPerNode
+		node := &demoNode{
+			name: name, dir: filepath.Join(d.dir, name), logPath: filepath.Join(d.dir, name+".log"),
+			door: first + portDoor, api: first + portAPI, cluster: first + portCluster,
+		}
+		d.nodes = append(d.nodes, node)
+	}
+}
+
+// open starts the supervisor, which creates the demo's directory, and writes the state file and the nodes' configuration files.
+func (d *demo) open(n int) error {
+	var err error
+	if d.supervisor, err = startSupervisor(d.p); err != nil {
+		return err
+	}
+	d.dir = d.supervisor.dir
+	d.addNodes(n)
+	if err := d.writeState(nil); err != nil {
+		return err
+	}
+	if d.task, err = d.chooseTask(); err != nil {
+		return err
+	}
+	if err := d.installExecutable(); err != nil {
+		return err
+	}
+	for i, n := range d.nodes {
+		if err := d.configure(n, i > 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// configure writes the node's configuration file, so that restarting the node needs nothing else.
+func (d *demo) configure(n *demoNode, joins bool) error {
+	libraries, err := filepath.Abs(filepath.Join(n.dir, datadir.Libraries)) // keep the libraries apart from those of an installed agent
+	if err != nil {
+		return fmt.Errorf("find node directory: %w", err)
+	}
+	values := map[string][]string{
+		"data-dir": {n.dir}, "name": {n.name},
+		"bind": {loopbackAddr(n.cluster)}, "advertise": {loopbackAddr(n.cluster)},
+		"door": {loopbackAddr(n.door)}, "api": {loopbackAddr(n.api)},
+		"engine": {"builtin"}, "documents": {cmp.Or(d.documents, "library:"+demoLibrary)}, "library-dir": {libraries},
+		"stop-timeout": {agentStopTimeout.String()}, "log-format": {string(logs.Console)},
+	}
+	if joins {
+		values["join"] = []string{loopbackAddr(d.nodes[0].cluster)}
+	}
+	cfg, _, err := command.MergeConfig(config.Flags(values), config.Defaults(d.p.Facts))
+	if err != nil {
+		return err
+	}
+	n.cfg = cfg
+	if err := os.Mkdir(n.dir, 0o700); err != nil {
+		return fmt.Errorf("create node directory: %w", err)
+	}
+	var b bytes.Buffer
+	if err := cfg.Print(&b, nil); err != nil {
+		return err
+	}
+	return os.WriteFile(n.configPath(), b.Bytes(), 0o600)
+}
+
+func (n *demoNode) configPath() string { return filepath.Join(n.dir, "usher.yaml") }
+
+// args returns the arguments that start the node.
+func (d *demo) args(n *demoNode) []string {
+	return []string{"agent", "--config", n.configPath(), "--demo", d.dir}
+}
+
+// startCommand returns the command with which the user restarts a node.
+func (d *demo) startCommand(n *demoNode) string { return d.command(d.args(n)...) }
+
+// launch starts the node's process.
+func (d *demo) launch(n *demoNode) error {
+	log, err := os.OpenFile(n.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return fmt.Errorf("open log of %s: %w", n.name, err)
+	}
+	defer log.Close() // the child has its own copy
+	cmd := exec.Command(d.p.Executable, d.args(n)...)
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Env = append(EnvWithoutUsher(os.Environ()), "USHER_JOIN_TOKEN="+d.joinToken)
+	platform.OwnGroup(cmd)
+	if err := cmd.Start(); err != nil {
+		return command.Failed("check that this executable still exists, because the demo runs it again", "start %s: %w", n.name, err)
+	}
+	n.pid, n.ended = cmd.Process.Pid, make(chan struct{})
+	n.kill = func() { _ = cmd.Process.Kill() } // it may have ended meanwhile
+	d.wg.Go(func() {
+		n.err = cmd.Wait()
+		close(n.ended)
+		d.exits <- n
+	})
+	return nil
+}
+
+// EnvWithoutUsher removes usher's and systemd's variables from an environment, so that they do not affect the demo's agents.
+func EnvWithoutUsher(all []string) []string {
+	var out []string
+	for _, kv := range all {
+		if !strings.HasPrefix(kv, "USHER_") && !strings.HasPrefix(kv, "NOTIFY_SOCKET=") && !strings.HasPrefix(kv, "WATCHDOG_") {
+			out = append(out, kv)
+		}
+	}
+	return out
+}
+
+// watch prints a message whenever a node exits, until ctx is canceled.
+func (d *demo) watch(ctx context.Context) error {
+	for {
+		select {
+		case n := <-d.exits:
+			how := "exit status 0"
+			if n.err != nil {
+				how = n.err.Error()
+			}
+			fmt.Fprintf(d.p.Stderr, "%s (process %d) ended: %s\n  start it again: %s\n", n.name, n.pid, how, d.startCommand(n))
+		case <-d.supervisor.exited:
+			return errSupervisorKilled
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// errSupervisorKilled ends the demo, because its agents exit along with the supervisor.
+var errSupervisorKilled = command.Failed("start the demo again", "the demo's supervisor (usher demo keep) was killed")
+
+// close ends all agents, including those that the user has restarted, and removes the directory.
+func (d *demo) close() error {
+	d.progress.Done()
+	defer d.claim.Close()
+	if d.supervisor == nil {
+		return nil
+	}
+	d.supervisor.close()
+	for _, n := range d.nodes {
+		if n.kill != nil {
+			n.kill()
+		}
+	}
+	if d.provider != nil {
+		_ = errors.Join(d.provider.Close(), d.claim.Close()) // otherwise d.wg.Wait would block forever
+	}
+	d.wg.Wait()
+	return removeDemo(d.dir) // it still exists if the supervisor was killed or an agent hung
+}
+
+// exitError returns the error for a node that exited before the demo was ready. It includes the end of the node's log.
+func (d *demo) exitError(n *demoNode) error {
+	const lines = 40
+	text, err := os.ReadFile(n.logPath)
+	if err != nil {
+		return errors.Join(n.err, err)
+	}
+	all := strings.Split(strings.TrimSpace(string(text)), "\n")
+	return command.Failed("see its log above", "%s exited during startup (%v); the end of its log:\n  %s",
+		n.name, n.err, strings.Join(all[max(0, len(all)-lines):], "\n  "))
+}
+
+// start creates the cluster and returns when it is ready.
+func (d *demo) start(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, demoStartTimeout)
+	defer cancel()
+	if err := d.startNodes(ctx); err != nil {
+		if errors.Is(err, context.DeadlineExceeded) {
+			return command.Failed("try again when the machine is less busy, or with fewer --nodes",
+				"the demo was not ready within %s", demoStartTimeout)
+		}
+		return err
+	}
+	return d.prepareCluster(ctx)
+}
+
+func (d *demo) startNodes(ctx context.Context) error {
+	d.progress.Show("creating a cluster")
+	first := d.nodes[0]
+	r, err := d.create(ctx, first.cfg, "demo", d.p.Now)
+	if err != nil {
+		return fmt.Errorf("create demo cluster: %w", err)
+	}
+	d.cluster, d.token, d.joinToken, d.link = r.ClusterName, r.AdminToken, r.JoinToken, r.ConsoleLink
+	if err := d.launch(first); err != nil {
+		return err
+	}
+	if err := d.waitUntil(ctx, "starting "+first.name, func(ctx context.Context) bool { return d.healthy(ctx, first) }); err != nil {
+		return err
+	}
+	for _, n := range d.nodes[1:] {
+		if err := d.launch(n); err != nil {
+			return err
+		}
+	}
+	if err := d.waitUntil(ctx, "starting "+output.Plural(len(d.nodes), "agent"), d.allHealthy); err != nil {
+		return err
+	}
+	// The cluster can survive the loss of the first node only after the others have become voters.
+	voters, cancel := context.WithTimeout(ctx, votersTimeout)
+	defer cancel()
+	err = d.waitUntil(voters, "waiting for the nodes to become voters", d.enoughVoters)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return nil
+	}
+	return err
+}
+
+// waitUntil polls until ready returns true; it fails if a node ends.
+func (d *demo) waitUntil(ctx context.Context, what string, ready func(context.Context) bool) error {
+	t := time.NewTicker(demoPoll)
+	defer t.Stop()
+	for {
+		d.progress.Show("%s", what)
+		if ready(ctx) {
+			return nil
+		}
+		select {
+		case n := <-d.exits:
+			return d.exitError(n)
+		case <-d.supervisor.exited:
+			return errSupervisorKilled
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-t.C:
+		}
+	}
+}
+
+func (d *demo) client(n *demoNode) (*api.Client, error) {
+	return api.NewClient(api.ClientConfig{Address: loopbackURL(n.api), Token: d.token, UserAgent: "usher-demo/" + d.p.Build.Version})
+}
+
+// healthy reports whether the node responds and has a quorum.
+func (d *demo) healthy(ctx context.Context, n *demoNode) bool {
+	c, err := d.client(n)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	h, err := c.Health(ctx)
+	return err == nil && h.Status == "ok"
+}
+
+// status fetches the cluster's status from the first node.
+func (d *demo) status(ctx context.Context) (api.Status, bool) {
+	c, err := d.client(d.nodes[0])
+	if err != nil {
+		return api.Status{}, false
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	s, err := c.Status(ctx)
+	return s, err == nil
+}
+
+// allHealthy reports whether all nodes and their engines are healthy.
+func (d *demo) allHealthy(ctx context.Context) bool {
+	for _, n := range d.nodes {
+		if !d.healthy(ctx, n) {
+			return false
+		}
+	}
+	s, ok := d.status(ctx)
+	return ok && s.Counts.NodesAlive == len(d.nodes) && s.Counts.EnginesHealthy == len(d.nodes)
+}
+
+func (d *demo) enoughVoters(ctx context.Context) bool {
+	s, ok := d.status(ctx)
+	return ok && s.Servers.Voters >= votersOf(len(d.nodes))
+}
+
+// votersOf returns the number of voters in a cluster of n nodes: the largest odd number up to five, except that two nodes both
+// vote.
+func votersOf(n int) int {
+	switch {
+	case n == 2:
+		return 2
+	case n >= 5:
+		return 5
+	}
+	return n - (n+1)%2
+}
+
+// prepareCluster adds the sample documents, settings and task, and then marks the demo as ready in its state file.
+func (d *demo) prepareCluster(ctx context.Context) error {
+	c, err := d.client(d.nodes[0])
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if _, err := c.SetSetting(ctx, "door.show_node", "true"); err != nil {
+		return fmt.Errorf("set door.show_node: %w", err)
+	}
+	if d.documents == "" {
+		if err := d.fillLibrary(ctx, c); err != nil {
+			return err
+		}
+	}
+	spec := api.TaskSpec{Document: d.task, Every: api.Duration(demoTaskEvery)}
+	if _, err := c.PutTask(ctx, d.taskName(), spec); err != nil {
+		return fmt.Errorf("create task: %w", err)
+	}
+	if err := d.openPortal(ctx, c); err != nil {
+		return err
+	}
+	if d.signIn {
+		if err := d.openSignIn(ctx, c); err != nil {
+			return err
+		}
+	}
+	ready, err := d.describe(ctx, c)
+	if err != nil {
+		return err
+	}
+	d.progress.Done()
+	return d.writeState(ready)
+}
+
+func (d *demo) taskName() string { return "reload-" + d.task }
+
+// A demo allots ten ports to each node, of which the node uses three. The demo listens on the first node's tenth port to reserve
+// the whole block.
+const (
+	demoBase  = 18080
+	demoBlock = 100 // distance to the next default base
+	demoTries = 20
+
+	portsPerNode = 10
+	portDoor     = 0
+	portAPI      = 1
+	portCluster  = 2
+	portClaim    = 9
+)
+
+// claimPorts finds a free block of ports and reserves it by listening on a port that no agent uses, so that two demos that start
+// together get different blocks. If the user requested a base port, only that block is tried.
+func claimPorts(nodes, requested int) (base int, claim net.Listener, err error) {
+	if requested != 0 {
+		if requested < 1024 || requested+nodes*portsPerNode > 65535 {
+			return 0, nil, command.Usage("use --port-base 1024 to 65000", "--port-base %d is out of range", requested)
+		}
+		claim, busy := claimBlock(nodes, requested)
+		if busy != 0 {
+			return 0, nil, command.Failed("choose another --port-base, or omit the flag", "port %d is in use by another program", busy)
+		}
+		return requested, claim, nil
+	}
+	for i := range demoTries {
+		base := demoBase + i*demoBlock
+		if claim, busy := claimBlock(nodes, base); busy == 0 {
+			return base, claim, nil
+		}
+	}
+	return 0, nil, command.Failed("choose a free block with --port-base", "no free block of ports was found from %d to %d", demoBase, demoBase+demoTries*demoBlock)
+}
+
+// claimBlock reserves the block at base and returns the listener that holds it. If a port is in use, it returns nil and that port.
+func claimBlock(nodes, base int) (net.Listener, int) {
+	claim, err := net.Listen("tcp", loopbackAddr(base+portClaim))
+	if err != nil {
+		return nil, base + portClaim
+	}
+	if busy := busyPort(nodes, base); busy != 0 {
+		_ = claim.Close()
+		return nil, busy
+	}
+	return claim, 0
+}
+
+// busyPort returns the first port of the block that is in use; 0 if all are free.
+func busyPort(nodes, base int) int {
+	for i := range nodes {
+		for _, offset := range []int{portDoor, portAPI, portCluster} {
+			port := base + i*portsPerNode + offset
+			ln, err := net.Listen("tcp", loopbackAddr(port))
+			if err != nil {
+				return port
+			}
+			_ = ln.Close()
+		}
+	}
+	return 0
+}
+
+func loopbackAddr(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+
+func loopbackURL(port int) string { return fmt.Sprintf("http://%s", loopbackAddr(port)) }

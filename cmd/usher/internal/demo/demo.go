@@ -1,0 +1,356 @@
+package demo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// InitFunc creates a cluster whose first node has the configuration cfg.
+type InitFunc func(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error)
+
+// Command returns usher demo, which calls create to create its cluster.
+func Command(p *command.Program, create InitFunc) *cli.Command {
+	return &cli.Command{
+		Name: "demo", Usage: "run a demo cluster on this machine",
+		Description: "Starts several agents with built-in engines and a library of generated documents. Each agent is a separate " +
+			"process that you can kill and restart. The demo uses only loopback addresses and a temporary directory, and " +
+			"Ctrl-C removes everything.",
+		Flags: []cli.Flag{
+			command.WithDefaultInt(command.IntFlag("nodes", "number of agents, 1 to 9"), 3),
+			command.IntFlag("port-base", "first port to use (default: the first free block, starting at 18080)"),
+			command.StringFlag("documents", "DIR", "serve these CSV files instead of a library"),
+			command.BoolFlag("sign-in", "require users to sign in, as Ada or Ben"),
+		},
+		Action: func(c *cli.Context) error { return demoRun(p, c, create) },
+		Subcommands: []*cli.Command{{
+			Name: "env", Usage: "print the environment variables that connect usher to the demo",
+			Description: "Sets USHER_ADDRESS and USHER_TOKEN, and puts the demo's usher on the PATH unless this program is already " +
+				"there. If several demos are running, it uses the one at --port-base, or the one that printed this command, or " +
+				"else the newest:\n  eval \"$(usher demo env)\"",
+			Flags:  []cli.Flag{command.IntFlag("port-base", "use the demo whose ports start at N")},
+			Action: command.Bind(p, demoEnvRun),
+		}, supervisorCommand(p)},
+	}
+}
+
+const (
+	maxDemoNodes     = 9
+	demoTaskEvery    = 30 * time.Second
+	demoSeed         = 20_240_229
+	agentStopTimeout = 2 * time.Second // stop-timeout of the agents
+	demoStopTimeout  = 8 * time.Second // agents that have not stopped by then are killed
+	demoStartTimeout = 60 * time.Second
+	votersTimeout    = 20 * time.Second // how long to wait for the nodes to become voters
+	demoPoll         = 100 * time.Millisecond
+)
+
+func demoRun(p *command.Program, c *cli.Context, create InitFunc) (err error) {
+	if err := command.Exactly(0).Check(c); err != nil {
+		return err
+	}
+	d, err := newDemo(p, c, create)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, d.close()) }()
+	ctx, cancel := p.UntilSignal(c.Context)
+	defer cancel()
+	if isGoRun(p) { // go run does not forward signals, so killing it would leave the cluster running
+		var stop context.CancelFunc
+		ctx, stop = untilOrphaned(ctx, os.Getppid)
+		defer stop()
+	}
+	if err := d.start(ctx); err != nil {
+		if ctx.Err() != nil {
+			return context.Canceled
+		}
+		return err
+	}
+	if err := d.printReady(c); err != nil {
+		return err
+	}
+	return d.watch(ctx)
+}
+
+// newDemo chooses the directory and the ports. Nothing is started yet.
+func newDemo(p *command.Program, c *cli.Context, create InitFunc) (*demo, error) {
+	n := c.Int("nodes")
+	if n < 1 || n > maxDemoNodes {
+		return nil, command.Usage("use --nodes 1 to 9", "--nodes %d is out of range", n)
+	}
+	documents := c.String("documents")
+	if documents != "" {
+		var err error
+		if documents, err = filepath.Abs(documents); err != nil {
+			return nil, fmt.Errorf("find documents: %w", err)
+		}
+	}
+	base, claim, err := claimPorts(n, c.Int("port-base"))
+	if err != nil {
+		return nil, err
+	}
+	RemoveDeadDemos(os.TempDir())
+	d := &demo{p: p, create: create, base: base, claim: claim, documents: documents, signIn: c.Bool("sign-in"), began: p.Now(), progress: p.NewProgress()}
+	if err := d.open(n); err != nil {
+		return nil, errors.Join(err, d.close())
+	}
+	return d, nil
+}
+
+// chooseTask returns the document that a task reloads.
+func (d *demo) chooseTask() (document string, err error) {
+	if d.documents == "" {
+		return "sales", nil
+	}
+	files, _ := os.ReadDir(d.documents) // sorted by name; an unreadable directory is treated as empty
+	for _, f := range files {
+		if key, err := builtin.DocumentKey(f.Name()); err == nil && !f.IsDir() {
+			return key, nil
+		}
+	}
+	return "", command.Usage("specify a directory of *.csv files with --documents, or omit the flag", "there is no CSV file in %s", d.documents)
+}
+
+func demoEnvRun(p *command.Program, c *cli.Context) error {
+	if err := command.Exactly(0).Check(c); err != nil {
+		return err
+	}
+	dirs, usher := demoDirs(os.TempDir()), "usher"
+	if own := ownDemo(p); own != "" && c.Int("port-base") == 0 {
+		dirs = []string{own}
+	}
+	if isGoRun(p) {
+		usher = "go run ./cmd/usher"
+	}
+	s, running := newestDemo(dirs, c.Int("port-base"))
+	switch {
+	case running == 0 && c.Int("port-base") != 0:
+		return command.Failed(fmt.Sprintf("start it with %s demo --port-base %d", usher, c.Int("port-base")), "no demo is running with port base %d", c.Int("port-base"))
+	case running == 0:
+		return command.Failed("start one with "+usher+" demo", "no demo is running for this user on this machine")
+	case !s.ready():
+		return command.Failed("try again when it is ready", "the demo with port base %d (process %d) is still starting", s.PortBase, s.PID)
+	}
+	if running > 1 {
+		fmt.Fprintf(p.Stderr, "%d demos are running; using the newest, with port base %d; select another with --port-base\n", running, s.PortBase)
+	}
+	address := liveAPI(c.Context, s.Ready.Nodes)
+	env := map[string]string{"USHER_ADDRESS": address, "USHER_TOKEN": s.Ready.Token}
+	return p.Emit(c, env, func(o *output.Printer) {
+		for _, name := range []string{"USHER_ADDRESS", "USHER_TOKEN"} {
+			if p.Facts.Windows {
+				o.Line("$env:%s = '%s'", name, env[name])
+				continue
+			}
+			o.Line("export %s=%s", name, output.ShellQuote(env[name]))
+		}
+		switch bin := filepath.Dir(s.Ready.Program); {
+		case s.Ready.Program == "" || isOnPath(p): // Program is empty if an earlier version started the demo
+		case p.Facts.Windows:
+			o.Line("$env:PATH = %s + $env:PATH", powerShellQuote(bin+";"))
+		default:
+			o.Line(`export PATH=%s:"$PATH"`, output.ShellQuote(bin))
+		}
+	})
+}
+
+// newestDemo returns the newest ready demo in dirs or, if none is ready, the newest one that is starting. If base is not 0, only
+// demos with that port base are considered. running is the number of candidates.
+func newestDemo(dirs []string, base int) (best demoState, running int) {
+	for _, dir := range dirs {
+		s, err := readDemo(dir)
+		if err != nil || base != 0 && s.PortBase != base {
+			continue
+		}
+		if held, _ := demoRuns(dir); !held { // an error is treated as not running
+			continue
+		}
+		if running++; running == 1 || s.ready() && !best.ready() || s.ready() == best.ready() && s.Began.After(best.Began) {
+			best = s
+		}
+	}
+	return best, running
+}
+
+// liveAPI returns the API address of the first node that responds, because the user may have killed some. If none responds, it
+// returns the first node's address.
+func liveAPI(ctx context.Context, nodes []ReadyNode) string {
+	for _, n := range nodes {
+		c, err := api.NewClient(api.ClientConfig{Address: n.API})
+		if err != nil {
+			continue
+		}
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		_, err = c.Health(try)
+		cancel()
+		c.Close()
+		if err == nil {
+			return n.API
+		}
+	}
+	return nodes[0].API
+}
+
+// Ready is the line that --output json prints. demo env reads it too.
+type Ready struct {
+	Cluster string      `json:"cluster"`
+	Token   string      `json:"token"`
+	SignIn  string      `json:"sign_in,omitempty"` // with --sign-in: the address for users
+	Console string      `json:"console,omitempty"` // single-use sign-in link
+	Program string      `json:"program,omitempty"` // an usher executable that exists while the demo runs
+	Nodes   []ReadyNode `json:"nodes"`
+}
+
+type ReadyNode struct {
+	ID          peer.ID `json:"id"`
+	Name        string  `json:"name"`
+	PID         int     `json:"pid"`
+	Door        string  `json:"door"`
+	API         string  `json:"api"`
+	ClusterAddr string  `json:"cluster_addr"`
+	Engine      string  `json:"engine"`
+	DataDir     string  `json:"data_dir"`
+	Start       string  `json:"start"` // the command that restarts it
+}
+
+// demoState is the content of the file that demo env reads to find a demo. Only this user can read its directory.
+type demoState struct {
+	PID      int       `json:"pid"`
+	PortBase int       `json:"port_base"`
+	Began    time.Time `json:"began"`
+	Ready    *Ready    `json:"ready"` // nil while the demo is starting
+}
+
+func (s demoState) ready() bool { return s.Ready != nil && len(s.Ready.Nodes) > 0 }
+
+const stateName = "demo.json"
+
+func (d *demo) writeState(ready *Ready) error {
+	text, err := json.Marshal(demoState{PID: os.Getpid(), PortBase: d.base, Began: d.began, Ready: ready})
+	if err != nil {
+		return fmt.Errorf("write demo state: %w", err)
+	}
+	path := filepath.Join(d.dir, stateName)
+	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
+		return fmt.Errorf("write demo state: %w", err)
+	}
+	if err := durable.Move(path+".new", path); err != nil {
+		return fmt.Errorf("write demo state: %w", err)
+	}
+	return nil
+}
+
+// describe gets the nodes' IDs and the addresses of their engines from the cluster.
+func (d *demo) describe(ctx context.Context, c *api.Client) (*Ready, error) {
+	nodes, err := api.All(ctx, c.Nodes)
+	if err != nil {
+		return nil, fmt.Errorf("list nodes: %w", err)
+	}
+	ready := &Ready{Cluster: d.cluster, Token: d.token, Console: d.link, Program: d.program}
+	if d.signIn {
+		ready.SignIn = d.usersURL()
+	}
+	for _, n := range d.nodes {
+		r := ReadyNode{
+			Name: n.name, PID: n.pid, Door: loopbackURL(n.door), API: loopbackURL(n.api),
+			ClusterAddr: loopbackAddr(n.cluster), DataDir: n.dir, Start: d.startCommand(n),
+		}
+		for _, row := range nodes.Items {
+			if row.Name == n.name {
+				r.ID = row.ID
+			}
+		}
+		e, err := c.Engine(ctx, peer.MakeEngineID(r.ID, "builtin"))
+		if err != nil {
+			return nil, fmt.Errorf("get the engine of %s: %w", n.name, err)
+		}
+		r.Engine = e.URL
+		ready.Nodes = append(ready.Nodes, r)
+	}
+	return ready, nil
+}
+
+func readDemo(dir string) (demoState, error) {
+	var s demoState
+	text, err := os.ReadFile(filepath.Join(dir, stateName))
+	if err != nil {
+		return s, fmt.Errorf("read demo state: %w", err)
+	}
+	if err := json.Unmarshal(text, &s); err != nil {
+		return s, fmt.Errorf("read demo state: %w", err)
+	}
+	return s, nil
+}
+
+func (d *demo) printReady(c *cli.Context) error {
+	s, err := readDemo(d.dir)
+	if err != nil {
+		return err
+	}
+	if c.String("output") == command.FormatJSON {
+		return d.p.EmitJSONLine(s.Ready)
+	}
+	return d.p.Emit(c, s.Ready, func(o *output.Printer) { d.print(o, s) })
+}
+
+func (d *demo) print(o *output.Printer, s demoState) {
+	o.Line("The cluster of %s is ready after %.1f s.\n", output.Plural(len(s.Ready.Nodes), "node"), d.p.Now().Sub(d.began).Seconds())
+	var rows [][]string
+	for _, n := range s.Ready.Nodes {
+		rows = append(rows, []string{n.Name, n.Door, n.API, n.Engine, fmt.Sprint(n.PID)})
+	}
+	o.Table([]string{"NODE", "DOOR", "ADMIN API", "ENGINE", "PROCESS"}, rows)
+	if s.Ready.SignIn != "" {
+		o.Line("\nSign in as Ada or Ben; no password is needed. This address reaches a running door, and shows each user the "+
+			"documents that they may open:\n\n  %s/usher/", s.Ready.SignIn)
+	}
+	if s.Ready.Console != "" {
+		o.Line("\nOpen the console in a browser. This sign-in link can be used once, within an hour:\n\n  %s", s.Ready.Console)
+	}
+	o.Line("\nUsers find their documents under /usher/ on any door, such as %s/usher/\n", s.Ready.Nodes[0].Door)
+	d.printCommands(o, s.Ready.Nodes)
+	o.Line("Ctrl-C stops all nodes and removes %s.", d.dir)
+}
+
+// printCommands prints what to try next. Every command works as printed, in that order, in any directory.
+func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
+	env, kill, save := `eval "$(%s)"`, "kill -9", `printf 'city,people\nOslo,717710\n' >`
+	if d.p.Facts.Windows {
+		env, kill, save = "%s | Invoke-Expression", "taskkill /f /pid", "'city,people', 'Oslo,717710' | Set-Content"
+	}
+	o.Line("Next, try these commands in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
+	o.Line("  "+env, d.command("demo", "env"))
+	o.Line("  usher status\n  usher console\n  usher session list\n  usher task history %s", quote(d.p, d.taskName()))
+	o.Line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
+	if d.documents == "" {
+		o.Line("Save a CSV file in one node's documents folder, then open it through any door. The file stays available if you kill " +
+			"that node.\n")
+		o.Line("  %s %s\n", save, quote(d.p, filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, demoSaved+".csv")))
+		for _, n := range nodes {
+			o.Line("  %s/doc/%s", n.Door, demoSaved)
+		}
+		o.Line("")
+	}
+	o.Line("Kill a node, watch the others take over, and restart it. A restarted node stays in the foreground of its terminal.")
+	o.Line("After you kill a node, run the demo env line again, so that usher connects to a running node:\n")
+	for _, n := range nodes {
+		o.Line("  %s %d\n  %s\n", kill, n.PID, n.Start)
+	}
+}

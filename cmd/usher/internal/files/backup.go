@@ -1,0 +1,288 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/archive"
+	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func libraryBackupCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "backup", Usage: "copy the files of a library to a directory", ArgsUsage: "NAME DIRECTORY",
+		Description: "The backup consists of plain files and a list of them in manifest.json. The next backup to the same directory " +
+			"copies only what has changed, and deletes files that are no longer in the library. If a backup is interrupted, " +
+			"the previous one stays intact and the next one resumes the work. Use usher library restore to restore files.",
+		Flags: []cli.Flag{
+			command.BoolFlag("past", "include past versions"),
+			command.BoolFlag("verify", "verify the existing backup, and copy damaged files again"),
+			command.YesFlag(),
+		},
+		Action: p.Action(command.Exactly(2), libraryBackup),
+	}
+}
+
+// backupResult is what usher library backup prints as JSON.
+type backupResult struct {
+	Library     string `json:"library"`
+	Directory   string `json:"directory"`
+	Revision    uint64 `json:"revision"` // the cluster revision that the backup reflects
+	Files       int    `json:"files"`
+	Bytes       int64  `json:"bytes"`
+	Copied      int    `json:"copied"` // number of files copied
+	CopiedBytes int64  `json:"copied_bytes"`
+	Lacking     int    `json:"lacking,omitempty"` // past versions that no node has
+}
+
+func libraryBackup(c *command.Call) error {
+	name := c.Arg(0)
+	dir, err := filepath.Abs(c.Arg(1))
+	if err != nil {
+		return err
+	}
+	var opts []api.Option
+	if c.CLI.Bool("past") {
+		opts = append(opts, api.WithPast())
+	}
+	if err := notInLibrary(dir); err != nil {
+		return err
+	}
+	l, files, err := consistentListing(c, name, opts...)
+	if err != nil {
+		return err
+	}
+	to, err := openArchive(c, name, dir)
+	if err != nil {
+		return err
+	}
+	if err := confirmReplacing(c, to, l, max(l.Revision, l.Latest), files); err != nil {
+		return err
+	}
+	out := backupResult{Library: name, Directory: dir}
+	for try := 1; ; try++ {
+		files, err = downloadToBackup(c, &out, to, files)
+		if err == nil {
+			break
+		}
+		if !command.IsCode(err, api.CodeNotFound) || try == listTries {
+			return err
+		}
+		// A file was saved so often during the backup that the listed version no longer exists. List the files again; the retry is
+		// quick, because copied files are kept.
+		if l, files, err = consistentListing(c, name, opts...); err != nil {
+			return err
+		}
+	}
+	out.Revision = max(l.Revision, l.Latest)
+	list := archive.Manifest{Library: name, Revision: out.Revision, Saved: c.Now().UTC(), Files: make([]archive.File, len(files))}
+	for i, f := range files {
+		list.Files[i] = archived(f)
+		out.Files, out.Bytes = out.Files+1, out.Bytes+f.Size
+	}
+	if err := to.Commit(list); err != nil {
+		return unwritable(fmt.Errorf("finish the backup: %w", err))
+	}
+	return c.PrintState(out, l.Meta, func(o *output.Printer) {
+		o.Line("%s, %s in %s; %s copied, %s", output.Plural(out.Files, "file"), output.Bytes(uint64(out.Bytes)), dir, output.Plural(out.Copied, "file"), output.Bytes(uint64(out.CopiedBytes)))
+		if out.Lacking > 0 {
+			o.Line("skipped %s that no node has", output.Plural(out.Lacking, "past version"))
+		}
+	})
+}
+
+// notInLibrary returns an error if dir is inside a library's folder, where a backup would be replicated to all nodes.
+func notInLibrary(dir string) error {
+	for at := dir; ; at = filepath.Dir(at) {
+		if _, err := os.Lstat(filepath.Join(at, fsm.OwnFolder, "library")); err == nil {
+			return command.Failed("choose a directory outside the library", "%s is in the folder of a library", dir)
+		}
+		if at == filepath.Dir(at) {
+			return nil
+		}
+	}
+}
+
+// downloadToBackup downloads the files that the backup lacks. It returns all files that the new backup will contain.
+func downloadToBackup(c *command.Call, out *backupResult, to *archive.Archive, files []api.File) ([]api.File, error) {
+	get, err := planBackup(c, to, files)
+	if err != nil {
+		return nil, err
+	}
+	unavailable, err := findUnavailable(c, out.Library, get)
+	if err != nil {
+		return nil, err
+	}
+	get = slices.DeleteFunc(get, func(f download) bool { return unavailable[idOfVersion(f.version)] })
+	if err := downloadAll(c, downloadResult{Library: out.Library, Files: get}); err != nil {
+		return nil, err
+	}
+	out.Lacking = len(unavailable)
+	for _, f := range get {
+		out.Copied, out.CopiedBytes = out.Copied+1, out.CopiedBytes+f.Size
+	}
+	return slices.DeleteFunc(files, func(f api.File) bool { return unavailable[idOfVersion(f)] }), nil
+}
+
+// archived converts a file version to a manifest entry.
+func archived(f api.File) archive.File {
+	id, _ := content.Parse(f.Content) // an error yields the zero ID, which matches no file
+	return archive.File{Path: f.Path, Revision: f.Revision, Past: f.Etag == "", Content: id, Size: f.Size, Changed: f.Changed, Executable: f.Executable}
+}
+
+// listTries is the maximum number of attempts to list a library that keeps changing.
+const listTries = 10
+
+// consistentListing returns a consistent listing of a library's files: it never reflects only part of an atomic change.
+func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Library, []api.File, error) {
+	for range listTries {
+		before, err := libraries(c).Fetch()
+		if err != nil {
+			return before, nil, err
+		}
+		files, err := api.All(c.Ctx, func(ctx context.Context, page ...api.Option) (api.List[api.File], error) {
+			return c.API.Files(ctx, name, append(page, opts...)...)
+		})
+		if err != nil {
+			return before, nil, err
+		}
+		if after, err := libraries(c).Fetch(); err != nil || after.Latest == before.Latest {
+			return after, files.Items, err
+		}
+	}
+	return api.Library{}, nil, command.Failed("try again when the library is less busy", "library %s changes faster than its files can be listed", name)
+}
+
+// openArchive opens a backup directory for writing, and creates it if necessary.
+func openArchive(c *command.Call, library, dir string) (*archive.Archive, error) {
+	a, err := archive.Create(dir, command.Bind(c.Program, makeDir))
+	switch {
+	case errors.Is(err, archive.ErrForeign):
+		return nil, command.Failed("specify an empty or new directory", "%w", err)
+	case err != nil:
+		return nil, unwritable(err)
+	case a.Library != "" && a.Library != library:
+		return nil, command.Failed("choose another directory", "%s already contains a backup of library %s", dir, a.Library)
+	}
+	return a, nil
+}
+
+// manyFiles is a threshold: deleting at least this many files from a backup needs confirmation if they are more than half of it.
+const manyFiles = 20
+
+// confirmReplacing asks for confirmation before a backup loses files that may still be needed, so that a scheduled backup cannot
+// destroy the last good one.
+func confirmReplacing(c *command.Call, to *archive.Archive, l api.Library, revision uint64, files []api.File) error {
+	if to.Library == "" {
+		return nil
+	}
+	if to.Revision < l.Restored || to.Revision > revision {
+		return c.Confirm("this backup was made before the cluster was restored or recreated, and may have files that library %s "+
+			"lacks (usher library restore --all restores them): replace it", l.Name)
+	}
+	stays := map[string]bool{}
+	for _, f := range files {
+		stays[f.Path] = true
+	}
+	all, gone := 0, 0
+	for _, f := range to.Files {
+		if f.Past {
+			continue
+		}
+		if all++; !stays[f.Path] {
+			gone++
+		}
+	}
+	if gone < manyFiles || gone <= all/2 {
+		return nil
+	}
+	return c.Confirm("library %s has lost %d of the %d files in the backup: delete them from the backup too", l.Name, gone, all)
+}
+
+// versionID uniquely identifies a file version within a library.
+type versionID struct {
+	path     string
+	revision uint64
+}
+
+func idOfVersion(f api.File) versionID { return versionID{f.Path, f.Revision} }
+
+// findUnavailable returns the past versions in get that no node has. They are the only files that a complete backup may omit.
+func findUnavailable(c *command.Call, library string, get []download) (map[versionID]bool, error) {
+	isPast := func(f download) bool { return f.version.Etag == "" }
+	if !slices.ContainsFunc(get, isPast) {
+		return nil, nil
+	}
+	missing, err := findMissing(c, library, api.WithPast())
+	if err != nil {
+		return nil, err
+	}
+	nowhere, out := map[versionID]bool{}, map[versionID]bool{}
+	for _, f := range missing.Items {
+		nowhere[idOfVersion(f)] = true
+	}
+	for _, f := range get {
+		if id := idOfVersion(f.version); isPast(f) && nowhere[id] {
+			out[id] = true
+		}
+	}
+	return out, nil
+}
+
+// planBackup returns the files that must be downloaded into the backup.
+func planBackup(c *command.Call, to *archive.Archive, files []api.File) ([]download, error) {
+	damaged := map[string]bool{}
+	if c.CLI.Bool("verify") {
+		var err error
+		if damaged, err = findDamaged(c, to); err != nil {
+			return nil, err
+		}
+	}
+	var get []download
+	for _, f := range files {
+		as := archived(f)
+		if is := to.Has(as); is && !damaged[to.Name(as)] || !is && len(damaged) == 0 && to.Link(as) {
+			continue
+		}
+		get = append(get, download{Path: f.Path, File: to.Bring(as), Size: f.Size, version: f})
+	}
+	return skipIdentical(c, get) // an interrupted backup may have downloaded some already
+}
+
+// findDamaged reads the whole backup, and returns the names of the files that are unreadable or fail their checksum.
+func findDamaged(c *command.Call, in *archive.Archive) (map[string]bool, error) {
+	type check struct {
+		archive.File
+		bad bool
+	}
+	all, bytes := make([]check, len(in.Files)), int64(0)
+	for i, f := range in.Files {
+		all[i].File, bytes = f, bytes+f.Size
+	}
+	m := newMeter(c.Program, "verified", len(all), bytes)
+	defer m.done()
+	err := inParallel(c.Ctx, runtime.GOMAXPROCS(0), all, func(ctx context.Context, f *check) error {
+		defer m.add(1, 0)
+		id, err := hashFile(c, in.Name(f.File), m)
+		f.bad = err != nil || id != f.Content.String()
+		return ctx.Err()
+	})
+	out := map[string]bool{}
+	for _, f := range all {
+		if f.bad {
+			out[in.Name(f.File)] = true
+		}
+	}
+	return out, err
+}

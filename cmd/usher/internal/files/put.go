@@ -1,0 +1,519 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/agent/placement/rules"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// localFile is a local file that is a candidate for upload.
+type localFile struct {
+	name string // on this machine
+	path string // in the library
+	info fs.FileInfo
+	old  *api.File // the library's current file at path, if any
+	same bool      // the content equals that of old
+	sent api.Upload
+	busy string // why the file was skipped, if it was
+}
+
+// uploadPlan describes the work of one usher file put command.
+type uploadPlan struct {
+	existing selection
+	library  api.Library
+	files    []localFile
+	dir      string     // the source directory, or "" for a single file, which is never skipped as busy
+	toDelete []api.File // files to delete from the library
+	ignored  []string   // local files that match the library's ignore patterns
+}
+
+func filePut(c *command.Call) error {
+	source := c.Arg(0)
+	to, err := parseLocation(c.Arg(1))
+	if err != nil {
+		return err
+	}
+	if source == "-" {
+		return putStream(c, c.StdinReader(c.Ctx), to, "standard input has no name")
+	}
+	info, err := os.Stat(source)
+	if err != nil {
+		return Unreadable(err)
+	}
+	switch {
+	case info.Mode()&fs.ModeNamedPipe != 0: // such as <(program)
+		f, err := os.Open(source)
+		if err != nil {
+			return Unreadable(err)
+		}
+		defer f.Close()
+		return putStream(c, f, to, source+" is a pipe")
+	case !info.IsDir() && !info.Mode().IsRegular():
+		return command.Usage("specify a file or a directory", "%s is neither a regular file nor a directory", source)
+	case !info.IsDir() && c.CLI.Bool("delete"):
+		return command.Usage("omit --delete", "--delete works only with directories, but %s is a file", source)
+	}
+	if to.path == "" && !info.IsDir() {
+		to.into = true
+	}
+	whole, err := filepath.Abs(source)
+	if err != nil {
+		return err
+	}
+	to = to.destination(norm.NFC.String(filepath.Base(whole)))
+	existing, err := findCurrent(c, location{library: to.library, path: to.path})
+	if err != nil {
+		return err
+	}
+	if err := existing.accepts(info.IsDir()); err != nil {
+		return err
+	}
+	l, err := command.InvokeWith(c, c.API.Library, to.library)
+	if err != nil && !command.IsCode(err, api.CodeDenied) { // a token that is limited to certain files may not read the library's settings
+		return err
+	}
+	if info.IsDir() {
+		return putDir(c, source, existing, l)
+	}
+	if err := fsm.CheckPath(to.path); err != nil {
+		return command.Usage("give the file another name in the library, as in "+to.library+"/name", "%w", err)
+	}
+	if ignores(l, to.path) {
+		return command.Failed("usher library show "+to.library+" lists the ignore patterns", "library %s ignores files such as %s", to.library, to.path)
+	}
+	return putFiles(c, uploadPlan{existing: existing, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
+}
+
+func ignores(l api.Library, path string) bool { return rules.Ignores(l.Ignore, path) }
+
+func Unreadable(err error) error {
+	next := ""
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
+		next = "check the name"
+	case errors.Is(err, fs.ErrPermission):
+		next = "run the command as a user who can read it"
+	}
+	var at *fs.PathError
+	if errors.As(err, &at) {
+		return command.Failed(next, "read %s: %w", at.Path, at.Err)
+	}
+	return command.Failed(next, "%w", err)
+}
+
+// putStream uploads a stream, which has no name and no known size.
+func putStream(c *command.Call, from io.Reader, to location, why string) error {
+	if to.path == "" || to.into {
+		return command.Usage("specify the destination file name, as in "+to.library+"/shop.sql", "%s, and %s is a folder", why, to)
+	}
+	if c.CLI.Bool("dry-run") || c.CLI.Bool("delete") {
+		return command.Usage("omit these flags", "--dry-run and --delete work only with files and directories")
+	}
+	existing, err := findCurrent(c, to)
+	if err != nil {
+		return err
+	}
+	if err := existing.accepts(false); err != nil {
+		return err
+	}
+	m := newMeter(c.Program, "sent", 1, 0)
+	up, err := c.API.Upload(c.Ctx, to.library, metered{from, m}, -1)
+	m.done()
+	if err != nil {
+		return err
+	}
+	ch := fileChange{Does: changeAdd, Path: existing.path, Size: up.Size, changes: []api.FileChange{{Path: existing.path, Content: up.Content, Size: up.Size}}}
+	if len(existing.files) > 0 {
+		ch.Does = changeReplace
+	}
+	return publish(c, changeResult{Library: to.library, Changes: []fileChange{ch}})
+}
+
+// putDir uploads a local directory to a folder in a library.
+func putDir(c *command.Call, source string, existing selection, l api.Library) error {
+	w := walker{source: source, folder: existing.path, library: l, spelled: map[string]string{}, left: map[string]bool{}, seen: map[string]string{}, ignoredCounts: map[string]int{}}
+	for _, f := range existing.files {
+		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
+			w.spelled[fsm.FoldPath(dir)] = dir
+		}
+	}
+	if err := fs.WalkDir(os.DirFS(source), ".", w.visit); err != nil {
+		return err
+	}
+	if w.bad = slices.Compact(w.bad); len(w.bad) > 0 {
+		return command.Failed("rename or move these files, then try again; nothing was changed", "%s cannot be used in a library:\n  %s", output.Plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
+	}
+	if len(w.links) > 0 {
+		fmt.Fprintf(c.Stderr, "skipped, because a library holds only regular files: %s%s\n", output.Printable(w.links[0]), andMore(len(w.links)-1))
+	}
+	if len(w.ignored) > 0 {
+		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
+	}
+	p := uploadPlan{existing: existing, library: l, files: w.files, dir: source, ignored: w.ignored}
+	if c.CLI.Bool("delete") {
+		for _, f := range existing.files {
+			if folded := fsm.FoldPath(f.Path); w.seen[folded] == "" && !w.left[folded] && !ignores(l, f.Path) {
+				p.toDelete = append(p.toDelete, f)
+			}
+		}
+	}
+	if len(w.files) == 0 && len(p.toDelete) > 0 {
+		return command.Failed("mount the directory; or delete the files with usher file remove "+output.ShellQuote(existing.String())+" --recursive",
+			"%s is empty, so %s would lose all of its files (%d): is it mounted?", source, existing.location, len(p.toDelete))
+	}
+	return putFiles(c, p)
+}
+
+func andMore(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", and %d more", n)
+}
+
+// walker collects the files of a directory.
+type walker struct {
+	source, folder string
+	library        api.Library
+	spelled        map[string]string // the library's capitalization of each folder, by case-folded path
+
+	files         []localFile
+	seen          map[string]string // local file names, by case-folded library path
+	left          map[string]bool   // case-folded paths of skipped entries, which --delete must keep
+	links         []string
+	ignored       []string
+	ignoredCounts map[string]int // number of ignored files for each pattern
+	bad           []string       // errors for invalid names; a folder's error repeats for each of its files
+}
+
+func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
+	name := filepath.Join(w.source, filepath.FromSlash(rel))
+	if err != nil {
+		var at *fs.PathError
+		if errors.As(err, &at) {
+			err = &fs.PathError{Op: at.Op, Path: name, Err: at.Err}
+		}
+		return Unreadable(err)
+	}
+	if d.IsDir() {
+		if rel == fsm.OwnFolder { // the source is itself a library folder, so skip its metadata
+			return fs.SkipDir
+		}
+		w.left[fsm.FoldPath(folder.DirEntryOf(path.Join(w.folder, norm.NFC.String(rel))))] = true
+		return nil
+	}
+	to := w.spell(path.Join(w.folder, norm.NFC.String(rel)))
+	folded := fsm.FoldPath(to)
+	if i := slices.IndexFunc(w.library.Ignore, func(p string) bool { return rules.Ignores([]string{p}, to) }); i >= 0 {
+		w.ignored = append(w.ignored, name)
+		w.ignoredCounts[w.library.Ignore[i]]++
+		return nil
+	}
+	switch other := w.seen[folded]; {
+	case !d.Type().IsRegular():
+		w.links, w.left[folded] = append(w.links, name), true
+		return nil
+	case other != "":
+		w.bad = append(w.bad, output.Printable(other+" and "+name+" would be the same file on Windows"))
+		return nil
+	}
+	if err := checkNames(to); err != nil {
+		w.bad = append(w.bad, output.Printable(err.Error()))
+		return nil
+	}
+	info, err := d.Info()
+	if errors.Is(err, fs.ErrNotExist) { // just deleted, or the share was unmounted; leave it to the next run
+		w.left[folded] = true
+		return nil
+	} else if err != nil {
+		return Unreadable(err)
+	}
+	w.seen[folded] = name
+	w.files = append(w.files, localFile{name: name, path: to, info: info})
+	return nil
+}
+
+// ignoredText counts the ignored files by pattern, so that the user can tell whether any of them matter.
+func (w *walker) ignoredText() string {
+	var kinds []string
+	for _, pattern := range slices.Sorted(maps.Keys(w.ignoredCounts)) {
+		kinds = append(kinds, output.Plural(w.ignoredCounts[pattern], "file")+" matching "+output.Printable(pattern))
+	}
+	return strings.Join(kinds, ", ")
+}
+
+// checkNames is like fsm.CheckPath, but if a folder's name is invalid, the error names the folder instead of the file in it.
+func checkNames(to string) error {
+	for i, r := range to {
+		if r == '/' {
+			if err := fsm.CheckPath(to[:i]); err != nil {
+				return err
+			}
+		}
+	}
+	return fsm.CheckPath(to)
+}
+
+// spell rewrites the folders in a path with the capitalization that they already have in the library.
+func (w *walker) spell(to string) string {
+	for dir := path.Dir(to); dir != "."; dir = path.Dir(dir) {
+		if as, ok := w.spelled[fsm.FoldPath(dir)]; ok {
+			return as + to[len(dir):]
+		}
+	}
+	return to
+}
+
+// putFiles uploads new and changed files, and then publishes all changes atomically, or in batches with --in-parts.
+func putFiles(c *command.Call, p uploadPlan) error {
+	out := changeResult{Library: p.existing.library, Ignored: p.ignored}
+	if err := markUnchanged(c, p); err != nil {
+		return err
+	}
+	var send []*localFile
+	for i := range p.files {
+		if f := &p.files[i]; f.busy == "" && (!f.same || f.old.Executable != f.executable()) {
+			send = append(send, f)
+		}
+	}
+	if err := checkCount(c, len(send)+len(p.toDelete)); err != nil {
+		return err
+	}
+	if err := checkQuota(p.library, send, p.toDelete); err != nil {
+		return err
+	}
+	dry := c.CLI.Bool("dry-run")
+	if len(p.toDelete) > 0 && !dry {
+		if err := c.Confirm("delete %s from %s that %s does not contain, such as %s", output.Plural(len(p.toDelete), "file"), p.existing.location, c.Arg(0), p.toDelete[0].Path); err != nil {
+			return err
+		}
+	}
+	parts := [][]*localFile{send}
+	if c.CLI.Bool("in-parts") {
+		parts = batchesOf(send)
+	}
+	for i, part := range parts {
+		if !dry {
+			if err := uploadAll(c, p, part); err != nil {
+				return err
+			}
+		}
+		var changes []fileChange
+		for _, f := range part {
+			if f.busy == "" {
+				changes = append(changes, f.change())
+			}
+		}
+		if i == len(parts)-1 {
+			for _, f := range p.toDelete {
+				changes = append(changes, deletion(f))
+			}
+		}
+		if err := applyBatch(c, &out, changes); err != nil {
+			return err
+		}
+	}
+	return putResult(c, p, out)
+}
+
+// batchesOf splits files into batches, so that an interruption loses at most one batch. It always returns at least one.
+func batchesOf(files []*localFile) [][]*localFile {
+	const most = 8 << 30 // bytes
+	var out [][]*localFile
+	var part []*localFile
+	var bytes int64
+	for _, f := range files {
+		if len(part) == fsm.MaxPublished || len(part) > 0 && bytes+f.info.Size() > most {
+			out, part, bytes = append(out, part), nil, 0
+		}
+		part = append(part, f)
+		bytes += f.info.Size()
+	}
+	return append(out, part)
+}
+
+// putResult prints what was uploaded, whether the directory and the library now match, and which files were skipped.
+func putResult(c *command.Call, p uploadPlan, out changeResult) error {
+	var busy []string
+	for i := range p.files {
+		if f := &p.files[i]; f.busy != "" {
+			out.Busy = append(out.Busy, busyFile{f.name, f.busy})
+			busy = append(busy, "\n  "+output.Printable(f.name)+": "+f.busy)
+		}
+	}
+	out.Unchanged = len(p.files) + len(p.toDelete) - len(out.Changes) - len(out.Busy)
+	if p.dir != "" && (out.Published != nil || len(out.Changes) == 0) {
+		now, err := findCurrent(c, p.existing.location)
+		if err != nil {
+			return fmt.Errorf("compare %s with %s after the upload: %w", p.existing.location, p.dir, err)
+		}
+		out.Equal = p.equal(now)
+	}
+	if err := emitChanged(c, out); err != nil || len(busy) == 0 {
+		return err
+	}
+	return command.NewFailure(command.ExitIncomplete, fmt.Errorf("%s skipped:%s", output.Plural(len(busy), "file"), strings.Join(busy, "")), "run the command again when these files are no longer in use")
+}
+
+// comparison is the result of comparing the contents of a local directory and a library folder.
+type comparison struct {
+	Place  string `json:"place"` // LIBRARY or LIBRARY/PATH
+	Dir    string `json:"dir"`
+	Files  int    `json:"files"` // files that are identical in both
+	Bytes  int64  `json:"bytes"`
+	Differ int    `json:"differ"` // local files that are missing or different in the library
+	Others int    `json:"others"` // files that exist only in the library
+}
+
+// equal compares the local files, as they were read, with the library's current files.
+func (p uploadPlan) equal(now selection) *comparison {
+	e := comparison{Place: p.existing.String(), Dir: p.dir}
+	existing := now.byPath()
+	for i := range p.files {
+		f := &p.files[i]
+		folded := fsm.FoldPath(f.path)
+		if is := existing[folded]; is != nil && f.busy == "" && is.Content == f.sent.Content {
+			e.Files++
+			e.Bytes += is.Size
+		} else {
+			e.Differ++
+		}
+		delete(existing, folded)
+	}
+	for _, f := range existing {
+		if !ignores(p.library, f.Path) && !isDirectory(*f) {
+			e.Others++
+		}
+	}
+	return &e
+}
+
+// printComparison prints whether the library now matches the directory.
+func printComparison(o *output.Printer, e *comparison) {
+	size := output.Plural(e.Files, "file") + ", " + output.Bytes(uint64(e.Bytes))
+	if e.Differ+e.Others == 0 {
+		o.Line("%s has the same %s, as %s", e.Place, size, e.Dir)
+		return
+	}
+	o.Line("%s and %s have %s in common", e.Place, e.Dir, size)
+	if e.Differ > 0 {
+		o.Line("missing or different in %s: %s", e.Place, output.Plural(e.Differ, "file"))
+	}
+	if e.Others > 0 {
+		o.Line("only in %s: %s, which --delete removes", e.Place, output.Plural(e.Others, "file"))
+	}
+}
+
+// checkQuota returns an error if the upload would exceed the library's quota. It runs before anything is sent.
+func checkQuota(l api.Library, send []*localFile, toDelete []api.File) error {
+	after := l.Bytes
+	for _, f := range send {
+		if after += f.info.Size(); f.old != nil {
+			after -= f.old.Size
+		}
+	}
+	for _, f := range toDelete {
+		after -= f.Size
+	}
+	if l.Quota == 0 || after <= l.Quota || after <= l.Bytes {
+		return nil
+	}
+	return command.Failed("delete files from the library, or raise the quota with usher library set "+l.Name+" --quota SIZE; nothing was changed",
+		"library %s would grow to %s, but its quota is %s", l.Name, output.Bytes(uint64(after)), output.Bytes(uint64(l.Quota)))
+}
+
+func (f *localFile) executable() bool {
+	if runtime.GOOS == "windows" { // Windows has no executable bit, so keep the library's
+		return f.old != nil && f.old.Executable
+	}
+	return f.info.Mode()&0o100 != 0
+}
+
+func (f *localFile) change() fileChange {
+	changed := f.info.ModTime()
+	out := fileChange{Does: changeAdd, Path: f.path, Size: f.info.Size()}
+	if f.old != nil {
+		out.Does = changeReplace
+	}
+	out.changes = []api.FileChange{{Path: f.path, Content: f.sent.Content, Size: f.sent.Size, Executable: f.executable(), Changed: &changed}}
+	return out
+}
+
+// skipReason returns the reason for skipping a file of a directory after err, or "" if err should end the command.
+func (p uploadPlan) skipReason(err error) string {
+	sharing, locked := syscall.Errno(32), syscall.Errno(33) // Windows error codes
+	switch {
+	case p.dir == "", errors.Is(err, api.ErrUnreachable): // errors from the API socket can look like file errors
+		return ""
+	case errors.Is(err, errFileChanged):
+		return "changed while it was read"
+	case errors.Is(err, fs.ErrNotExist):
+		return "was deleted meanwhile"
+	case errors.Is(err, fs.ErrPermission): // file servers also return this for a locked byte range
+		return "cannot be read by this user, or is locked"
+	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY), runtime.GOOS == "windows" && (errors.Is(err, sharing) || errors.Is(err, locked)):
+		return "is open in another program"
+	}
+	return ""
+}
+
+var errFileChanged = errors.New("it changed while it was read")
+
+// unchanged reports whether a file still has the same size and modification time.
+func unchanged(before, now fs.FileInfo) bool {
+	return now.Size() == before.Size() && now.ModTime().Equal(before.ModTime())
+}
+
+// markUnchanged marks the local files that are identical to the library's. It reads a file only if the sizes match.
+func markUnchanged(c *command.Call, p uploadPlan) error {
+	var equal []*localFile
+	var bytes int64
+	old := p.existing.byPath()
+	for i := range p.files {
+		f := &p.files[i]
+		if f.old = old[fsm.FoldPath(f.path)]; f.old == nil {
+			continue
+		}
+		if f.path = f.old.Path; f.old.Size == f.info.Size() {
+			equal = append(equal, f)
+			bytes += f.old.Size
+		}
+	}
+	m := newMeter(c.Program, "compared", len(equal), bytes)
+	defer m.done()
+	return inParallel(c.Ctx, runtime.GOMAXPROCS(0), equal, func(_ context.Context, at **localFile) error {
+		defer m.add(1, 0)
+		f := *at
+		id, err := hashFile(c, f.name, m)
+		if err != nil {
+			f.busy = p.skipReason(err)
+			if f.busy != "" {
+				return nil
+			}
+			return err
+		}
+		if f.same = id == f.old.Content; f.same {
+			f.sent = api.Upload{Content: id, Size: f.old.Size}
+		}
+		return nil
+	})
+}

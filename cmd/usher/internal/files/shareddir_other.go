@@ -1,0 +1,7 @@
+//go:build !linux
+
+package files
+
+import "errors"
+
+func makeSharedDir(string, int) error { return errors.ErrUnsupported }

@@ -1,0 +1,336 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"runtime/debug"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
+)
+
+func (h *Host) agentCommand() *cli.Command {
+	demo := command.StringFlag("demo", "DIR", "run as part of the demo in DIR, and stop when the demo ends")
+	demo.Hidden = true
+	return &cli.Command{
+		Name: "agent", Usage: "run this node's agent",
+		Description: "Every flag can also be set in the configuration file or the environment. Flags override the environment, and " +
+			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
+			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP stops it " +
+			"only if it runs in a terminal.",
+		Flags:  append(command.ConfigFlags(), command.BoolFlag("print-config", "print the effective configuration with the origin of each value, and exit"), demo),
+		Action: h.agentRun,
+	}
+}
+
+func (h *Host) agentRun(c *cli.Context) error {
+	if err := command.Exactly(0).Check(c); err != nil {
+		return err
+	}
+	watch, err := demo.ConnectGuard(h.Program, c.String("demo"))
+	if err != nil {
+		return err
+	}
+	defer watch.Close()
+	cfg, origins, file, err := configure(h.Program, c)
+	if c.Bool("print-config") && origins != nil {
+		return errors.Join(cfg.Print(h.Stdout, origins), err)
+	}
+	if err != nil {
+		return err
+	}
+	if h.Terminal.Err && origins["log.format"] == "" {
+		cfg.Log.Format = string(logs.Console)
+	}
+	d := h.BecomeDaemon()
+	h = &Host{&d.Program, h.Node, h.Examiner, h.Options}
+	ring, names := new(logs.Ring), new(logs.Names)
+	log, level, err := newLogger(h.Program, cfg, names.Writer(h.Stderr), names.Writer(ring))
+	if err != nil {
+		return err
+	}
+	d.LogGaps(log)
+	if _, named := h.ConfigFile(c); file != "" && !named {
+		log.Info().Str("file", file).Msg("configuration read")
+	}
+	ctx, release := watch.Context(c.Context)
+	defer release()
+	a, err := runInterruptibly(ctx, func() (RunningAgent, error) {
+		if err := h.joinIfNew(ctx, cfg, log); err != nil {
+			return nil, err
+		}
+		o := agent.Options{
+			Now: h.Now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: d.Stdout, LogDrops: &d.Drops,
+			NoDetection: h.Options.NoDetection, ReloadDelay: h.Options.ReloadDelay, LogBudget: h.Options.LogBudget,
+			Interrupted: func() bool { return len(h.Signals) > 0 }, // the signal stays queued for serve
+		}
+		return openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })
+	})
+	if err != nil {
+		return err
+	}
+	return serve(c.Context, h.Program, a, serveOptions{stop: watch.DemoEnded, stopTimeout: cfg.Stop.Timeout + stopGrace, log: log})
+}
+
+func newLogger(p *command.Program, cfg config.Config, to io.Writer, also ...io.Writer) (zerolog.Logger, *logs.Level, error) {
+	l, err := logs.ParseLevel(cfg.Log.Level)
+	if err != nil {
+		return zerolog.Logger{}, nil, err
+	}
+	level := logs.NewLevel(l)
+	log, err := logs.New(to, logs.Format(cfg.Log.Format), level, p.Now, also...)
+	return log, level, err
+}
+
+// joinIfNew joins the cluster if the data directory has no node yet.
+func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Logger) error {
+	has, err := h.Node.HasIdentity(cfg.DataDir)
+	if has || err != nil {
+		return err
+	}
+	if lost := missingCertificate(cfg.DataDir); lost != "" {
+		return command.Permanent("restore the file from a copy of this directory; or run usher join-token create --replace NODE on another "+
+			"node, then run usher leave --purge here and join with that token",
+			"%s is missing: the node in this directory cannot run without it", lost)
+	}
+	if len(cfg.Cluster.Join) == 0 {
+		return command.Permanent("create a cluster with usher init, or join one with usher agent --join HOST", "there is no node in %s", cfg.DataDir)
+	}
+	answer, err := h.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
+	if err != nil {
+		return err
+	}
+	log.Info().Str("cluster", answer.ClusterName).Strs("warnings", answer.Warnings).Msg("joined")
+	return nil
+}
+
+// runInterruptibly runs f, which should return when ctx is canceled. If f has not returned stopGrace later, it is abandoned,
+// because the process is about to exit. After a cancellation, the context's cause replaces f's error.
+func runInterruptibly[T any](ctx context.Context, f func() (T, error)) (T, error) {
+	type result struct {
+		v   T
+		err error
+	}
+	var r result
+	done := make(chan result, 1)
+	go func() {
+		v, err := f()
+		done <- result{v, err}
+	}()
+	select {
+	case r = <-done:
+	case <-ctx.Done():
+		select {
+		case r = <-done:
+		case <-time.After(stopGrace):
+			r.err = ctx.Err()
+		}
+	}
+	if r.err != nil && ctx.Err() != nil {
+		return r.v, context.Cause(ctx)
+	}
+	return r.v, r.err
+}
+
+type serveOptions struct {
+	stop        <-chan struct{} // closed when the agent should stop; may be nil
+	stopTimeout time.Duration   // time limit for a graceful stop
+	log         zerolog.Logger
+}
+
+// serve runs the agent until it fails, a signal arrives or s.stop is closed. After a second signal, or if stopping takes longer
+// than s.stopTimeout, it returns without waiting for the agent.
+func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOptions) error {
+	ctx, cancel := context.WithCancel(parent)
+	defer cancel()
+	if _, set := p.Env("GOGC"); !set { // respect an explicit GOGC
+		defer tuneGC(func(percent int) { debug.SetGCPercent(percent) }).stop()
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- a.Run(ctx) }()
+	n, err := newNotifier(p.Env)
+	if err != nil {
+		s.log.Warn().Err(err).Msg("cannot notify the service manager")
+	}
+	defer n.Close()
+	stopWatchdog := n.startWatchdog(ctx, a.Addrs())
+	defer stopWatchdog()
+
+	ready, stopping, readyDeadline := a.Ready(), a.Stopping(), time.After(readyTimeout)
+	var stopDeadline <-chan time.Time // fires after stopTimeout; nil until the agent starts to stop
+	var signaledAt time.Time
+	stop := func() {
+		n.send("STOPPING=1")
+		cancel()
+		stopDeadline = time.After(s.stopTimeout)
+	}
+	for {
+		select {
+		case err := <-ended:
+			return err
+		case <-stopDeadline:
+			return command.Failed("the log shows what it was waiting for", "the agent did not stop within %s", s.stopTimeout)
+		case <-stopping: // The agent is stopping on its own. Limit that too, because a disk may hang.
+			if stopping = nil; stopDeadline == nil {
+				stopDeadline = time.After(s.stopTimeout)
+			}
+		case <-ready:
+			ready = nil
+			n.send("READY=1\nSTATUS=" + addresses(a.Addrs()))
+			s.log.Info().Str("door", a.Addrs().Door).Str("api", a.Addrs().API).Msg("ready")
+		case <-readyDeadline:
+			if ready != nil {
+				// Report readiness even without a quorum: the door serves from the node's saved state, and if the service manager
+				// killed the agent now, the cluster could not form.
+				n.send("READY=1\nSTATUS=waiting for a quorum")
+			}
+		case sig := <-p.Signals:
+			if stopDeadline != nil && time.Since(signaledAt) < repeatedSignalWindow {
+				continue
+			}
+			if stopDeadline != nil {
+				return command.Failed("", "stopped immediately by a second signal (%s)", sig)
+			}
+			s.log.Info().Str("signal", sig.String()).Msg("stopping; a second signal stops at once")
+			signaledAt = time.Now()
+			stop()
+		case <-s.stop:
+			s.stop = nil
+			if stopDeadline == nil {
+				stop()
+			}
+		}
+	}
+}
+
+// stopGrace is the extra time that a graceful stop gets after the timeout for open requests.
+const stopGrace = 5 * time.Second
+
+// repeatedSignalWindow is the period in which a second signal is ignored as a duplicate. timeout(1) and shells signal a process and
+// then its process group.
+const repeatedSignalWindow = 500 * time.Millisecond
+
+// readyTimeout is how long the agent waits for a quorum before it tells the service manager that it is ready anyway.
+const readyTimeout = 20 * time.Second
+
+func addresses(a agent.Addrs) string {
+	parts := []string{"door " + a.Door}
+	if a.API != "" {
+		parts = append(parts, "admin API "+a.API)
+	}
+	return fmt.Sprintf("%s, cluster port %s", strings.Join(parts, ", "), a.Advertise)
+}
+
+// openWhenUnlocked calls open. For a demo node it retries briefly while the data directory is locked: if the user
+// pastes the kill and restart commands together, the killed process may not have exited yet.
+func openWhenUnlocked(ctx context.Context, inDemo bool, open func() (RunningAgent, error)) (RunningAgent, error) {
+	const lockWait, retryInterval = 3 * time.Second, 100 * time.Millisecond
+	giveUp := time.After(lockWait)
+	for {
+		a, err := open()
+		if !IsLocked(err) || !inDemo {
+			return a, err
+		}
+		select {
+		case <-time.After(retryInterval):
+		case <-giveUp:
+			return nil, err
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+func engineCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "engine", Usage: "run only the built-in engine",
+		Description: "Runs a small application server for CSV files, so that you can try usher with an engine in a separate process:\n" +
+			"  usher engine --documents ./docs &\n  usher agent --engine http://127.0.0.1:8787",
+		Flags: []cli.Flag{
+			command.StringFlag("documents", "DIR", "directory of CSV files"),
+			command.WithDefault(command.StringFlag("listen", "HOST:PORT", "address to listen on"), "127.0.0.1:8787"),
+			command.WithDefault(command.StringFlag("name", "NAME", "name shown on the engine's pages"), "builtin"),
+			command.StringFlag("secret-file", "FILE", "file that holds the secret for load and reload calls"),
+		},
+		Action: command.Bind(p, engineRun),
+	}
+}
+
+func engineRun(p *command.Program, c *cli.Context) error {
+	if err := command.Exactly(0).Check(c); err != nil {
+		return err
+	}
+	if c.String("documents") == "" {
+		return command.Usage("add --documents DIR", "the engine needs a directory of CSV files")
+	}
+	d := p.BecomeDaemon()
+	p = &d.Program
+	log, _, err := newLogger(p, config.Config{Log: config.Log{Level: "info", Format: logFormat(p)}}, p.Stderr)
+	if err != nil {
+		return err
+	}
+	d.LogGaps(log)
+	s, err := builtin.New(builtin.Options{
+		Dir: c.String("documents"), Name: c.String("name"), SecretFile: c.String("secret-file"), Now: p.Now, Log: logs.For(log, "builtin"),
+	})
+	if err != nil {
+		return command.Permanent("check that --documents and --secret-file are readable", "%w", err)
+	}
+	ctx, cancel := p.UntilSignal(c.Context)
+	defer cancel()
+	return errors.Join(serveEngine(ctx, s, c.String("listen"), log), s.Close())
+}
+
+func logFormat(p *command.Program) string {
+	if p.Terminal.Err {
+		return string(logs.Console)
+	}
+	return string(logs.JSON)
+}
+
+const engineStop = 5 * time.Second
+
+// serveEngine serves until ctx ends. There is no write timeout: reloads and WebSockets are long,
+// and have their own limits.
+func serveEngine(ctx context.Context, h http.Handler, addr string, log zerolog.Logger) error {
+	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
+	if platform.PortBusy(err) {
+		return command.Failed("stop the program that is using the port, or choose another address with --listen", "open engine: %w", err)
+	}
+	if err != nil {
+		return command.Permanent("choose another address with --listen", "open engine: %w", err)
+	}
+	srv := &http.Server{
+		Handler: h, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
+		ErrorLog: logs.Std(log, zerolog.DebugLevel),
+	}
+	log.Info().Str(logs.Addr, ln.Addr().String()).Msg("engine listens")
+	ended := make(chan error, 1)
+	go func() { ended <- srv.Serve(ln) }()
+	select {
+	case err = <-ended:
+		return fmt.Errorf("serve engine: %w", err)
+	case <-ctx.Done():
+	}
+	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), engineStop)
+	defer cancel()
+	if err := srv.Shutdown(stop); err != nil {
+		_ = srv.Close() // cuts off the remaining requests
+	}
+	<-ended //nolint:errcheck // handled above
+	return nil
+}

@@ -1,0 +1,34 @@
+//go:build unix
+
+package machine
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/node/datadir"
+)
+
+// When root runs init, the admin token, which is written last, also belongs to the agent's user.
+func TestAdminTokenIsTheOwners(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give files away")
+	}
+	const user = 65534
+	dir := t.TempDir()
+	if err := os.Chown(dir, user, user); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := saveAdminToken(dir, "usht_admin"); err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(filepath.Join(dir, datadir.AdminToken))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if uid := info.Sys().(*syscall.Stat_t).Uid; uid != user || info.Mode().Perm() != 0o600 {
+		t.Errorf("it is of user %d with mode %v", uid, info.Mode())
+	}
+}

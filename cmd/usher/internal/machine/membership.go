@@ -1,0 +1,293 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func (h *Host) joinCommand() *cli.Command {
+	return &cli.Command{
+		Name: "join", Usage: "join this machine to a cluster, without starting the agent", ArgsUsage: "HOST[:PORT]...",
+		Description: "The join token comes from --join-token-file or USHER_JOIN_TOKEN, never from an argument. The command retries " +
+			"until a member admits this machine. usher agent --join does the same, and then starts the agent.",
+		Flags:  command.ConfigFlags("data-dir", "name", "bind", "advertise", "door", "join-token-file"),
+		Action: h.joinRun,
+	}
+}
+
+// JoinResult is what join prints as JSON.
+type JoinResult struct {
+	ClusterID   string   `json:"cluster_id"`
+	ClusterName string   `json:"cluster_name"`
+	NodeName    string   `json:"node_name"`
+	DataDir     string   `json:"data_dir"`
+	Contacts    []string `json:"contacts"`
+	Warnings    []string `json:"warnings"`
+}
+
+func (h *Host) joinRun(c *cli.Context) error {
+	if err := command.Between(1, -1).Check(c); err != nil {
+		return err
+	}
+	cfg, err := NodeConfig(h.Program, c)
+	if err != nil {
+		return err
+	}
+	cfg.Cluster.Join = c.Args().Slice()
+	if err := cfg.Validate(); err != nil {
+		return err
+	}
+	switch has, err := h.Node.HasIdentity(cfg.DataDir); {
+	case err != nil:
+		return err
+	case has:
+		return command.Permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir", "there is already a node in %s", cfg.DataDir)
+	}
+	g := h.NewProgress()
+	defer g.Done()
+	a, err := h.join(c.Context, cfg, func(line string) { g.Show("%s", line) })
+	g.Done()
+	if config.IsAddressMissing(err) { // permanent here: unlike the agent, this command is not retried by a service manager
+		return command.Permanent("specify an address of this machine with --advertise and --bind", "%w", err)
+	}
+	if err != nil {
+		return err
+	}
+	out := JoinResult{ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts, Warnings: a.Warnings}
+	return h.Emit(c, out, func(o *output.Printer) {
+		o.Line("%s is a node of %s", a.NodeName, a.ClusterName)
+		for _, w := range a.Warnings {
+			o.Line("warning: %s", w)
+		}
+		o.Line("\nStart it:\n\n  %s", h.startCommand(c))
+	})
+}
+
+// join reads the join token and joins the cluster.
+func (h *Host) join(ctx context.Context, cfg config.Config, report func(string)) (pki.JoinAnswer, error) {
+	ctx, cancel := h.UntilSignal(ctx)
+	defer cancel()
+	token, err := joinToken(ctx, h.Program, cfg)
+	if err != nil {
+		return pki.JoinAnswer{}, err
+	}
+	return h.Node.Join(ctx, cfg, setup.JoinOptions{Token: token, Now: h.Now, Progress: report})
+}
+
+func joinToken(ctx context.Context, p *command.Program, cfg config.Config) (string, error) {
+	const next = "create one on a node of the cluster with usher join-token create, and set USHER_JOIN_TOKEN or --join-token-file"
+	value, _ := p.Env("USHER_JOIN_TOKEN")
+	token, err := pki.ReadSecret(cfg.Cluster.JoinTokenFile, value, p.StdinReader(ctx))
+	if errors.Is(err, pki.ErrNoSecret) {
+		return "", command.Permanent(next, "there is no join token")
+	}
+	if err != nil {
+		return "", command.Permanent(next, "%w", err)
+	}
+	return token, nil
+}
+
+// joinFailure determines the exit code and the next step for a rejected join.
+func joinFailure(err error, refused *pki.JoinError) *command.Failure {
+	f := command.NewFailure(command.ExitFailed, err, refused.Next)
+	switch {
+	case refused.Code == pki.JoinNoQuorum:
+		f.Code = command.ExitNoQuorum
+	case IsPermanent(err):
+		f.Code = command.ExitPermanent
+	}
+	return f
+}
+
+func (h *Host) joinTokenCommand() *cli.Command {
+	return &cli.Command{
+		Name: "join-token", Usage: "manage the tokens that machines use to join the cluster",
+		Subcommands: []*cli.Command{
+			{
+				Name: "create", Usage: "create a join token and show it once",
+				Flags: []cli.Flag{
+					command.InRange(command.IntFlag("uses", "how many machines may join with it, 1 to 1000 (default 10, with --replace 1)"), 1, 1000),
+					command.DurationInRange(command.DurationFlag("ttl", "time until the token expires, at most 8760h (default 24h)"), 365*24*time.Hour),
+					command.StringFlag("replace", "NODE", "let the new machine replace this node and take its name"),
+					command.BoolFlag("quiet", "print only the token"),
+				},
+				Action: h.Action(command.Exactly(0), h.joinTokenCreate),
+			},
+			{Name: "list", Usage: "list the join tokens, without their secrets", Action: h.Action(command.Exactly(0), joinTokenList)},
+			{
+				Name: "revoke", Usage: "revoke a join token", ArgsUsage: "ID",
+				Description: "Nodes that have already joined with the token stay in the cluster.",
+				Action:      h.Action(command.Exactly(1), joinTokenRevoke),
+			},
+		},
+	}
+}
+
+func (h *Host) joinTokenCreate(c *command.Call) error {
+	spec := api.JoinTokenSpec{Uses: c.CLI.Int("uses"), TTL: api.Duration(c.CLI.Duration("ttl")), Replace: c.CLI.String("replace")}
+	t, err := command.InvokeWith(c, c.API.CreateJoinToken, spec)
+	if err != nil {
+		return err
+	}
+	return command.EmitToken(c, t, t.ID, c.API.RevokeJoinToken, func(o *output.Printer) {
+		o.Line("%s", t.Token)
+		if c.CLI.Bool("quiet") {
+			return
+		}
+		service := h.isService(c.CLI)
+		o.Line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", output.Plural(t.Uses, "machine"), c.RelativeTime(t.Expires))
+		o.Line("  %s", joinLine(t.Token, t.Contacts, service))
+		if !service {
+			o.Line("\nIf usher is installed there as a service, run usher join ADDRESS as root instead, then %s.", startService)
+		}
+	})
+}
+
+// joinLine returns the command that joins a machine and starts it, as a service or in the foreground. The token is passed in the
+// environment, because process lists show arguments.
+func joinLine(token string, contacts []string, service bool) string {
+	line, flag, then := "USHER_JOIN_TOKEN="+token+" usher agent", " --join ", ""
+	if service {
+		line, flag, then = "USHER_JOIN_TOKEN="+token+" usher join", " ", " && "+startService
+	}
+	for _, c := range contacts {
+		line += flag + output.ShellQuote(c)
+	}
+	return line + then
+}
+
+func joinTokenList(c *command.Call) error {
+	return command.PrintList(c, c.API.JoinTokens, []string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"}, func(t api.JoinToken) []string {
+		return []string{
+			t.ID, strings.ReplaceAll(t.State, "_", " "), fmt.Sprintf("%d of %d", t.Used, t.Uses), c.RelativeTime(t.Expires), t.Replace, t.By, c.RelativeTime(t.Born),
+		}
+	})
+}
+
+func joinTokenRevoke(c *command.Call) error {
+	t, err := command.InvokeWith(c, c.API.RevokeJoinToken, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	return c.Print(t, func(o *output.Printer) { o.Line("join token %s is revoked", t.ID) })
+}
+
+func (h *Host) leaveCommand() *cli.Command {
+	return &cli.Command{
+		Name: "leave", Usage: "remove this machine from its cluster permanently",
+		Description: "The cluster removes the node, and its agent stops. --purge also deletes the node's identity, log and caches, " +
+			"so that the machine can join again; other files in the data directory are kept. --purge also works without a " +
+			"running agent, for a node that has already been removed with usher node remove.",
+		Flags: append([]cli.Flag{
+			command.BoolFlag("purge", "remove the node's files from the data directory"),
+			command.BoolFlag("force", "leave even if the cluster would lose its quorum"),
+			command.YesFlag(),
+		}, command.ConfigFlags("data-dir")...),
+		Action: h.LocalAction(command.Exactly(0), h.leave),
+	}
+}
+
+// leaveResult is what leave prints as JSON.
+type leaveResult struct {
+	NodeID   string `json:"node_id,omitempty"`
+	NodeName string `json:"node_name,omitempty"`
+	Removed  bool   `json:"removed"` // this command removed the node from the cluster
+	Purged   string `json:"purged,omitempty"`
+}
+
+func (h *Host) leave(c *command.Call) error {
+	cfg, err := NodeConfig(c.Program, c.CLI)
+	if err != nil {
+		return err
+	}
+	purge := c.CLI.Bool("purge")
+	s, err := command.Invoke(c, c.API.Status, api.Stale())
+	switch {
+	case purge && errors.Is(err, api.ErrUnreachable):
+		return h.purgeOnly(c, cfg)
+	case err != nil:
+		return err
+	}
+	what := ""
+	if purge {
+		if id, err := h.Node.NodeID(cfg.DataDir); err != nil || id != s.Node.ID {
+			return command.Failed("specify that node's directory with --data-dir, or omit --purge",
+				"the agent at %s is node %s, which is not the node in %s", c.API.Address(), s.Node.Name, cfg.DataDir)
+		}
+		what = " and remove its files in " + cfg.DataDir
+	}
+	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what, cluster.SignOutWarning(c)); err != nil {
+		return err
+	}
+	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, c.API.RemoveNode(ctx, string(s.Node.ID), c.CLI.Bool("force"))
+	})
+	if err != nil && !command.IsCode(err, api.CodeRemoved) {
+		return err
+	}
+	out := leaveResult{NodeID: string(s.Node.ID), NodeName: s.Node.Name, Removed: true}
+	if purge {
+		if err := h.purge(c, cfg); err != nil {
+			return err
+		}
+		out.Purged = cfg.DataDir
+	}
+	return c.Print(out, func(o *output.Printer) {
+		o.Line("%s is no longer a member of %s", s.Node.Name, s.Cluster.Name)
+		printPurged(o, out)
+	})
+}
+
+func (h *Host) purgeOnly(c *command.Call, cfg config.Config) error {
+	has, err := h.Node.HasIdentity(cfg.DataDir)
+	if err == nil && !has {
+		return command.Failed("specify the node's directory with --data-dir", "there is no node in %s", cfg.DataDir)
+	}
+	// Continue after an error: a damaged identity is a good reason to purge.
+	fmt.Fprintln(c.Stderr, "no agent is responding; if a cluster still lists this node, remove it there with usher node remove")
+	if err := c.Confirm("remove this node's files in %s", cfg.DataDir); err != nil {
+		return err
+	}
+	if err := h.purge(c, cfg); err != nil {
+		return err
+	}
+	out := leaveResult{Purged: cfg.DataDir}
+	return c.Print(out, func(o *output.Printer) { printPurged(o, out) })
+}
+
+func printPurged(o *output.Printer, a leaveResult) {
+	if a.Purged != "" {
+		o.Line("removed the node's files from %s", a.Purged)
+	}
+}
+
+// purge deletes the node's files. It retries while the agent that was just removed still holds the directory's lock.
+func (h *Host) purge(c *command.Call, cfg config.Config) error {
+	tries := 0
+	return c.PollUntil(func(g *command.Progress) (bool, error) {
+		err := h.Node.Purge(cfg.DataDir)
+		if tries++; IsLocked(err) && tries <= maxPurgeTries {
+			g.Show("waiting for the agent to stop")
+			return false, nil
+		}
+		if err != nil {
+			return false, command.Failed("stop the agent, then run usher leave --purge again", "%w", err)
+		}
+		return true, nil
+	})
+}
+
+const maxPurgeTries = 60 // one per polling interval

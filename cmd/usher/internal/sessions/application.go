@@ -1,0 +1,396 @@
+package sessions
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func applicationCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "application", Usage: "serve several web applications, each at its own host names",
+		Description: "Hosts and engines that are not assigned to an application belong to the application named default, which uses " +
+			"the cluster's settings.",
+		Subcommands: []*cli.Command{
+			{
+				Name: "add", Usage: "add an application with its own host names", ArgsUsage: "NAME",
+				Description: "For example:\n  usher application add grafana --host grafana.example --engines 'grafana*' --preset grafana",
+				Flags:       applicationFlags(), Action: p.Action(command.Exactly(1), applicationAdd),
+			},
+			{
+				Name: "set", Usage: "change an application; omitted flags keep their values", ArgsUsage: "NAME",
+				Description: "The hosts, engines and headers that you specify replace the current ones. An empty --maintenance ends " +
+					"maintenance mode. An empty --request-header or --answer-header removes all headers of that kind.",
+				Flags:  append(applicationFlags(), command.RepeatedFlag("unset", "KEY", "stop overriding this cluster setting")),
+				Action: p.Action(command.Exactly(1), applicationSet),
+			},
+			{Name: "list", Usage: "list the applications", Action: p.Action(command.Exactly(0), applicationList)},
+			{
+				Name: "show", Usage: "show one application, or the user name that its engines receive", ArgsUsage: "NAME",
+				Description: "For example:\n  usher application show grafana --user ada@corp.example",
+				Flags:       []cli.Flag{command.StringFlag("user", "USER", "show the name that engines receive for this user; also works for the application named default")},
+				Action:      p.Action(command.Exactly(1), applicationShow),
+			},
+			{
+				Name: "remove", Usage: "remove an application", ArgsUsage: "NAME",
+				Description: "The application's hosts and engines return to the application named default. Its users get new " +
+					"sessions, and its grants are removed. Engines that would become accessible to more users stay closed: see " +
+					"the setting engine.closed.",
+				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), applicationRemove),
+			},
+		},
+	}
+}
+
+func applicationFlags() []cli.Flag {
+	return []cli.Flag{
+		command.RepeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, or *.example.com for all subdomains"),
+		command.StringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
+		command.RepeatedFlag("engines", "PATTERN", "names of the application's engines, with the wildcards * and ?"),
+		command.StringFlag("preset", "PRODUCT", "apply the recommended settings for a product: "+presetNames()),
+		command.StringFlag("identity", "PRODUCT", "pass the user's name to engines in the header that this product reads: "+strings.Join(identities(), ", ")),
+		command.RepeatedFlag("identity-header", "NAME", "with --identity headers: header that holds the user's name"),
+		command.StringFlag("identity-name", "TEMPLATE", "user name to send to engines, built from {user}, {domain} and {name}"),
+		command.RepeatedFlag("identity-domain", "DOMAIN=NAME", "value of {domain} for users of a domain, such as corp.example=CORP"),
+		command.RepeatedFlag("setting", "KEY=VALUE", "override a cluster setting for this application"),
+		command.RepeatedFlag("request-header", "'NAME: VALUE'", "set this header in requests to engines, replacing the client's; without VALUE, remove it"),
+		command.RepeatedFlag("answer-header", "'NAME: VALUE'", "set this header in responses to users, replacing the engine's; without VALUE, remove it"),
+		command.StringFlag("maintenance", "TEXT", "show this maintenance message instead of the application; the first line is the heading"),
+		command.StringFlag("title", "TEXT", "name of the application on usher's own pages"),
+		command.StringFlag("logo", "FILE", "logo on usher's own pages: PNG, JPEG or SVG, at most 32 KiB"),
+		command.StringFlag("colour", "RRGGBB", "color of usher's own pages, such as 1a6b8c"),
+		command.StringFlag("notice", "TEXT", "message on usher's own pages, such as a support contact"),
+		command.BoolFlag("seats", "the application's sessions use license seats"),
+		command.YesFlag(),
+	}
+}
+
+// applicationSpec updates s with the flags that are set on the command line.
+func applicationSpec(c *command.Call, s *api.ApplicationSpec) error {
+	before := *s
+	before.Hosts = slices.Clone(s.Hosts)
+	given := func(name string) []string {
+		return slices.DeleteFunc(c.CLI.StringSlice(name), func(v string) bool { return v == "" })
+	}
+	for name, to := range map[string]*[]string{"host": &s.Hosts, "engines": &s.Engines} {
+		if c.CLI.IsSet(name) {
+			*to = given(name)
+		}
+	}
+	if c.CLI.IsSet("prefix") {
+		path := strings.Trim(c.CLI.String("prefix"), "/")
+		for i, host := range s.Hosts {
+			if s.Hosts[i], _, _ = strings.Cut(host, "/"); path != "" {
+				s.Hosts[i] += "/" + path + "/"
+			}
+		}
+	}
+	for name, to := range map[string]*map[string]string{"request-header": &s.RequestHeaders, "answer-header": &s.AnswerHeaders} {
+		if !c.CLI.IsSet(name) {
+			continue
+		}
+		*to = map[string]string{}
+		for _, text := range given(name) {
+			header, value, ok := strings.Cut(text, ":")
+			if !ok {
+				return command.Usage("write it like 'X-Tenant: sales', or 'X-Tenant:' to remove the header", "--%s %q has no colon", name, text)
+			}
+			(*to)[strings.TrimSpace(header)] = strings.TrimSpace(value)
+		}
+	}
+	if c.CLI.IsSet("maintenance") {
+		s.Maintenance = c.CLI.String("maintenance")
+	}
+	if c.CLI.IsSet("seats") {
+		s.Seats = c.CLI.Bool("seats")
+	}
+	if err := applicationSettings(c, s); err != nil {
+		return err
+	}
+	movePresets(before, s, c.CLI.String("preset"))
+	return nil
+}
+
+func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
+	settings := maps.Clone(s.Settings)
+	if settings == nil {
+		settings = map[string]string{}
+	}
+	if name := c.CLI.String("preset"); name != "" {
+		preset, ok := ApplicationPresets()[name]
+		if !ok {
+			return command.Usage("use one of: "+presetNames(), "there is no preset %q", name)
+		}
+		dropNewSettings(c, preset)
+		maps.Copy(settings, preset)
+	}
+	if c.CLI.IsSet("logo") {
+		logo, err := c.ReadLogo(c.CLI.String("logo"))
+		if err != nil {
+			return err
+		}
+		settings[branding.Logo] = logo
+	}
+	for name, key := range map[string]string{
+		"identity": "engine.identity", "identity-name": "engine.identity_name", "title": branding.Title, "colour": branding.Colour, "notice": branding.Notice,
+	} {
+		if c.CLI.IsSet(name) {
+			settings[key] = c.CLI.String(name)
+		}
+	}
+	for name, key := range map[string]string{"identity-header": "engine.identity_headers", "identity-domain": "engine.identity_domains"} {
+		if c.CLI.IsSet(name) {
+			settings[key] = strings.Join(c.CLI.StringSlice(name), ",")
+		}
+	}
+	for _, text := range c.CLI.StringSlice("setting") {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok {
+			return command.Usage("write it like session.idle_timeout=1h", "--setting %q has no =", text)
+		}
+		settings[key] = value
+	}
+	for _, key := range c.CLI.StringSlice("unset") {
+		if _, ok := settings[key]; !ok {
+			return command.Failed("usher application show "+c.Arg(0)+" lists its settings", "application %s does not override the setting %q", c.Arg(0), key)
+		}
+		delete(settings, key)
+	}
+	s.Settings = settings
+	return nil
+}
+
+func applicationAdd(c *command.Call) error {
+	var spec api.ApplicationSpec
+	if err := applicationSpec(c, &spec); err != nil {
+		return err
+	}
+	name := c.Arg(0)
+	if len(spec.Hosts) == 0 || len(spec.Engines) == 0 {
+		return command.Usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name), "an application needs --host and --engines")
+	}
+	a, err := applications(c).Add(name, spec)
+	if err != nil {
+		return err
+	}
+	return applicationPrint(c, a)
+}
+
+func applications(c *command.Call) command.Resource[api.Application, api.ApplicationSpec] {
+	return command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, applicationPrint)
+}
+
+func applicationSet(c *command.Call) error {
+	all := applications(c)
+	a, err := all.Fetch()
+	if err != nil {
+		return err
+	}
+	return all.Set(a.Name, a.Etag, a.ApplicationSpec, applicationSpec)
+}
+
+func applicationList(c *command.Call) error {
+	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE"}, func(a api.Application) []string {
+		return []string{a.Name, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "), applicationState(a)}
+	}, []string{fsm.DefaultApplication, "all others", "all others", "open"})
+}
+
+func applicationState(a api.Application) string {
+	if a.Maintenance != "" {
+		return "maintenance"
+	}
+	return "open"
+}
+
+// identities returns the products whose identity header usher can send.
+func identities() []string {
+	spec, _ := fsm.SchemaOf("engine.identity")
+	return spec.Values
+}
+
+func applicationShow(c *command.Call) error {
+	if c.CLI.IsSet("user") {
+		return applicationUser(c)
+	}
+	return applications(c).Show()
+}
+
+// applicationUser prints the name that the application's engines would receive for a user.
+func applicationUser(c *command.Call) error {
+	u, err := command.Request(c, func(ctx context.Context) (api.AssertedUser, error) {
+		return c.API.AssertedUser(ctx, c.Arg(0), c.CLI.String("user"))
+	})
+	if err != nil {
+		return err
+	}
+	return c.PrintState(u, u.Meta, func(o *output.Printer) {
+		name := u.Name
+		if name == "" {
+			name = "none: " + u.Problem
+		}
+		o.Facts("application", u.Application, "user", u.User, "name at engines", name, "told by", strings.Join(u.Headers, ", "))
+	})
+}
+
+func applicationPrint(c *command.Call, a api.Application) error {
+	return c.PrintState(a, a.Meta, func(o *output.Printer) {
+		var names []string
+		for _, e := range a.EngineIDs {
+			names = append(names, e.Name())
+		}
+		slices.Sort(names)
+		found := "no engine matches; usher node show NODE lists a node's engines"
+		if len(names) > 0 {
+			found = fmt.Sprintf("now %d: %s", len(names), strings.Join(slices.Compact(names), ", "))
+		}
+		o.Facts(
+			"application", a.Name,
+			"state", applicationState(a),
+			"text", output.OneLine(a.Maintenance),
+			"hosts", strings.Join(a.Hosts, ", "),
+			"engines", strings.Join(a.Engines, ", ")+" ("+found+")",
+			"license seats", output.YesNo(a.Seats),
+			"to engines", headersText(a.RequestHeaders),
+			"to users", headersText(a.AnswerHeaders),
+			"changed", c.RelativeTime(a.At)+" by "+a.By,
+		)
+		for _, problem := range a.HostProblems {
+			o.Line("warning: %s", problem)
+		}
+		if len(a.Settings) > 0 {
+			o.Line("")
+			var rows [][]string
+			for _, key := range slices.Sorted(maps.Keys(a.Settings)) {
+				rows = append(rows, []string{key, output.SettingText(a.Settings[key])})
+			}
+			o.Table([]string{"SETTING", "VALUE"}, rows)
+		}
+	})
+}
+
+func headersText(headers map[string]string) string {
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		if headers[name] == "" {
+			out = append(out, "no "+name)
+			continue
+		}
+		out = append(out, name+": "+headers[name])
+	}
+	return strings.Join(out, ", ")
+}
+
+func applicationRemove(c *command.Call) error {
+	all := applications(c)
+	a, err := all.Fetch()
+	if err != nil {
+		return err
+	}
+	if err := c.Confirm("remove application %s and return %s and its %s to the default application (protected engines stay closed)", a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine")); err != nil {
+		return err
+	}
+	if err := all.Delete(a.Name, a.Etag, a); err != nil {
+		return err
+	}
+	// An error is ignored: the removal has already succeeded, and usher status shows the warning too.
+	warnings, _ := command.ListAll(c, c.API.Warnings)
+	for _, w := range warnings.Items {
+		if w.Code == api.WarnEnginesClosed {
+			fmt.Fprintln(c.Stderr, "warning: "+output.Printable(w.String()))
+		}
+	}
+	return nil
+}
+
+const (
+	settingPatterns = "door.document_patterns"
+	settingProbe    = "engine.health_probe"
+	settingCores    = "engine.cores"
+
+	levelCores = 10 // the feature level that added settingCores
+)
+
+// ApplicationPresets returns the recommended settings for each supported product, keyed by product name. The health check path and
+// the URL patterns that identify a document come from the product's documentation. Every preset keeps a browser on one engine and
+// disables the WebSocket idle timeout, regardless of the cluster's settings.
+func ApplicationPresets() map[string]map[string]string {
+	preset := func(probe string, documents ...string) map[string]string {
+		return map[string]string{settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s"}
+	}
+	oneCore := func(settings map[string]string) map[string]string { // An interpreter uses only one core, which its cgroup does not reveal.
+		settings[settingCores] = "1"
+		return settings
+	}
+	return map[string]map[string]string{
+		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
+			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),
+		"jupyter":   preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...", "/doc/tree/{document}..."),
+		"qliksense": preset("tcp", "/sense/app/{document}", "/app/{document}", "?appid={document}"),
+		"qlikview":  preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}"),
+		// The probe requests an unknown path, because that 404 comes from the thread that serves users. Requesting the page would
+		// run the application, and static files are served by another thread even while R is blocked.
+		"shiny":     oneCore(preset("/usher-health")),
+		"streamlit": oneCore(preset("/_stcore/health 200")),
+		"superset":  preset("/health 200", "/superset/dashboard/{document}"),
+	}
+}
+
+// dropNewSettings removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep
+// working during an upgrade.
+func dropNewSettings(c *command.Call, preset map[string]string) {
+	if preset[settingCores] == "" {
+		return
+	}
+	cluster, err := command.Invoke(c, c.API.Cluster)
+	if err != nil || cluster.FeatureLevel < levelCores { // if the API is unreachable, the next call reports that
+		delete(preset, settingCores)
+	}
+}
+
+func presetNames() string {
+	return strings.Join(slices.Sorted(maps.Keys(ApplicationPresets())), ", ")
+}
+
+// presetValue returns a preset's value as an application must store it. The door adds the application's prefix to a path,
+// unless the path already begins with it. So /lab/tree/{document} needs the prefix /lab/ written out.
+func presetValue(value string, s api.ApplicationSpec) string {
+	if strings.EqualFold(s.Settings["door.strip_prefix"], "true") {
+		return value
+	}
+	var out []string
+	for path := range strings.SplitSeq(value, ",") {
+		n := len(out)
+		for _, prefix := range fsm.PrefixesOf(s.Hosts) {
+			first, _, _ := strings.Cut(path, " ") // in a probe, the expected status follows the path
+			if _, begins := fsm.CutPrefix(first, prefix); begins && prefix != "" {
+				out = append(out, prefix+path)
+			}
+		}
+		if len(out) == n {
+			out = append(out, path)
+		}
+	}
+	return strings.Join(out, ",")
+}
+
+// movePresets adapts the settings that came from a preset to the application's current path prefix.
+func movePresets(before api.ApplicationSpec, s *api.ApplicationSpec, chosen string) {
+	for name, preset := range ApplicationPresets() {
+		for _, key := range []string{settingPatterns, settingProbe} {
+			now := s.Settings[key]
+			if now != "" && (name == chosen && now == preset[key] || now == before.Settings[key] && now == presetValue(preset[key], before)) {
+				s.Settings[key] = presetValue(preset[key], *s)
+			}
+		}
+	}
+}

@@ -1,0 +1,303 @@
+package snapshots
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/backup"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func Command(h *machine.Host) *cli.Command {
+	return &cli.Command{
+		Name: "snapshot", Usage: "save, inspect and restore the cluster's state",
+		Subcommands: []*cli.Command{
+			{
+				Name: "save", Usage: "save the cluster's state to a file that only the recovery key can decrypt", ArgsUsage: "FILE",
+				Description: "Any node can save a snapshot without interrupting service. The file contains settings, tasks with " +
+					"their history, tokens, and all secrets. It is verified before it is renamed to FILE. Every node also " +
+					"saves snapshots automatically: see the settings snapshot.interval and snapshot.keep.",
+				Flags: []cli.Flag{
+					command.BoolFlag("stale", "save the responding node's state, even if it may be out of date"),
+					command.BoolFlag("force", "replace an existing file"),
+				},
+				Action: h.Action(command.Exactly(1), snapshotSave),
+			},
+			{
+				Name: "inspect", Usage: "verify a snapshot file and show its contents", ArgsUsage: "FILE",
+				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole state is decrypted and read.",
+				Flags:       []cli.Flag{recoveryKeyFlag()},
+				Action:      command.Bind(h.Program, snapshotInspect),
+			},
+			{
+				Name: "list", Usage: "list the snapshots that nodes have saved automatically",
+				Action: h.Action(command.Exactly(0), snapshotList),
+			},
+			snapshotRestoreCommand(h),
+		},
+	}
+}
+
+func recoveryKeyFlag() cli.Flag {
+	return command.StringFlag("recovery-key-file", "FILE", "file that holds the recovery key, - for standard input [$USHER_RECOVERY_KEY holds the key itself]")
+}
+
+// recoveryKey reads the key from --recovery-key-file or USHER_RECOVERY_KEY. It returns pki.ErrNoSecret if neither is set.
+func recoveryKey(ctx context.Context, p *command.Program, c *cli.Context) (pki.RecoveryKey, error) {
+	value, _ := p.Env("USHER_RECOVERY_KEY")
+	text, err := pki.ReadSecret(c.String("recovery-key-file"), value, p.StdinReader(ctx))
+	if errors.Is(err, pki.ErrNoSecret) {
+		return pki.RecoveryKey{}, err
+	} else if err != nil {
+		return pki.RecoveryKey{}, command.Failed("specify a readable file that contains the recovery key from usher init", "%w", err)
+	}
+	if strings.HasPrefix(text, "{") { // the whole output of usher init --output json
+		var printed machine.InitResult
+		if err := json.Unmarshal([]byte(text), &printed); err == nil && printed.RecoveryKey != "" {
+			text = printed.RecoveryKey
+		}
+	}
+	key, err := pki.ParseRecoveryKey(text)
+	if err != nil {
+		return key, command.Failed("type it as usher init printed it: 12 groups of 5 characters", "%w", err)
+	}
+	return key, nil
+}
+
+func mustRecoveryKey(ctx context.Context, p *command.Program, c *cli.Context) (pki.RecoveryKey, error) {
+	key, err := recoveryKey(ctx, p, c)
+	if errors.Is(err, pki.ErrNoSecret) {
+		return key, command.Usage("pass it with --recovery-key-file (- for standard input) or USHER_RECOVERY_KEY",
+			"this command needs the recovery key that usher init printed")
+	}
+	return key, err
+}
+
+// snapshotResult is what save and inspect print as JSON.
+type snapshotResult struct {
+	File  string `json:"file"`
+	Bytes int64  `json:"bytes"`
+	backup.Header
+	Opened bool `json:"opened"` // decrypted completely with the recovery key
+}
+
+func printSnapshot(o *output.Printer, p *command.Program, a snapshotResult) {
+	newest := ""
+	if a.Unconfirmed {
+		newest = "unknown: the snapshot was saved without confirmation from a quorum"
+	}
+	o.Facts(
+		"file", a.File,
+		"size", output.Bytes(uint64(a.Bytes)),
+		"cluster", a.ClusterName+" ("+a.ClusterID+")",
+		"revision", strconv.FormatUint(a.Revision, 10),
+		"last change", a.AsOf.UTC().Format(time.RFC3339)+" ("+p.RelativeTime(a.AsOf)+")",
+		"saved", a.Taken.UTC().Format(time.RFC3339)+" on "+a.Node+" by usher "+a.Version,
+		"newest then", newest,
+	)
+}
+
+// printSnapshotTables prints the number of rows in each table that has any.
+func printSnapshotTables(o *output.Printer, a snapshotResult) {
+	var rows [][]string
+	for _, name := range slices.Sorted(maps.Keys(a.Rows)) {
+		if a.Rows[name] > 0 {
+			rows = append(rows, []string{name, strconv.Itoa(a.Rows[name])})
+		}
+	}
+	o.Line("")
+	o.Table([]string{"TABLE", "ROWS"}, rows)
+}
+
+func snapshotList(c *command.Call) error {
+	l, err := command.Invoke(c, c.API.SavedSnapshots)
+	if err != nil {
+		return err
+	}
+	err = c.Print(l, func(o *output.Printer) {
+		var rows [][]string
+		for _, s := range l.Items {
+			rows = append(rows, []string{output.NodeName(s.Node), c.RelativeTime(s.At), output.Bytes(uint64(s.Size)), s.Name})
+		}
+		o.Table([]string{"NODE", "SAVED", "SIZE", "FILE"}, rows)
+		o.Missing(slices.DeleteFunc(slices.Clone(l.Missing), func(n api.Ref) bool {
+			return slices.ContainsFunc(l.Failures, func(why string) bool { return strings.HasPrefix(why, n.Name+": ") })
+		}))
+	})
+	if err == nil && len(l.Failures) > 0 {
+		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: %s", output.Printable(strings.Join(l.Failures, "; "))), "let the agent's user read that directory, or choose another one with --snapshot-dir")
+	}
+	return err
+}
+
+func snapshotSave(c *command.Call) error {
+	path := c.Arg(0)
+	if path == "" || path == "-" {
+		return command.Usage("specify a file, so that the snapshot can be verified", "a snapshot cannot be written to %q", path)
+	}
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return command.Failed("specify a file in that directory", "%s is a directory", path)
+	} else if err == nil && !info.Mode().IsRegular() {
+		return command.NotRegularFile(path)
+	} else if err == nil && !c.CLI.Bool("force") {
+		return command.Failed("choose another file, or add --force", "%s already exists", path)
+	}
+	var opts []api.Option
+	if c.CLI.Bool("stale") {
+		opts = append(opts, api.Stale())
+	}
+	g := c.NewProgress()
+	err := command.WriteAtomically(path, func(f *os.File) error {
+		err := c.API.Snapshot(c.Ctx, &progressWriter{Writer: f, interval: 16 << 20, report: func(n int64) { g.Show("%s", output.Bytes(uint64(n))) }}, opts...)
+		g.Done()
+		if err != nil {
+			return err
+		}
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		r, err := backup.NewReader(f)
+		if err == nil {
+			err = r.Verify()
+		}
+		if err != nil {
+			return command.Failed("try again; the agent's log shows the reason", "the received file is incomplete: %w", err)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	a, err := inspect(path, nil)
+	if err != nil {
+		return err
+	}
+	return c.Print(a, func(o *output.Printer) {
+		printSnapshot(o, c.Program, a)
+		o.Line("\nonly the recovery key from usher init can decrypt this file; check that you have it:\n\n"+
+			"  usher snapshot inspect %s --recovery-key-file FILE", output.ShellQuote(path))
+	})
+}
+
+func snapshotInspect(p *command.Program, c *cli.Context) error {
+	if err := command.Exactly(1).Check(c); err != nil {
+		return err
+	}
+	ctx, cancel := p.UntilSignal(c.Context)
+	defer cancel()
+	key, err := recoveryKey(ctx, p, c)
+	with := &key
+	if errors.Is(err, pki.ErrNoSecret) {
+		with, err = nil, nil
+	}
+	if err != nil {
+		return err
+	}
+	a, err := inspect(c.Args().First(), with)
+	if err != nil {
+		return err
+	}
+	return p.Emit(c, a, func(o *output.Printer) {
+		printSnapshot(o, p, a)
+		printSnapshotTables(o, a)
+		if a.Opened {
+			o.Line("\nthe recovery key decrypts the snapshot, and all of it is readable")
+		} else {
+			o.Line("\nthe checksum is correct; to check that your recovery key decrypts the snapshot, add --recovery-key-file")
+		}
+	})
+}
+
+// inspect verifies a snapshot file. If key is not nil, it also decrypts the whole file.
+func inspect(path string, key *pki.RecoveryKey) (snapshotResult, error) {
+	f, err := openSnapshotFile(path)
+	if err != nil {
+		return snapshotResult{}, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return snapshotResult{}, fmt.Errorf("read snapshot: %w", err)
+	}
+	a := snapshotResult{File: path, Bytes: info.Size()}
+	if key != nil {
+		s, err := snapshot.Open(f, *key)
+		if err != nil {
+			return a, unreadableSnapshot(path, err)
+		}
+		a.Header, a.Opened = s.Header, true
+		return a, nil
+	}
+	r, err := backup.NewReader(f)
+	if err == nil {
+		a.Header = r.Header()
+		err = r.Verify()
+	}
+	if err != nil {
+		return a, unreadableSnapshot(path, err)
+	}
+	return a, nil
+}
+
+func openSnapshotFile(path string) (*os.File, error) {
+	f, err := os.Open(path)
+	if err == nil {
+		var info os.FileInfo
+		if info, err = f.Stat(); err == nil && info.IsDir() {
+			err = fmt.Errorf("%s is a directory", path)
+		}
+		if err != nil {
+			f.Close()
+		}
+	}
+	if err != nil {
+		return nil, command.Failed("specify a readable file written by usher snapshot save", "read snapshot: %w", err)
+	}
+	return f, nil
+}
+
+func unreadableSnapshot(path string, err error) error {
+	next := "use another snapshot: every node keeps its own in snapshots/ in its data directory"
+	switch {
+	case errors.Is(err, snapshot.ErrRecoveryKey):
+		next = "use the key that usher init printed for this cluster"
+	case errors.Is(err, snapshot.ErrTooNew), errors.Is(err, backup.ErrNewer):
+		next = "use the version of usher that the cluster was running"
+	case errors.Is(err, backup.ErrNoSnapshot):
+		next = "specify a file written by usher snapshot save"
+	}
+	return command.Failed(next, "%s: %w", path, err)
+}
+
+// progressWriter reports how many bytes were written.
+type progressWriter struct {
+	io.Writer
+	interval, n, last int64
+	report            func(int64)
+}
+
+// Write implements io.Writer.
+func (t *progressWriter) Write(b []byte) (int, error) {
+	n, err := t.Writer.Write(b)
+	if t.n += int64(n); t.n-t.last >= t.interval {
+		t.last = t.n
+		t.report(t.n)
+	}
+	return n, err
+}

@@ -1,0 +1,310 @@
+package tasks
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/scheduler/run"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+func taskFlags() []cli.Flag {
+	return []cli.Flag{
+		command.StringFlag("document", "DOCUMENT", "name of the document to reload, at most 128 bytes"),
+		command.RepeatedFlag("writes", "LIBRARY/PATH", "library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
+		command.StringFlag("url", "URL", "URL to call instead of reloading a document"),
+		command.StringFlag("method", "METHOD", "HTTP method (default GET, or POST with --body)"),
+		command.RepeatedFlag("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),
+		command.StringFlag("body", "TEXT", "HTTP body"),
+		&cli.IntSliceFlag{Name: "status", Usage: "`CODE` HTTP status that means success (default 200 to 299); may be repeated"},
+		command.StringFlag("program", "PROGRAM", "program to run instead; it must be defined with --program in the nodes' configuration"),
+		command.DurationInRange(command.DurationFlag("every", "interval, counted from --start, 1s to 87600h"), 10*365*24*time.Hour),
+		command.StringFlag("cron", "EXPRESSION", "five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
+		command.RepeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
+		command.StringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin; by default UTC"),
+		command.StringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
+		command.RepeatedFlag("not-while", "WINDOW", "period in which the task must not run, such as '0 22 * * sat for 6h'"),
+		command.StringFlag("engine", "ENGINE", "name of the engine that runs the task (default: any engine that belongs to no application)"),
+		command.StringFlag("tag", "TAG", "run only on nodes with this tag (default: any node)"),
+		command.StringFlag("spread", "WHERE", "one: run on one node or engine; in-turn or at-once: run on every engine that has the "+
+			"document, or on every node for URLs and programs (default one)"),
+		command.InRange(command.IntFlag("priority", "lower numbers run first when tasks wait for a node, 1 to 1000 (default 100)"), 1, 1000),
+		command.InRange(command.IntFlag("attempts", "maximum number of attempts per run, 1 to 100 (default 3)"), 1, 100),
+		command.DurationInRange(command.DurationFlag("attempt-timeout", "time limit for one attempt, at most 168h, or 24h for a reload (default 1h)"), 7*24*time.Hour),
+		command.DurationInRange(command.DurationFlag("catch-up", "how late a run may start before it is recorded as missed, at most 720h (default 1h)"), 30*24*time.Hour),
+		command.StringFlag("overlap", "WHAT", "what to do if a run is due before the previous one has ended: skip, queue-one (the latest "+
+			"waits), allow (up to 10 at a time) or cancel-previous (default skip)"),
+		command.StringFlag("missed", "WHAT", "what to do with runs that fell due while no node could run them: run-latest, run-all (the "+
+			"latest ten, in order) or skip (default run-latest)"),
+		command.RepeatedFlag("label", "LABEL", "label for lists and rules"),
+		command.BoolFlag("replace", "change the task if it exists"),
+	}
+}
+
+const (
+	maxDocumentName = 128 // bytes; load reports have the same limit
+
+	// The API refuses times outside of these years.
+	firstYear, lastYear = 1970, 2200
+)
+
+// validDocument reports whether name is a valid document name.
+func validDocument(name string) bool {
+	return len(name) <= maxDocumentName && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
+}
+
+func taskAdd(c *command.Call) error {
+	spec, err := taskSpec(c)
+	if err != nil {
+		return err
+	}
+	var opts []api.Option
+	if !c.CLI.Bool("replace") {
+		opts = append(opts, api.IfAbsent())
+	}
+	name := c.Arg(0)
+	t, err := command.Request(c, func(ctx context.Context) (api.Task, error) { return c.API.PutTask(ctx, name, spec, opts...) })
+	if command.IsCode(err, api.CodePrecondition) {
+		return command.Failed("change it with --replace, or choose another name", "there is already a task %s", name)
+	}
+	if err != nil {
+		return err
+	}
+	if spec.Document != "" { // Only check that an engine is available. Whether it supports reloads is unknown until the task runs.
+		p, err := command.InvokeWith(c, c.API.PreviewTask, spec)
+		if err == nil && len(p.Nodes) == 0 {
+			fmt.Fprintln(c.Stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
+		}
+	}
+	return taskPrint(c, t, previewedDueTimes)
+}
+
+// taskSpec builds and validates a task definition from the flags.
+func taskSpec(c *command.Call) (api.TaskSpec, error) {
+	spec := api.TaskSpec{
+		Document: c.CLI.String("document"), Program: c.CLI.String("program"), Engine: c.CLI.String("engine"), Tag: c.CLI.String("tag"),
+		Cron: c.CLI.String("cron"), Zone: c.CLI.String("zone"), Every: api.Duration(c.CLI.Duration("every")),
+		Triggers: c.CLI.StringSlice("trigger"), NotWhile: c.CLI.StringSlice("not-while"), Labels: c.CLI.StringSlice("label"), Writes: c.CLI.StringSlice("writes"),
+		Attempts: c.CLI.Int("attempts"), Timeout: api.Duration(c.CLI.Duration("attempt-timeout")), Priority: c.CLI.Int("priority"),
+		CatchUp: api.Duration(c.CLI.Duration("catch-up")), Overlap: c.CLI.String("overlap"), Missed: c.CLI.String("missed"), Spread: c.CLI.String("spread"),
+	}
+	var err error
+	if spec.HTTP, err = taskCall(c); err != nil {
+		return spec, err
+	}
+	does := 0
+	for _, isSet := range []bool{spec.Document != "", spec.HTTP != nil, spec.Program != ""} {
+		if isSet {
+			does++
+		}
+	}
+	switch {
+	case does == 0:
+		return spec, command.Usage("add --document DOCUMENT, --url URL or --program PROGRAM", "the task has nothing to do")
+	case does > 1:
+		return spec, command.Usage("use only one of --document, --url and --program, and create a separate task for each action", "a task can have only one action")
+	case !validDocument(spec.Document):
+		return spec, command.Usage("use the name that the engine uses for the document", "--document %.64q is not a valid name: use at most %d bytes of text without control characters", spec.Document, maxDocumentName)
+	case spec.Cron != "" && spec.Every != 0:
+		return spec, command.Usage("specify one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'", "--cron and --every cannot both be given")
+	case spec.Cron == "" && spec.Every == 0 && len(spec.Triggers) == 0:
+		return spec, command.Usage("add --every 1h, --cron '0 6 * * *' or --trigger 'after OTHER'", "the task has no schedule or trigger")
+	}
+	spec.Start, err = taskStart(c)
+	return spec, err
+}
+
+func taskStart(c *command.Call) (time.Time, error) {
+	text := c.CLI.String("start")
+	if text == "" {
+		return time.Time{}, nil
+	}
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return t, command.Usage("write it like 2030-01-31T06:00:00Z", "--start %q is not a time", text)
+	}
+	if y := t.UTC().Year(); y < firstYear || y > lastYear {
+		return t, command.Usage(fmt.Sprintf("use a year from %d to %d", firstYear, lastYear), "--start %q is out of range", text)
+	}
+	return t, nil
+}
+
+// taskCall builds a task's HTTP request from the flags. It returns nil if --url is not set.
+func taskCall(c *command.Call) (*api.HTTPCall, error) {
+	out := &api.HTTPCall{URL: c.CLI.String("url"), Method: c.CLI.String("method"), Body: c.CLI.String("body"), Status: c.CLI.IntSlice("status")}
+	headers := c.CLI.StringSlice("header")
+	if out.URL == "" {
+		if out.Method+out.Body != "" || len(headers)+len(out.Status) > 0 {
+			return nil, command.Usage("add --url URL", "--method, --header, --body and --status require --url")
+		}
+		return nil, nil
+	}
+	if out.Method == "" && out.Body != "" {
+		out.Method = "POST"
+	}
+	for _, text := range headers {
+		name, value, ok := strings.Cut(text, ":")
+		if !ok {
+			return nil, command.Usage("write it like --header 'Content-Type: application/json'", "--header %.64q has no colon", text)
+		}
+		if out.Header == nil {
+			out.Header = map[string]string{}
+		}
+		out.Header[strings.TrimSpace(name)] = strings.TrimSpace(value)
+	}
+	return out, nil
+}
+
+func taskExport(c *command.Call) error {
+	l, err := command.ListAll(c, c.API.Tasks)
+	if err != nil {
+		return err
+	}
+	file := taskspec.File{Tasks: map[string]api.TaskSpec{}}
+	for _, t := range l.Items {
+		file.Tasks[t.Name] = t.TaskSpec
+	}
+	text, err := file.YAML()
+	if err != nil {
+		return fmt.Errorf("print tasks: %w", err)
+	}
+	return c.Print(file, func(o *output.Printer) { o.Write(text) })
+}
+
+func taskImport(c *command.Call) error {
+	text, err := c.ReadImport(c.Arg(0), command.MaxTaskFile)
+	if err != nil {
+		return err
+	}
+	f, err := taskspec.ParseFile(text)
+	if err != nil {
+		return command.ImportError(c.Arg(0), "use the format of usher task export", err)
+	}
+	now, err := command.ListAll(c, c.API.Tasks)
+	if err != nil {
+		return err
+	}
+	changes := f.Changes(now.Items, c.CLI.Bool("remove"))
+	faults := f.Refuse(changes, now.Items, run.Validate)
+	show := func(o *output.Printer) {
+		var rows [][]string
+		for _, ch := range changes {
+			about := ch.Fields
+			for i, at := range ch.Next {
+				about += []string{"due ", ", "}[min(i, 1)] + inZone(dueTime{ch.Task, at, cmp.Or(f.Tasks[ch.Task].Zone, "UTC")})
+			}
+			rows = append(rows, []string{ch.Task, ch.Does, about})
+		}
+		o.Table([]string{"TASK", "DO", "FIELDS"}, rows)
+	}
+	if c.CLI.Bool("dry-run") || faults > 0 {
+		err := c.Print(changes, show)
+		if faults > 0 && err == nil {
+			err = command.Failed("correct the problems listed above, then try again", "%s: %s cannot be imported, and nothing was changed", c.Arg(0), output.Plural(faults, "task"))
+		}
+		return err
+	}
+	if slices.ContainsFunc(changes, func(ch taskspec.Change) bool { return ch.Does == "change" || ch.Does == "remove" }) {
+		o := &output.Printer{}
+		show(o)
+		fmt.Fprint(c.Stderr, o.String())
+		if err := c.Confirm("make these changes"); err != nil {
+			return err
+		}
+	}
+	for i := range changes {
+		if err := importTask(c, &changes[i], f.Tasks[changes[i].Task]); err != nil {
+			return err // the error already names the task
+		}
+	}
+	return c.Print(changes, show)
+}
+
+// importTask applies one change. It fails if someone else has changed the task in the meantime.
+func importTask(c *command.Call, ch *taskspec.Change, spec api.TaskSpec) error {
+	based := api.IfAbsent()
+	if ch.Etag != "" {
+		based = api.IfMatch(ch.Etag)
+	}
+	_, err := command.Request(c, func(ctx context.Context) (struct{}, error) {
+		switch ch.Does {
+		case "make", "change":
+			t, err := c.API.PutTask(ctx, ch.Task, spec, based)
+			if ch.Does == "make" {
+				ch.Next = t.Next[:min(len(t.Next), previewedDueTimes)]
+			}
+			return struct{}{}, err
+		case "remove":
+			return struct{}{}, c.API.RemoveTask(ctx, ch.Task, based)
+		}
+		return struct{}{}, nil
+	})
+	return err
+}
+
+func secretCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "secret", Usage: "manage the secrets that tasks send in HTTP headers",
+		Subcommands: []*cli.Command{
+			{
+				Name: "set", Usage: "set a secret", ArgsUsage: "NAME",
+				Description: "The file must contain the value as a single line. The cluster stores it encrypted and never shows it. " +
+					"A task substitutes it for ${secret:NAME} in a header:\n  usher secret set hook --file token.txt\n" +
+					"  usher task add notify --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' " +
+					"--trigger 'after nightly failed'",
+				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "file with the value; - is standard input")},
+				Action: p.Action(command.Exactly(1), secretSet),
+			},
+			{Name: "list", Usage: "list the secrets, without their values", Action: p.Action(command.Exactly(0), secretList)},
+			{
+				Name: "remove", Usage: "delete a secret that no task uses", ArgsUsage: "NAME",
+				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), secretRemove),
+			},
+		},
+	}
+}
+
+func secretSet(c *command.Call) error {
+	file := c.CLI.String("file")
+	if file == "" {
+		return command.Usage("write the value to a file, and use --file FILE", "--file is required, because other users could see a value on the command line")
+	}
+	value, err := pki.ReadSecret(file, "", c.StdinReader(c.Ctx))
+	if err != nil {
+		return err
+	}
+	s, err := command.Request(c, func(ctx context.Context) (api.Secret, error) { return c.API.PutSecret(ctx, c.Arg(0), value) })
+	if err != nil {
+		return err
+	}
+	return c.Print(s, func(o *output.Printer) { o.Line("secret %s is set", s.Name) })
+}
+
+func secretList(c *command.Call) error {
+	return command.PrintList(c, c.API.Secrets, []string{"SECRET", "SET", "SENT BY"}, func(s api.Secret) []string {
+		return []string{s.Name, c.RelativeTime(s.At), strings.Join(s.Tasks, ", ")}
+	})
+}
+
+func secretRemove(c *command.Call) error {
+	if err := c.Confirm("delete secret %s", c.Arg(0)); err != nil {
+		return err
+	}
+	_, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.RemoveSecret(ctx, c.Arg(0)) })
+	if err != nil {
+		return err
+	}
+	return c.Print(struct{}{}, func(o *output.Printer) { o.Line("secret %s is deleted", c.Arg(0)) })
+}

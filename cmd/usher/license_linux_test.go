@@ -1,0 +1,262 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/scripts/cluster"
+)
+
+const (
+	seatsOwned = 20
+	seatsUsers = 200
+)
+
+// seatUser is a user who requests a session. It records the outcome.
+type seatUser struct {
+	name    string
+	cookies []*http.Cookie
+	status  int
+	page    string
+}
+
+// openSession tries the doors in turn until one responds, as a browser would after a node has failed.
+func (a *seatUser) openSession(ctx context.Context, doors []string) error {
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	var last error
+	for n := 0; ctx.Err() == nil; n++ {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+doors[n%len(doors)]+"/", http.NoBody)
+		if err != nil {
+			return err
+		}
+		req.Header.Set("X-Forwarded-User", a.name)
+		for _, c := range a.cookies {
+			req.AddCookie(c)
+		}
+		if last = a.ask(&client, req); last == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s: no door answers: %w", a.name, last)
+}
+
+func (a *seatUser) ask(client *http.Client, req *http.Request) error {
+	resp, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	page, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return err
+	}
+	a.status, a.page = resp.StatusCode, string(page)
+	if set := resp.Cookies(); len(set) > 0 {
+		a.cookies = set
+	}
+	return nil
+}
+
+// openSeats starts a cluster of three real agents, each with an engine, that share the license's seats.
+func openSeats(ctx context.Context, t *testing.T) *cluster.Cluster {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "s") // a short name, because socket paths are limited to 107 bytes
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	u, err := cluster.Open(ctx, cluster.Config{
+		Binary: self, Dir: dir, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3), Flags: []string{"--documents", dir},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := u.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := u.KnowUsers(ctx, fmt.Sprintf("made for a test\nNUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;%d\n", seatsOwned)); err != nil {
+		t.Fatal(err)
+	}
+	return u
+}
+
+// TestSeatsWhileTheCentralNodeIsKilled has 200 users compete for 20 seats at three doors. Half of them arrive at once. When a given
+// number have been admitted, the central node is killed with SIGKILL, and the other half arrive.
+//
+// If all seats were taken before the kill, exactly 20 users are admitted and 180 are told why they were not. If the kill comes
+// earlier, a response may be lost, and its seat stays with an orphaned session for a few minutes. Then fewer users may be admitted,
+// but never more, and every admitted user has a seat.
+func TestSeatsWhileTheCentralNodeIsKilled(t *testing.T) {
+	testtier.E2E(t, "runs three agents as processes")
+	testtier.SkipUnderRace(t, "the agents are so slow that users give up waiting for their seats")
+	t.Setenv(stubEnv, "real")
+	for name, in := range map[string]int{"all seats are taken": seatsOwned, "half of them are": seatsOwned / 2} {
+		t.Run(name, func(t *testing.T) { killAtSeat(t, in) })
+	}
+}
+
+func killAtSeat(t *testing.T, in int) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var all sync.WaitGroup
+	defer func() { cancel(); all.Wait() }()
+	u := openSeats(ctx, t)
+	central, err := u.Leader(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	doors := []string{u.Agents[0].Door, u.Agents[1].Door, u.Agents[2].Door}
+	users := make([]*seatUser, seatsUsers)
+	entered := make(chan struct{}, seatsUsers)
+	arrive := func(from, to int) {
+		for i := from; i < to; i++ {
+			users[i] = &seatUser{name: fmt.Sprintf("user-%d", i)}
+			all.Go(func() {
+				if err := users[i].openSession(ctx, append(doors[i%3:3:3], doors[:i%3]...)); err != nil {
+					t.Error(err)
+				} else if users[i].status == http.StatusOK {
+					entered <- struct{}{}
+				}
+			})
+		}
+	}
+	arrive(0, seatsUsers/2)
+	for range in {
+		select {
+		case <-entered:
+		case <-ctx.Done():
+			t.Fatal("too few users get in")
+		}
+	}
+	arrive(seatsUsers/2, seatsUsers)
+	if err := u.Agents[central].Kill(ctx); err != nil {
+		t.Fatal(err)
+	}
+	all.Wait()
+	got := returning(ctx, t, users, slices.Delete(slices.Clone(doors), central, central+1))
+	if len(got) > seatsOwned || len(got) < in {
+		t.Errorf("%d users are in, want %d to %d", len(got), in, seatsOwned)
+	}
+	checkSeats(ctx, t, u.Agents[(central+1)%3].Client, got)
+}
+
+// returning sends another request for each admitted user, and returns their names. The other users must have been denied for lack
+// of seats.
+func returning(ctx context.Context, t *testing.T, users []*seatUser, live []string) []string {
+	t.Helper()
+	var in []string
+	for _, a := range users {
+		switch {
+		case a.status == http.StatusPaymentRequired && strings.Contains(a.page, "seats"):
+			continue
+		case a.status != http.StatusOK:
+			t.Errorf("%s: status %d: %s", a.name, a.status, a.page)
+			continue
+		}
+		in = append(in, a.name)
+		if err := a.openSession(ctx, live); err != nil || a.status != http.StatusOK {
+			t.Errorf("%s was in and comes again: status %d, %v", a.name, a.status, err)
+		}
+	}
+	return in
+}
+
+// checkSeats compares the cluster's seats with the admitted users.
+func checkSeats(ctx context.Context, t *testing.T, client *api.Client, in []string) {
+	t.Helper()
+	taken, err := client.Seats(ctx, api.SeatFilter{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(taken.Items) > seatsOwned {
+		t.Errorf("%d seats are taken, and there are %d", len(taken.Items), seatsOwned)
+	}
+	for _, name := range in {
+		if !slices.ContainsFunc(taken.Items, func(s api.Seat) bool { return s.User == name }) {
+			t.Errorf("%s is in without a seat", name)
+		}
+	}
+}
+
+// TestLicenseOfProcesses runs three agent processes with a license for two, kills an active one with SIGKILL, and then reduces the
+// license to one node. It only logs the timings, because the machine may be busy; clustertest.TestStandbyTakesOver enforces them in
+// fake time.
+func TestLicenseOfProcesses(t *testing.T) {
+	testtier.E2E(t, "runs three agents as processes")
+	k := startKillTest(t, "real")
+	ready := readReady(t, bufio.NewReader(k.out))
+	first, second := ready.Nodes[0], ready.Nodes[1]
+	client, err := api.NewClient(api.ClientConfig{Address: second.API, Token: ready.Token})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	allow := func(nodes int) {
+		t.Helper()
+		cmd := k.command(t, "real", "license", "apply", "--yes", "-")
+		cmd.Env = append(cmd.Env, "USHER_ADDRESS="+second.API, "USHER_TOKEN="+ready.Token)
+		cmd.Stdin = strings.NewReader(fmt.Sprintf("NUMBER_OF_CLUSTER_NODES;%d\n", nodes))
+		if messages, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, messages)
+		}
+	}
+	timed := func(what string, holds func() bool) {
+		t.Helper()
+		began := time.Now()
+		await(t, what, holds)
+		t.Logf("%s after %v", what, time.Since(began).Round(time.Millisecond))
+	}
+	is := func(want string) func() bool {
+		return func() bool {
+			all, err := client.Nodes(t.Context(), api.Stale())
+			if err != nil {
+				return false
+			}
+			var states []string
+			for _, n := range all.Items {
+				states = append(states, string(n.State))
+			}
+			return strings.Join(states, " ") == want
+		}
+	}
+
+	allow(2)
+	timed("license for two: the last of three is on standby", is("active active standby"))
+
+	if err := kill(first.PID); err != nil {
+		t.Fatal(err)
+	}
+	stranger := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	timed("kill -9 of the first: a new session on the third", func() bool {
+		resp, err := stranger.Get(second.Door + "/doc/sales")
+		if err != nil {
+			return false
+		}
+		resp.Body.Close()
+		return resp.StatusCode == http.StatusOK && resp.Header.Get("X-Usher-Node") == ready.Nodes[2].Name
+	})
+
+	allow(1)
+	timed("license for one: the last one drains", is("standby active draining"))
+	if err := k.parent.Process.Signal(os.Interrupt); err != nil {
+		t.Fatal(err)
+	}
+	_ = k.parent.Wait() // the demo reports that an agent was killed
+	k.nothingLeft(t)
+}

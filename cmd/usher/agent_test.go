@@ -75,7 +75,7 @@ func TestAgentJoinsOnce(t *testing.T) {
 func runAgent(t *testing.T, f *fixture) <-chan int {
 	t.Helper()
 	f.machine.has, f.machine.runs = true, commandtest.NewAgent()
-	close(f.machine.runs.Ready)
+	close(f.machine.runs.ReadyChan)
 	code, dir := make(chan int, 1), t.TempDir()
 	go func() { code <- f.Run([]string{"agent", "--data-dir", dir}) }()
 	synctest.Wait()

@@ -299,7 +299,7 @@ func TestMain(m *testing.M) {
 		signals := make(chan os.Signal, 4)
 		signal.Notify(signals, platform.StopSignals()...)
 		p := systemHost(signals)
-		p.Node = patientMachine{}
+		p.Node = patientMachine{p.Node}
 		os.Exit(p.Run(os.Args[1:]))
 	case "broken":
 		if len(os.Args) > 1 && os.Args[1] == "agent" {
@@ -315,19 +315,19 @@ func stubProgram() *machine.Host {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, platform.StopSignals()...)
 	p := systemHost(signals)
-	p.Node = stubMachine{}
+	p.Node = stubMachine{p.Node}
 	return p
 }
 
 // patientMachine runs agents with a long election timeout, so that a second without CPU time does not trigger an election.
-type patientMachine struct{ machine.SystemNode }
+type patientMachine struct{ machine.Node }
 
 func (m patientMachine) Open(cfg config.Config, o agent.Options) (machine.RunningAgent, error) {
 	cfg.Cluster.ElectionTimeout = 5 * time.Second
-	return m.SystemNode.Open(cfg, o)
+	return m.Node.Open(cfg, o)
 }
 
-type stubMachine struct{ machine.SystemNode }
+type stubMachine struct{ machine.Node }
 
 func (stubMachine) HasIdentity(string) (bool, error) { return true, nil }
 

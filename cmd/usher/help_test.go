@@ -74,11 +74,11 @@ func TestHelpIsComplete(t *testing.T) {
 		for _, c := range all {
 			here := append(path[:len(path):len(path)], c)
 			if c.Usage == "" || strings.HasSuffix(c.Usage, ".") {
-				t.Errorf("%s: usage %q", command.CommandName(here), c.Usage)
+				t.Errorf("%s: usage %q", command.FullName(here), c.Usage)
 			}
 			for _, fl := range c.Flags {
 				if _, help := command.FlagHelp(fl); help == "" {
-					t.Errorf("%s --%s says nothing", command.CommandName(here), fl.Names()[0])
+					t.Errorf("%s --%s says nothing", command.FullName(here), fl.Names()[0])
 				}
 			}
 			walk(here, c.Subcommands)

@@ -1,14 +1,9 @@
-// Command usher is the whole product in one binary: the agent that runs beside
-// session servers, the commands that operate a cluster of them, and a
-// demo that needs nothing else.
+// Command usher is the whole product in one binary: the agent that runs alongside application servers, the commands that operate a
+// cluster, and a self-contained demo.
 //
-// There is a file for each command. They hold flags, printing and exit codes, and no
-// logic. Everything that a command takes from its surroundings is a field of
-// program, so that tests can hand it something else:
-//
-//	parseLine  command line -> command, flags, arguments (pure)
-//	program    runs the command: admin API (client.go) or package agent (machine.go)
-//	explain    error -> exit code, what, next step
+// The packages under internal hold the commands, one package per subject. They are built on internal/command, which parses the
+// command line, connects to the admin API and turns errors into exit codes. This package only assembles them, and holds the tests
+// that drive the whole program.
 package main
 
 import (

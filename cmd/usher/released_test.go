@@ -142,7 +142,7 @@ func releasedCommands(t *testing.T) []string {
 	add = func(path, all []*cli.Command) {
 		for _, c := range command.Visible(all) {
 			here := append(slices.Clip(path), c)
-			out = append(out, strings.TrimSpace(strings.Join(append([]string{command.CommandName(here)}, c.Aliases...), "|")+" "+c.ArgsUsage))
+			out = append(out, strings.TrimSpace(strings.Join(append([]string{command.FullName(here)}, c.Aliases...), "|")+" "+c.ArgsUsage))
 			flags(c.Flags)
 			add(here, c.Subcommands)
 		}
@@ -175,7 +175,7 @@ func releasedOutput(t *testing.T) []string {
 				}
 				name, at = append(name, at[i]), at[i].Subcommands
 			}
-			out = append(out, command.CommandName(name))
+			out = append(out, command.FullName(name))
 			for d := json.NewDecoder(strings.NewReader(text)); ; {
 				var v any
 				if d.Decode(&v) != nil {

@@ -1,3 +1,4 @@
+// Package access implements the commands that control who may sign in, open documents or use the admin API.
 package access
 
 import (

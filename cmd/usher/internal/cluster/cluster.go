@@ -1,3 +1,4 @@
+// Package cluster implements the commands that operate a running cluster: its status, nodes, settings, warnings and audit log.
 package cluster
 
 import (

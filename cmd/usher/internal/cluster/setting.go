@@ -284,6 +284,7 @@ func settingWatch(c *command.Call) error {
 	return err
 }
 
+// ByKey indexes settings by their keys.
 func ByKey(all []api.Setting) map[string]api.Setting {
 	m := make(map[string]api.Setting, len(all))
 	for _, s := range all {

@@ -159,7 +159,7 @@ func (p *Program) Action(want Arity, do func(*Call) error) cli.ActionFunc {
 	return p.actionWith(p.connect, want, do)
 }
 
-// LocalAction is like action, but does not connect to the cluster of a saved login. It is for commands that act on this machine.
+// LocalAction is like Action, but does not connect to the cluster of a saved login. It is for commands that act on this machine.
 func (p *Program) LocalAction(want Arity, do func(*Call) error) cli.ActionFunc {
 	return p.actionWith(p.connectLocal, want, do)
 }
@@ -293,6 +293,7 @@ func ExplainInterrupt(err error, continues, next string) error {
 	return err
 }
 
+// IsSocket reports whether an API address refers to a Unix socket.
 func IsSocket(address string) bool { return strings.HasPrefix(address, "unix:") }
 
 // ConnectTo connects to the agent that cfg configures, unless the user gave an address.
@@ -315,6 +316,7 @@ func IsCode(err error, code api.Code) bool {
 	return errors.As(err, &p) && p.Code == code
 }
 
+// Arg returns positional argument n, counted from 0, or "" if there is none.
 func (c *Call) Arg(n int) string { return c.CLI.Args().Get(n) }
 
 // AllowStale returns a lister that reads the node's local state, so that it also works without a quorum.
@@ -360,6 +362,7 @@ type Login struct {
 	Expires time.Time `json:"expires"`
 }
 
+// IsValid reports whether the login has not expired yet.
 func (l *Login) IsValid(now time.Time) bool { return now.Before(l.Expires) }
 
 // LoginFile returns the path of this user's saved login, or "" if the user has no configuration directory.

@@ -164,16 +164,16 @@ func (a *lineParser) unknownFlag(name, word string) error {
 	for _, f := range slices.Concat(a.flags(), a.globals) {
 		names = append(names, f.Names()[0])
 	}
-	next := CommandName(a.path) + " --help lists the flags"
+	next := FullName(a.path) + " --help lists the flags"
 	if best := config.Closest(name, names); best != "" {
 		next = "did you mean --" + best + "?"
 	} else if a.takesValue() {
-		next = "put -- before a value that begins with -, as in " + CommandName(a.path) + " KEY -- " + word
+		next = "put -- before a value that begins with -, as in " + FullName(a.path) + " KEY -- " + word
 	} else if len(a.path) == 0 {
 		next = "write the command first: usher COMMAND --" + name
 	}
 	typed, _, _ := strings.Cut(word, "=")
-	return Usage(next, "%s has no flag %s", CommandName(a.path), typed)
+	return Usage(next, "%s has no flag %s", FullName(a.path), typed)
 }
 
 // takesValue reports whether the command's last argument is a setting's value, which may look like a flag.
@@ -186,11 +186,11 @@ func unknownCommand(word string, path, commands []*cli.Command) error {
 	for _, c := range commands {
 		names = append(names, c.Name)
 	}
-	next := CommandName(path) + " --help lists the commands"
+	next := FullName(path) + " --help lists the commands"
 	if best := config.Closest(word, names); best != "" {
-		next = "did you mean " + CommandName(path) + " " + best + "?"
+		next = "did you mean " + FullName(path) + " " + best + "?"
 	}
-	return Usage(next, "%s has no command %q", CommandName(path), word)
+	return Usage(next, "%s has no command %q", FullName(path), word)
 }
 
 // missingCommand returns the error for a command group without a subcommand.
@@ -202,7 +202,8 @@ func missingCommand(c *cli.Command) error {
 	return Usage("add a subcommand: "+strings.Join(names, ", "), "usher %s is a group of commands", c.Name)
 }
 
-func CommandName(path []*cli.Command) string {
+// FullName returns the full name of the command at path, such as "usher node drain".
+func FullName(path []*cli.Command) string {
 	name := "usher"
 	for _, c := range path {
 		name += " " + c.Name

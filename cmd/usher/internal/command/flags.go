@@ -16,26 +16,32 @@ func StringFlag(name, value, usage string) *cli.StringFlag {
 	return &cli.StringFlag{Name: name, Usage: "`" + value + "` " + usage}
 }
 
+// WithDefault sets the default value of f, and returns f.
 func WithDefault(f *cli.StringFlag, value string) *cli.StringFlag {
 	f.Value = value
 	return f
 }
 
+// WithDefaultInt sets the default value of f, and returns f.
 func WithDefaultInt(f *cli.IntFlag, n int) *cli.IntFlag {
 	f.Value = n
 	return f
 }
 
+// RepeatedFlag is like StringFlag, but the flag may be given more than once.
 func RepeatedFlag(name, value, usage string) cli.Flag {
 	return &cli.StringSliceFlag{Name: name, Usage: "`" + value + "` " + usage + "; may be repeated"}
 }
 
+// BoolFlag returns a flag that needs no value.
 func BoolFlag(name, usage string) *cli.BoolFlag { return &cli.BoolFlag{Name: name, Usage: usage} }
 
+// IntFlag returns an integer flag, whose placeholder in the help is N.
 func IntFlag(name, usage string) *cli.IntFlag {
 	return &cli.IntFlag{Name: name, Usage: "`N` " + usage}
 }
 
+// DurationFlag returns a flag that takes a Go duration.
 func DurationFlag(name, usage string) *cli.DurationFlag {
 	return &cli.DurationFlag{Name: name, Usage: "`DURATION` " + usage}
 }
@@ -65,8 +71,10 @@ func DurationInRange(f *cli.DurationFlag, hi time.Duration) *cli.DurationFlag {
 // YesFlag returns --yes, which skips the confirmation of a command that cannot be undone.
 func YesFlag() cli.Flag { return BoolFlag("yes", "do not ask for confirmation") }
 
+// DetachFlag returns --detach, for commands that normally wait until the cluster has finished.
 func DetachFlag() cli.Flag { return BoolFlag("detach", "do not wait for the operation to finish") }
 
+// LimitFlag returns --limit, for lists that start with the newest item.
 func LimitFlag() cli.Flag {
 	return InRange(WithDefaultInt(IntFlag("limit", "show at most N, 1 to 1000, newest first"), 50), 1, 1000)
 }
@@ -105,6 +113,7 @@ type Arity struct {
 	min, max int // a max of -1 means no limit
 }
 
+// Check returns a usage error if the number of arguments is wrong, or if the first one is empty.
 func (a Arity) Check(c *cli.Context) error {
 	n := c.Args().Len()
 	name := c.Command.HelpName
@@ -120,8 +129,10 @@ func (a Arity) Check(c *cli.Context) error {
 	return nil
 }
 
+// Exactly requires n arguments.
 func Exactly(n int) Arity { return Arity{n, n} }
 
+// Between requires from least to most arguments. If most is -1, there is no upper limit.
 func Between(least, most int) Arity { return Arity{least, most} }
 
 // missingArgument returns the name of argument n, counted from 0, in a usage string such as "NODE [REASON]".

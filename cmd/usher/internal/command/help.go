@@ -58,7 +58,7 @@ func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) 
 		return h.b.String()
 	}
 	c := path[len(path)-1]
-	h.line(CommandName(path) + ": " + c.Usage)
+	h.line(FullName(path) + ": " + c.Usage)
 	h.section("Usage")
 	h.line("  " + synopsis(path))
 	if c.Description != "" {
@@ -80,7 +80,7 @@ func helpText(globals []cli.Flag, commands []*cli.Command, path []*cli.Command) 
 // synopsis returns the usage line of the command at path.
 func synopsis(path []*cli.Command) string {
 	c := path[len(path)-1]
-	s := CommandName(path)
+	s := FullName(path)
 	switch {
 	case len(Visible(c.Subcommands)) == 0:
 	case len(c.Flags) > 0: // it also works without a subcommand
@@ -97,6 +97,7 @@ func synopsis(path []*cli.Command) string {
 	return s
 }
 
+// ExitCodes returns the exit codes and their meanings, as the help lists them.
 func ExitCodes() [][2]string {
 	return [][2]string{
 		{fmt.Sprint(ExitDone), "done"},
@@ -161,6 +162,7 @@ func FlagHelp(f cli.Flag) (name, help string) {
 	return name, help
 }
 
+// Visible returns the commands that are not hidden.
 func Visible(all []*cli.Command) []*cli.Command {
 	return slices.DeleteFunc(slices.Clone(all), func(c *cli.Command) bool { return c.Hidden })
 }
@@ -255,7 +257,7 @@ func (m *manual) commands(path, all []*cli.Command) {
 	for _, c := range Visible(all) {
 		here := append(path[:len(path):len(path)], c)
 		if hasSection(c) {
-			m.line("## %s\n\n```\n%s\n```\n\n%s.\n", CommandName(here), synopsis(here), capitalize(c.Usage))
+			m.line("## %s\n\n```\n%s\n```\n\n%s.\n", FullName(here), synopsis(here), capitalize(c.Usage))
 			if c.Description != "" {
 				m.line("%s\n", codeBlocks(c.Description))
 			}

@@ -143,6 +143,7 @@ type Progress struct {
 // NewProgress returns an empty status line.
 func (p *Program) NewProgress() *Progress { return &Progress{p: p} }
 
+// Show replaces the status line.
 func (g *Progress) Show(format string, args ...any) {
 	text := output.Printable(fmt.Sprintf(format, args...))
 	if text == g.last {
@@ -201,6 +202,7 @@ func (c *Call) Confirm(format string, args ...any) error {
 	return c.Program.Confirm(c.Ctx, c.CLI, format, args...)
 }
 
+// Confirm is like Call.Confirm, for commands that do not use the admin API.
 func (p *Program) Confirm(ctx context.Context, c *cli.Context, format string, args ...any) error {
 	if c.Bool("yes") {
 		return nil

@@ -1,3 +1,6 @@
+// Package command is the framework for usher's commands. A Program parses the command line, runs the selected command, and turns
+// its error into a message, a next step and an exit code. A command that uses the admin API receives a Call, which holds the client
+// and prints results as text or JSON.
 package command
 
 import (

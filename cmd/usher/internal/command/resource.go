@@ -34,6 +34,7 @@ func (n Resource[T, S]) Fetch() (T, error) {
 	return Request(n.Call, func(ctx context.Context) (T, error) { return n.get(ctx, n.Arg(0)) })
 }
 
+// Show fetches and prints the resource named by the first argument.
 func (n Resource[T, S]) Show() error {
 	one, err := n.Fetch()
 	if err != nil {

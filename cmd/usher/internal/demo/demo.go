@@ -1,3 +1,4 @@
+// Package demo implements usher demo, which runs a disposable cluster of processes on this machine.
 package demo
 
 import (
@@ -218,6 +219,7 @@ type Ready struct {
 	Nodes   []ReadyNode `json:"nodes"`
 }
 
+// ReadyNode describes one node of a running demo.
 type ReadyNode struct {
 	ID          peer.ID `json:"id"`
 	Name        string  `json:"name"`

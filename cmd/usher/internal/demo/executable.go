@@ -79,6 +79,7 @@ func removeLinkedBin(dir string) error {
 	return nil
 }
 
+// CopyProgram copies an executable to a new file that only this user can access.
 func CopyProgram(from, to string) error {
 	in, err := os.Open(from)
 	if err != nil {

@@ -138,8 +138,10 @@ func (k *supervisor) close() {
 	<-k.exited
 }
 
+// DirPrefix starts the name of every demo's temporary directory.
+const DirPrefix = "usher-demo-"
+
 const (
-	DirPrefix    = "usher-demo-"
 	guardSocket  = "alive.sock"
 	guardTimeout = time.Minute // only guards against a hang: connecting to a local socket succeeds or fails immediately
 )
@@ -152,6 +154,7 @@ type OrphanGuard struct {
 	wg    sync.WaitGroup
 }
 
+// OpenOrphanGuard listens for agents on the socket in dir. The caller must call Release.
 func OpenOrphanGuard(dir string) (*OrphanGuard, error) {
 	ln, err := net.Listen("unix", filepath.Join(dir, guardSocket))
 	if err != nil {

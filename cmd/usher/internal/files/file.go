@@ -1,3 +1,4 @@
+// Package files implements the commands that manage libraries and transfer their files.
 package files
 
 import (

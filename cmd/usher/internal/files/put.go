@@ -105,6 +105,7 @@ func filePut(c *command.Call) error {
 
 func ignores(l api.Library, path string) bool { return rules.Ignores(l.Ignore, path) }
 
+// Unreadable adds a next step to an error from reading a local file.
 func Unreadable(err error) error {
 	next := ""
 	switch {

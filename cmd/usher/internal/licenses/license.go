@@ -1,3 +1,4 @@
+// Package licenses implements usher license, which applies and signs licenses and manages their seats.
 package licenses
 
 import (
@@ -224,6 +225,7 @@ func licenseExport(c *command.Call) error {
 	return c.Print(f, func(o *output.Printer) { o.WriteString(f.Text) }) // printed verbatim, so that it can be saved to a file
 }
 
+// Command returns usher license.
 func Command(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "license", Usage: "apply licenses, assign and release seats, sign license files",

@@ -236,6 +236,7 @@ func (b *bundle) contents() []debugPart {
 // maxDecompressed limits the decompressed size of a profile, in bytes.
 const maxDecompressed = 64 << 20
 
+// Decompressed returns the content of a gzip-compressed profile, up to maxDecompressed bytes.
 func Decompressed(content []byte) ([]byte, error) {
 	z, err := gzip.NewReader(bytes.NewReader(content))
 	if err != nil {

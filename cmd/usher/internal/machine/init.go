@@ -185,6 +185,7 @@ func CheckClusterName(name string) error {
 	return nil
 }
 
+// InitFailure adds an exit code and a next step to an error from creating a cluster.
 func InitFailure(cfg config.Config, err error) error {
 	switch {
 	case IsLocked(err):

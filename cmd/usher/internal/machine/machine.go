@@ -1,3 +1,4 @@
+// Package machine implements the commands that create, run, diagnose, recover and remove the node on this machine.
 package machine
 
 import (
@@ -43,7 +44,7 @@ type Host struct {
 
 // NewHost returns a host for the real machine.
 func NewHost(p *command.Program) *Host {
-	return &Host{Program: p, Node: SystemNode{version: p.Build.Version}, Examiner: systemExaminer{}}
+	return &Host{Program: p, Node: systemNode{version: p.Build.Version}, Examiner: systemExaminer{}}
 }
 
 // Node is the set of operations on the local node. Tests replace it with a fake.
@@ -68,9 +69,9 @@ type RunningAgent interface {
 	Addrs() agent.Addrs
 }
 
-// SystemNode operates on the real node. Files that root creates in a data directory are given to the directory's owner, which is
+// systemNode operates on the real node. Files that root creates in a data directory are given to the directory's owner, which is
 // the user that the agent runs as.
-type SystemNode struct{ version string }
+type systemNode struct{ version string }
 
 // asOwner runs work so that the files in dataDir end up belonging to the directory's owner, even if this process runs as root.
 func asOwner[T any](dataDir string, work func() (T, error)) (T, error) {
@@ -82,18 +83,18 @@ func asOwner[T any](dataDir string, work func() (T, error)) (T, error) {
 	return v, errors.Join(err, pki.ChownToOwner(dataDir)) // also fixes files that root created earlier
 }
 
-func (SystemNode) HasIdentity(dataDir string) (bool, error) { return setup.HasIdentity(dataDir) }
+func (systemNode) HasIdentity(dataDir string) (bool, error) { return setup.HasIdentity(dataDir) }
 
-func (SystemNode) Init(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error) {
+func (systemNode) Init(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error) {
 	return asOwner(cfg.DataDir, func() (setup.InitResult, error) { return setup.Init(ctx, cfg, clusterName, now) })
 }
 
-func (m SystemNode) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error) {
+func (m systemNode) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error) {
 	o.Version = m.version
 	return asOwner(cfg.DataDir, func() (pki.JoinAnswer, error) { return setup.Join(ctx, cfg, o) })
 }
 
-func (m SystemNode) Open(cfg config.Config, o agent.Options) (RunningAgent, error) {
+func (m systemNode) Open(cfg config.Config, o agent.Options) (RunningAgent, error) {
 	o.Version = m.version
 	return asOwner(cfg.DataDir, func() (RunningAgent, error) {
 		a, err := agent.New(cfg, o)
@@ -104,15 +105,15 @@ func (m SystemNode) Open(cfg config.Config, o agent.Options) (RunningAgent, erro
 	})
 }
 
-func (SystemNode) Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error) {
+func (systemNode) Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error) {
 	return asOwner(cfg.DataDir, func() (setup.InitResult, error) { return setup.Restore(ctx, cfg, o) })
 }
 
-func (SystemNode) Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error) {
+func (systemNode) Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error) {
 	return asOwner(cfg.DataDir, func() (setup.Recovery, error) { return setup.Recover(ctx, cfg, o) })
 }
 
-func (SystemNode) NodeID(dataDir string) (peer.ID, error) {
+func (systemNode) NodeID(dataDir string) (peer.ID, error) {
 	dir, err := pki.OpenDir(dataDir)
 	if err != nil {
 		return "", err
@@ -123,7 +124,7 @@ func (SystemNode) NodeID(dataDir string) (peer.ID, error) {
 
 // Purge removes the agent's files from its data directory, and no others. It fails if an agent is
 // running there.
-func (SystemNode) Purge(dataDir string) error {
+func (systemNode) Purge(dataDir string) error {
 	if _, err := os.Stat(dataDir); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}

@@ -35,7 +35,7 @@ func serveIn(t *testing.T, run *commandtest.Agent, drive func(f *commandtest.Fix
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := commandtest.NewFixture(t)
-		run.Started, run.Ready, run.Release = make(chan struct{}), make(chan struct{}), make(chan struct{})
+		run.Started, run.ReadyChan, run.Release = make(chan struct{}), make(chan struct{}), make(chan struct{})
 		f.Signal = make(chan os.Signal, 4)
 		f.Signals = f.Signal
 		over, done := make(chan struct{}), make(chan error, 1)
@@ -83,7 +83,7 @@ func TestServeStops(t *testing.T) {
 			f.Signal <- syscall.SIGTERM
 		}, "did not stop within 30s"},
 		{"too slow", &commandtest.Agent{Hang: true}, func(f *commandtest.Fixture, _ chan struct{}) { f.Signal <- syscall.SIGTERM }, "did not stop within 30s"},
-		{"it stops by itself, and hangs", &commandtest.Agent{Hang: true, Stopping: closed()}, func(*commandtest.Fixture, chan struct{}) {}, "did not stop within 30s"},
+		{"it stops by itself, and hangs", &commandtest.Agent{Hang: true, StoppingChan: closed()}, func(*commandtest.Fixture, chan struct{}) {}, "did not stop within 30s"},
 		{"too slow at the demo's end", &commandtest.Agent{Hang: true}, func(_ *commandtest.Fixture, over chan struct{}) { close(over) }, "did not stop within 30s"},
 	}
 	for _, tt := range tests {
@@ -185,7 +185,7 @@ func TestServiceManagerIsNotified(t *testing.T) {
 		done <- serve(t.Context(), f.Program, run, serveOptions{stopTimeout: time.Minute, log: zerolog.Nop()})
 	}()
 	<-run.Started
-	close(run.Ready)
+	close(run.ReadyChan)
 	if got := m.next(t); !strings.HasPrefix(got, "READY=1\nSTATUS=door 10.0.0.1:8080") {
 		t.Errorf("told %q", got)
 	}
@@ -393,10 +393,10 @@ func TestPurgeLeavesOtherFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (SystemNode{}).Purge(dir); !IsLocked(err) {
+	if err := (systemNode{}).Purge(dir); !IsLocked(err) {
 		t.Errorf("purged under a running agent: %v", err)
 	}
-	if err := errors.Join(lock.Close(), SystemNode{}.Purge(dir)); err != nil {
+	if err := errors.Join(lock.Close(), systemNode{}.Purge(dir)); err != nil {
 		t.Fatal(err)
 	}
 	for name, stays := range stay {
@@ -404,7 +404,7 @@ func TestPurgeLeavesOtherFiles(t *testing.T) {
 			t.Errorf("%s: %v, should it stay: %v", name, err, stays)
 		}
 	}
-	if err := (SystemNode{}).Purge(filepath.Join(dir, "absent")); err != nil {
+	if err := (systemNode{}).Purge(filepath.Join(dir, "absent")); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,3 +1,5 @@
+// Package migrate implements usher import, which applies the plans that the packages qlikview and qliksense derive from those
+// products' configurations.
 package migrate
 
 import (
@@ -25,6 +27,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
+// Command returns usher import.
 func Command(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "import the configuration of QlikView or Qlik Sense",

@@ -27,7 +27,7 @@ func Printable(s string) string {
 	}, s)
 }
 
-// PrintableLines is like printable, but keeps newlines and tabs.
+// PrintableLines is like Printable, but keeps newlines and tabs.
 func PrintableLines(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' || isPrintable(r) {

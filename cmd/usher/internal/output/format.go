@@ -55,6 +55,7 @@ func Bytes(n uint64) string {
 	return fmt.Sprintf("%.1f %s", v, units[i])
 }
 
+// Percent formats thousandths as a rounded percentage.
 func Percent(permille int) string { return fmt.Sprintf("%d%%", (permille+5)/10) }
 
 // Plural formats a count with its noun, as in "1 file" or "2 files".
@@ -65,6 +66,7 @@ func Plural(n int, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
+// YesNo returns "yes" or "no".
 func YesNo(b bool) string {
 	if b {
 		return "yes"
@@ -72,6 +74,7 @@ func YesNo(b bool) string {
 	return "no"
 }
 
+// OneLine replaces each run of white space, including line breaks, with one space.
 func OneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // QuoteEmpty formats a setting's value for display, and shows an empty value as a pair of quotes.
@@ -100,6 +103,7 @@ func NodeName(r api.Ref) string {
 	return r.ID.Short()
 }
 
+// RefName is like NodeName, but returns none if r is nil.
 func RefName(r *api.Ref, none string) string {
 	if r == nil {
 		return none
@@ -107,6 +111,7 @@ func RefName(r *api.Ref, none string) string {
 	return NodeName(*r)
 }
 
+// NodeNames returns the names of nodes, separated by spaces.
 func NodeNames(refs []api.Ref) string {
 	names := make([]string, 0, len(refs))
 	for _, r := range refs {
@@ -126,6 +131,7 @@ func Load(u api.Usage) string {
 	return fmt.Sprintf("%s (%s)", Percent(u.Permille), u.Signal)
 }
 
+// IsKnown reports whether a statistic has a value.
 func IsKnown(n int) bool { return n != api.Unknown }
 
 // Bars draws values as a sparkline scaled from zero to the maximum. An unknown value is drawn as a dot, to keep the columns

@@ -1,3 +1,4 @@
+// Package output formats tables and values as text that is safe to show in a terminal or a spreadsheet.
 package output
 
 import (
@@ -15,6 +16,7 @@ type Printer struct {
 	Width int // the width at which tables wrap, or 0 for no wrapping
 }
 
+// Line prints a formatted line. It passes string arguments through Printable.
 func (o *Printer) Line(format string, args ...any) {
 	for i, a := range args {
 		if s, ok := a.(string); ok {
@@ -142,6 +144,7 @@ func (o *Printer) verdict(v api.Verdict) string {
 	return color + word + plain
 }
 
+// Checks prints the results of the doctor's checks, followed by a summary.
 func (o *Printer) Checks(checks []api.Line) {
 	width := 0
 	for _, l := range checks {

@@ -1,5 +1,6 @@
 //go:build unix
 
+// Package platform hides the differences between Unix and Windows from the commands.
 package platform
 
 import (

@@ -10,6 +10,7 @@ import (
 // RestrictUmask does nothing on Windows, where files inherit the directory's access control list.
 func RestrictUmask() os.FileMode { return 0 }
 
+// StopSignals returns the signals that stop a command.
 func StopSignals() []os.Signal { return []os.Signal{os.Interrupt, syscall.SIGTERM} }
 
 // OwnGroup starts cmd in its own process group, so that Ctrl-C reaches only the parent, which then stops the child gracefully.

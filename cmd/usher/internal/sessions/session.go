@@ -1,3 +1,4 @@
+// Package sessions implements the commands that define applications and control where their sessions are placed.
 package sessions
 
 import (

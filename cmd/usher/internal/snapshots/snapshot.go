@@ -1,3 +1,4 @@
+// Package snapshots implements usher snapshot, which saves and restores the cluster's state.
 package snapshots
 
 import (
@@ -24,6 +25,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
+// Command returns usher snapshot.
 func Command(h *machine.Host) *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Usage: "save, inspect and restore the cluster's state",

@@ -1,3 +1,4 @@
+// Package tasks implements the commands that define, run and inspect scheduled tasks.
 package tasks
 
 import (

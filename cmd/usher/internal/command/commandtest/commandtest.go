@@ -1,3 +1,4 @@
+// Package commandtest provides a fake environment for testing commands.
 package commandtest
 
 import (
@@ -21,8 +22,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
+// Update is the test flag -update.
 var Update = flag.Bool("update", false, "rewrite the golden files")
 
+// Golden compares got with the named file in testdata. With -update it writes the file first.
 func Golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -40,8 +43,10 @@ func Golden(t *testing.T, name, got string) {
 	}
 }
 
+// Now returns the fixed time that a Fixture's clock shows.
 func Now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 
+// Ago returns the time that is d before Now.
 func Ago(d time.Duration) time.Time { return Now().Add(-d) }
 
 // Fixture is a program with a fake environment and no commands.
@@ -111,14 +116,15 @@ func SocketAt(t *testing.T, path string, h http.Handler) {
 
 // Agent is an agent that runs until it is stopped, or hangs.
 type Agent struct {
-	Started  chan struct{}
-	Ready    chan struct{}
-	Stopping chan struct{}
-	Hang     bool
-	Release  chan struct{} // ends a hang
-	Err      error
+	Started      chan struct{}
+	ReadyChan    chan struct{}
+	StoppingChan chan struct{}
+	Hang         bool
+	Release      chan struct{} // ends a hang
+	Err          error
 }
 
+// Run closes Started and blocks until ctx is canceled. If Hang is set, it then waits for Release.
 func (r *Agent) Run(ctx context.Context) error {
 	close(r.Started)
 	<-ctx.Done()
@@ -127,13 +133,22 @@ func (r *Agent) Run(ctx context.Context) error {
 	}
 	return r.Err
 }
-func (r *Agent) Ready() <-chan struct{}    { return r.Ready }
-func (r *Agent) Stopping() <-chan struct{} { return r.Stopping }
-func (r *Agent) ID() peer.ID               { return "aaaaaaaaaaaaaaaa" }
+
+// Ready returns ReadyChan.
+func (r *Agent) Ready() <-chan struct{} { return r.ReadyChan }
+
+// Stopping returns StoppingChan.
+func (r *Agent) Stopping() <-chan struct{} { return r.StoppingChan }
+
+// ID returns a fixed node ID.
+func (r *Agent) ID() peer.ID { return "aaaaaaaaaaaaaaaa" }
+
+// Addrs returns fixed addresses.
 func (r *Agent) Addrs() agent.Addrs {
 	return agent.Addrs{Cluster: "10.0.0.1:14747", Advertise: "10.0.0.1:14747", Door: "10.0.0.1:8080", API: "127.0.0.1:14748"}
 }
 
+// NewAgent returns an Agent that is not ready yet.
 func NewAgent() *Agent {
-	return &Agent{Started: make(chan struct{}), Ready: make(chan struct{}), Stopping: make(chan struct{})}
+	return &Agent{Started: make(chan struct{}), ReadyChan: make(chan struct{}), StoppingChan: make(chan struct{})}
 }

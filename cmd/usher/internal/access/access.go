@@ -35,12 +35,12 @@ func loginCommand(p *command.Program) *cli.Command {
 		Name: "login", Usage: "sign in with your company account, for 8 hours", ArgsUsage: "[ADDRESS]",
 		Description: "Open the printed address in a browser, sign in, and paste the code that the page shows. Until you run usher " +
 			"logout, commands then go to ADDRESS with your permissions, unless you specify --address, USHER_ADDRESS or a token.",
-		Action: command.Bind(p, loginRun),
+		Action: p.PlainAction(loginRun),
 	}
 }
 
 func logoutCommand(p *command.Program) *cli.Command {
-	return &cli.Command{Name: "logout", Usage: "sign out and delete the saved login", Action: command.Bind(p, logoutRun)}
+	return &cli.Command{Name: "logout", Usage: "sign out and delete the saved login", Action: p.PlainAction(logoutRun)}
 }
 
 func loginRun(p *command.Program, c *cli.Context) error {

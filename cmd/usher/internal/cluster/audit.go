@@ -110,7 +110,7 @@ func auditFollow(c *command.Call, l api.List[api.Audit]) error {
 		}
 	}
 	for after := l.Revision; ; {
-		end, err := c.API.ExportAudit(c.Ctx, f, after, command.Bind(c, printAudit), api.WaitIndex(after, auditWait))
+		end, err := c.API.ExportAudit(c.Ctx, f, after, func(a api.Audit) error { return printAudit(c, a) }, api.WaitIndex(after, auditWait))
 		if errors.Is(err, context.Canceled) {
 			return nil
 		}

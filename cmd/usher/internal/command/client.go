@@ -164,6 +164,11 @@ func (p *Program) LocalAction(want Arity, do func(*Call) error) cli.ActionFunc {
 	return p.actionWith(p.connectLocal, want, do)
 }
 
+// PlainAction adapts a command that checks its own arguments and needs no client for the admin API.
+func (p *Program) PlainAction(do func(*Program, *cli.Context) error) cli.ActionFunc {
+	return func(c *cli.Context) error { return do(p, c) }
+}
+
 func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.Client, error), want Arity, do func(*Call) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if err := want.Check(c); err != nil {

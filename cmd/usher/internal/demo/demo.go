@@ -46,7 +46,7 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 				"there. If several demos are running, it uses the one at --port-base, or the one that printed this command, or " +
 				"else the newest:\n  eval \"$(usher demo env)\"",
 			Flags:  []cli.Flag{command.IntFlag("port-base", "use the demo whose ports start at N")},
-			Action: command.Bind(p, demoEnvRun),
+			Action: p.PlainAction(demoEnvRun),
 		}, supervisorCommand(p)},
 	}
 }

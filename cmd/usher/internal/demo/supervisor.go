@@ -48,7 +48,7 @@ type supervisorReply struct {
 func supervisorCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "keep", Usage: "supervise a demo until standard input is closed", Hidden: true,
-		Action: command.Bind(p, runSupervisor),
+		Action: p.PlainAction(runSupervisor),
 	}
 }
 

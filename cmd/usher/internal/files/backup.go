@@ -166,7 +166,7 @@ func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Li
 
 // openArchive opens a backup directory for writing, and creates it if necessary.
 func openArchive(c *command.Call, library, dir string) (*archive.Archive, error) {
-	a, err := archive.Create(dir, command.Bind(c.Program, makeDir))
+	a, err := archive.Create(dir, func(dir string) error { return makeDir(c.Program, dir) })
 	switch {
 	case errors.Is(err, archive.ErrForeign):
 		return nil, command.Failed("specify an empty or new directory", "%w", err)

@@ -167,7 +167,7 @@ func libraryPrepareCommand(p *command.Program) *cli.Command {
 			"agent and engines that run as other users can read and write them. The installation packages run this command for " +
 			"you. An existing directory is not changed.",
 		Flags:  []cli.Flag{command.WithDefault(command.StringFlag("group", "GROUP", "group name or ID; the agent's user must be a member"), "usher")},
-		Action: command.Bind(p, libraryPrepare),
+		Action: p.PlainAction(libraryPrepare),
 	}
 }
 

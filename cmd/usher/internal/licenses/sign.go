@@ -20,7 +20,7 @@ func licenseKeygenCommand(p *command.Program) *cli.Command {
 		Description: "This command is for engine vendors. Anyone who has the private key can sign licenses in your name. Give your " +
 			"customers the public key, which begins with usher-license-signer-. Without --out, both keys are printed.",
 		Flags:  []cli.Flag{command.StringFlag("out", "FILE", "write the private key to this file, readable only by you, and print the public key"), replaceFile()},
-		Action: command.Bind(p, licenseKeygen),
+		Action: p.PlainAction(licenseKeygen),
 	}
 }
 
@@ -32,7 +32,7 @@ func licenseSignCommand(p *command.Program) *cli.Command {
 			command.StringFlag("key", "FILE", "private key file written by usher license keygen --out; - for standard input"),
 			command.StringFlag("out", "FILE", "write the signed license to this file"), replaceFile(),
 		},
-		Action: command.Bind(p, licenseSign),
+		Action: p.PlainAction(licenseSign),
 	}
 }
 

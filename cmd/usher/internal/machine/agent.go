@@ -266,7 +266,7 @@ func engineCommand(p *command.Program) *cli.Command {
 			command.WithDefault(command.StringFlag("name", "NAME", "name shown on the engine's pages"), "builtin"),
 			command.StringFlag("secret-file", "FILE", "file that holds the secret for load and reload calls"),
 		},
-		Action: command.Bind(p, engineRun),
+		Action: p.PlainAction(engineRun),
 	}
 }
 

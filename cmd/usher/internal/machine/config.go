@@ -61,7 +61,7 @@ func validateCommand(p *command.Program) *cli.Command {
 		Name: "validate", Usage: "check a configuration file, or a CSV document of the built-in engine", ArgsUsage: "FILE",
 		Description: "Checks a configuration file together with the defaults, ignoring flags and the environment, and prints all " +
 			"problems. For a CSV document, it shows the encoding, separator and columns that the engine detects.",
-		Action: command.Bind(p, validateRun),
+		Action: p.PlainAction(validateRun),
 	}
 }
 

@@ -39,7 +39,7 @@ func snapshotRestoreCommand(h *machine.Host) *cli.Command {
 
 With --over, a running cluster keeps its nodes, tokens, sessions and history, and gets the snapshot's settings and tasks. The command first shows the differences, including those that it does not restore: applications, grants, rules, providers, users, libraries and secrets.`,
 		Flags:  append(flags, command.ConfigFlags("data-dir", "name", "bind", "advertise")...),
-		Action: command.Bind(h, snapshotRestore),
+		Action: func(c *cli.Context) error { return snapshotRestore(h, c) },
 	}
 }
 

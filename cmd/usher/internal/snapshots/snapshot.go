@@ -45,7 +45,7 @@ func Command(h *machine.Host) *cli.Command {
 				Name: "inspect", Usage: "verify a snapshot file and show its contents", ArgsUsage: "FILE",
 				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole state is decrypted and read.",
 				Flags:       []cli.Flag{recoveryKeyFlag()},
-				Action:      command.Bind(h.Program, snapshotInspect),
+				Action:      h.PlainAction(snapshotInspect),
 			},
 			{
 				Name: "list", Usage: "list the snapshots that nodes have saved automatically",

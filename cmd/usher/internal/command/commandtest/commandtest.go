@@ -30,7 +30,7 @@ func Golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if *Update {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(got), 0o644)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o750), os.WriteFile(path, []byte(got), 0o644)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -109,12 +109,12 @@ func SocketAt(t *testing.T, path string, h http.Handler) {
 	if err != nil {
 		t.Skip("no Unix sockets here:", err)
 	}
-	srv := &http.Server{Handler: h}
+	srv := &http.Server{Handler: h} //nolint:gosec // only the test connects
 	t.Cleanup(func() { _ = srv.Close() })
 	go func() { _ = srv.Serve(ln) }()
 }
 
-// Agent is an agent that runs until it is stopped, or hangs.
+// Agent is a fake agent that runs until it is stopped. It can also simulate a hang.
 type Agent struct {
 	Started      chan struct{}
 	ReadyChan    chan struct{}

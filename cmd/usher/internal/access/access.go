@@ -27,7 +27,10 @@ import (
 
 // Commands returns the commands for sign-in, grants and tokens.
 func Commands(p *command.Program) []*cli.Command {
-	return []*cli.Command{providerCommand(p), userCommand(p), grantCommand(p), userTokenCommand(p), tokenCommand(p), loginCommand(p), logoutCommand(p), whoamiCommand(p)}
+	return []*cli.Command{
+		providerCommand(p), userCommand(p), grantCommand(p), userTokenCommand(p), tokenCommand(p), loginCommand(p), logoutCommand(p),
+		whoamiCommand(p),
+	}
 }
 
 func loginCommand(p *command.Program) *cli.Command {
@@ -68,12 +71,17 @@ func loginRun(p *command.Program, c *cli.Context) error {
 		return err
 	}
 	if offer.Provider == "" {
-		return command.Failed("an administrator can add this address to sign_in.consoles; until then, use a token", "sign-in with a company account is not enabled at %s", address)
+		return command.Failed("an administrator can add this address to sign_in.consoles; until then, use a token",
+			"sign-in with a company account is not enabled at %s", address)
 	}
 	secret := rand.Text() + rand.Text()
 	hash := sha256.Sum256([]byte(secret))
-	about := strings.Join([]string{base64.RawURLEncoding.EncodeToString(hash[:]), strings.ReplaceAll(p.Facts.Hostname, ",", ""), p.Now().UTC().Format(time.RFC3339)}, ",")
-	fmt.Fprintf(p.Stderr, "Open this address in a browser, and sign in with %s:\n\n  %s/console/?login=%s\n\nThen paste the code from that page here: ", output.Printable(offer.Provider), address, url.QueryEscape(about))
+	about := strings.Join([]string{
+		base64.RawURLEncoding.EncodeToString(hash[:]), strings.ReplaceAll(p.Facts.Hostname, ",", ""), p.Now().UTC().Format(time.RFC3339),
+	}, ",")
+	fmt.Fprintf(p.Stderr,
+		"Open this address in a browser, and sign in with %s:\n\n  %s/console/?login=%s\n\nThen paste the code from that page here: ",
+		output.Printable(offer.Provider), address, url.QueryEscape(about))
 	text, err := bufio.NewReader(p.StdinReader(ctx)).ReadString('\n')
 	if text = strings.TrimSpace(text); text == "" {
 		return command.Failed("run usher login again", "nothing was pasted: %w", errors.Join(err, errors.New("you are not signed in")))
@@ -115,11 +123,13 @@ func finishLogin(c *command.Call, address, agent, token string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	if err := command.WriteAtomically(path, func(f *os.File) error { _, err := f.Write(b); return err }); err != nil { // only this user can read it
+	// only this user can read it
+	if err := command.WriteAtomically(path, func(f *os.File) error { _, err := f.Write(b); return err }); err != nil {
 		return err
 	}
 	return c.Print(who, func(o *output.Printer) {
-		o.Line("you are %s at %s, with the role %s; the login expires %s", who.Name, address, who.Role, expiryOf(c, api.Token{Expires: who.Expires}))
+		o.Line("you are %s at %s, with the role %s; the login expires %s", who.Name, address, who.Role,
+			expiryOf(c, api.Token{Expires: who.Expires}))
 	})
 }
 
@@ -149,7 +159,9 @@ func logoutRun(p *command.Program, c *cli.Context) error {
 		return errors.Join(err, gone)
 	}
 	if err != nil {
-		return command.Failed("an administrator can revoke it immediately with usher user sign-out", "the login was deleted here, but could not be revoked, so any copy of it stays valid until %s: %w", l.Expires.UTC().Format(time.RFC3339), err)
+		return command.Failed("an administrator can revoke it immediately with usher user sign-out",
+			"the login was deleted here, but could not be revoked, so any copy of it stays valid until %s: %w",
+			l.Expires.UTC().Format(time.RFC3339), err)
 	}
 	return p.Emit(c, struct{}{}, func(o *output.Printer) { o.Line("you are logged out of %s", l.Address) })
 }
@@ -178,7 +190,8 @@ func whoami(c *command.Call) error {
 			who = "user " + w.ID + " of this machine"
 		}
 		o.Facts(
-			"you are", who, "name", w.Name, "role", w.Role, "by", w.Rule, "documents", strings.Join(w.Documents, ", "), "tags", strings.Join(w.Tags, ", "), "tasks", strings.Join(w.Tasks, ", "),
+			"you are", who, "name", w.Name, "role", w.Role, "by", w.Rule, "documents", strings.Join(w.Documents, ", "),
+			"tags", strings.Join(w.Tags, ", "), "tasks", strings.Join(w.Tasks, ", "),
 			"expires", expires, "asked", output.NodeName(w.Node),
 		)
 	})

@@ -25,9 +25,12 @@ func grantCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "let users open documents or paths", ArgsUsage: "[NAME]",
-				Description: "For example:\n  usher grant add --document 'Finance*' --to group:finance\n  usher grant add --application wiki --to group:staff\nWith --application and neither --document nor --path, the grant is for the whole application. Without NAME it is named after its documents, or after the application.",
-				Flags:       append(grantFlags(), command.WithDefault(command.StringFlag("application", "NAME", "application that the documents or paths belong to"), fsm.DefaultApplication), command.YesFlag()),
-				Action:      p.Action(command.Between(0, 1), grantAdd),
+				Description: "For example:\n  usher grant add --document 'Finance*' --to group:finance\n  usher grant add " +
+					"--application wiki --to group:staff\nWith --application and neither --document nor --path, the grant is for the " +
+					"whole application. Without NAME it is named after its documents, or after the application.",
+				Flags: append(grantFlags(), command.WithDefault(command.StringFlag("application", "NAME",
+					"application that the documents or paths belong to"), fsm.DefaultApplication), command.YesFlag()),
+				Action: p.Action(command.Between(0, 1), grantAdd),
 			},
 			{
 				Name: "set", Usage: "change a grant; omitted flags keep their values", ArgsUsage: "NAME",
@@ -85,9 +88,11 @@ func grantAdd(c *command.Call) error {
 	}
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
-		return command.Usage("usher grant add --document 'Finance*' --to group:finance; for a whole application give only --application NAME and --to", "a grant needs either --document or --path")
+		return command.Usage("usher grant add --document 'Finance*' --to group:finance; for a whole application give only "+
+			"--application NAME and --to", "a grant needs either --document or --path")
 	case len(spec.To) == 0:
-		return command.Usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone", "a grant needs --to, which says who gets access")
+		return command.Usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone",
+			"a grant needs --to, which says who gets access")
 	}
 	if err := confirmFirstGrant(c, spec); err != nil {
 		return err
@@ -119,7 +124,8 @@ func confirmFirstGrant(c *command.Call, spec api.GrantSpec) error {
 		return err
 	}
 	if spec.Document == "*" {
-		return c.Confirm("this is the first grant of application %s, so it denies access to everyone except %s. Continue", spec.Application, strings.Join(spec.To, ", "))
+		return c.Confirm("this is the first grant of application %s, so it denies access to everyone except %s. Continue",
+			spec.Application, strings.Join(spec.To, ", "))
 	}
 	documents, err := command.ListAll(c, c.API.Documents)
 	if err != nil {
@@ -155,9 +161,10 @@ func closedText(names []string) string {
 }
 
 func grantList(c *command.Call) error {
-	return command.PrintList(c, command.WithSearch(c, c.API.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"}, func(g api.Grant) []string {
-		return []string{g.Name, g.Application, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")}
-	})
+	return command.PrintList(c, command.WithSearch(c, c.API.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"},
+		func(g api.Grant) []string {
+			return []string{g.Name, g.Application, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")}
+		})
 }
 
 func grantSet(c *command.Call) error {

@@ -72,23 +72,28 @@ func providerCommand(p *command.Program) *cli.Command {
 
 func providerFlags() []cli.Flag {
 	return []cli.Flag{
-		command.StringFlag("issuer", "URL", "issuer URL, as it appears in the provider's tokens; for SAML, the entity ID if the metadata contains several"),
+		command.StringFlag("issuer", "URL",
+			"issuer URL, as it appears in the provider's tokens; for SAML, the entity ID if the metadata contains several"),
 		command.StringFlag("client-id", "ID", "this cluster's client ID at the provider (default for SAML: the URL of the cluster's metadata)"),
 		command.StringFlag("saml", "FILE|URL", "metadata of a SAML provider; a URL is fetched again periodically"),
 		command.StringFlag("secret-file", "FILE", "file that contains the client secret, or the password of --bind-user; - is standard input"),
 		command.RepeatedFlag("allow", "WHO", "who may sign in: domain:corp.example, group:NAME, or everybody (all accounts at the provider)"),
-		command.StringFlag("kind", "KIND", "ldap for a directory, including Active Directory; local for users created with usher user add (default: OpenID Connect)"),
+		command.StringFlag("kind", "KIND",
+			"ldap for a directory, including Active Directory; local for users created with usher user add (default: OpenID Connect)"),
 		command.RepeatedFlag("url", "URL", "LDAP server, such as ldaps://dc1.corp.example; ldap:// requires StartTLS"),
 		command.StringFlag("bind-user", "NAME", "account for searching the directory; it should have no other permissions"),
 		command.StringFlag("ca-file", "FILE", "CA certificates for verifying the LDAP server (default: the nodes' system CAs)"),
-		command.StringFlag("keytab", "FILE", "Kerberos keytab, so that browsers in the directory's domain sign in without a password; '' removes it"),
+		command.StringFlag("keytab", "FILE",
+			"Kerberos keytab, so that browsers in the directory's domain sign in without a password; '' removes it"),
 		command.BoolFlag("keytab-rc4", "also accept the keytab's RC4 keys, which are weak"),
 		command.StringFlag("base-dn", "DN", "base DN for user searches (default: detected from the directory)"),
 		command.StringFlag("filter", "FILTER", "LDAP filter that finds a user by the name that they enter, such as '(mail={name})'"),
-		command.RepeatedFlag("scope", "SCOPE", "scope to request in addition to openid; replaces the defaults (email and profile), so list those too"),
+		command.RepeatedFlag("scope", "SCOPE",
+			"scope to request in addition to openid; replaces the defaults (email and profile), so list those too"),
 		command.StringFlag("name-claim", "CLAIM", "claim or attribute that holds the user name (default: preferred_username; for LDAP "+
 			"sAMAccountName or uid; for SAML the NameID)"),
-		command.StringFlag("groups-claim", "CLAIM", "claim or SAML attribute that holds the user's groups, such as realm_access.roles; '' for none (default: groups)"),
+		command.StringFlag("groups-claim", "CLAIM",
+			"claim or SAML attribute that holds the user's groups, such as realm_access.roles; '' for none (default: groups)"),
 	}
 }
 
@@ -161,7 +166,8 @@ func providerAdd(c *command.Call) error {
 	case change.Kind == "" && (change.Issuer == "" || change.ClientID == ""):
 		return command.Usage("see the example in usher provider add --help", "an OpenID Connect provider needs --issuer and --client-id")
 	case len(change.Allow) == 0 && change.Kind != localKind:
-		return command.Usage("use --allow domain:corp.example, --allow group:NAME, or --allow everybody for all who have an account at the provider", "a provider needs --allow, which says who may sign in")
+		return command.Usage("use --allow domain:corp.example, --allow group:NAME, or --allow everybody for all who have an account "+
+			"at the provider", "a provider needs --allow, which says who may sign in")
 	}
 	p, err := providers(c).Add(name, change)
 	if err != nil {
@@ -185,7 +191,8 @@ func providerSet(c *command.Call) error {
 
 func providerList(c *command.Call) error {
 	return command.PrintList(c, c.API.Providers, []string{"PROVIDER", "ISSUER", "ALLOWS", "IN USE"}, func(p api.Provider) []string {
-		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL, "local users"), strings.Join(p.Allow, ", "), output.YesNo(p.InUse)}
+		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL,
+			"local users"), strings.Join(p.Allow, ", "), output.YesNo(p.InUse)}
 	})
 }
 

@@ -33,7 +33,8 @@ func tokenCommand(p *command.Program) *cli.Command {
 				Name: "create", Usage: "create an API token and show it once", ArgsUsage: "NAME",
 				Description: aboutRoles,
 				Flags: []cli.Flag{
-					command.WithDefault(command.StringFlag("role", "ROLE", "viewer, runner, operator, scheduler, license, author or admin"), "viewer"),
+					command.WithDefault(command.StringFlag("role", "ROLE",
+						"viewer, runner, operator, scheduler, license, author or admin"), "viewer"),
 					command.RepeatedFlag("document", "PATTERN", "limit the token to these documents, with the wildcards * and ?"),
 					command.RepeatedFlag("tag", "TAG", "limit the token to nodes with this tag"),
 					command.RepeatedFlag("task", "PATTERN", "limit the token to these tasks, with the wildcards * and ?"),
@@ -67,7 +68,8 @@ func tokenCommand(p *command.Program) *cli.Command {
 
 // ttlFlag returns --ttl, which accepts a Go duration, a number of days, or "never".
 func ttlFlag() cli.Flag {
-	f := command.WithDefault(command.StringFlag("ttl", "DURATION", "time until the token expires, such as 12h or 30d, at most 3650d; or never"), "90d")
+	f := command.WithDefault(command.StringFlag("ttl", "DURATION",
+		"time until the token expires, such as 12h or 30d, at most 3650d; or never"), "90d")
 	f.Action = func(_ *cli.Context, v string) error {
 		_, _, err := parseTTL(v)
 		return err
@@ -112,8 +114,9 @@ func tokenCreate(c *command.Call) error {
 		return err
 	}
 	spec := api.TokenSpec{
-		Name: c.Arg(0), Role: c.CLI.String("role"), Documents: c.CLI.StringSlice("document"), Tags: c.CLI.StringSlice("tag"), Tasks: c.CLI.StringSlice("task"),
-		TTL: api.Duration(ttl), NeverExpires: never,
+		Name: c.Arg(0), Role: c.CLI.String("role"), Documents: c.CLI.StringSlice("document"), Tags: c.CLI.StringSlice("tag"),
+		Tasks: c.CLI.StringSlice("task"),
+		TTL:   api.Duration(ttl), NeverExpires: never,
 	}
 	t, err := command.InvokeWith(c, c.API.CreateToken, spec)
 	if err != nil {
@@ -165,7 +168,8 @@ func printToken(c *command.Call, t api.NewToken, more string) error {
 		if l := scopeText(t.Token); l != "" {
 			limits = " for " + l
 		}
-		o.Line("\n%s has the role %s%s, and %s. The token will not be shown again. Use it as USHER_TOKEN, or in a file with --token-file.%s", t.Name, t.Role, limits, ends, more)
+		o.Line("\n%s has the role %s%s, and %s. The token will not be shown again. Use it as USHER_TOKEN, or in a file with "+
+			"--token-file.%s", t.Name, t.Role, limits, ends, more)
 	})
 }
 
@@ -214,7 +218,8 @@ func tokenList(c *command.Call) error {
 
 func warnOfExpiry(c *command.Call, o *output.Printer, t api.Token) {
 	if t.EndsSoon(c.Now()) {
-		o.Line("warning: token %s (%s) expires %s; run usher token rotate %s if you have not replaced it yet", t.ID, t.Name, c.RelativeTime(t.Expires), t.ID)
+		o.Line("warning: token %s (%s) expires %s; run usher token rotate %s if you have not replaced it yet", t.ID, t.Name,
+			c.RelativeTime(t.Expires), t.ID)
 	}
 }
 
@@ -229,8 +234,10 @@ func tokenShow(c *command.Call) error {
 			used = fmt.Sprintf("%s, to within 5 minutes, from %s through %s", c.RelativeTime(u.At), u.From, output.NodeName(u.Node))
 		}
 		o.Facts(
-			"id", t.ID, "name", t.Name, "role", t.Role, "documents", strings.Join(t.Documents, ", "), "tags", strings.Join(t.Tags, ", "), "tasks", strings.Join(t.Tasks, ", "),
-			"state", t.State, "expires", expiryOf(c, t), "revoked", c.RelativeTime(t.Revoked), "used", used, "signed out", c.RelativeTime(t.SignedOut),
+			"id", t.ID, "name", t.Name, "role", t.Role, "documents", strings.Join(t.Documents, ", "), "tags", strings.Join(t.Tags, ", "),
+			"tasks", strings.Join(t.Tasks, ", "),
+			"state", t.State, "expires", expiryOf(c, t), "revoked", c.RelativeTime(t.Revoked), "used", used,
+			"signed out", c.RelativeTime(t.SignedOut),
 			"made", c.RelativeTime(t.Born)+" by "+t.By,
 		)
 		warnOfExpiry(c, o, t)

@@ -20,8 +20,9 @@ func userCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "add a local user with a password", ArgsUsage: "USER",
-				Description: "Local users can sign in if the active provider is of kind local or ldap. The cluster stores only a hash of the password.",
-				Flags:       []cli.Flag{password, groups}, Action: p.Action(command.Exactly(1), userAdd),
+				Description: "Local users can sign in if the active provider is of kind local or ldap. The cluster stores only a hash " +
+					"of the password.",
+				Flags: []cli.Flag{password, groups}, Action: p.Action(command.Exactly(1), userAdd),
 			},
 			{
 				Name: "set", Usage: "change a local user's groups", ArgsUsage: "USER",
@@ -56,7 +57,8 @@ func newPassword(c *command.Call) (string, error) {
 		return pki.ReadSecret(file, "", c.StdinReader(c.Ctx))
 	}
 	if !c.Terminal.In {
-		return "", command.Usage("specify a file with --password-file, or - for standard input", "cannot prompt for the password: standard input is not a terminal")
+		return "", command.Usage("specify a file with --password-file, or - for standard input",
+			"cannot prompt for the password: standard input is not a terminal")
 	}
 	first, err := c.AskSecret(c.Ctx, "new password for "+c.Arg(0))
 	if err != nil {
@@ -191,7 +193,8 @@ func userTokenCommand(p *command.Program) *cli.Command {
 					command.WithDefault(command.StringFlag("application", "NAME", "application for which the token is valid"), "default"),
 					command.RepeatedFlag("group", "NAME", "group that the token belongs to, for grants"),
 					command.StringFlag("note", "TEXT", "what the token is for"),
-					command.WithDefault(command.StringFlag("ttl", "DURATION", "time until the token expires, such as 12h or 30d, at most 365d"), "90d"),
+					command.WithDefault(command.StringFlag("ttl", "DURATION",
+						"time until the token expires, such as 12h or 30d, at most 365d"), "90d"),
 					command.BoolFlag("quiet", "print only the token"),
 				},
 				Action: p.Action(command.Exactly(1), userTokenCreate),
@@ -211,7 +214,9 @@ func userTokenCreate(c *command.Call) error {
 	if err != nil || never {
 		return command.Usage("write it like 12h or 30d, at most 365d", "--ttl: invalid value %q", c.CLI.String("ttl"))
 	}
-	spec := api.UserTokenSpec{User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl)}
+	spec := api.UserTokenSpec{
+		User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl),
+	}
 	t, err := command.InvokeWith(c, c.API.CreateUserToken, spec)
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
@@ -219,15 +224,17 @@ func userTokenCreate(c *command.Call) error {
 	return command.EmitToken(c, t, t.ID, c.API.RevokeUserToken, func(o *output.Printer) {
 		o.Line("%s", t.Secret)
 		if !c.CLI.Bool("quiet") {
-			o.Line("\nToken %s acts as %s in the application %s, and expires %s. It will not be shown again. Send it as Authorization: Bearer.", t.ID, t.User, t.Application, c.RelativeTime(t.Expires))
+			o.Line("\nToken %s acts as %s in the application %s, and expires %s. It will not be shown again. Send it as "+
+				"Authorization: Bearer.", t.ID, t.User, t.Application, c.RelativeTime(t.Expires))
 		}
 	})
 }
 
 func userTokenList(c *command.Call) error {
-	return command.PrintList(c, c.API.UserTokens, []string{"ID", "USER", "GROUPS", "APPLICATION", "STATE", "EXPIRES", "NOTE"}, func(t api.UserToken) []string {
-		return []string{t.ID, t.User, strings.Join(t.Groups, ", "), t.Application, t.State, c.RelativeTime(t.Expires), t.Note}
-	})
+	return command.PrintList(c, c.API.UserTokens, []string{"ID", "USER", "GROUPS", "APPLICATION", "STATE", "EXPIRES", "NOTE"},
+		func(t api.UserToken) []string {
+			return []string{t.ID, t.User, strings.Join(t.Groups, ", "), t.Application, t.State, c.RelativeTime(t.Expires), t.Note}
+		})
 }
 
 func userTokenRevoke(c *command.Call) error {

@@ -43,17 +43,21 @@ func auditCommand(p *command.Program) *cli.Command {
 					fmt.Sprintf("Without --limit, a table shows the latest %d entries, and JSON and CSV contain all of them. The "+
 						"exit code is %d if a node that holds entries does not respond.", accessRows, command.ExitIncomplete),
 				Flags: []cli.Flag{
-					command.StringFlag("user", "NAME", "only this user"), command.StringFlag("document", "DOCUMENT", "only this document; a trailing * matches all names with that prefix"),
+					command.StringFlag("user", "NAME", "only this user"),
+					command.StringFlag("document", "DOCUMENT", "only this document; a trailing * matches all names with that prefix"),
 					command.StringFlag("kind", "KIND", "only this kind of event: opened, signed-in, refused or lost"),
-					timeFlag(p, "since", "only events since this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h or 30d)"), timeFlag(p, "until", "only events before this time, in the same format as --since"),
+					timeFlag(p, "since",
+						"only events since this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h or 30d)"),
+					timeFlag(p, "until", "only events before this time, in the same format as --since"),
 					command.IntFlag("limit", "show at most N events, newest first"),
 				},
 				Action: p.Action(command.Exactly(0), auditAccess),
 			},
 			{
 				Name: "verify", Usage: "compare the nodes' copies of the audit log",
-				Description: fmt.Sprintf("The exit code is %d if the copies differ, and %d if the available copies match but some nodes did not respond.", command.ExitFailed, command.ExitIncomplete),
-				Action:      p.Action(command.Exactly(0), auditVerify),
+				Description: fmt.Sprintf("The exit code is %d if the copies differ, and %d if the available copies match but some "+
+					"nodes did not respond.", command.ExitFailed, command.ExitIncomplete),
+				Action: p.Action(command.Exactly(0), auditVerify),
 			},
 		},
 	}
@@ -63,7 +67,8 @@ func auditFilters(p *command.Program) []cli.Flag {
 	return []cli.Flag{
 		timeFlag(p, "since", "only entries after this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h)"),
 		command.StringFlag("actor", "WHO", "only changes by this actor, such as token:ID, user:PROVIDER/NAME or local:USER"),
-		command.StringFlag("object", "NAME", "only changes to this setting, node, task, rule or token"), command.StringFlag("action", "ACTION", "only this action, such as setting.set"),
+		command.StringFlag("object", "NAME", "only changes to this setting, node, task, rule or token"),
+		command.StringFlag("action", "ACTION", "only this action, such as setting.set"),
 	}
 }
 
@@ -80,7 +85,9 @@ func timeFlag(p *command.Program, name, help string) cli.Flag {
 }
 
 func auditFilter(c *command.Call) api.AuditFilter {
-	return api.AuditFilter{Since: c.CLI.String("since"), Actor: c.CLI.String("actor"), Target: c.CLI.String("object"), Action: c.CLI.String("action")}
+	return api.AuditFilter{
+		Since: c.CLI.String("since"), Actor: c.CLI.String("actor"), Target: c.CLI.String("object"), Action: c.CLI.String("action"),
+	}
 }
 
 func auditList(c *command.Call) error {
@@ -209,10 +216,12 @@ func auditVerdict(v api.AuditCheck) error {
 		if v.Differ > 0 {
 			where, after = fmt.Sprintf(" from revision %d on", v.Differ), v.Differ-1
 		}
-		return command.Failed(fmt.Sprintf("export the entries from these nodes and from another one, and compare them: usher audit export --after %d --address ADDRESS", after),
+		return command.Failed(fmt.Sprintf("export the entries from these nodes and from another one, and compare them: usher audit "+
+			"export --after %d --address ADDRESS", after),
 			"the audit log differs on %s%s", strings.Join(different, ", "), where)
 	case api.AuditIncomplete:
-		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: could not get the audit log from %s", strings.Join(missing, ", ")), "try again when these nodes are reachable; see usher node list")
+		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: could not get the audit log from %s",
+			strings.Join(missing, ", ")), "try again when these nodes are reachable; see usher node list")
 	}
 	return nil
 }
@@ -222,7 +231,8 @@ const accessRows = 100
 
 func auditAccess(c *command.Call) error {
 	f := api.AccessFilter{
-		Since: c.CLI.String("since"), Until: c.CLI.String("until"), Kind: c.CLI.String("kind"), User: c.CLI.String("user"), Document: c.CLI.String("document"),
+		Since: c.CLI.String("since"), Until: c.CLI.String("until"), Kind: c.CLI.String("kind"), User: c.CLI.String("user"),
+		Document: c.CLI.String("document"),
 	}
 	format, limit := c.CLI.String("output"), c.CLI.Int("limit")
 	switch {
@@ -250,7 +260,8 @@ func auditAccess(c *command.Call) error {
 		})
 	}
 	if err == nil && len(l.Missing) > 0 {
-		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: no response from %s", output.NodeNames(l.Missing)), "try again when these nodes are reachable; see usher node list")
+		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: no response from %s", output.NodeNames(l.Missing)),
+			"try again when these nodes are reachable; see usher node list")
 	}
 	return err
 }
@@ -286,7 +297,9 @@ func accesses(c *command.Call, f api.AccessFilter, limit int) (api.List[api.Acce
 func accessCSV(c *command.Call, all []api.Access) error {
 	rows := [][]string{{"at", "what", "user", "document", "application", "client", "node", "session", "reason"}}
 	for _, a := range all {
-		rows = append(rows, []string{a.At.UTC().Format(time.RFC3339), a.Kind, a.User, a.Document, a.Application, a.Client, output.NodeName(a.Node), a.Session, a.Reason})
+		rows = append(rows, []string{
+			a.At.UTC().Format(time.RFC3339), a.Kind, a.User, a.Document, a.Application, a.Client, output.NodeName(a.Node), a.Session, a.Reason,
+		})
 	}
 	return output.WriteSpreadsheet(c.Stdout, rows)
 }

@@ -237,7 +237,8 @@ func (s *syslogSink) dial() error {
 			return nil
 		}
 	}
-	return command.Failed("export to a file with --to, and let your log collector read it", "no syslog socket was found at %s", strings.Join(s.sockets, ", "))
+	return command.Failed("export to a file with --to, and let your log collector read it",
+		"no syslog socket was found at %s", strings.Join(s.sockets, ", "))
 }
 
 // put sends one entry. If the write fails it reconnects once, because the syslog daemon may have restarted.
@@ -267,5 +268,6 @@ func syslogMessage(a api.Audit, host string, line []byte) []byte {
 	if host == "" || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		host = "-"
 	}
-	return fmt.Appendf(nil, "<%d>1 %s %s usher %d audit - %s", syslogAuth|severity, a.At.UTC().Format("2006-01-02T15:04:05.000000Z"), host, os.Getpid(), line[:len(line)-1])
+	return fmt.Appendf(nil, "<%d>1 %s %s usher %d audit - %s", syslogAuth|severity, a.At.UTC().Format("2006-01-02T15:04:05.000000Z"),
+		host, os.Getpid(), line[:len(line)-1])
 }

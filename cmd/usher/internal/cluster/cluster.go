@@ -17,7 +17,10 @@ import (
 
 // Commands returns the commands that operate a cluster.
 func Commands(p *command.Program) []*cli.Command {
-	return []*cli.Command{statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p), settingCommand(p), auditCommand(p), centralCommand(p), clusterCommand(p), caCommand(p)}
+	return []*cli.Command{
+		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p), settingCommand(p), auditCommand(p), centralCommand(p),
+		clusterCommand(p), caCommand(p),
+	}
 }
 
 func clusterCommand(p *command.Program) *cli.Command {
@@ -117,8 +120,9 @@ func caCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "show", Usage: "show the certificate authority and when the nodes' certificates expire",
-				Description: "Certificates are valid for 30 days. Nodes renew them automatically after 15 to 24 days. usher cluster ca prints the authority's own certificates.",
-				Action:      p.Action(command.Exactly(0), caShow),
+				Description: "Certificates are valid for 30 days. Nodes renew them automatically after 15 to 24 days. usher cluster ca " +
+					"prints the authority's own certificates.",
+				Action: p.Action(command.Exactly(0), caShow),
 			},
 			{
 				Name: "rotate", Usage: "replace the certificate authority with a new one",

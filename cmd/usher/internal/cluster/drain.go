@@ -45,7 +45,8 @@ func nodeDrain(c *command.Call) error {
 	d, began, drained := drainProgress{since: n.Modified}, c.Now(), n.Name
 	if after {
 		if d.then = n.StateThen; d.then == "" {
-			return command.Failed("upgrade usher on every node", "%s is draining, but the responding node is too old to support --then-standby", n.Name)
+			return command.Failed("upgrade usher on every node",
+				"%s is draining, but the responding node is too old to support --then-standby", n.Name)
 		}
 	}
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
@@ -61,7 +62,8 @@ func nodeDrain(c *command.Call) error {
 		return over, err
 	})
 	if err != nil {
-		return command.ExplainInterrupt(err, drained+" is still draining", "usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
+		return command.ExplainInterrupt(err, drained+" is still draining",
+			"usher node show "+drained+" shows the remaining sessions; usher node activate "+drained+" cancels the drain")
 	}
 	is := ""
 	if n.State != peer.StateDraining { // on standby, either as requested or because another node has replaced it
@@ -104,18 +106,21 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	case n.Modified >= d.since && n.State != peer.StateDraining:
 		return false, "", command.Failed("see usher node show "+n.Name, "%s is %s: someone else has changed its state", n.Name, n.State)
 	case n.Modified < d.since && late:
-		return false, "", command.Failed("connect to another node with --address", "the responding node is behind, and has not received the drain of %s", n.Name)
+		return false, "", command.Failed("connect to another node with --address",
+			"the responding node is behind, and has not received the drain of %s", n.Name)
 	case n.Modified < d.since:
 		return false, "will be drained: waiting for the responding node to catch up", nil
 	case n.Count == nil && lost:
 		return false, "", command.Failed("start it again, or remove it with usher node remove "+n.Name,
 			"node %s does not respond and its status is %s; its sessions are lost, unless it is only unreachable", n.Name, n.Status)
 	case n.Count == nil && late:
-		return false, "", command.Failed("check the agent on that machine, then try again", "node %s does not respond, so it may still have sessions", n.Name)
+		return false, "", command.Failed("check the agent on that machine, then try again",
+			"node %s does not respond, so it may still have sessions", n.Name)
 	case n.Count == nil:
 		return false, "is draining, but not responding", nil
 	case n.Count.Revision < d.since && late:
-		return false, "", command.Failed("see usher node show "+n.Name, "%s is behind: it has not received the drain request, and may still get new sessions", n.Name)
+		return false, "", command.Failed("see usher node show "+n.Name,
+			"%s is behind: it has not received the drain request, and may still get new sessions", n.Name)
 	case n.Count.Revision < d.since:
 		return false, "has not started draining yet", nil
 	}
@@ -178,7 +183,8 @@ func engineDrain(c *command.Call) error {
 		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, nil
 	})
 	if err != nil {
-		return command.ExplainInterrupt(err, what+" is still draining", "usher node activate "+output.NodeName(e.Node)+" --engine "+e.Name+" cancels it")
+		return command.ExplainInterrupt(err, what+" is still draining",
+			"usher node activate "+output.NodeName(e.Node)+" --engine "+e.Name+" cancels it")
 	}
 	return c.Print(e, func(o *output.Printer) {
 		o.Line("%s is drained after %s: no session is left", what, output.Duration(c.Now().Sub(began).Round(time.Second)))

@@ -43,7 +43,9 @@ func nodeCommand(p *command.Program) *cli.Command {
 				Description: "Waits until all sessions and task runs on the node have ended, and shows how many remain. The command " +
 					"fails if the node does not respond: its sessions may be lost, or it may only be unreachable.",
 				Flags: []cli.Flag{
-					command.DurationInRange(command.DurationFlag("deadline", "after this time, move the remaining sessions and stop waiting for task runs; at most 720h, and no limit by default"), maxDrain), reason, command.DetachFlag(), self,
+					command.DurationInRange(command.DurationFlag("deadline",
+						"after this time, move the remaining sessions and stop waiting for task runs; at most 720h, and no "+
+							"limit by default"), maxDrain), reason, command.DetachFlag(), self,
 					engine, command.BoolFlag("then-standby", "put the node on standby when it is drained, whether this command waits or not"),
 				},
 				Action: p.Action(command.Between(0, 1), nodeDrain),
@@ -67,7 +69,8 @@ func nodeCommand(p *command.Program) *cli.Command {
 				Flags: []cli.Flag{
 					command.StringFlag("level", "LEVEL", "minimum severity: debug, info, warn or error"),
 					command.StringFlag("search", "TEXT", "only lines that contain all of these words, ignoring case"),
-					command.StringFlag("since", "TIME", "only lines after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
+					command.StringFlag("since", "TIME",
+						"only lines after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
 					command.InRange(command.WithDefaultInt(command.IntFlag("lines", "print at most the last N lines, 1 to 2000"), 200), 1, 2000),
 				},
 				Action: p.Action(command.Exactly(1), nodeLog),
@@ -84,7 +87,11 @@ func nodeCommand(p *command.Program) *cli.Command {
 					"request. The node can never return with the same identity, but after usher leave --purge the machine can " +
 					"join again with a new one. Removing a node requires a quorum. If there is none, restart the voters or, if " +
 					"most of them are permanently lost, run usher recover on a survivor.",
-				Flags:  []cli.Flag{command.BoolFlag("force", "remove the node even if the cluster would lose its quorum; nothing can then be changed until the other voters return"), command.YesFlag()},
+				Flags: []cli.Flag{
+					command.BoolFlag("force",
+						"remove the node even if the cluster would lose its quorum; nothing can then be changed until the "+
+							"other voters return"), command.YesFlag(),
+				},
 				Action: p.Action(command.Exactly(1), nodeRemove),
 			},
 		},
@@ -313,7 +320,8 @@ func removalQuestion(n api.Node, force bool) string {
 	if n.Status == peer.StatusAlive {
 		what = "its " + output.Plural(n.Load.Sessions, "session") + " will end, its agent will stop"
 	}
-	q := fmt.Sprintf("remove node %s (%s, %s) from the cluster permanently: %s, and it can never return with this identity", n.Name, n.ID.Short(), n.Status, what)
+	q := fmt.Sprintf("remove node %s (%s, %s) from the cluster permanently: %s, and it can never return with this identity", n.Name,
+		n.ID.Short(), n.Status, what)
 	if force && n.Voter {
 		q += "; with --force the cluster may lose its quorum, and then nothing can be changed until the other voters return"
 	}

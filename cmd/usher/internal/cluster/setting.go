@@ -27,8 +27,11 @@ func settingCommand(p *command.Program) *cli.Command {
 			{
 				Name: "list", Usage: "list the settings with their current values", ArgsUsage: "[PREFIX]",
 				Description: "With PREFIX, such as door., it lists only the settings whose keys begin with it, and explains each.",
-				Flags:       []cli.Flag{command.BoolFlag("changed", "only settings that have been changed from their defaults"), command.BoolFlag("long", "also show what each setting accepts and means")},
-				Action:      p.Action(command.Between(0, 1), settingList),
+				Flags: []cli.Flag{
+					command.BoolFlag("changed", "only settings that have been changed from their defaults"),
+					command.BoolFlag("long", "also show what each setting accepts and means"),
+				},
+				Action: p.Action(command.Between(0, 1), settingList),
 			},
 			{Name: "get", Usage: "print one setting's value", ArgsUsage: "KEY", Action: p.Action(command.Exactly(1), settingGet)},
 			{
@@ -93,9 +96,11 @@ func settingSet(c *command.Call) error {
 	if s, err := c.API.Setting(c.Ctx, c.Arg(0), api.Stale()); err == nil {
 		switch value := c.Arg(1); {
 		case s.Type == string(fsm.TypeSecret):
-			return command.Usage("write it to a file, and use --file FILE", "%s is a secret, and other users on this machine can see command-line arguments", s.Key)
+			return command.Usage("write it to a file, and use --file FILE",
+				"%s is a secret, and other users on this machine can see command-line arguments", s.Key)
 		case s.Type == string(fsm.TypePicture) && value != "" && !strings.HasPrefix(value, "data:"):
-			return command.Usage(fmt.Sprintf("usher setting set %s --file %s", s.Key, output.ShellQuote(value)), "%s is an image, which must be read from a file", s.Key)
+			return command.Usage(fmt.Sprintf("usher setting set %s --file %s", s.Key, output.ShellQuote(value)),
+				"%s is an image, which must be read from a file", s.Key)
 		}
 	}
 	return settingSetTo(c, c.Arg(1))

@@ -133,13 +133,16 @@ func printStatistics(o *output.Printer, f, m api.Figures) {
 		if len(known) == 0 || len(r.bars) == 0 {
 			continue
 		}
-		rows = append(rows, []string{r.name, output.Bars(r.bars), r.text(slices.Min(known)), r.text(slices.Max(known)), r.text(known[len(known)-1])})
+		rows = append(rows, []string{
+			r.name, output.Bars(r.bars), r.text(slices.Min(known)), r.text(slices.Max(known)), r.text(known[len(known)-1]),
+		})
 	}
 	if f.Node != nil {
 		rows = rows[:len(rows)-1] // omit "nodes alive": a single node was alive whenever it has statistics
 	}
 	o.Table([]string{"FIGURE", "LAST 24 HOURS", "LOWEST", "HIGHEST", "LAST"}, rows)
-	o.Line("\nEach bar covers %s. The last one ends at %s.", output.Duration(f.Step.D()), output.Time(f.From.Add(f.Step.D()*time.Duration(len(f.Nodes)))))
+	o.Line("\nEach bar covers %s. The last one ends at %s.", output.Duration(f.Step.D()),
+		output.Time(f.From.Add(f.Step.D()*time.Duration(len(f.Nodes)))))
 	if len(f.Absences) > 0 {
 		o.Line("")
 		printAbsences(o, f.Absences)
@@ -184,7 +187,8 @@ func consoleRun(c *command.Call) error {
 		case opened:
 			o.Line("\nOpening the link in your browser. It can be used once, within two minutes.")
 		case remote:
-			o.Line("\nThe link can be used once, within two minutes. To open it on your own machine, first run this there:\n\n  %s", tunnel(link.URL))
+			o.Line("\nThe link can be used once, within two minutes. To open it on your own machine, first run this there:\n\n  %s",
+				tunnel(link.URL))
 		default:
 			o.Line("\nOpen the link in a browser on this machine. It can be used once, within two minutes.")
 		}
@@ -194,7 +198,9 @@ func consoleRun(c *command.Call) error {
 // openBrowser opens a link in the user's browser. It passes the link in a private file, because other users can see a process's
 // arguments.
 func openBrowser(c *command.Call, link string) error {
-	opener := map[string][]string{"linux": {"xdg-open"}, "darwin": {"open"}, "windows": {"rundll32", "url.dll,FileProtocolHandler"}}[runtime.GOOS]
+	opener := map[string][]string{
+		"linux": {"xdg-open"}, "darwin": {"open"}, "windows": {"rundll32", "url.dll,FileProtocolHandler"},
+	}[runtime.GOOS]
 	_, x := c.Env("DISPLAY")
 	_, wayland := c.Env("WAYLAND_DISPLAY")
 	_, sudo := c.Env("SUDO_USER") // under sudo, the browser would run as the wrong user
@@ -210,7 +216,8 @@ func openBrowser(c *command.Call, link string) error {
 		return fmt.Errorf("create the cache directory for the link: %w", err)
 	}
 	file := filepath.Join(dir, "console.html")
-	if err := os.WriteFile(file, []byte(`<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url=`+link+`">`), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(`<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url=`+link+`">`),
+		0o600); err != nil {
 		return fmt.Errorf("write the link: %w", err)
 	}
 	return exec.Command(opener[0], append(opener[1:], file)...).Start() //nolint:gosec // one of three programs, with our own file

@@ -32,7 +32,8 @@ func warningCommand(p *command.Program) *cli.Command {
 					"Alertmanager.",
 				Flags: []cli.Flag{
 					command.StringFlag("for", "AGE", "how long, such as 8h or 2d, at most 90d (default: until the warning clears)"),
-					command.StringFlag("reason", "TEXT", "reason to show to other administrators"), command.BoolFlag("end", "end the silence and show the warning again"),
+					command.StringFlag("reason", "TEXT", "reason to show to other administrators"),
+					command.BoolFlag("end", "end the silence and show the warning again"),
 				},
 				Action: p.Action(command.Exactly(1), warningSilence),
 			},
@@ -40,7 +41,8 @@ func warningCommand(p *command.Program) *cli.Command {
 				Name: "test", Usage: "raise a test alert to check that notifications arrive",
 				Description: "During the test, usher status shows a warning and the metric usher_agent_alarm_test is 1 on all nodes. " +
 					"See docs/monitoring.md for the alerting rule.",
-				Flags:  []cli.Flag{command.DurationInRange(command.DurationFlag("for", "how long, at most 1h (default 10m)"), time.Hour), command.BoolFlag("end", "end the test")},
+				Flags: []cli.Flag{command.DurationInRange(command.DurationFlag("for", "how long, at most 1h (default 10m)"),
+					time.Hour), command.BoolFlag("end", "end the test")},
 				Action: p.Action(command.Exactly(0), warningTest),
 			},
 		},
@@ -129,6 +131,7 @@ func warningTest(c *command.Call) error {
 			o.Line("the metrics of %s were last scraped %s, from %s", output.NodeName(t.Node), c.RelativeTime(r.At), r.From)
 			return
 		}
-		o.Line("warning: the metrics of %s have not been scraped since it started; next: see docs/monitoring.md to set up Prometheus", output.NodeName(t.Node))
+		o.Line("warning: the metrics of %s have not been scraped since it started; next: see docs/monitoring.md to set up Prometheus",
+			output.NodeName(t.Node))
 	})
 }

@@ -145,10 +145,12 @@ func (p *Program) Token(ctx context.Context, c *cli.Context, local bool) (string
 		}
 	}
 	if err != nil {
-		return "", NewFailure(ExitDenied, fmt.Errorf("API token: %w", err), "pass a file that contains an API token with --token-file, or set USHER_TOKEN")
+		return "", NewFailure(ExitDenied, fmt.Errorf("API token: %w", err),
+			"pass a file that contains an API token with --token-file, or set USHER_TOKEN")
 	}
 	if _, err := pki.ParseAPIToken(text); err != nil {
-		return "", NewFailure(ExitDenied, fmt.Errorf("API token in %s: %w", where, err), "copy the token again, or create one on a node with usher token create")
+		return "", NewFailure(ExitDenied, fmt.Errorf("API token in %s: %w", where, err),
+			"copy the token again, or create one on a node with usher token create")
 	}
 	return text, nil
 }
@@ -169,7 +171,9 @@ func (p *Program) PlainAction(do func(*Program, *cli.Context) error) cli.ActionF
 	return func(c *cli.Context) error { return do(p, c) }
 }
 
-func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.Client, error), want Arity, do func(*Call) error) cli.ActionFunc {
+func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.Client, error), want Arity,
+	do func(*Call) error,
+) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if err := want.Check(c); err != nil {
 			return err
@@ -331,7 +335,8 @@ func AllowStale[T any](list Lister[T]) Lister[T] { return WithOption(list, api.S
 // it.
 func WithSearch[T any](c *Call, list Lister[T]) Lister[T] {
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
-		return list(ctx, append(opts[:len(opts):len(opts)], api.Search(c.CLI.String("search")), api.Sort(c.CLI.String("sort")), api.InState(c.CLI.String("state")))...)
+		return list(ctx, append(opts[:len(opts):len(opts)], api.Search(c.CLI.String("search")), api.Sort(c.CLI.String("sort")),
+			api.InState(c.CLI.String("state")))...)
 	}
 }
 

@@ -16,7 +16,8 @@ import (
 
 // ConfigFlags returns --config and the flags for the named fields of the node configuration, or for all fields if none is named.
 func ConfigFlags(only ...string) []cli.Flag {
-	flags := []cli.Flag{StringFlag("config", "FILE", "configuration file (YAML); by default "+defaultConfigFile+", if it exists and no --data-dir is given [$USHER_CONFIG]")}
+	flags := []cli.Flag{StringFlag("config", "FILE", "configuration file (YAML); by default "+defaultConfigFile+
+		", if it exists and no --data-dir is given [$USHER_CONFIG]")}
 	defaults := config.Defaults(config.Facts{}) // only the defaults that do not depend on the machine
 	for _, f := range config.Fields() {
 		if len(only) > 0 && !slices.Contains(only, f.Flag) {
@@ -146,10 +147,14 @@ func engineProblems(cfg config.Config) config.Problems {
 		return problems
 	}
 	if _, err := engine.ParseProbes(cfg.Engine.Probes, slices.Collect(maps.Keys(seen))); err != nil {
-		problems = append(problems, config.Problem{Key: "engine.probes", What: err.Error(), Next: `write --engine-probe "HEAD /healthz 200", or --engine-probe NAME=tcp`})
+		problems = append(problems, config.Problem{
+			Key: "engine.probes", What: err.Error(), Next: `write --engine-probe "HEAD /healthz 200", or --engine-probe NAME=tcp`,
+		})
 	}
 	if _, err := engine.ParseProcesses(cfg.Engine.Processes, slices.Sorted(maps.Keys(seen))); err != nil {
-		problems = append(problems, config.Problem{Key: "engine.processes", What: err.Error(), Next: "write --engine-process NAME=shiny.service, or --engine-process QVS.exe"})
+		problems = append(problems, config.Problem{
+			Key: "engine.processes", What: err.Error(), Next: "write --engine-process NAME=shiny.service, or --engine-process QVS.exe",
+		})
 	}
 	return problems
 }

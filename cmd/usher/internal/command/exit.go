@@ -96,7 +96,8 @@ func (p *Program) Explain(err error) *Failure {
 	case local != nil:
 		return local
 	case errors.Is(err, api.ErrUnreachable) && errors.Is(err, fs.ErrPermission):
-		return NewFailure(ExitDenied, err, "only root and the agent's user may use the agent's socket: use sudo, or --address with a token in USHER_TOKEN")
+		return NewFailure(ExitDenied, err,
+			"only root and the agent's user may use the agent's socket: use sudo, or --address with a token in USHER_TOKEN")
 	case errors.Is(err, api.ErrUnreachable):
 		return NewFailure(ExitUnreachable, err, "is the agent running? start it with usher agent, or connect to another one with --address")
 	case errors.Is(err, context.Canceled):

@@ -379,7 +379,8 @@ func joinNames(all ...completionWord) string {
 // bash completes file names.
 func bashScript(all []completionEntry) string {
 	var b strings.Builder
-	b.WriteString("_usher() {\n  local path=\"\" word i\n  for ((i = 1; i < COMP_CWORD; i++)); do\n    word=\"${COMP_WORDS[i]}\"\n    case \"$path $word\" in\n")
+	b.WriteString("_usher() {\n  local path=\"\" word i\n  for ((i = 1; i < COMP_CWORD; i++)); do\n    word=\"${COMP_WORDS[i]}\"\n    " +
+		"case \"$path $word\" in\n")
 	for _, c := range all[1:] {
 		fmt.Fprintf(&b, "    %q) path=%q ;;\n", " "+strings.Join(c.path, " "), " "+strings.Join(c.path, " "))
 	}

@@ -81,7 +81,9 @@ func PrintList[T any](c *Call, list Lister[T], head []string, cells func(T) []st
 
 // EmitToken prints a new token, whose secret is shown only once. If printing fails, it revokes the token, so that no valid token is
 // left that no one has.
-func EmitToken[T any](c *Call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error), asText func(*output.Printer)) error {
+func EmitToken[T any](c *Call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error),
+	asText func(*output.Printer),
+) error {
 	c.Survive(syscall.SIGPIPE)
 	err := c.Print(v, asText)
 	if err == nil {

@@ -190,9 +190,11 @@ func finish(c *cli.Command, name string) {
 // Globals returns the flags that may appear anywhere on the command line.
 func (p *Program) Globals() []cli.Flag {
 	return []cli.Flag{
-		StringFlag("address", "ADDRESS", "address of the admin API: unix:/path, http://host:port or https://host:port; by default the local agent's [$USHER_ADDRESS]"),
+		StringFlag("address", "ADDRESS",
+			"address of the admin API: unix:/path, http://host:port or https://host:port; by default the local agent's [$USHER_ADDRESS]"),
 		StringFlag("token-file", "FILE", "file that holds the API token, - for standard input [$USHER_TOKEN holds the token itself]"),
-		WithDefault(StringFlag("output", "FORMAT", "output format: table or json; license seats, license quarantine and audit access also support csv"), FormatTable),
+		WithDefault(StringFlag("output", "FORMAT",
+			"output format: table or json; license seats, license quarantine and audit access also support csv"), FormatTable),
 		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION` time limit for each request to the admin API", Value: 15 * time.Second},
 	}
 }

@@ -49,7 +49,8 @@ func (n Resource[T, S]) Add(name string, spec S) (T, error) {
 		return n.put(ctx, name, spec, api.IfAbsent(), widen)
 	})
 	if IsCode(err, api.CodePrecondition) {
-		return one, Failed("change it with usher "+n.noun+" set "+name+", or choose another name", "there is already %s %s", withArticle(n.noun), name)
+		return one, Failed("change it with usher "+n.noun+" set "+name+", or choose another name",
+			"there is already %s %s", withArticle(n.noun), name)
 	}
 	return one, err
 }

@@ -437,7 +437,8 @@ func claimPorts(nodes, requested int) (base int, claim net.Listener, err error) 
 			return base, claim, nil
 		}
 	}
-	return 0, nil, command.Failed("choose a free block with --port-base", "no free block of ports was found from %d to %d", demoBase, demoBase+demoTries*demoBlock)
+	return 0, nil, command.Failed("choose a free block with --port-base", "no free block of ports was found from %d to %d", demoBase,
+		demoBase+demoTries*demoBlock)
 }
 
 // claimBlock reserves the block at base and returns the listener that holds it. If a port is in use, it returns nil and that port.

@@ -32,7 +32,9 @@ func (d *demo) fillLibrary(ctx context.Context, c *api.Client) (err error) {
 	}
 	err = d.waitUntil(ctx, "creating a documents folder on each node", func(ctx context.Context) bool {
 		l, err := c.Library(ctx, demoLibrary)
-		return err == nil && len(l.Carriers) >= len(d.nodes) && !slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool { return n.Folder == "" })
+		return err == nil && len(l.Carriers) >= len(d.nodes) && !slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool {
+			return n.Folder == ""
+		})
 	})
 	if err != nil {
 		return err

@@ -108,7 +108,10 @@ func newDemo(p *command.Program, c *cli.Context, create InitFunc) (*demo, error)
 		return nil, err
 	}
 	RemoveDeadDemos(os.TempDir())
-	d := &demo{p: p, create: create, base: base, claim: claim, documents: documents, signIn: c.Bool("sign-in"), began: p.Now(), progress: p.NewProgress()}
+	d := &demo{
+		p: p, create: create, base: base, claim: claim, documents: documents, signIn: c.Bool("sign-in"), began: p.Now(),
+		progress: p.NewProgress(),
+	}
 	if err := d.open(n); err != nil {
 		return nil, errors.Join(err, d.close())
 	}
@@ -126,7 +129,8 @@ func (d *demo) chooseTask() (document string, err error) {
 			return key, nil
 		}
 	}
-	return "", command.Usage("specify a directory of *.csv files with --documents, or omit the flag", "there is no CSV file in %s", d.documents)
+	return "", command.Usage("specify a directory of *.csv files with --documents, or omit the flag",
+		"there is no CSV file in %s", d.documents)
 }
 
 func demoEnvRun(p *command.Program, c *cli.Context) error {
@@ -143,7 +147,8 @@ func demoEnvRun(p *command.Program, c *cli.Context) error {
 	s, running := newestDemo(dirs, c.Int("port-base"))
 	switch {
 	case running == 0 && c.Int("port-base") != 0:
-		return command.Failed(fmt.Sprintf("start it with %s demo --port-base %d", usher, c.Int("port-base")), "no demo is running with port base %d", c.Int("port-base"))
+		return command.Failed(fmt.Sprintf("start it with %s demo --port-base %d", usher, c.Int("port-base")),
+			"no demo is running with port base %d", c.Int("port-base"))
 	case running == 0:
 		return command.Failed("start one with "+usher+" demo", "no demo is running for this user on this machine")
 	case !s.ready():
@@ -340,7 +345,8 @@ func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
 	o.Line("Next, try these commands in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
 	o.Line("  "+env, d.command("demo", "env"))
 	o.Line("  usher status\n  usher console\n  usher session list\n  usher task history %s", quote(d.p, d.taskName()))
-	o.Line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
+	o.Line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n",
+		nodes[len(nodes)-1].Name)
 	if d.documents == "" {
 		o.Line("Save a CSV file in one node's documents folder, then open it through any door. The file stays available if you kill " +
 			"that node.\n")

@@ -95,7 +95,8 @@ func libraryBackup(c *command.Call) error {
 		return unwritable(fmt.Errorf("finish the backup: %w", err))
 	}
 	return c.PrintState(out, l.Meta, func(o *output.Printer) {
-		o.Line("%s, %s in %s; %s copied, %s", output.Plural(out.Files, "file"), output.Bytes(uint64(out.Bytes)), dir, output.Plural(out.Copied, "file"), output.Bytes(uint64(out.CopiedBytes)))
+		o.Line("%s, %s in %s; %s copied, %s", output.Plural(out.Files, "file"), output.Bytes(uint64(out.Bytes)), dir,
+			output.Plural(out.Copied, "file"), output.Bytes(uint64(out.CopiedBytes)))
 		if out.Lacking > 0 {
 			o.Line("skipped %s that no node has", output.Plural(out.Lacking, "past version"))
 		}
@@ -138,7 +139,9 @@ func downloadToBackup(c *command.Call, out *backupResult, to *archive.Archive, f
 // archived converts a file version to a manifest entry.
 func archived(f api.File) archive.File {
 	id, _ := content.Parse(f.Content) // an error yields the zero ID, which matches no file
-	return archive.File{Path: f.Path, Revision: f.Revision, Past: f.Etag == "", Content: id, Size: f.Size, Changed: f.Changed, Executable: f.Executable}
+	return archive.File{
+		Path: f.Path, Revision: f.Revision, Past: f.Etag == "", Content: id, Size: f.Size, Changed: f.Changed, Executable: f.Executable,
+	}
 }
 
 // listTries is the maximum number of attempts to list a library that keeps changing.
@@ -161,7 +164,8 @@ func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Li
 			return after, files.Items, err
 		}
 	}
-	return api.Library{}, nil, command.Failed("try again when the library is less busy", "library %s changes faster than its files can be listed", name)
+	return api.Library{}, nil, command.Failed("try again when the library is less busy",
+		"library %s changes faster than its files can be listed", name)
 }
 
 // openArchive opens a backup directory for writing, and creates it if necessary.

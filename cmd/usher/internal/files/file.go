@@ -34,7 +34,10 @@ func fileCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the files of a library", ArgsUsage: "LIBRARY[/PREFIX]",
-				Flags:  []cli.Flag{command.BoolFlag("folders", "list only this folder, with one line for each subfolder"), command.BoolFlag("deleted", "include deleted files that can still be restored")},
+				Flags: []cli.Flag{
+					command.BoolFlag("folders", "list only this folder, with one line for each subfolder"),
+					command.BoolFlag("deleted", "include deleted files that can still be restored"),
+				},
 				Action: p.Action(command.Exactly(1), fileList),
 			},
 			{
@@ -43,24 +46,30 @@ func fileCommand(p *command.Program) *cli.Command {
 			},
 			{
 				Name: "get", Usage: "copy a file or folder from a library to this machine", ArgsUsage: "LIBRARY[/PATH][@REVISION] [FILE|DIR|-]",
-				Description: "For example:\n  usher file get documents/sales.qvw\n  usher file get documents/sales.qvw@812 old.qvw\n  usher file get documents/reports /srv/reports\n  usher file get documents/rates.csv - | head\n" +
+				Description: "For example:\n  usher file get documents/sales.qvw\n  usher file get documents/sales.qvw@812 old.qvw\n  " +
+					"usher file get documents/reports /srv/reports\n  usher file get documents/rates.csv - | head\n" +
 					aboutDestinations + " Files that are already identical are not downloaded.",
-				Flags: []cli.Flag{dry(), command.BoolFlag("force", "replace files that differ")}, Action: p.Action(command.Between(1, 2), fileGet),
+				Flags:  []cli.Flag{dry(), command.BoolFlag("force", "replace files that differ")},
+				Action: p.Action(command.Between(1, 2), fileGet),
 			},
 			{
 				Name: "put", Usage: "copy a file or directory from this machine into a library", ArgsUsage: "FILE|DIR|- LIBRARY[/PATH]",
-				Description: "For example:\n  usher file put sales.qvw documents/\n  usher file put /srv/reports documents/reports --delete --dry-run\n  mysqldump shop | usher file put - documents/shop.sql\n" +
+				Description: "For example:\n  usher file put sales.qvw documents/\n  usher file put /srv/reports documents/reports " +
+					"--delete --dry-run\n  mysqldump shop | usher file put - documents/shop.sql\n" +
 					aboutDestinations + " Unchanged files are not uploaded. Either all changes (at most 10,000) take effect, or none do.\n" +
 					"When you upload a directory, files that are being written are skipped, and the exit code is 6. At the " +
 					"end, the command reports whether the directory and the library have the same files.",
 				Flags: []cli.Flag{
 					dry(), command.BoolFlag("delete", "delete files from the destination folder that are not in the source directory"),
-					command.BoolFlag("in-parts", "apply the changes in batches instead of all at once; use it for more than 10,000 changes, or for uploads too large to restart"), command.YesFlag(),
+					command.BoolFlag("in-parts",
+						"apply the changes in batches instead of all at once; use it for more than 10,000 changes, or for uploads too "+
+							"large to restart"), command.YesFlag(),
 				},
 				Action: p.Action(command.Exactly(2), filePut),
 			},
 			{
-				Name: "copy", Usage: "copy a file or folder within a library, without transferring its contents", ArgsUsage: "LIBRARY/PATH[@REVISION] LIBRARY/PATH",
+				Name: "copy", Usage: "copy a file or folder within a library, without transferring its contents",
+				ArgsUsage:   "LIBRARY/PATH[@REVISION] LIBRARY/PATH",
 				Description: aboutDestinations, Flags: []cli.Flag{dry()}, Action: p.Action(command.Exactly(2), fileCopy),
 			},
 			{
@@ -254,7 +263,8 @@ func printPublished(o *output.Printer, out changeResult) {
 	slices.Sort(nodes)
 	o.Line("%s, on %s", out.counts("added", "replaced", "moved", "deleted"), strings.Join(nodes, ", "))
 	if len(nodes) < out.Published.Copies {
-		o.Line("the library is configured for %d copies, but has %d until other nodes catch up; see usher library status %s", out.Published.Copies, len(nodes), out.Library)
+		o.Line("the library is configured for %d copies, but has %d until other nodes catch up; see usher library status %s",
+			out.Published.Copies, len(nodes), out.Library)
 	}
 }
 
@@ -264,7 +274,8 @@ func changeFiles(c *command.Call, library string, changes []api.FileChange) (api
 	done, err := c.API.ChangeFiles(c.Ctx, library, changes, m.set)
 	m.done()
 	if c.Ctx.Err() != nil {
-		return done, command.Failed("usher file list "+library+" shows whether they did", "interrupted while the changes were being committed: either all of them took effect, or none")
+		return done, command.Failed("usher file list "+library+" shows whether they did",
+			"interrupted while the changes were being committed: either all of them took effect, or none")
 	}
 	return done, command.WithNextStep(err, api.Code(fsm.CodeLimit), "usher library show "+library+" shows its size and quota")
 }
@@ -337,7 +348,8 @@ func copyFiles(c *command.Call, move bool) error {
 	}
 	switch {
 	case from.library != to.library:
-		return command.Usage("download it with usher file get, then upload it with usher file put", "%s and %s are in different libraries", from, to)
+		return command.Usage("download it with usher file get, then upload it with usher file put",
+			"%s and %s are in different libraries", from, to)
 	case move && from.revision:
 		return command.Usage("use usher file copy instead", "a past version cannot be moved")
 	case move && from.path == "":
@@ -414,7 +426,8 @@ func fileRemove(c *command.Call) error {
 			return err
 		}
 		if out.Library != "" && out.Library != p.library {
-			return command.Usage("remove them with two commands", "%s and %s are different libraries: their files cannot be deleted together", out.Library, p.library)
+			return command.Usage("remove them with two commands",
+				"%s and %s are different libraries: their files cannot be deleted together", out.Library, p.library)
 		}
 		out.Library = p.library
 		f, err := findCurrent(c, p)
@@ -440,7 +453,8 @@ func fileRemove(c *command.Call) error {
 		return err
 	}
 	if folders > 0 && !c.CLI.Bool("dry-run") {
-		if err := c.Confirm("delete %s in %s of library %s", output.Plural(len(out.Changes), "file"), output.Plural(folders, "folder"), out.Library); err != nil {
+		if err := c.Confirm("delete %s in %s of library %s", output.Plural(len(out.Changes), "file"), output.Plural(folders, "folder"),
+			out.Library); err != nil {
 			return err
 		}
 	}

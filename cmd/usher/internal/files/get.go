@@ -126,7 +126,8 @@ func readVersion(ctx context.Context, c *command.Call, library string, f api.Fil
 	case err != nil:
 		return fmt.Errorf("get %s: %w", f.Path, err)
 	case sum.ID().String() != f.Content:
-		return command.Failed("try again; if the problem persists, connect to another node with --address", "get %s: the downloaded data does not match the library's checksum", f.Path)
+		return command.Failed("try again; if the problem persists, connect to another node with --address",
+			"get %s: the downloaded data does not match the library's checksum", f.Path)
 	}
 	return nil
 }
@@ -215,7 +216,8 @@ func checkReplaced(c *command.Call, files []download) error {
 	if n == 0 || c.CLI.Bool("force") {
 		return nil
 	}
-	return command.Failed("choose another destination, or add --force to replace existing files; nothing was changed", "%s already exists and differs%s", first, andMore(n-1))
+	return command.Failed("choose another destination, or add --force to replace existing files; nothing was changed",
+		"%s already exists and differs%s", first, andMore(n-1))
 }
 
 // downloadAll downloads files in parallel. Each is written under a temporary name and renamed when it is complete.

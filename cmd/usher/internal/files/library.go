@@ -29,7 +29,8 @@ func libraryCommand(p *command.Program) *cli.Command {
 					"tags do.\n" +
 					"--preset creates the libraries that replace a product's file share. NAME is then optional, and adds the " +
 					"prefix NAME- to their names.",
-				Flags:  append(libraryFlags(true), command.StringFlag("preset", "SITE", "create all libraries that a site needs: qlikview or qliksense")),
+				Flags: append(libraryFlags(true), command.StringFlag("preset", "SITE",
+					"create all libraries that a site needs: qlikview or qliksense")),
 				Action: p.Action(command.Between(0, 1), libraryAdd),
 			},
 			{
@@ -41,8 +42,9 @@ func libraryCommand(p *command.Program) *cli.Command {
 			{Name: "show", Usage: "show a library's settings and size", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), libraryShow)},
 			{
 				Name: "status", Usage: "show the replication status of each copy of a library", ArgsUsage: "NAME",
-				Description: "For the responding node, it also lists missing files, and conflicting files that were found in the folder and set aside.",
-				Action:      p.Action(command.Exactly(1), libraryStatusRun),
+				Description: "For the responding node, it also lists missing files, and conflicting files that were found in the " +
+					"folder and set aside.",
+				Action: p.Action(command.Exactly(1), libraryStatusRun),
 			},
 			{
 				Name: "confirm", Usage: "let this node use a library folder that it has suspended, or confirm a mass deletion", ArgsUsage: "NAME",
@@ -51,11 +53,18 @@ func libraryCommand(p *command.Program) *cli.Command {
 					"aside.\n" +
 					"If half of the files disappear from a writable folder, the library keeps them until you confirm the " +
 					"deletion with this command, or restore them with --put-back.",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "put-back", Usage: "restore the files that disappeared, instead of deleting them from the library"}, command.YesFlag()}, Action: p.LocalAction(command.Exactly(1), libraryConfirm),
+				Flags: []cli.Flag{
+					&cli.BoolFlag{
+						Name: "put-back", Usage: "restore the files that disappeared, instead of deleting them from the library",
+					}, command.YesFlag(),
+				}, Action: p.LocalAction(command.Exactly(1), libraryConfirm),
 			},
 			{
 				Name: "clean", Usage: "delete past versions of files to free disk space", ArgsUsage: "NAME",
-				Flags:  []cli.Flag{command.StringFlag("older", "AGE", "delete versions that were replaced or deleted longer ago than this, such as 30d or 12h; 0s for all"), command.YesFlag()},
+				Flags: []cli.Flag{
+					command.StringFlag("older", "AGE",
+						"delete versions that were replaced or deleted longer ago than this, such as 30d or 12h; 0s for all"), command.YesFlag(),
+				},
 				Action: p.Action(command.Exactly(1), libraryClean),
 			},
 			libraryBackupCommand(p), libraryRestoreCommand(p),
@@ -117,7 +126,8 @@ func parseSize(text string) (int64, error) {
 	n, err := strconv.ParseFloat(digits, 64)
 	units := map[string]float64{"": 1, "B": 1}
 	for i, prefix := range []string{"K", "M", "G", "T"} {
-		units[prefix], units[prefix+"IB"], units[prefix+"B"] = math.Pow(1024, float64(i+1)), math.Pow(1024, float64(i+1)), math.Pow(1000, float64(i+1))
+		units[prefix], units[prefix+"IB"], units[prefix+"B"] =
+			math.Pow(1024, float64(i+1)), math.Pow(1024, float64(i+1)), math.Pow(1000, float64(i+1))
 	}
 	unit, known := units[strings.ToUpper(strings.TrimSpace(text[len(digits):]))]
 	if err != nil || !known || !(n >= 0) || n*unit >= math.MaxInt64 {
@@ -374,7 +384,8 @@ func libraryConfirm(c *command.Call) error {
 	why, _, _ := strings.Cut(f.Problem, "; ") // drop the advice to run this very command
 	switch {
 	case f.Gone > 0 && !spec.PutBack:
-		err = c.Confirm("delete %s in library %s on all nodes, because they have disappeared from %s", output.Plural(f.Gone, "file"), name, f.Folder)
+		err = c.Confirm("delete %s in library %s on all nodes, because they have disappeared from %s", output.Plural(f.Gone, "file"),
+			name, f.Folder)
 	case f.Gone == 0 && spec.PutBack:
 		return command.Usage("see usher library status "+name, "there are no files to restore")
 	case f.Gone == 0:
@@ -383,7 +394,9 @@ func libraryConfirm(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if _, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.ConfirmFolder(ctx, name, spec) }); err != nil {
+	if _, err := command.Request(c, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, c.API.ConfirmFolder(ctx, name, spec)
+	}); err != nil {
 		return err
 	}
 	for range int(foldersWait / time.Second) {
@@ -423,7 +436,8 @@ func libraryClean(c *command.Call) error {
 	if would.Versions == 0 {
 		return c.Print(would, func(o *output.Printer) { o.Line("library %s has no past versions that old", name) })
 	}
-	if err := c.Confirm("permanently delete %s of files in library %s, freeing up to %s on each node", output.Plural(would.Versions, "past version"), name, output.Bytes(uint64(would.Bytes))); err != nil {
+	if err := c.Confirm("permanently delete %s of files in library %s, freeing up to %s on each node",
+		output.Plural(would.Versions, "past version"), name, output.Bytes(uint64(would.Bytes))); err != nil {
 		return err
 	}
 	done, err := clean(false)
@@ -431,7 +445,8 @@ func libraryClean(c *command.Call) error {
 		return err
 	}
 	return c.Print(done, func(o *output.Printer) {
-		o.Line("%s deleted; each node will free up to %s within a few minutes", output.Plural(done.Versions, "past version"), output.Bytes(uint64(done.Bytes)))
+		o.Line("%s deleted; each node will free up to %s within a few minutes", output.Plural(done.Versions, "past version"),
+			output.Bytes(uint64(done.Bytes)))
 	})
 }
 

@@ -132,7 +132,8 @@ func findVersion(c *command.Call, whole, text, revision string) (selection, erro
 			return selection{location: p, files: []api.File{v}, revision: true}, nil
 		}
 	}
-	return selection{}, command.Failed("usher file history "+output.ShellQuote(p.String())+" shows the available versions", "%s has no version %s", p, revision)
+	return selection{}, command.Failed("usher file history "+output.ShellQuote(p.String())+" shows the available versions",
+		"%s has no version %s", p, revision)
 }
 
 // findCurrent looks up the current files at p. Finding none is not an error.

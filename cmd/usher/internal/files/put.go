@@ -98,7 +98,8 @@ func filePut(c *command.Call) error {
 		return command.Usage("give the file another name in the library, as in "+to.library+"/name", "%w", err)
 	}
 	if ignores(l, to.path) {
-		return command.Failed("usher library show "+to.library+" lists the ignore patterns", "library %s ignores files such as %s", to.library, to.path)
+		return command.Failed("usher library show "+to.library+" lists the ignore patterns",
+			"library %s ignores files such as %s", to.library, to.path)
 	}
 	return putFiles(c, uploadPlan{existing: existing, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
 }
@@ -142,7 +143,9 @@ func putStream(c *command.Call, from io.Reader, to location, why string) error {
 	if err != nil {
 		return err
 	}
-	ch := fileChange{Does: changeAdd, Path: existing.path, Size: up.Size, changes: []api.FileChange{{Path: existing.path, Content: up.Content, Size: up.Size}}}
+	ch := fileChange{Does: changeAdd, Path: existing.path, Size: up.Size, changes: []api.FileChange{{
+		Path: existing.path, Content: up.Content, Size: up.Size,
+	}}}
 	if len(existing.files) > 0 {
 		ch.Does = changeReplace
 	}
@@ -151,7 +154,10 @@ func putStream(c *command.Call, from io.Reader, to location, why string) error {
 
 // putDir uploads a local directory to a folder in a library.
 func putDir(c *command.Call, source string, existing selection, l api.Library) error {
-	w := walker{source: source, folder: existing.path, library: l, spelled: map[string]string{}, left: map[string]bool{}, seen: map[string]string{}, ignoredCounts: map[string]int{}}
+	w := walker{
+		source: source, folder: existing.path, library: l, spelled: map[string]string{}, left: map[string]bool{},
+		seen: map[string]string{}, ignoredCounts: map[string]int{},
+	}
 	for _, f := range existing.files {
 		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
 			w.spelled[fsm.FoldPath(dir)] = dir
@@ -161,10 +167,12 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 		return err
 	}
 	if w.bad = slices.Compact(w.bad); len(w.bad) > 0 {
-		return command.Failed("rename or move these files, then try again; nothing was changed", "%s cannot be used in a library:\n  %s", output.Plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
+		return command.Failed("rename or move these files, then try again; nothing was changed",
+			"%s cannot be used in a library:\n  %s", output.Plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
 	}
 	if len(w.links) > 0 {
-		fmt.Fprintf(c.Stderr, "skipped, because a library holds only regular files: %s%s\n", output.Printable(w.links[0]), andMore(len(w.links)-1))
+		fmt.Fprintf(c.Stderr, "skipped, because a library holds only regular files: %s%s\n", output.Printable(w.links[0]),
+			andMore(len(w.links)-1))
 	}
 	if len(w.ignored) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
@@ -178,7 +186,8 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 		}
 	}
 	if len(w.files) == 0 && len(p.toDelete) > 0 {
-		return command.Failed("mount the directory; or delete the files with usher file remove "+output.ShellQuote(existing.String())+" --recursive",
+		return command.Failed("mount the directory; or delete the files with usher file remove "+output.ShellQuote(existing.String())+
+			" --recursive",
 			"%s is empty, so %s would lose all of its files (%d): is it mounted?", source, existing.location, len(p.toDelete))
 	}
 	return putFiles(c, p)
@@ -304,7 +313,8 @@ func putFiles(c *command.Call, p uploadPlan) error {
 	}
 	dry := c.CLI.Bool("dry-run")
 	if len(p.toDelete) > 0 && !dry {
-		if err := c.Confirm("delete %s from %s that %s does not contain, such as %s", output.Plural(len(p.toDelete), "file"), p.existing.location, c.Arg(0), p.toDelete[0].Path); err != nil {
+		if err := c.Confirm("delete %s from %s that %s does not contain, such as %s", output.Plural(len(p.toDelete), "file"),
+			p.existing.location, c.Arg(0), p.toDelete[0].Path); err != nil {
 			return err
 		}
 	}
@@ -372,7 +382,8 @@ func putResult(c *command.Call, p uploadPlan, out changeResult) error {
 	if err := emitChanged(c, out); err != nil || len(busy) == 0 {
 		return err
 	}
-	return command.NewFailure(command.ExitIncomplete, fmt.Errorf("%s skipped:%s", output.Plural(len(busy), "file"), strings.Join(busy, "")), "run the command again when these files are no longer in use")
+	return command.NewFailure(command.ExitIncomplete, fmt.Errorf("%s skipped:%s", output.Plural(len(busy), "file"),
+		strings.Join(busy, "")), "run the command again when these files are no longer in use")
 }
 
 // comparison is the result of comparing the contents of a local directory and a library folder.
@@ -438,7 +449,8 @@ func checkQuota(l api.Library, send []*localFile, toDelete []api.File) error {
 	if l.Quota == 0 || after <= l.Quota || after <= l.Bytes {
 		return nil
 	}
-	return command.Failed("delete files from the library, or raise the quota with usher library set "+l.Name+" --quota SIZE; nothing was changed",
+	return command.Failed("delete files from the library, or raise the quota with usher library set "+l.Name+
+		" --quota SIZE; nothing was changed",
 		"library %s would grow to %s, but its quota is %s", l.Name, output.Bytes(uint64(after)), output.Bytes(uint64(l.Quota)))
 }
 
@@ -471,7 +483,8 @@ func (p uploadPlan) skipReason(err error) string {
 		return "was deleted meanwhile"
 	case errors.Is(err, fs.ErrPermission): // file servers also return this for a locked byte range
 		return "cannot be read by this user, or is locked"
-	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY), runtime.GOOS == "windows" && (errors.Is(err, sharing) || errors.Is(err, locked)):
+	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY),
+		runtime.GOOS == "windows" && (errors.Is(err, sharing) || errors.Is(err, locked)):
 		return "is open in another program"
 	}
 	return ""

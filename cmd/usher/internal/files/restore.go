@@ -96,7 +96,8 @@ func printRestored(o *output.Printer, out restoreResult, dir string) {
 		o.Table([]string{"DOES", "SIZE", "FILE"}, rows)
 		o.Line("\n%s to restore, %s; nothing was changed", output.Plural(len(rows), "file"), output.Bytes(uint64(bytes)))
 	default:
-		o.Line("%s restored, %s; the nodes will update their folders within a few minutes", output.Plural(len(rows), "file"), output.Bytes(uint64(bytes)))
+		o.Line("%s restored, %s; the nodes will update their folders within a few minutes", output.Plural(len(rows), "file"),
+			output.Bytes(uint64(bytes)))
 	}
 	printMissingFiles(o, out.Missing)
 }
@@ -182,7 +183,9 @@ func (r *restore) publishArchived(some []restoredFile) error {
 	changes := make([]api.FileChange, len(some))
 	for i, f := range some {
 		changed := f.from.Changed
-		changes[i] = api.FileChange{Path: f.Path, Content: f.from.Content.String(), Size: f.Size, Executable: f.from.Executable, Changed: &changed, Etag: f.etag}
+		changes[i] = api.FileChange{
+			Path: f.Path, Content: f.from.Content.String(), Size: f.Size, Executable: f.from.Executable, Changed: &changed, Etag: f.etag,
+		}
 	}
 	_, err := changeFiles(r.Call, r.out.Library, changes)
 	return err

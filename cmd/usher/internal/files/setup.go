@@ -50,7 +50,9 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 			{"documents", "Documents", "user documents with their .meta files", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
 			{"sources", "SourceDocuments", "source documents and scripts", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
 			{"qvd", "QVD", "data that reloads store for each other", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: temporary}},
-			{"extensions", "Extensions", "extensions, which only an administrator changes", api.LibrarySpec{Mode: fsm.ModePublish, Ignore: temporary}},
+			{"extensions", "Extensions", "extensions, which only an administrator changes", api.LibrarySpec{
+				Mode: fsm.ModePublish, Ignore: temporary,
+			}},
 		}
 	case "qliksense": // The libraries have Qlik Sense's own folder names, so that their parent directory can be its root folder.
 		all = []presetLibrary{
@@ -134,7 +136,9 @@ func printPreset(o *output.Printer, all []presetLibrary, made []api.Library) {
 		if !same {
 			folder += ", different on other nodes"
 		}
-		rows = append(rows, []string{l.Name, cmp.Or(folder, "none yet: usher library status "+l.Name), strconv.Itoa(len(l.Carriers)), l.Mode, all[i].holds})
+		rows = append(rows, []string{
+			l.Name, cmp.Or(folder, "none yet: usher library status "+l.Name), strconv.Itoa(len(l.Carriers)), l.Mode, all[i].holds,
+		})
 	}
 	o.Table([]string{"LIBRARY", "FOLDER", "NODES", "MODE", "FOR"}, rows)
 	o.Line("\nin mode %s programs may write to the folders, and each keeps a second copy of every file", fsm.ModeFolder)
@@ -166,7 +170,8 @@ func libraryPrepareCommand(p *command.Program) *cli.Command {
 		Description: "DIR is " + agent.SharedLibraryDir + " by default. Files created in it belong to the group, so that both the " +
 			"agent and engines that run as other users can read and write them. The installation packages run this command for " +
 			"you. An existing directory is not changed.",
-		Flags:  []cli.Flag{command.WithDefault(command.StringFlag("group", "GROUP", "group name or ID; the agent's user must be a member"), "usher")},
+		Flags: []cli.Flag{command.WithDefault(command.StringFlag("group", "GROUP",
+			"group name or ID; the agent's user must be a member"), "usher")},
 		Action: p.PlainAction(libraryPrepare),
 	}
 }
@@ -198,9 +203,11 @@ func libraryPrepare(p *command.Program, c *cli.Context) error {
 	case errors.Is(err, os.ErrPermission):
 		return command.Failed("run the command with sudo", "create %s: %w", dir, err)
 	case errors.Is(err, os.ErrNotExist):
-		return command.Failed(fmt.Sprintf("mount the disk at %[1]s or create %[1]s, then try again", filepath.Dir(dir)), "create %s: %s does not exist", dir, filepath.Dir(dir))
+		return command.Failed(fmt.Sprintf("mount the disk at %[1]s or create %[1]s, then try again", filepath.Dir(dir)),
+			"create %s: %s does not exist", dir, filepath.Dir(dir))
 	case errors.Is(err, errors.ErrUnsupported):
-		return command.Failed("choose a directory on another file system, and set library.dir to it", "create %s: this operating system or file system does not support POSIX access control lists: %w", dir, err)
+		return command.Failed("choose a directory on another file system, and set library.dir to it",
+			"create %s: this operating system or file system does not support POSIX access control lists: %w", dir, err)
 	case err != nil:
 		return fmt.Errorf("create %s: %w", dir, err)
 	}

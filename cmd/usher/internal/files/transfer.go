@@ -201,7 +201,8 @@ func sendFile(ctx context.Context, c *command.Call, library string, f *localFile
 		return ctx.Err()
 	}
 	if now, statErr := file.Stat(); statErr == nil && !unchanged(f.info, now) {
-		return command.Failed("try again when the file is no longer being written; nothing was changed in the library", "%s: %w", f.name, errFileChanged)
+		return command.Failed("try again when the file is no longer being written; nothing was changed in the library", "%s: %w", f.name,
+			errFileChanged)
 	}
 	if unread := body.failed.Load(); unread != nil {
 		return Unreadable(*unread)

@@ -96,7 +96,8 @@ func licenseSpec(c *command.Call) (api.LicenseSpec, error) {
 		_, err = license.Parse(b)
 	}
 	if err != nil {
-		return s, command.Failed("save the file as plain text in UTF-8, or request a new copy", "%s cannot be read, and nothing was changed:\n%w", c.Arg(0), err)
+		return s, command.Failed("save the file as plain text in UTF-8, or request a new copy",
+			"%s cannot be read, and nothing was changed:\n%w", c.Arg(0), err)
 	}
 	return s, nil
 }
@@ -307,17 +308,22 @@ func licenseFacts(c *command.Call, o *output.Printer, l api.License) {
 	if l.Nodes.Limit == 0 {
 		nodes = fmt.Sprintf("%d active, no limit", l.Nodes.Active)
 	}
-	o.Facts("license", strings.ReplaceAll(l.Standing, "_", " "), "begins", formatMinute(l.Begins), "next end", formatMinute(l.Ends), "ends", formatMinute(l.Until),
+	o.Facts("license", strings.ReplaceAll(l.Standing, "_", " "), "begins", formatMinute(l.Begins), "next end", formatMinute(l.Ends),
+		"ends", formatMinute(l.Until),
 		"serial", l.Serial, "signed by", signer, "applied", c.RelativeTime(l.At)+" by "+l.By, "nodes", nodes)
 	o.Line("")
 	var rows [][]string
 	for _, t := range l.Terms {
-		rows = append(rows, []string{t.Kind, strconv.Itoa(t.Count), formatMinute(t.From), formatMinute(t.Until), output.YesNo(t.Valid), t.Attribute})
+		rows = append(rows, []string{
+			t.Kind, strconv.Itoa(t.Count), formatMinute(t.From), formatMinute(t.Until), output.YesNo(t.Valid), t.Attribute,
+		})
 	}
 	o.Section([]string{"GRANTS", "NUMBER", "FROM", "UNTIL", "NOW", "ATTRIBUTE"}, rows)
 	rows = nil
 	for _, s := range l.Seats {
-		rows = append(rows, []string{s.Kind, strconv.Itoa(s.Owned), strconv.Itoa(s.Taken), strconv.Itoa(s.Returning), strconv.Itoa(s.Leased), strconv.Itoa(s.Free)})
+		rows = append(rows, []string{
+			s.Kind, strconv.Itoa(s.Owned), strconv.Itoa(s.Taken), strconv.Itoa(s.Returning), strconv.Itoa(s.Leased), strconv.Itoa(s.Free),
+		})
 	}
 	o.Section([]string{"SEATS", "OWNED", "TAKEN", "OF THEM COMING BACK", "KEPT BY NODES", "FREE"}, rows)
 	rows = nil
@@ -356,7 +362,9 @@ func licenseHistory(c *command.Call) error {
 			if e.Removed {
 				terms = []string{"removed"}
 			}
-			rows = append(rows, []string{strconv.FormatUint(e.Number, 10), formatMinute(e.At), e.By, e.Serial, strings.Join(terms, ", "), formatMinute(e.Until)})
+			rows = append(rows, []string{
+				strconv.FormatUint(e.Number, 10), formatMinute(e.At), e.By, e.Serial, strings.Join(terms, ", "), formatMinute(e.Until),
+			})
 		}
 		o.Table([]string{"NUMBER", "APPLIED", "BY", "SERIAL", "GRANTS", "UNTIL"}, rows)
 	})

@@ -21,8 +21,10 @@ import (
 func seatCommands(p *command.Program) []*cli.Command {
 	filters := func() []cli.Flag {
 		return []cli.Flag{
-			command.StringFlag("user", "NAME", "filter by user"), command.StringFlag("kind", "KIND", "filter by kind of seat: named, document, session or usage"),
-			command.StringFlag("node", "NODE", "only seats with sessions on this node"), command.StringFlag("document", "DOCUMENT", "only seats for this document"),
+			command.StringFlag("user", "NAME", "filter by user"),
+			command.StringFlag("kind", "KIND", "filter by kind of seat: named, document, session or usage"),
+			command.StringFlag("node", "NODE", "only seats with sessions on this node"),
+			command.StringFlag("document", "DOCUMENT", "only seats for this document"),
 		}
 	}
 	return []*cli.Command{
@@ -40,8 +42,11 @@ func seatCommands(p *command.Program) []*cli.Command {
 		{
 			Name: "assign", Usage: "assign a named seat or a document seat to a user, or named seats to a group", ArgsUsage: "[USER]",
 			Description: "For example:\n  usher license assign 'CORP\\ada' --document sales\n  usher license assign --group finance",
-			Flags:       []cli.Flag{command.StringFlag("document", "DOCUMENT", "assign a seat for this document only"), command.StringFlag("group", "GROUP", "give each member of this group a named seat at sign-in, until they leave the group")},
-			Action:      p.Action(command.Between(0, 1), seatAssign),
+			Flags: []cli.Flag{
+				command.StringFlag("document", "DOCUMENT", "assign a seat for this document only"), command.StringFlag("group", "GROUP",
+					"give each member of this group a named seat at sign-in, until they leave the group"),
+			},
+			Action: p.Action(command.Between(0, 1), seatAssign),
 		},
 		{
 			Name: "groups", Usage: "list the groups whose members get named seats",
@@ -53,7 +58,12 @@ func seatCommands(p *command.Program) []*cli.Command {
 				"Seats for a deleted document become free immediately:\n  usher license release --document sales --deleted\n" +
 				"With --group, the group's members stop getting seats and lose those that they got through the group. This " +
 				"asks for confirmation.",
-			Flags:  []cli.Flag{command.StringFlag("document", "DOCUMENT", "release the user's seat for this document instead of the named seat"), command.BoolFlag("deleted", "the document was deleted: free all its seats immediately"), command.StringFlag("group", "GROUP", "stop assigning seats to this group, and release the seats assigned through it"), command.YesFlag()},
+			Flags: []cli.Flag{
+				command.StringFlag("document", "DOCUMENT", "release the user's seat for this document instead of the named seat"),
+				command.BoolFlag("deleted", "the document was deleted: free all its seats immediately"),
+				command.StringFlag("group", "GROUP", "stop assigning seats to this group, and release the seats assigned through it"),
+				command.YesFlag(),
+			},
 			Action: p.Action(command.Between(0, 1), seatRelease),
 		},
 	}
@@ -65,7 +75,8 @@ func seatQuarantine(c *command.Call) error { return listSeats(c, true) }
 
 func listSeats(c *command.Call, returning bool) error {
 	f := api.SeatFilter{
-		User: c.CLI.String("user"), Kind: c.CLI.String("kind"), Node: c.CLI.String("node"), Document: c.CLI.String("document"), Returning: returning,
+		User: c.CLI.String("user"), Kind: c.CLI.String("kind"), Node: c.CLI.String("node"), Document: c.CLI.String("document"),
+		Returning: returning,
 	}
 	l, err := command.ListAll(c, command.WithFilter(c.API.Seats, f))
 	if err != nil {
@@ -78,7 +89,10 @@ func listSeats(c *command.Call, returning bool) error {
 		var rows [][]string
 		byGroup := slices.ContainsFunc(l.Items, func(s api.Seat) bool { return strings.HasPrefix(s.By, "group:") })
 		for _, s := range l.Items {
-			rows = append(rows, []string{s.Kind, s.User, s.Document, s.Machine, strings.ReplaceAll(s.State, "_", " "), strconv.Itoa(s.Sessions), output.NodeNames(s.Nodes), c.RelativeTime(s.Since), freeText(c, s)})
+			rows = append(rows, []string{
+				s.Kind, s.User, s.Document, s.Machine, strings.ReplaceAll(s.State, "_", " "), strconv.Itoa(s.Sessions),
+				output.NodeNames(s.Nodes), c.RelativeTime(s.Since), freeText(c, s),
+			})
 			if group, ok := strings.CutPrefix(s.By, "group:"); byGroup && ok {
 				rows[len(rows)-1] = append(rows[len(rows)-1], group)
 			}
@@ -109,7 +123,10 @@ func seatCSV(c *command.Call, seats []api.Seat) error {
 		return t.UTC().Format(time.RFC3339)
 	}
 	for _, s := range seats {
-		rows = append(rows, []string{s.Kind, s.User, s.Document, s.Machine, s.State, strconv.Itoa(s.Sessions), output.NodeNames(s.Nodes), s.By, stamp(s.Since), stamp(s.Free)})
+		rows = append(rows, []string{
+			s.Kind, s.User, s.Document, s.Machine, s.State, strconv.Itoa(s.Sessions), output.NodeNames(s.Nodes), s.By, stamp(s.Since),
+			stamp(s.Free),
+		})
 	}
 	return output.WriteSpreadsheet(c.Stdout, rows)
 }
@@ -145,7 +162,8 @@ func seatReleaseGroup(c *command.Call, group string) error {
 	// an unknown group is reported by the request below
 	if i := slices.IndexFunc(all.Items, func(g api.SeatGroup) bool { return g.Group == name }); i >= 0 {
 		g := all.Items[i]
-		if err := c.Confirm("members of %s will get no more seats, and %s will lose theirs (%d in use, until their sessions end). Continue", g.Group, output.Plural(g.Users, "user"), g.InUse); err != nil {
+		if err := c.Confirm("members of %s will get no more seats, and %s will lose theirs (%d in use, until their "+
+			"sessions end). Continue", g.Group, output.Plural(g.Users, "user"), g.InUse); err != nil {
 			return err
 		}
 	}
@@ -154,7 +172,8 @@ func seatReleaseGroup(c *command.Call, group string) error {
 		return command.WithNextStep(err, api.CodeNotFound, "usher license groups lists the groups")
 	}
 	return c.Print(g, func(o *output.Printer) {
-		o.Line("members of %s get no more seats; %s released: usher license quarantine shows those that are not free yet", g.Group, output.Plural(g.Users, "seat"))
+		o.Line("members of %s get no more seats; %s released: usher license quarantine shows those that are not free yet", g.Group,
+			output.Plural(g.Users, "seat"))
 	})
 }
 
@@ -199,7 +218,8 @@ func seatRelease(c *command.Call) error {
 	user, document := c.Arg(0), c.CLI.String("document")
 	if c.CLI.Bool("deleted") {
 		if user != "" || document == "" {
-			return command.Usage("write usher license release --document DOCUMENT --deleted", "--deleted releases all seats for one document, so it needs --document and no USER")
+			return command.Usage("write usher license release --document DOCUMENT --deleted",
+				"--deleted releases all seats for one document, so it needs --document and no USER")
 		}
 		_, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.FreeDocument(ctx, document) })
 		if err != nil {
@@ -208,7 +228,8 @@ func seatRelease(c *command.Call) error {
 		return c.Print(struct{}{}, func(o *output.Printer) { o.Line("the seats for %s are free", document) })
 	}
 	if user == "" {
-		return command.Usage("usher license seats shows who has seats", "specify the USER whose seat to release, or use --document with --deleted")
+		return command.Usage("usher license seats shows who has seats",
+			"specify the USER whose seat to release, or use --document with --deleted")
 	}
 	s, err := command.Request(c, func(ctx context.Context) (api.Seat, error) { return c.API.ReleaseSeat(ctx, user, document) })
 	if err != nil {
@@ -217,7 +238,8 @@ func seatRelease(c *command.Call) error {
 	return c.Print(s, func(o *output.Printer) {
 		switch {
 		case s.State == api.SeatReleased:
-			o.Line("the %s of %s is released, but still used by %s; its quarantine begins when the last session ends", seatName(s), s.User, output.Plural(s.Sessions, "session"))
+			o.Line("the %s of %s is released, but still used by %s; its quarantine begins when the last session ends", seatName(s),
+				s.User, output.Plural(s.Sessions, "session"))
 		case s.Free.After(c.Now()):
 			o.Line("the %s of %s is released; it becomes free %s", seatName(s), s.User, c.RelativeTime(s.Free))
 		default:

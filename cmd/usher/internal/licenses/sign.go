@@ -19,7 +19,8 @@ func licenseKeygenCommand(p *command.Program) *cli.Command {
 		Name: "keygen", Usage: "create a key for signing licenses; works without a cluster",
 		Description: "This command is for engine vendors. Anyone who has the private key can sign licenses in your name. Give your " +
 			"customers the public key, which begins with usher-license-signer-. Without --out, both keys are printed.",
-		Flags:  []cli.Flag{command.StringFlag("out", "FILE", "write the private key to this file, readable only by you, and print the public key"), replaceFile()},
+		Flags: []cli.Flag{command.StringFlag("out", "FILE",
+			"write the private key to this file, readable only by you, and print the public key"), replaceFile()},
 		Action: p.PlainAction(licenseKeygen),
 	}
 }
@@ -27,7 +28,8 @@ func licenseKeygenCommand(p *command.Program) *cli.Command {
 func licenseSignCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "sign", Usage: "sign a license file; works without a cluster", ArgsUsage: "FILE",
-		Description: "FILE holds plain license lines, ATTRIBUTE;VALUE;VALID_FROM;VALID_TO; - is standard input. See docs/licensing.md. Without --out the signed license is printed.",
+		Description: "FILE holds plain license lines, ATTRIBUTE;VALUE;VALID_FROM;VALID_TO; - is standard input. See docs/licensing.md. " +
+			"Without --out the signed license is printed.",
 		Flags: []cli.Flag{
 			command.StringFlag("key", "FILE", "private key file written by usher license keygen --out; - for standard input"),
 			command.StringFlag("out", "FILE", "write the signed license to this file"), replaceFile(),

@@ -32,7 +32,8 @@ func (h *Host) agentCommand() *cli.Command {
 			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
 			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP stops it " +
 			"only if it runs in a terminal.",
-		Flags:  append(command.ConfigFlags(), command.BoolFlag("print-config", "print the effective configuration with the origin of each value, and exit"), demo),
+		Flags: append(command.ConfigFlags(), command.BoolFlag("print-config",
+			"print the effective configuration with the origin of each value, and exit"), demo),
 		Action: h.agentRun,
 	}
 }
@@ -108,7 +109,8 @@ func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Log
 			"%s is missing: the node in this directory cannot run without it", lost)
 	}
 	if len(cfg.Cluster.Join) == 0 {
-		return command.Permanent("create a cluster with usher init, or join one with usher agent --join HOST", "there is no node in %s", cfg.DataDir)
+		return command.Permanent("create a cluster with usher init, or join one with usher agent --join HOST",
+			"there is no node in %s", cfg.DataDir)
 	}
 	answer, err := h.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
 	if err != nil {

@@ -29,7 +29,8 @@ func configure(p *command.Program, c *cli.Context) (cfg config.Config, origins c
 	file := config.Layer{}
 	if path != "" {
 		if file, err = config.ReadFile(path); err != nil && !named && errors.Is(err, fs.ErrPermission) {
-			return cfg, nil, path, command.NewFailure(command.ExitDenied, err, "run the command with sudo; or, to use a node that you own, specify its directory with --data-dir")
+			return cfg, nil, path, command.NewFailure(command.ExitDenied, err,
+				"run the command with sudo; or, to use a node that you own, specify its directory with --data-dir")
 		} else if err != nil {
 			return cfg, nil, path, configFileError(err)
 		}
@@ -250,7 +251,8 @@ func otherFile(path string) error {
 	default:
 		return nil
 	}
-	return command.Failed(next+" checks such a file, and needs a running cluster", "%s is not a node configuration: it contains %s", path, what)
+	return command.Failed(next+" checks such a file, and needs a running cluster", "%s is not a node configuration: it contains %s",
+		path, what)
 }
 
 // fileKind classifies a file. It returns "xml", the first key of a YAML file, "license", or "" if the format is unknown.

@@ -250,7 +250,9 @@ func (b *bundle) write(w io.Writer, dir string, at time.Time) error {
 	z := gzip.NewWriter(w)
 	t := tar.NewWriter(z)
 	for _, p := range append([]part{{"MANIFEST.txt", "", b.manifest(at)}}, b.parts...) {
-		h := &tar.Header{Typeflag: tar.TypeReg, Name: dir + "/" + p.name, Mode: 0o600, Size: int64(len(p.content)), ModTime: at, Format: tar.FormatPAX}
+		h := &tar.Header{
+			Typeflag: tar.TypeReg, Name: dir + "/" + p.name, Mode: 0o600, Size: int64(len(p.content)), ModTime: at, Format: tar.FormatPAX,
+		}
 		if err := t.WriteHeader(h); err != nil {
 			return err
 		}
@@ -392,21 +394,27 @@ func (s *debugCollector) collectFromAgent(b *bundle) error {
 	s.addPart(b, "goroutines.txt", "stacks of all goroutines", page(api.DebugGoroutines))
 	s.addPart(b, "heap.txt", "memory profile", page(api.DebugHeap))
 	length := time.Duration(s.cli.Int("seconds")) * time.Second
-	s.addPartWithin(b, length+partTimeout(s.cli), "cpu.pprof", fmt.Sprintf("CPU profile over %s: go tool pprof", length), func(ctx context.Context) ([]byte, error) {
-		s.progress.Show("measuring the CPU for %s", length)
-		return client.CPUProfile(ctx, length)
-	})
+	s.addPartWithin(b, length+partTimeout(s.cli), "cpu.pprof", fmt.Sprintf("CPU profile over %s: go tool pprof", length),
+		func(ctx context.Context) ([]byte, error) {
+			s.progress.Show("measuring the CPU for %s", length)
+			return client.CPUProfile(ctx, length)
+		})
 	return nil
 }
 
 // state adds the cluster's replicated state to the bundle.
 func (s *debugCollector) state(b *bundle, client *api.Client) {
-	s.addPart(b, "status.json", "the cluster's status and this node's Raft state", asJSON(func(ctx context.Context) (api.Status, error) { return client.Status(ctx) }))
-	s.addPart(b, "cluster.json", "the cluster's record", asJSON(func(ctx context.Context) (api.Cluster, error) { return client.Cluster(ctx, api.Stale()) }))
+	s.addPart(b, "status.json", "the cluster's status and this node's Raft state", asJSON(func(ctx context.Context) (api.Status, error) {
+		return client.Status(ctx)
+	}))
+	s.addPart(b, "cluster.json", "the cluster's record", asJSON(func(ctx context.Context) (api.Cluster, error) {
+		return client.Cluster(ctx, api.Stale())
+	}))
 	s.addPart(b, "nodes.json", "the nodes with their engines", allOf(client.Nodes))
 	s.addPart(b, "settings.json", "the effective value of every setting", allOf(command.AllowStale(client.Settings)))
 	s.addPart(b, "tasks.json", "the tasks", allOf(command.AllowStale(client.Tasks)))
-	s.addPart(b, "occurrences.json", "the newest runs of tasks", newestOf(command.AllowStale(command.WithFilter(client.Occurrences, api.OccurrenceFilter{}))))
+	s.addPart(b, "occurrences.json",
+		"the newest runs of tasks", newestOf(command.AllowStale(command.WithFilter(client.Occurrences, api.OccurrenceFilter{}))))
 	s.addPart(b, "audit.json", "the newest changes", newestOf(command.AllowStale(command.WithFilter(client.Audit, api.AuditFilter{}))))
 }
 
@@ -427,7 +435,9 @@ func (s *debugCollector) collectOffline(b *bundle) {
 	s.addPart(b, "machine.json", "the machine and files in the data directory", func(ctx context.Context) ([]byte, error) {
 		return s.Examiner.Describe(ctx, cfg.DataDir)
 	})
-	s.addPart(b, "remembered.json", "the node's cached view of the cluster", asJSON(func(context.Context) (examiner.CachedCluster, error) { return examiner.Remembered(cfg) }))
+	s.addPart(b, "remembered.json", "the node's cached view of the cluster", asJSON(func(context.Context) (examiner.CachedCluster, error) {
+		return examiner.Remembered(cfg)
+	}))
 	s.journal(b)
 }
 

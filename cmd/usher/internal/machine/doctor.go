@@ -32,7 +32,8 @@ func (h *Host) doctorCommand() *cli.Command {
 			"clocks more than %s apart, less than 256 MiB of free disk space, disk writes that take more than %s, an "+
 			"unreachable node, an engine that is down, no quorum.\n\n"+
 			"The exit code is 1 if any check failed, and otherwise 0, even if there are warnings.",
-			int(doctor.CertificateWarning/(24*time.Hour)), doctor.ClockWarning, doctor.SyncWarning, doctor.FilesWarning, doctor.ClockFailed, doctor.SyncFailed),
+			int(doctor.CertificateWarning/(24*time.Hour)), doctor.ClockWarning, doctor.SyncWarning, doctor.FilesWarning,
+			doctor.ClockFailed, doctor.SyncFailed),
 		Flags:  command.ConfigFlags("data-dir", "socket", "bind", "door", "advertise"),
 		Action: h.doctor,
 	}
@@ -87,7 +88,8 @@ func (h *Host) doctor(c *cli.Context) error {
 		return err
 	}
 	if a.Failed > 0 {
-		return command.NewFailure(command.ExitFailed, fmt.Errorf("%s failed", output.Plural(a.Failed, "check")), "follow the next steps above, beginning with the first")
+		return command.NewFailure(command.ExitFailed, fmt.Errorf("%s failed", output.Plural(a.Failed, "check")),
+			"follow the next steps above, beginning with the first")
 	}
 	return nil
 }
@@ -152,7 +154,8 @@ func probeAgent(ctx context.Context, client *api.Client) (bool, error) {
 func (h *Host) examineByAgent(ctx context.Context, client *api.Client, out *DoctorResult, local bool) error {
 	r, err := client.Doctor(ctx)
 	if command.IsCode(err, api.CodeNotFound) {
-		return command.Failed("upgrade usher on that node and restart its agent", "the agent at %s is older than this command and cannot run the checks", client.Address())
+		return command.Failed("upgrade usher on that node and restart its agent",
+			"the agent at %s is older than this command and cannot run the checks", client.Address())
 	}
 	if err != nil {
 		return err

@@ -97,9 +97,11 @@ func (h *Host) PrintNewCluster(c *cli.Context, cfg config.Config, r setup.InitRe
 	}
 	// The recovery key was not shown and is not stored: such a cluster must not be used.
 	if perr := h.Node.Purge(cfg.DataDir); perr != nil {
-		return command.Permanent("usher leave --purge, then usher init again", "the recovery key is lost, so the cluster in %s must be removed: %w", cfg.DataDir, errors.Join(err, perr))
+		return command.Permanent("usher leave --purge, then usher init again",
+			"the recovery key is lost, so the cluster in %s must be removed: %w", cfg.DataDir, errors.Join(err, perr))
 	}
-	return command.Failed("run the command again with a writable standard output", "no cluster was created, because its recovery key could not be printed: %w", err)
+	return command.Failed("run the command again with a writable standard output",
+		"no cluster was created, because its recovery key could not be printed: %w", err)
 }
 
 func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult) {
@@ -112,7 +114,8 @@ func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult) {
 		"saved in", a.AdminTokenFile,
 	)
 	o.Line("\nStart this node:\n\n  %s", h.startCommand(c))
-	o.Line("\nJoin other machines (for %s, expires %s):\n\n  %s", output.Plural(a.JoinUses, "machine"), h.RelativeTime(a.JoinExpires), a.JoinCommand)
+	o.Line("\nJoin other machines (for %s, expires %s):\n\n  %s", output.Plural(a.JoinUses, "machine"), h.RelativeTime(a.JoinExpires),
+		a.JoinCommand)
 	if a.ConsoleLink != "" {
 		o.Line("\nWhen the node is running, open this link on this machine to sign in to the console. It can be used once, within an "+
 			"hour:\n\n  %s", a.ConsoleLink)
@@ -180,7 +183,8 @@ func (h *Host) startCommand(c *cli.Context) string {
 // directory or the snapshot.
 func CheckClusterName(name string) error {
 	if !peer.ValidName(name) {
-		return command.Usage("use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q is not a valid cluster name", name)
+		return command.Usage("use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit",
+			"%q is not a valid cluster name", name)
 	}
 	return nil
 }

@@ -26,7 +26,10 @@ import (
 
 // Commands returns the commands that set up, run and remove the local node.
 func Commands(h *Host) []*cli.Command {
-	return []*cli.Command{h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), engineCommand(h.Program), validateCommand(h.Program), h.leaveCommand()}
+	return []*cli.Command{
+		h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), engineCommand(h.Program), validateCommand(h.Program),
+		h.leaveCommand(),
+	}
 }
 
 // RepairCommands returns the commands that diagnose and recover the local node.
@@ -157,7 +160,8 @@ func missingCertificate(dataDir string) string {
 		_, err := os.Stat(filepath.Join(dataDir, name))
 		return err == nil
 	}
-	if path := filepath.Join(dataDir, datadir.Certificate); !there(datadir.Certificate) && (there(datadir.Raft) || there(datadir.Authorities) && !there(datadir.Pending)) {
+	if path := filepath.Join(dataDir, datadir.Certificate); !there(datadir.Certificate) &&
+		(there(datadir.Raft) || there(datadir.Authorities) && !there(datadir.Pending)) {
 		return path
 	}
 	return ""
@@ -201,16 +205,20 @@ func Explain(err error) *command.Failure {
 	case platform.DiskFull(err): // checked before IsPermanent, because space may be freed
 		return command.NewFailure(command.ExitFailed, err, "free up space on that file system; usher doctor shows how much is left")
 	case isDamaged(err):
-		return command.NewFailure(command.ExitPermanent, err, "check the disk; then run usher join-token create --replace NODE on another node, run "+
-			"usher leave --purge here, and join with that token; see docs/runbook.md, A node's state is damaged")
+		return command.NewFailure(command.ExitPermanent, err,
+			"check the disk; then run usher join-token create --replace NODE on another node, run "+
+				"usher leave --purge here, and join with that token; see docs/runbook.md, A node's state is damaged")
 	case isRolledBack(err):
-		return command.NewFailure(command.ExitFailed, err, "start the agent again: it will set its old state aside and fetch the current state from the cluster")
+		return command.NewFailure(command.ExitFailed, err,
+			"start the agent again: it will set its old state aside and fetch the current state from the cluster")
 	case platform.PortBusy(err): // checked before IsPermanent, because the port may become free
 		return command.NewFailure(command.ExitFailed, err, "stop the program that is using the port, or choose another port")
 	case portForbidden(err):
-		return command.NewFailure(command.ExitPermanent, err, "ports below 1024 require a privilege; grant it to the service with install.sh --low-ports, or choose another port")
+		return command.NewFailure(command.ExitPermanent, err,
+			"ports below 1024 require a privilege; grant it to the service with install.sh --low-ports, or choose another port")
 	case IsPermanent(err):
-		return command.NewFailure(command.ExitPermanent, err, "fix the problem and start again; usher agent --print-config shows where each value comes from")
+		return command.NewFailure(command.ExitPermanent, err,
+			"fix the problem and start again; usher agent --print-config shows where each value comes from")
 	}
 	return nil
 }

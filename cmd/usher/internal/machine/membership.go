@@ -54,7 +54,8 @@ func (h *Host) joinRun(c *cli.Context) error {
 	case err != nil:
 		return err
 	case has:
-		return command.Permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir", "there is already a node in %s", cfg.DataDir)
+		return command.Permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir",
+			"there is already a node in %s", cfg.DataDir)
 	}
 	g := h.NewProgress()
 	defer g.Done()
@@ -66,7 +67,10 @@ func (h *Host) joinRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	out := JoinResult{ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts, Warnings: a.Warnings}
+	out := JoinResult{
+		ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeName: a.NodeName, DataDir: cfg.DataDir, Contacts: a.Contacts,
+		Warnings: a.Warnings,
+	}
 	return h.Emit(c, out, func(o *output.Printer) {
 		o.Line("%s is a node of %s", a.NodeName, a.ClusterName)
 		for _, w := range a.Warnings {
@@ -119,8 +123,10 @@ func (h *Host) joinTokenCommand() *cli.Command {
 			{
 				Name: "create", Usage: "create a join token and show it once",
 				Flags: []cli.Flag{
-					command.InRange(command.IntFlag("uses", "how many machines may join with it, 1 to 1000 (default 10, with --replace 1)"), 1, 1000),
-					command.DurationInRange(command.DurationFlag("ttl", "time until the token expires, at most 8760h (default 24h)"), 365*24*time.Hour),
+					command.InRange(command.IntFlag("uses",
+						"how many machines may join with it, 1 to 1000 (default 10, with --replace 1)"), 1, 1000),
+					command.DurationInRange(command.DurationFlag("ttl", "time until the token expires, at most 8760h (default 24h)"),
+						365*24*time.Hour),
 					command.StringFlag("replace", "NODE", "let the new machine replace this node and take its name"),
 					command.BoolFlag("quiet", "print only the token"),
 				},
@@ -148,7 +154,8 @@ func (h *Host) joinTokenCreate(c *command.Call) error {
 			return
 		}
 		service := h.isService(c.CLI)
-		o.Line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", output.Plural(t.Uses, "machine"), c.RelativeTime(t.Expires))
+		o.Line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", output.Plural(t.Uses, "machine"),
+			c.RelativeTime(t.Expires))
 		o.Line("  %s", joinLine(t.Token, t.Contacts, service))
 		if !service {
 			o.Line("\nIf usher is installed there as a service, run usher join ADDRESS as root instead, then %s.", startService)
@@ -170,11 +177,13 @@ func joinLine(token string, contacts []string, service bool) string {
 }
 
 func joinTokenList(c *command.Call) error {
-	return command.PrintList(c, c.API.JoinTokens, []string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"}, func(t api.JoinToken) []string {
-		return []string{
-			t.ID, strings.ReplaceAll(t.State, "_", " "), fmt.Sprintf("%d of %d", t.Used, t.Uses), c.RelativeTime(t.Expires), t.Replace, t.By, c.RelativeTime(t.Born),
-		}
-	})
+	return command.PrintList(c, c.API.JoinTokens, []string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"},
+		func(t api.JoinToken) []string {
+			return []string{
+				t.ID, strings.ReplaceAll(t.State, "_", " "), fmt.Sprintf("%d of %d", t.Used, t.Uses), c.RelativeTime(t.Expires), t.Replace,
+				t.By, c.RelativeTime(t.Born),
+			}
+		})
 }
 
 func joinTokenRevoke(c *command.Call) error {
@@ -229,7 +238,8 @@ func (h *Host) leave(c *command.Call) error {
 		}
 		what = " and remove its files in " + cfg.DataDir
 	}
-	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what, cluster.SignOutWarning(c)); err != nil {
+	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what,
+		cluster.SignOutWarning(c)); err != nil {
 		return err
 	}
 	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) {

@@ -23,7 +23,8 @@ func (h *Host) recoverCommand() *cli.Command {
 
 Acknowledged changes are stored on a majority of the voters; any that never reached this node are lost. The command refuses to run if a majority responds without this node (use usher node remove for the lost nodes instead), if another responding survivor has a longer log, or if another one has already been recovered. Keep the other survivors stopped until this node is running. Otherwise two of them could continue as the old cluster.`,
 		Flags: append([]cli.Flag{
-			command.RepeatedFlag("ignore", "NODE", "treat this node as lost, because another machine has its address or its disk cannot be trusted"),
+			command.RepeatedFlag("ignore", "NODE",
+				"treat this node as lost, because another machine has its address or its disk cannot be trusted"),
 			command.YesFlag(),
 		}, command.ConfigFlags("data-dir")...),
 		Action: h.recoverRun,
@@ -74,7 +75,8 @@ func (h *Host) recoverRun(c *cli.Context) error {
 			before := &output.Printer{}
 			printRecovery(before, h.Program, r)
 			fmt.Fprint(h.Stderr, before.String())
-			return h.Confirm(ctx, c, "make %s a single-node cluster and remove %s permanently", r.Node, output.Plural(len(r.Others), "other node"))
+			return h.Confirm(ctx, c, "make %s a single-node cluster and remove %s permanently", r.Node,
+				output.Plural(len(r.Others), "other node"))
 		},
 	})
 	if err != nil {
@@ -82,7 +84,8 @@ func (h *Host) recoverRun(c *cli.Context) error {
 	}
 	if r.Finished {
 		return h.Emit(c, recoverResult{Done: true}, func(o *output.Printer) {
-			o.Line("an interrupted recovery has been completed\nnext: start the agent with %s, then create a join token: usher join-token create", h.startCommand(c))
+			o.Line("an interrupted recovery has been completed\nnext: start the agent with %s, then create a join token: usher "+
+				"join-token create", h.startCommand(c))
 		})
 	}
 	return h.Emit(c, recoverResultOf(r), func(o *output.Printer) {
@@ -154,7 +157,8 @@ func recoverFailure(p *command.Program, dir string, r setup.Recovery, err error)
 		}
 		return command.Usage("--ignore takes one of: "+strings.Join(names, ", "), "%w", err)
 	case errors.Is(err, setup.ErrNewerSurvivor):
-		return command.Permanent("run usher recover on that node, with its agent stopped; if its disk cannot be trusted, exclude it with --ignore", "%w", err)
+		return command.Permanent("run usher recover on that node, with its agent stopped; if its disk cannot be trusted, exclude "+
+			"it with --ignore", "%w", err)
 	case errors.Is(err, setup.ErrDisowned):
 		return command.Permanent("run usher leave --purge so that this machine can join the recovered cluster; if that cluster is the wrong "+
 			"one, exclude its node with --ignore", "%w", err)

@@ -24,7 +24,11 @@ func importSenseCommand(p *command.Program) *cli.Command {
 			"response to /qrs/virtualproxyconfig/full, /qrs/systemrule/full or /qrs/proxyservice/full. For example:\n" +
 			"  usher import qliksense *.json --domain bi.example.com\n" +
 			"You can run the import more than once. See docs/migration.md.",
-		Flags:  []cli.Flag{command.StringFlag("domain", "HOST", "host name that users will visit: the default virtual proxy becomes an application at HOST, and one named sales at sales.HOST"), command.YesFlag()},
+		Flags: []cli.Flag{
+			command.StringFlag("domain", "HOST",
+				"host name that users will visit: the default virtual proxy becomes an application at HOST, and one named "+
+					"sales at sales.HOST"), command.YesFlag(),
+		},
 		Action: p.Action(command.Between(1, maxImportFiles), importSense),
 	}
 }
@@ -50,7 +54,8 @@ func importSense(c *command.Call) error {
 	case domain != "" && !peer.ValidName(domain):
 		return command.Usage("write it as in --domain bi.example.com", "--domain: %s is not a lowercase host name", domain)
 	case domain == "" && export.HasProxies():
-		return command.Usage("with --domain bi.example.com the virtual proxy sales becomes an application at sales.bi.example.com", "--domain is missing: the import gives each virtual proxy its own host name")
+		return command.Usage("with --domain bi.example.com the virtual proxy sales becomes an application at sales.bi.example.com",
+			"--domain is missing: the import gives each virtual proxy its own host name")
 	}
 	now, err := senseState(c)
 	if err != nil {
@@ -58,13 +63,16 @@ func importSense(c *command.Call) error {
 	}
 	now.Domain = domain
 	plan := export.Plan(now)
-	out := senseResult{DryRun: !c.CLI.Bool("yes"), Changes: append([]qliksense.Change{}, plan.Changes...), Left: append([]qliksense.Left{}, plan.Left...)}
+	out := senseResult{
+		DryRun: !c.CLI.Bool("yes"), Changes: append([]qliksense.Change{}, plan.Changes...), Left: append([]qliksense.Left{}, plan.Left...),
+	}
 	if !out.DryRun {
 		for i, ch := range out.Changes {
 			if _, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
 				return struct{}{}, senseChange(ctx, c, ch, widen)
 			}); err != nil {
-				return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i, output.Plural(len(out.Changes), "change"), ch.What, ch.Name, err)
+				return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i,
+					output.Plural(len(out.Changes), "change"), ch.What, ch.Name, err)
 			}
 		}
 	}

@@ -84,7 +84,8 @@ func importQlikView(c *command.Call) error {
 	plan := from.Plan(now)
 	out := qlikViewResult{
 		File: file, DryRun: c.CLI.Bool("dry-run"), Shares: shares,
-		Changes: append([]qlikview.Change{}, plan.Changes...), Missing: append([]qlikview.Missing{}, plan.Missing...), Left: append([]qlikview.Left{}, plan.Left...),
+		Changes: append([]qlikview.Change{}, plan.Changes...), Missing: append([]qlikview.Missing{}, plan.Missing...),
+		Left: append([]qlikview.Left{}, plan.Left...),
 	}
 	if !out.DryRun && len(out.Changes) > 0 {
 		if err := importChanges(c, now.Cluster, out.Changes); err != nil {
@@ -110,7 +111,8 @@ func readQlikView(c *command.Call, path string) (qlikview.Cluster, []qlikview.Va
 	}
 	cfg, err := qlikview.Parse(text)
 	if err != nil {
-		return qlikview.Cluster{}, nil, command.Failed("nothing was changed; correct the file, or copy it again from the web server", "%s: %w", path, err)
+		return qlikview.Cluster{}, nil, command.Failed("nothing was changed; correct the file, or copy it again from the web server",
+			"%s: %w", path, err)
 	}
 	from, err := cfg.Pick(c.CLI.String("cluster"))
 	if err != nil {
@@ -126,7 +128,8 @@ func mustBeAdmin(c *command.Call) error {
 		return err
 	}
 	if !fsm.Role(who.Role).Includes(fsm.RoleAdmin) {
-		return command.NewFailure(command.ExitDenied, fmt.Errorf("this command requires the role admin, but you have the role %s", who.Role), "use sudo on a node, or an admin's token")
+		return command.NewFailure(command.ExitDenied, fmt.Errorf("this command requires the role admin, but you have the role %s",
+			who.Role), "use sudo on a node, or an admin's token")
 	}
 	return nil
 }
@@ -190,7 +193,8 @@ func importChanges(c *command.Call, cluster string, all []qlikview.Change) error
 	}
 	for i, ch := range all {
 		if _, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, importChange(ctx, c, ch) }); err != nil {
-			return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i, output.Plural(len(all), "change"), ch.What, ch.Name, err)
+			return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i, output.Plural(len(all), "change"),
+				ch.What, ch.Name, err)
 		}
 		if c.CLI.String("output") == command.FormatJSON {
 			continue // JSON output lists all changes at the end

@@ -87,7 +87,8 @@ func (o *Printer) colorWord(word string) string {
 	switch word {
 	case "alive", "active", "healthy", "valid", "succeeded", "yes":
 		color = green
-	case "draining", "standby", "suspect", "unhealthy", "unknown", "left", "used up", "paused", "pending", "claimed", "started", "skipped", "cancelled":
+	case "draining", "standby", "suspect", "unhealthy", "unknown", "left", "used up", "paused", "pending", "claimed", "started",
+		"skipped", "cancelled":
 		color = yellow
 	case "failed", "dead", "lost", "missed", "expired", "revoked", "no":
 		color = red
@@ -161,7 +162,8 @@ func (o *Printer) Checks(checks []api.Line) {
 		}
 	}
 	n := api.Tally(checks)
-	o.Line("\n%s: %d ok, %s, %d failed, %d skipped", Plural(len(checks), "check"), n[api.VerdictOK], Plural(n[api.VerdictWarning], "warning"), n[api.VerdictFailed], n[api.VerdictSkipped])
+	o.Line("\n%s: %d ok, %s, %d failed, %d skipped", Plural(len(checks), "check"), n[api.VerdictOK],
+		Plural(n[api.VerdictWarning], "warning"), n[api.VerdictFailed], n[api.VerdictSkipped])
 }
 
 // ReadableWidth is the width for tables with long text when the terminal's width is unknown.

@@ -38,8 +38,9 @@ func applicationCommand(p *command.Program) *cli.Command {
 			{
 				Name: "show", Usage: "show one application, or the user name that its engines receive", ArgsUsage: "NAME",
 				Description: "For example:\n  usher application show grafana --user ada@corp.example",
-				Flags:       []cli.Flag{command.StringFlag("user", "USER", "show the name that engines receive for this user; also works for the application named default")},
-				Action:      p.Action(command.Exactly(1), applicationShow),
+				Flags: []cli.Flag{command.StringFlag("user", "USER",
+					"show the name that engines receive for this user; also works for the application named default")},
+				Action: p.Action(command.Exactly(1), applicationShow),
 			},
 			{
 				Name: "remove", Usage: "remove an application", ArgsUsage: "NAME",
@@ -58,13 +59,16 @@ func applicationFlags() []cli.Flag {
 		command.StringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
 		command.RepeatedFlag("engines", "PATTERN", "names of the application's engines, with the wildcards * and ?"),
 		command.StringFlag("preset", "PRODUCT", "apply the recommended settings for a product: "+presetNames()),
-		command.StringFlag("identity", "PRODUCT", "pass the user's name to engines in the header that this product reads: "+strings.Join(identities(), ", ")),
+		command.StringFlag("identity", "PRODUCT", "pass the user's name to engines in the header that this product reads: "+
+			strings.Join(identities(), ", ")),
 		command.RepeatedFlag("identity-header", "NAME", "with --identity headers: header that holds the user's name"),
 		command.StringFlag("identity-name", "TEMPLATE", "user name to send to engines, built from {user}, {domain} and {name}"),
 		command.RepeatedFlag("identity-domain", "DOMAIN=NAME", "value of {domain} for users of a domain, such as corp.example=CORP"),
 		command.RepeatedFlag("setting", "KEY=VALUE", "override a cluster setting for this application"),
-		command.RepeatedFlag("request-header", "'NAME: VALUE'", "set this header in requests to engines, replacing the client's; without VALUE, remove it"),
-		command.RepeatedFlag("answer-header", "'NAME: VALUE'", "set this header in responses to users, replacing the engine's; without VALUE, remove it"),
+		command.RepeatedFlag("request-header", "'NAME: VALUE'",
+			"set this header in requests to engines, replacing the client's; without VALUE, remove it"),
+		command.RepeatedFlag("answer-header", "'NAME: VALUE'",
+			"set this header in responses to users, replacing the engine's; without VALUE, remove it"),
 		command.StringFlag("maintenance", "TEXT", "show this maintenance message instead of the application; the first line is the heading"),
 		command.StringFlag("title", "TEXT", "name of the application on usher's own pages"),
 		command.StringFlag("logo", "FILE", "logo on usher's own pages: PNG, JPEG or SVG, at most 32 KiB"),
@@ -142,7 +146,8 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		settings[branding.Logo] = logo
 	}
 	for name, key := range map[string]string{
-		"identity": "engine.identity", "identity-name": "engine.identity_name", "title": branding.Title, "colour": branding.Colour, "notice": branding.Notice,
+		"identity": "engine.identity", "identity-name": "engine.identity_name", "title": branding.Title, "colour": branding.Colour,
+		"notice": branding.Notice,
 	} {
 		if c.CLI.IsSet(name) {
 			settings[key] = c.CLI.String(name)
@@ -162,7 +167,8 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 	}
 	for _, key := range c.CLI.StringSlice("unset") {
 		if _, ok := settings[key]; !ok {
-			return command.Failed("usher application show "+c.Arg(0)+" lists its settings", "application %s does not override the setting %q", c.Arg(0), key)
+			return command.Failed("usher application show "+c.Arg(0)+" lists its settings",
+				"application %s does not override the setting %q", c.Arg(0), key)
 		}
 		delete(settings, key)
 	}
@@ -177,7 +183,8 @@ func applicationAdd(c *command.Call) error {
 	}
 	name := c.Arg(0)
 	if len(spec.Hosts) == 0 || len(spec.Engines) == 0 {
-		return command.Usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name), "an application needs --host and --engines")
+		return command.Usage(fmt.Sprintf("usher application add %s --host %s.example.com --engines '%s*'", name, name, name),
+			"an application needs --host and --engines")
 	}
 	a, err := applications(c).Add(name, spec)
 	if err != nil {
@@ -296,7 +303,8 @@ func applicationRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Confirm("remove application %s and return %s and its %s to the default application (protected engines stay closed)", a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine")); err != nil {
+	if err := c.Confirm("remove application %s and return %s and its %s to the default application (protected engines stay closed)",
+		a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine")); err != nil {
 		return err
 	}
 	if err := all.Delete(a.Name, a.Etag, a); err != nil {
@@ -325,7 +333,9 @@ const (
 // disables the WebSocket idle timeout, regardless of the cluster's settings.
 func ApplicationPresets() map[string]map[string]string {
 	preset := func(probe string, documents ...string) map[string]string {
-		return map[string]string{settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s"}
+		return map[string]string{
+			settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s",
+		}
 	}
 	oneCore := func(settings map[string]string) map[string]string { // An interpreter uses only one core, which its cgroup does not reveal.
 		settings[settingCores] = "1"
@@ -334,7 +344,8 @@ func ApplicationPresets() map[string]map[string]string {
 	return map[string]map[string]string{
 		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
 			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),
-		"jupyter":   preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...", "/doc/tree/{document}..."),
+		"jupyter": preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...",
+			"/doc/tree/{document}..."),
 		"qliksense": preset("tcp", "/sense/app/{document}", "/app/{document}", "?appid={document}"),
 		"qlikview":  preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}"),
 		// The probe requests an unknown path, because that 404 comes from the thread that serves users. Requesting the page would

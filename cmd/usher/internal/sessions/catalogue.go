@@ -24,13 +24,15 @@ func catalogueCommand(p *command.Program) *cli.Command {
 			{Name: "list", Usage: "list the documents with titles, categories and pictures", Action: p.Action(command.Exactly(0), catalogueList)},
 			{
 				Name: "set", Usage: "set a document's title, description, category or picture", ArgsUsage: "DOCUMENT",
-				Description: "For example:\n  usher catalogue set sales --title 'Sales today' --category Finance\nOmitted flags keep their values.",
+				Description: "For example:\n  usher catalogue set sales --title 'Sales today' --category Finance\nOmitted flags " +
+					"keep their values.",
 				Flags: []cli.Flag{
 					command.StringFlag("title", "TEXT", "title to show instead of the document's name"),
 					command.StringFlag("text", "TEXT", "one-line description"),
 					command.StringFlag("category", "TEXT", "category under which the portal lists the document"),
 					command.StringFlag("picture", "FILE", "PNG, JPEG, GIF or WebP of at most 32 KiB; '' removes it"),
-					command.BoolFlag("hidden", "hide the document in the portal, although users can still open it; --hidden=false shows it again"),
+					command.BoolFlag("hidden",
+						"hide the document in the portal, although users can still open it; --hidden=false shows it again"),
 				},
 				Action: p.Action(command.Exactly(1), catalogueSet),
 			},
@@ -50,9 +52,10 @@ func catalogueCommand(p *command.Program) *cli.Command {
 }
 
 func catalogueList(c *command.Call) error {
-	return command.PrintList(c, c.API.Catalogue, []string{"DOCUMENT", "TITLE", "CATEGORY", "PICTURE", "SHOWN"}, func(e api.CatalogueEntry) []string {
-		return []string{e.Document, e.Title, e.Category, pictureText(e), output.YesNo(!e.Hidden)}
-	})
+	return command.PrintList(c, c.API.Catalogue, []string{"DOCUMENT", "TITLE", "CATEGORY", "PICTURE", "SHOWN"},
+		func(e api.CatalogueEntry) []string {
+			return []string{e.Document, e.Title, e.Category, pictureText(e), output.YesNo(!e.Hidden)}
+		})
 }
 
 func pictureText(e api.CatalogueEntry) string { return strings.TrimPrefix(e.PictureType, "image/") }
@@ -86,7 +89,8 @@ func catalogueSet(c *command.Call) error {
 		return err
 	}
 	return c.Print(e, func(o *output.Printer) {
-		o.Facts("document", e.Document, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e), "shown", output.YesNo(!e.Hidden))
+		o.Facts("document", e.Document, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e),
+			"shown", output.YesNo(!e.Hidden))
 	})
 }
 
@@ -107,7 +111,8 @@ func catalogueChange(c *command.Call) (api.CatalogueChange, error) {
 	case err != nil:
 		return change, err
 	case len(b) > fsm.MaxPictureBytes:
-		return change, command.Failed("use a smaller image; a width of 320 pixels is enough", "%s is too large: it has %d bytes, and the limit for a picture is %d", path, len(b), fsm.MaxPictureBytes)
+		return change, command.Failed("use a smaller image; a width of 320 pixels is enough",
+			"%s is too large: it has %d bytes, and the limit for a picture is %d", path, len(b), fsm.MaxPictureBytes)
 	case fsm.PictureType(b) == "":
 		return change, command.Failed("save it as PNG, JPEG, GIF or WebP", "%s is not in a supported image format", path)
 	}

@@ -25,12 +25,17 @@ func ruleCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "create a rule for new sessions or new runs of tasks", ArgsUsage: "[NAME]",
-				Description: "For example:\n  usher rule add --resource 'App_*' --condition 'node.is_central == false'\n  usher rule add batch --action run --resource 'nightly*' --condition \"'batch' in node.tags\"\nWithout NAME the rule is named after its resource.",
+				Description: "For example:\n  usher rule add --resource 'App_*' --condition 'node.is_central == false'\n  usher rule " +
+					"add batch --action run --resource 'nightly*' --condition \"'batch' in node.tags\"\nWithout NAME the rule is named " +
+					"after its resource.",
 				Flags: []cli.Flag{
-					command.StringFlag("action", "ACTION", "open: which engines may take new sessions; run: which nodes may run tasks (default open)"),
-					command.WithDefault(command.StringFlag("resource", "PATTERN", "documents that the rule applies to, or task names with --action run; * and ? are wildcards"), "*"),
+					command.StringFlag("action", "ACTION",
+						"open: which engines may take new sessions; run: which nodes may run tasks (default open)"),
+					command.WithDefault(command.StringFlag("resource", "PATTERN",
+						"documents that the rule applies to, or task names with --action run; * and ? are wildcards"), "*"),
 					command.StringFlag("condition", "EXPRESSION", "condition that an engine or node must meet, such as \"'fast' in node.tags\""),
-					command.InRange(command.IntFlag("priority", "if several rules apply, those with the lowest number decide (default 100)"), 0, maxPriority),
+					command.InRange(command.IntFlag("priority",
+						"if several rules apply, those with the lowest number decide (default 100)"), 0, maxPriority),
 					command.StringFlag("comment", "TEXT", "reason to record with the change"),
 					command.BoolFlag("replace", "change the rule if it exists"),
 					command.YesFlag(),
@@ -41,7 +46,8 @@ func ruleCommand(p *command.Program) *cli.Command {
 			{Name: "show", Usage: "show one rule", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), ruleShow)},
 			{
 				Name: "test", Usage: "show which engines a rule allows, or which nodes may run a task; nothing is changed", ArgsUsage: "[NAME]",
-				Description: "Give the NAME of a rule, or the --condition of a new one. With only --action run and a --task, all existing rules are tested. Exit code 1 if nothing is allowed.",
+				Description: "Give the NAME of a rule, or the --condition of a new one. With only --action run and a --task, all " +
+					"existing rules are tested. Exit code 1 if nothing is allowed.",
 				Flags: append([]cli.Flag{
 					command.StringFlag("action", "ACTION", "without NAME: open or run, as in usher rule add (default open)"),
 					command.StringFlag("resource", "PATTERN", "with --condition: documents or tasks that the rule applies to (default *)"),
@@ -62,7 +68,8 @@ func ruleCommand(p *command.Program) *cli.Command {
 
 func ruleAdd(c *command.Call) error {
 	spec := api.RuleSpec{
-		Action: c.CLI.String("action"), Resource: c.CLI.String("resource"), Condition: c.CLI.String("condition"), Comment: c.CLI.String("comment"),
+		Action: c.CLI.String("action"), Resource: c.CLI.String("resource"), Condition: c.CLI.String("condition"),
+		Comment: c.CLI.String("comment"),
 	}
 	if strings.TrimSpace(spec.Condition) == "" {
 		return command.Usage("add --condition, such as 'node.is_central == false'", "a rule needs a condition")
@@ -253,7 +260,9 @@ func routeExplain(c *command.Call) error {
 		if len(r.Rules) > 0 {
 			rules = strings.Join(r.Rules, ", ")
 		}
-		o.Facts("door", output.NodeName(r.Door), "application", r.Application, "open to", strings.Join(r.Networks, ", "), "granted by", r.Grant, "not granted", r.Refused, "strategy", r.Strategy, "rules", rules, "moved", moveText(c, r.Moved), "verdict", r.Verdict)
+		o.Facts("door", output.NodeName(r.Door), "application", r.Application, "open to", strings.Join(r.Networks, ", "),
+			"granted by", r.Grant, "not granted", r.Refused, "strategy", r.Strategy, "rules", rules, "moved", moveText(c, r.Moved),
+			"verdict", r.Verdict)
 		var rows [][]string
 		for _, e := range r.Engines {
 			rows = append(rows, routeRow(e))

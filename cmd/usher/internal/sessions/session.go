@@ -43,7 +43,9 @@ func sessionCommand(p *command.Program) *cli.Command {
 				Description: "SESSION is the session ID, or at least its first 8 digits. The user keeps the session, and reaches the " +
 					"new engine with the next request. State in the old engine's memory, such as selections and unsaved work, " +
 					"is lost. Without --to, placement.strategy chooses the engine.",
-				Flags:  []cli.Flag{command.StringFlag("to", "NODE[/ENGINE]", "destination: an engine, or the best engine of a node"), command.YesFlag()},
+				Flags: []cli.Flag{
+					command.StringFlag("to", "NODE[/ENGINE]", "destination: an engine, or the best engine of a node"), command.YesFlag(),
+				},
 				Action: p.Action(command.Exactly(1), sessionMove),
 			},
 			{
@@ -57,7 +59,9 @@ func sessionCommand(p *command.Program) *cli.Command {
 }
 
 func sessionList(c *command.Call) error {
-	f := api.SessionFilter{Node: c.CLI.String("node"), Engine: c.CLI.String("engine"), Document: c.CLI.String("document"), User: c.CLI.String("user")}
+	f := api.SessionFilter{
+		Node: c.CLI.String("node"), Engine: c.CLI.String("engine"), Document: c.CLI.String("document"), User: c.CLI.String("user"),
+	}
 	l, err := command.ListAll(c, command.WithSearch(c, command.WithFilter(c.API.Sessions, f)))
 	if err != nil {
 		return err
@@ -104,7 +108,8 @@ func printSessions(o *output.Printer, p *command.Program, all []api.Session) {
 	var rows [][]string
 	for _, s := range all {
 		row := []string{
-			s.ID, output.NodeName(s.Node), s.Engine.Name(), s.User, s.Client, strings.Join(s.Documents, " "), p.RelativeTime(s.Created), p.RelativeTime(s.LastSeen),
+			s.ID, output.NodeName(s.Node), s.Engine.Name(), s.User, s.Client, strings.Join(s.Documents, " "), p.RelativeTime(s.Created),
+			p.RelativeTime(s.LastSeen),
 			fmt.Sprint(s.InFlight), fmt.Sprint(s.WebSockets),
 		}
 		if several {
@@ -198,7 +203,8 @@ func sessionMove(c *command.Call) error {
 		whose += " of " + s.User
 	}
 	if err := c.Confirm("move %s away from %s on %s: this ends %s and %s, and the user loses their selections and unsaved work",
-		whose, s.Engine.Name(), output.NodeName(s.Node), output.Plural(s.WebSockets, "open WebSocket"), output.Plural(s.InFlight, "request")); err != nil {
+		whose, s.Engine.Name(), output.NodeName(s.Node), output.Plural(s.WebSockets, "open WebSocket"),
+		output.Plural(s.InFlight, "request")); err != nil {
 		return err
 	}
 	m, err := command.Request(c, func(ctx context.Context) (api.MovedSession, error) {
@@ -223,7 +229,8 @@ const (
 func sessionID(c *command.Call, word string) (string, error) {
 	word = strings.ToLower(word)
 	if len(word) < minSessionDigits || len(word) > sessionDigits || strings.Trim(word, "0123456789abcdef") != "" {
-		return "", command.Usage("usher session list shows the session IDs", "%q is not a session ID: specify at least %d of its %d digits (0-9, a-f)", word, minSessionDigits, sessionDigits)
+		return "", command.Usage("usher session list shows the session IDs",
+			"%q is not a session ID: specify at least %d of its %d digits (0-9, a-f)", word, minSessionDigits, sessionDigits)
 	}
 	if len(word) == sessionDigits {
 		return word, nil
@@ -247,7 +254,9 @@ func sessionID(c *command.Call, word string) (string, error) {
 		for _, n := range l.Missing {
 			names = append(names, output.NodeName(n))
 		}
-		return "", command.NewFailure(command.ExitUnreachable, fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, strings.Join(names, ", ")), "try again when these nodes are reachable")
+		return "", command.NewFailure(command.ExitUnreachable,
+			fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, strings.Join(names, ", ")),
+			"try again when these nodes are reachable")
 	}
 	return "", command.Failed("usher session list shows the session IDs", "there is no session that begins with %s", word)
 }

@@ -74,7 +74,9 @@ func snapshotRestore(h *machine.Host, c *cli.Context) error {
 		return err
 	}
 	defer f.Close()
-	r, err := h.Node.Restore(ctx, cfg, setup.RestoreOptions{From: f, Key: key, ClusterName: c.String("cluster-name"), By: machine.CurrentUser(), Now: h.Now})
+	r, err := h.Node.Restore(ctx, cfg, setup.RestoreOptions{
+		From: f, Key: key, ClusterName: c.String("cluster-name"), By: machine.CurrentUser(), Now: h.Now,
+	})
 	switch {
 	case err != nil && machine.IsPermanent(err), err != nil && machine.IsLocked(err), errors.Is(err, config.ErrAdvertise):
 		return machine.InitFailure(cfg, err)
@@ -269,7 +271,9 @@ func restoredSettings(now []api.Setting, then fsm.View, omitted []omission) (res
 		case key == "sign_in.provider" && slices.Contains(omitted, omission{"provider", value, onlyInFile}):
 			why = "there is no provider " + value + " any more"
 		default:
-			out.Changes = append(out.Changes, change{What: "setting", Name: key, Now: settingSummary(s.Value, isSet), Then: settingSummary(value, row != nil)})
+			out.Changes = append(out.Changes, change{
+				What: "setting", Name: key, Now: settingSummary(s.Value, isSet), Then: settingSummary(value, row != nil),
+			})
 		}
 		if why != "" {
 			out.LeftOut = append(out.LeftOut, omission{"setting", key, why})
@@ -353,29 +357,41 @@ func omittedRows(c *command.Call, v fsm.View) ([]omission, error) {
 		}
 	}
 	add(differingRows(c, "application", c.API.Applications, v.Applications(),
-		func(r api.Application) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Application) (string, uint64) { return r.Name, r.Modified }))
+		func(r api.Application) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Application) (string, uint64) {
+			return r.Name, r.Modified
+		}))
 	add(differingRows(c, "grant", c.API.Grants, v.Grants(),
 		func(r api.Grant) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Grant) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "rule", c.API.Rules, v.Rules(),
 		func(r api.Rule) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Rule) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "provider", c.API.Providers, v.Providers(),
-		func(r api.Provider) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Provider) (string, uint64) { return r.Name, r.Modified }))
+		func(r api.Provider) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Provider) (string, uint64) {
+			return r.Name, r.Modified
+		}))
 	add(differingRows(c, "user", c.API.Users, v.Users(),
 		func(r api.User) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.User) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "library", c.API.Libraries, v.Libraries(),
 		func(r api.Library) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Library) (string, uint64) { return r.Name, r.Modified }))
 	add(differingRows(c, "catalogue entry", c.API.Catalogue, v.Catalogue(),
-		func(r api.CatalogueEntry) (string, uint64) { return r.Document, r.Modified }, func(r *fsm.CatalogueEntry) (string, uint64) { return r.Document, r.Modified }))
+		func(r api.CatalogueEntry) (string, uint64) { return r.Document, r.Modified }, func(r *fsm.CatalogueEntry) (string, uint64) {
+			return r.Document, r.Modified
+		}))
 	add(differingRows(c, "seat group", c.API.SeatGroups, v.SeatGroups(),
-		func(r api.SeatGroup) (string, uint64) { return r.Group, r.Modified }, func(r *fsm.SeatGroup) (string, uint64) { return r.Group, r.Modified }))
+		func(r api.SeatGroup) (string, uint64) { return r.Group, r.Modified }, func(r *fsm.SeatGroup) (string, uint64) {
+			return r.Group, r.Modified
+		}))
 	// Sealing a secret with a new key also changes its row, so only its existence is compared.
 	add(differingRows(c, "secret", c.API.Secrets, v.Secrets(fsm.TaskSecret("")),
-		func(r api.Secret) (string, uint64) { return fsm.TaskSecret(r.Name), r.Created }, func(r *fsm.Secret) (string, uint64) { return r.Name, r.Created }))
+		func(r api.Secret) (string, uint64) { return fsm.TaskSecret(r.Name), r.Created }, func(r *fsm.Secret) (string, uint64) {
+			return r.Name, r.Created
+		}))
 	return out, cmp.Or(errs...)
 }
 
 // differingRows compares a list of the running cluster with the rows of a snapshot, by name and revision.
-func differingRows[N, T any](c *command.Call, what string, list command.Lister[N], rows []T, ofNow func(N) (string, uint64), ofThen func(T) (string, uint64)) ([]omission, error) {
+func differingRows[N, T any](c *command.Call, what string, list command.Lister[N], rows []T, ofNow func(N) (string, uint64),
+	ofThen func(T) (string, uint64),
+) ([]omission, error) {
 	l, err := command.ListAll(c, list)
 	why, then := map[string]string{}, map[string]uint64{}
 	for _, row := range rows {

@@ -43,9 +43,10 @@ func Command(h *machine.Host) *cli.Command {
 			},
 			{
 				Name: "inspect", Usage: "verify a snapshot file and show its contents", ArgsUsage: "FILE",
-				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole state is decrypted and read.",
-				Flags:       []cli.Flag{recoveryKeyFlag()},
-				Action:      h.PlainAction(snapshotInspect),
+				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole " +
+					"state is decrypted and read.",
+				Flags:  []cli.Flag{recoveryKeyFlag()},
+				Action: h.PlainAction(snapshotInspect),
 			},
 			{
 				Name: "list", Usage: "list the snapshots that nodes have saved automatically",
@@ -57,7 +58,8 @@ func Command(h *machine.Host) *cli.Command {
 }
 
 func recoveryKeyFlag() cli.Flag {
-	return command.StringFlag("recovery-key-file", "FILE", "file that holds the recovery key, - for standard input [$USHER_RECOVERY_KEY holds the key itself]")
+	return command.StringFlag("recovery-key-file", "FILE",
+		"file that holds the recovery key, - for standard input [$USHER_RECOVERY_KEY holds the key itself]")
 }
 
 // recoveryKey reads the key from --recovery-key-file or USHER_RECOVERY_KEY. It returns pki.ErrNoSecret if neither is set.
@@ -143,7 +145,8 @@ func snapshotList(c *command.Call) error {
 		}))
 	})
 	if err == nil && len(l.Failures) > 0 {
-		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: %s", output.Printable(strings.Join(l.Failures, "; "))), "let the agent's user read that directory, or choose another one with --snapshot-dir")
+		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: %s", output.Printable(strings.Join(l.Failures, "; "))),
+			"let the agent's user read that directory, or choose another one with --snapshot-dir")
 	}
 	return err
 }
@@ -166,7 +169,9 @@ func snapshotSave(c *command.Call) error {
 	}
 	g := c.NewProgress()
 	err := command.WriteAtomically(path, func(f *os.File) error {
-		err := c.API.Snapshot(c.Ctx, &progressWriter{Writer: f, interval: 16 << 20, report: func(n int64) { g.Show("%s", output.Bytes(uint64(n))) }}, opts...)
+		err := c.API.Snapshot(c.Ctx, &progressWriter{Writer: f, interval: 16 << 20, report: func(n int64) {
+			g.Show("%s", output.Bytes(uint64(n)))
+		}}, opts...)
 		g.Done()
 		if err != nil {
 			return err

@@ -23,7 +23,8 @@ import (
 func taskFlags() []cli.Flag {
 	return []cli.Flag{
 		command.StringFlag("document", "DOCUMENT", "name of the document to reload, at most 128 bytes"),
-		command.RepeatedFlag("writes", "LIBRARY/PATH", "library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
+		command.RepeatedFlag("writes", "LIBRARY/PATH",
+			"library file that the task writes, with the wildcards * and ? (default: the document, if it is in a library)"),
 		command.StringFlag("url", "URL", "URL to call instead of reloading a document"),
 		command.StringFlag("method", "METHOD", "HTTP method (default GET, or POST with --body)"),
 		command.RepeatedFlag("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),
@@ -31,7 +32,9 @@ func taskFlags() []cli.Flag {
 		&cli.IntSliceFlag{Name: "status", Usage: "`CODE` HTTP status that means success (default 200 to 299); may be repeated"},
 		command.StringFlag("program", "PROGRAM", "program to run instead; it must be defined with --program in the nodes' configuration"),
 		command.DurationInRange(command.DurationFlag("every", "interval, counted from --start, 1s to 87600h"), 10*365*24*time.Hour),
-		command.StringFlag("cron", "EXPRESSION", "five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
+		command.StringFlag("cron", "EXPRESSION",
+			"five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, "+
+				"fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
 		command.RepeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed': see above"),
 		command.StringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin; by default UTC"),
 		command.StringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
@@ -42,8 +45,10 @@ func taskFlags() []cli.Flag {
 			"document, or on every node for URLs and programs (default one)"),
 		command.InRange(command.IntFlag("priority", "lower numbers run first when tasks wait for a node, 1 to 1000 (default 100)"), 1, 1000),
 		command.InRange(command.IntFlag("attempts", "maximum number of attempts per run, 1 to 100 (default 3)"), 1, 100),
-		command.DurationInRange(command.DurationFlag("attempt-timeout", "time limit for one attempt, at most 168h, or 24h for a reload (default 1h)"), 7*24*time.Hour),
-		command.DurationInRange(command.DurationFlag("catch-up", "how late a run may start before it is recorded as missed, at most 720h (default 1h)"), 30*24*time.Hour),
+		command.DurationInRange(command.DurationFlag("attempt-timeout",
+			"time limit for one attempt, at most 168h, or 24h for a reload (default 1h)"), 7*24*time.Hour),
+		command.DurationInRange(command.DurationFlag("catch-up",
+			"how late a run may start before it is recorded as missed, at most 720h (default 1h)"), 30*24*time.Hour),
 		command.StringFlag("overlap", "WHAT", "what to do if a run is due before the previous one has ended: skip, queue-one (the latest "+
 			"waits), allow (up to 10 at a time) or cancel-previous (default skip)"),
 		command.StringFlag("missed", "WHAT", "what to do with runs that fell due while no node could run them: run-latest, run-all (the "+
@@ -96,9 +101,11 @@ func taskSpec(c *command.Call) (api.TaskSpec, error) {
 	spec := api.TaskSpec{
 		Document: c.CLI.String("document"), Program: c.CLI.String("program"), Engine: c.CLI.String("engine"), Tag: c.CLI.String("tag"),
 		Cron: c.CLI.String("cron"), Zone: c.CLI.String("zone"), Every: api.Duration(c.CLI.Duration("every")),
-		Triggers: c.CLI.StringSlice("trigger"), NotWhile: c.CLI.StringSlice("not-while"), Labels: c.CLI.StringSlice("label"), Writes: c.CLI.StringSlice("writes"),
+		Triggers: c.CLI.StringSlice("trigger"), NotWhile: c.CLI.StringSlice("not-while"), Labels: c.CLI.StringSlice("label"),
+		Writes:   c.CLI.StringSlice("writes"),
 		Attempts: c.CLI.Int("attempts"), Timeout: api.Duration(c.CLI.Duration("attempt-timeout")), Priority: c.CLI.Int("priority"),
-		CatchUp: api.Duration(c.CLI.Duration("catch-up")), Overlap: c.CLI.String("overlap"), Missed: c.CLI.String("missed"), Spread: c.CLI.String("spread"),
+		CatchUp: api.Duration(c.CLI.Duration("catch-up")), Overlap: c.CLI.String("overlap"), Missed: c.CLI.String("missed"),
+		Spread: c.CLI.String("spread"),
 	}
 	var err error
 	if spec.HTTP, err = taskCall(c); err != nil {
@@ -114,11 +121,14 @@ func taskSpec(c *command.Call) (api.TaskSpec, error) {
 	case does == 0:
 		return spec, command.Usage("add --document DOCUMENT, --url URL or --program PROGRAM", "the task has nothing to do")
 	case does > 1:
-		return spec, command.Usage("use only one of --document, --url and --program, and create a separate task for each action", "a task can have only one action")
+		return spec, command.Usage("use only one of --document, --url and --program, and create a separate task for each action",
+			"a task can have only one action")
 	case !validDocument(spec.Document):
-		return spec, command.Usage("use the name that the engine uses for the document", "--document %.64q is not a valid name: use at most %d bytes of text without control characters", spec.Document, maxDocumentName)
+		return spec, command.Usage("use the name that the engine uses for the document",
+			"--document %.64q is not a valid name: use at most %d bytes of text without control characters", spec.Document, maxDocumentName)
 	case spec.Cron != "" && spec.Every != 0:
-		return spec, command.Usage("specify one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'", "--cron and --every cannot both be given")
+		return spec, command.Usage("specify one of them as a trigger, such as --trigger 'every "+spec.Every.String()+"'",
+			"--cron and --every cannot both be given")
 	case spec.Cron == "" && spec.Every == 0 && len(spec.Triggers) == 0:
 		return spec, command.Usage("add --every 1h, --cron '0 6 * * *' or --trigger 'after OTHER'", "the task has no schedule or trigger")
 	}
@@ -143,7 +153,9 @@ func taskStart(c *command.Call) (time.Time, error) {
 
 // taskCall builds a task's HTTP request from the flags. It returns nil if --url is not set.
 func taskCall(c *command.Call) (*api.HTTPCall, error) {
-	out := &api.HTTPCall{URL: c.CLI.String("url"), Method: c.CLI.String("method"), Body: c.CLI.String("body"), Status: c.CLI.IntSlice("status")}
+	out := &api.HTTPCall{
+		URL: c.CLI.String("url"), Method: c.CLI.String("method"), Body: c.CLI.String("body"), Status: c.CLI.IntSlice("status"),
+	}
 	headers := c.CLI.StringSlice("header")
 	if out.URL == "" {
 		if out.Method+out.Body != "" || len(headers)+len(out.Status) > 0 {
@@ -212,7 +224,8 @@ func taskImport(c *command.Call) error {
 	if c.CLI.Bool("dry-run") || faults > 0 {
 		err := c.Print(changes, show)
 		if faults > 0 && err == nil {
-			err = command.Failed("correct the problems listed above, then try again", "%s: %s cannot be imported, and nothing was changed", c.Arg(0), output.Plural(faults, "task"))
+			err = command.Failed("correct the problems listed above, then try again",
+				"%s: %s cannot be imported, and nothing was changed", c.Arg(0), output.Plural(faults, "task"))
 		}
 		return err
 	}
@@ -279,7 +292,8 @@ func secretCommand(p *command.Program) *cli.Command {
 func secretSet(c *command.Call) error {
 	file := c.CLI.String("file")
 	if file == "" {
-		return command.Usage("write the value to a file, and use --file FILE", "--file is required, because other users could see a value on the command line")
+		return command.Usage("write the value to a file, and use --file FILE",
+			"--file is required, because other users could see a value on the command line")
 	}
 	value, err := pki.ReadSecret(file, "", c.StdinReader(c.Ctx))
 	if err != nil {

@@ -39,7 +39,8 @@ func taskRun(c *command.Call) error {
 	}
 	id := o.ID
 	if o, err = awaitRun(c, o, c.CLI.Bool("follow")); c.Ctx.Err() != nil {
-		return command.Failed("usher task explain "+id+" shows its progress; usher task cancel "+id+" cancels it", "interrupted; the run continues")
+		return command.Failed("usher task explain "+id+" shows its progress; usher task cancel "+id+" cancels it",
+			"interrupted; the run continues")
 	} else if err != nil {
 		return err
 	}

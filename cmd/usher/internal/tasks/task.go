@@ -47,7 +47,8 @@ func taskActions(p *command.Program) []*cli.Command {
 		},
 		{
 			Name: "list", Usage: "list the tasks",
-			Flags:  append(command.SearchFlags("name, attention, last, next or took", "failed, running, waiting or paused"), command.BoolFlag("runs", "show the last 14 runs, and how long they usually take")),
+			Flags: append(command.SearchFlags("name, attention, last, next or took", "failed, running, waiting or paused"),
+				command.BoolFlag("runs", "show the last 14 runs, and how long they usually take")),
 			Action: p.Action(command.Exactly(0), taskList),
 		},
 		{Name: "show", Usage: "show one task", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), taskShow)},
@@ -75,7 +76,8 @@ func taskActions(p *command.Program) []*cli.Command {
 			Description: "Runs that fall due during the pause are not made up later. Attempts in progress continue; waiting runs and " +
 				"retries are held until the task is resumed. usher task run still works. Pausing all tasks requires the role " +
 				"admin.",
-			Flags:  []cli.Flag{command.StringFlag("reason", "TEXT", "reason to record with the change"), command.BoolFlag("all", "pause all tasks; usher status shows the reason")},
+			Flags: []cli.Flag{command.StringFlag("reason", "TEXT", "reason to record with the change"), command.BoolFlag("all",
+				"pause all tasks; usher status shows the reason")},
 			Action: p.Action(command.Between(0, 1), taskPause),
 		},
 		{
@@ -103,15 +105,21 @@ func taskReports(p *command.Program) []*cli.Command {
 		},
 		{
 			Name: "import", Usage: "import tasks from a file", ArgsUsage: "FILE",
-			Description: "FILE is an export; - is standard input. The command shows the changes, and asks before it changes or removes a task. Tasks are changed one by one: after an error, correct the file and import it again.",
-			Flags:       []cli.Flag{command.BoolFlag("dry-run", "show what would change, without changing anything"), command.BoolFlag("remove", "remove the tasks that are not in the file"), command.YesFlag()},
-			Action:      p.Action(command.Exactly(1), taskImport),
+			Description: "FILE is an export; - is standard input. The command shows the changes, and asks before it changes or removes " +
+				"a task. Tasks are changed one by one: after an error, correct the file and import it again.",
+			Flags: []cli.Flag{
+				command.BoolFlag("dry-run", "show what would change, without changing anything"),
+				command.BoolFlag("remove", "remove the tasks that are not in the file"), command.YesFlag(),
+			},
+			Action: p.Action(command.Exactly(1), taskImport),
 		},
 		{
 			Name: "next", Usage: "show when tasks are due next", ArgsUsage: "[NAME]",
 			Description: "Times are shown in UTC and in the task's time zone.",
-			Flags:       []cli.Flag{command.InRange(&cli.IntFlag{Name: "count", Usage: "`N` number of due times to show, 1 to 100", Value: 10}, 1, 100)},
-			Action:      p.Action(command.Between(0, 1), taskNext),
+			Flags: []cli.Flag{command.InRange(&cli.IntFlag{
+				Name: "count", Usage: "`N` number of due times to show, 1 to 100", Value: 10,
+			}, 1, 100)},
+			Action: p.Action(command.Between(0, 1), taskNext),
 		},
 		{
 			Name: "explain", Usage: "show each step of one run: when it happened, on which node, and why", ArgsUsage: "NAME|OCCURRENCE",
@@ -123,7 +131,8 @@ func taskReports(p *command.Program) []*cli.Command {
 			Name: "history", Usage: "show past runs of one task or all tasks", ArgsUsage: "[NAME]",
 			Flags: []cli.Flag{
 				command.LimitFlag(), command.BoolFlag("failed", "only runs that failed, were lost or were missed"),
-				command.StringFlag("since", "TIME", "only runs due after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
+				command.StringFlag("since", "TIME",
+					"only runs due after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
 			},
 			Action: p.Action(command.Between(0, 1), taskHistory),
 		},
@@ -131,7 +140,8 @@ func taskReports(p *command.Program) []*cli.Command {
 			Name: "output", Usage: "print the end of a run's output, 64 KiB at most", ArgsUsage: "NAME|OCCURRENCE",
 			Description: "The output is fetched from the node that ran the task. An occurrence is one run of a task. It is written " +
 				"TASK@DUE, where DUE is the due time that usher task history shows. Without @DUE, the latest run is used.",
-			Flags:  []cli.Flag{command.InRange(command.IntFlag("attempt", "the output of this attempt; by default the last"), 1, 100), command.BoolFlag("follow", "keep printing until the run has ended")},
+			Flags: []cli.Flag{command.InRange(command.IntFlag("attempt", "the output of this attempt; by default the last"), 1,
+				100), command.BoolFlag("follow", "keep printing until the run has ended")},
 			Action: p.Action(command.Exactly(1), taskOutput),
 		},
 		{

@@ -74,7 +74,8 @@ func NewFixture(t testing.TB) *Fixture {
 		Env:   func(k string) (string, bool) { v, ok := f.Vars[k]; return v, ok },
 		Facts: config.Facts{UserDir: t.TempDir(), Hostname: "bi-1"},
 		Now:   Now, Signals: f.Signal, Executable: "/usr/bin/usher",
-		Build: command.Build{Version: "v0.1.0", Commit: "abc", Go: "go1.26", Platform: "test/test"}, Poll: time.Millisecond, ConfigDir: t.TempDir(),
+		Build: command.Build{Version: "v0.1.0", Commit: "abc", Go: "go1.26", Platform: "test/test"}, Poll: time.Millisecond,
+		ConfigDir: t.TempDir(),
 	}
 	return f
 }

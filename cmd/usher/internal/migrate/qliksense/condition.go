@@ -131,7 +131,8 @@ func (p *parser) comparison() (string, error) {
 	if p.next("(") && !p.next(")") { // Calls such as node.IsCentral() are supported. Calls with arguments concern users, and are not.
 		return "", fmt.Errorf("usher's rules have no equivalent of %s", clip(left.text))
 	}
-	if len(p.tokens) == 0 || p.tokens[0].quoted || !slices.Contains([]string{"=", "==", "!=", "like", "matches"}, strings.ToLower(p.tokens[0].text)) {
+	if len(p.tokens) == 0 || p.tokens[0].quoted ||
+		!slices.Contains([]string{"=", "==", "!=", "like", "matches"}, strings.ToLower(p.tokens[0].text)) {
 		if left.quoted {
 			return "", errors.New("the condition has a string that is not part of a comparison")
 		}

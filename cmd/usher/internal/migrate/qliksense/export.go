@@ -93,7 +93,9 @@ func (e *Export) service(r record) {
 		e.nodes(v, "loadbalancingservernodes")
 	}
 	if port := settings[0].text("listenport"); port != "" && port != "443" {
-		e.left = append(e.left, Left{name, "port " + clip(port), "users connect to your doors' port, which you set with usher agent --door HOST:PORT"})
+		e.left = append(e.left, Left{
+			name, "port " + clip(port), "users connect to your doors' port, which you set with usher agent --door HOST:PORT",
+		})
 	}
 }
 
@@ -116,7 +118,9 @@ func (e *Export) virtualProxies() []record {
 
 // isServed reports whether a virtual proxy is linked to a proxy service. Without a list of services, it assumes so.
 func (e *Export) isServed(v record) bool {
-	return !e.hasServices || slices.ContainsFunc(e.served, func(s record) bool { return strings.EqualFold(s.text("prefix"), v.text("prefix")) })
+	return !e.hasServices || slices.ContainsFunc(e.served, func(s record) bool {
+		return strings.EqualFold(s.text("prefix"), v.text("prefix"))
+	})
 }
 
 // Node is a member of usher's cluster.

@@ -92,21 +92,25 @@ func (p *planner) virtualProxy(v record) {
 		p.addManualStep(of, "all of it", "no action needed: it is not linked to any proxy")
 		return
 	case slices.Contains(p.planned, name):
-		p.addManualStep(of, "all of it", "another virtual proxy becomes the application "+name+": usher application add OTHER-NAME --preset qliksense")
+		p.addManualStep(of, "all of it", "another virtual proxy becomes the application "+name+
+			": usher application add OTHER-NAME --preset qliksense")
 		return
 	case !p.ValidName(name) || name == "default":
 		p.addManualStep(of, "all of it", "this is not a valid application name in usher; run usher application add NAME --preset qliksense")
 		return
 	}
 	p.planned = append(p.planned, name)
-	spec := api.ApplicationSpec{Hosts: []string{hostFor(name, prefix, p.Domain)}, Engines: []string{name + "*"}, Settings: maps.Clone(p.Preset)}
+	spec := api.ApplicationSpec{
+		Hosts: []string{hostFor(name, prefix, p.Domain)}, Engines: []string{name + "*"}, Settings: maps.Clone(p.Preset),
+	}
 	if spec.Settings == nil {
 		spec.Settings = map[string]string{}
 	}
 	switch {
 	case prefix == "":
 	case strings.ContainsFunc(prefix, func(r rune) bool { return r != '/' && r != '~' && !isToken(string(r)) }):
-		p.addManualStep(of, "names of documents", "usher cannot detect document names under this prefix; run usher application set "+name+" --setting door.document_patterns=PATTERNS")
+		p.addManualStep(of, "names of documents", "usher cannot detect document names under this prefix; run usher application set "+name+
+			" --setting door.document_patterns=PATTERNS")
 	default:
 		spec.Settings["door.document_patterns"] = fmt.Sprintf("/%s/sense/app/{document},/%[1]s/app/{document},?appid={document}", prefix)
 	}
@@ -143,14 +147,17 @@ func (p *planner) sessions(v record, of string, out map[string]string) {
 		if host := strings.ToLower(hostOf(o)); !strings.ContainsAny(host, "/ ,@") && host != "" {
 			origins = append(origins, host)
 		} else {
-			p.addManualStep(of, "an entry of the web socket origin white list", "this is not a host name; run usher application set NAME --setting door.websocket_origins=HOSTS")
+			p.addManualStep(of, "an entry of the web socket origin white list",
+				"this is not a host name; run usher application set NAME --setting door.websocket_origins=HOSTS")
 		}
 	}
 	if len(origins) > 0 {
 		slices.Sort(origins)
 		out["door.websocket_origins"] = strings.Join(slices.Compact(origins), ",")
 	}
-	for field, is := range map[string]string{"sessionmodulebaseuri": "a session module", "loadbalancingmodulebaseuri": "a load-balancing module"} {
+	for field, is := range map[string]string{
+		"sessionmodulebaseuri": "a session module", "loadbalancingmodulebaseuri": "a load-balancing module",
+	} {
 		if v.text(field) != "" {
 			p.addManualStep(of, is, "usher manages sessions and chooses engines itself; see usher rule add")
 		}
@@ -169,15 +176,18 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 	}
 	switch v.choice("authenticationmethod", "Ticket", "HeaderStaticUserDirectory", "HeaderDynamicUserDirectory", "SAML", "JWT", "OIDC") {
 	case 0:
-		p.addManualStep(of, "Windows and tickets", "sign users in with your directory and Kerberos: usher provider add NAME --kind ldap --keytab FILE, "+fmt.Sprintf(signIn, name))
+		p.addManualStep(of, "Windows and tickets",
+			"sign users in with your directory and Kerberos: usher provider add NAME --kind ldap --keytab FILE, "+fmt.Sprintf(signIn, name))
 	case 1, 2:
 		header := v.text("headerauthenticationheadername")
 		if !isToken(header) {
-			p.addManualStep(of, "a header that names the user", "the export does not name the header; run usher application set "+name+" --setting user.source=header --setting user.header=NAME")
+			p.addManualStep(of, "a header that names the user", "the export does not name the header; run usher application set "+name+
+				" --setting user.source=header --setting user.header=NAME")
 			return
 		}
 		out["user.source"], out["user.header"] = "header", header
-		p.addManualStep(of, "header "+clip(header), "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
+		p.addManualStep(of, "header "+clip(header),
+			"the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	case 3:
 		p.addManualStep(of, "SAML", "register usher with the identity provider: run usher provider add NAME --saml METADATA --allow WHO, "+
 			"give the provider the output of usher provider metadata NAME, "+fmt.Sprintf(signIn, name))
@@ -186,7 +196,9 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 		if c := v.text("jwtattributeuserid"); isToken(c) {
 			claim = " --setting user.jwt_claim=" + c
 		}
-		p.addManualStep(of, "JWT", "copy its certificate to a file on every node, usher setting set user.jwt_keys FILE, then usher application set "+name+" --setting user.source=jwt"+claim)
+		p.addManualStep(of, "JWT",
+			"copy its certificate to a file on every node, usher setting set user.jwt_keys FILE, then usher application set "+name+
+				" --setting user.source=jwt"+claim)
 	case 5:
 		p.provider(v, of, name)
 	default:
@@ -244,9 +256,11 @@ func (p *planner) provider(v record, of, name string) {
 		p.addManualStep(of, "the client's secret", "the export does not include it; run usher provider set "+name+" --secret-file FILE")
 	}
 	p.out.Changes = append(p.out.Changes, Change{
-		What: ChangeProvider, Name: name, Then: "client " + clip(spec.ClientID) + " at " + clip(spec.Issuer), Provider: &api.ProviderChange{ProviderSpec: spec, Secret: secret},
+		What: ChangeProvider, Name: name, Then: "client " + clip(spec.ClientID) + " at " + clip(spec.Issuer),
+		Provider: &api.ProviderChange{ProviderSpec: spec, Secret: secret},
 	})
-	p.addManualStep(of, "who may sign in", "everyone with an account at the provider, as before. To restrict access, run usher provider set "+name+" --allow group:NAME")
+	p.addManualStep(of, "who may sign in",
+		"everyone with an account at the provider, as before. To restrict access, run usher provider set "+name+" --allow group:NAME")
 	next(name)
 }
 
@@ -257,7 +271,9 @@ func (p *planner) headers(v record, of string) map[string]string {
 		name, value, ok := strings.Cut(strings.TrimSpace(line), ":")
 		switch name, value = strings.TrimSpace(name), strings.TrimSpace(value); {
 		case name == "" && !ok:
-		case !ok || !isToken(name) || value == "" || slices.Contains([]string{"connection", "content-length", "transfer-encoding", "upgrade", "set-cookie", "trailer", "date"}, strings.ToLower(name)):
+		case !ok || !isToken(name) || value == "" || slices.Contains([]string{
+			"connection", "content-length", "transfer-encoding", "upgrade", "set-cookie", "trailer", "date",
+		}, strings.ToLower(name)):
 			p.addManualStep(of, "additional response header "+clip(name), "usher cannot add this header to responses")
 		default:
 			out[name] = value
@@ -286,7 +302,9 @@ func (p *planner) engines(v record, of, name, prefix string) {
 	if len(names) > 0 {
 		where = "on " + strings.Join(names, ", ")
 	}
-	p.addManualStep(of, "engines", fmt.Sprintf("in usher.yaml %s: engines: [%s=https://HOST-OF-QLIK-SENSE]; users then open https://%s/%s", where, name, hostFor(name, prefix, p.Domain), prefix))
+	p.addManualStep(of, "engines",
+		fmt.Sprintf("in usher.yaml %s: engines: [%s=https://HOST-OF-QLIK-SENSE]; users then open https://%s/%s", where, name,
+			hostFor(name, prefix, p.Domain), prefix))
 }
 
 func hostFor(name, prefix, domain string) string {
@@ -301,13 +319,18 @@ func hostFor(name, prefix, domain string) string {
 func (p *planner) application(name string, spec api.ApplicationSpec) {
 	old, exists := p.Applications[name]
 	if !exists {
-		p.out.Changes = append(p.out.Changes, Change{What: ChangeApplication, Name: name, Then: "host " + spec.Hosts[0] + ", engines " + spec.Engines[0] + ", " + describe(spec, nil), Application: &spec})
+		p.out.Changes = append(p.out.Changes, Change{
+			What: ChangeApplication, Name: name,
+			Then: "host " + spec.Hosts[0] + ", engines " + spec.Engines[0] + ", " + describe(spec, nil), Application: &spec,
+		})
 		return
 	}
 	now := old
 	now.Settings, now.AnswerHeaders = merge(old.Settings, spec.Settings), merge(old.AnswerHeaders, spec.AnswerHeaders)
 	if then := describe(now, &old); then != "" {
-		p.out.Changes = append(p.out.Changes, Change{What: ChangeApplication, Name: name, Now: describe(old, &now), Then: then, Application: &now})
+		p.out.Changes = append(p.out.Changes, Change{
+			What: ChangeApplication, Name: name, Now: describe(old, &now), Then: then, Application: &now,
+		})
 	}
 }
 
@@ -379,7 +402,8 @@ func (p *planner) balance(applications []string) {
 		parts, names = append(parts, allOf(apps, condition)), append(names, r.text("name"))
 	}
 	if others > 0 {
-		p.addManualStep("rules", fmt.Sprintf("%d security and license rules", others), "control access with usher grant add, and assign seats with usher license assign")
+		p.addManualStep("rules", fmt.Sprintf("%d security and license rules", others),
+			"control access with usher grant add, and assign seats with usher license assign")
 	}
 	whole := anyOf(parts...)
 	switch {
@@ -394,7 +418,8 @@ func (p *planner) balance(applications []string) {
 		return
 	}
 	for _, tag := range slices.Sorted(maps.Keys(t.tags)) {
-		p.addManualStep("load-balancing rules", "nodes with the property "+clip(tag), "give them a tag: usher node set NODE --tags "+quote(clip(tag)))
+		p.addManualStep("load-balancing rules", "nodes with the property "+clip(tag), "give them a tag: usher node set NODE --tags "+
+			quote(clip(tag)))
 	}
 	p.addManualStep("load-balancing rules", "apps of one user on several nodes", "a session stays on one node for all apps that it opens; "+
 		"for one session per app, run usher application set NAME --setting session.scope=document")
@@ -422,7 +447,10 @@ func (p *planner) rule(name, resource, condition string, from []string) {
 		return
 	}
 	comment := "from Qlik Sense: " + strings.Join(from, ", ")
-	p.out.Changes = append(p.out.Changes, Change{What: ChangeRule, Name: name, Now: old.Condition, Then: resource + ": " + condition, Rule: &api.RuleSpec{Resource: resource, Condition: condition, Comment: clip(comment)}})
+	p.out.Changes = append(p.out.Changes, Change{
+		What: ChangeRule, Name: name, Now: old.Condition, Then: resource + ": " + condition,
+		Rule: &api.RuleSpec{Resource: resource, Condition: condition, Comment: clip(comment)},
+	})
 }
 
 // trimParentheses removes the parentheses that enclose a whole condition.

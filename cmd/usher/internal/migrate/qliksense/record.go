@@ -184,7 +184,8 @@ func recordsOf(file []byte) ([]record, error) {
 	case body[0] != '[' && body[0] != '{':
 		return nil, errors.New("the file is not JSON: save the repository's response unchanged")
 	}
-	line := 1 + strings.Count(strings.TrimSpace(text), "\n") - strings.Count(body, "\n") + strings.Count(text[:strings.Index(text, strings.TrimSpace(text))], "\n")
+	line := 1 + strings.Count(strings.TrimSpace(text), "\n") - strings.Count(body, "\n") +
+		strings.Count(text[:strings.Index(text, strings.TrimSpace(text))], "\n")
 	var out []record
 	for dec := json.NewDecoder(strings.NewReader(body)); ; {
 		var raw json.RawMessage

@@ -30,7 +30,10 @@ func adviceFor(e *element) []Left {
 
 // linkNameAdvice returns advice for a machine whose name in users' links differs from the name that the web server uses.
 func linkNameAdvice(v Value) Left {
-	return Left{Line: v.Line, What: "LinkMachineName " + clip(v.Text), Instead: "links may point to any door; to give a door its own name, run usher node set NODE --public-name NAME"}
+	return Left{
+		Line: v.Line, What: "LinkMachineName " + clip(v.Text),
+		Instead: "links may point to any door; to give a door its own name, run usher node set NODE --public-name NAME",
+	}
 }
 
 // unknown reports an unrecognized element by name only, without its contents.

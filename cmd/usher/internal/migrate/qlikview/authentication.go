@@ -30,13 +30,19 @@ func (a *Authentication) read(e *element) []Left {
 	var left []Left
 	for _, child := range e.children {
 		value := strings.ToLower(child.value())
-		kind := map[string]string{"ntlm": "ntlm", "header": "header", "httpheader": "header", "custom": "custom", "customuser": "custom", "custom user": "custom"}[value]
+		kind := map[string]string{
+			"ntlm": "ntlm", "header": "header", "httpheader": "header", "custom": "custom", "customuser": "custom", "custom user": "custom",
+		}[value]
 		name := strings.ToLower(child.name)
 		switch {
 		case name == "loginaddress" || name == "logoutaddress":
-			left = append(left, Left{Line: child.line, What: child.name, Instead: "no action needed: doors have their own pages at /usher/sign-in and /usher/sign-out"})
+			left = append(left, Left{
+				Line: child.line, What: child.name, Instead: "no action needed: doors have their own pages at /usher/sign-in and /usher/sign-out",
+			})
 		case name == "safeforwardlist":
-			left = append(left, Left{Line: child.line, What: child.name, Instead: "no action needed: after sign-in, doors redirect only to the cluster's hosts"})
+			left = append(left, Left{
+				Line: child.line, What: child.name, Instead: "no action needed: after sign-in, doors redirect only to the cluster's hosts",
+			})
 		case slices.Contains([]string{"always", "login", "never"}, value) && a.Level.Line == 0:
 			a.Level = Value{value, child.line}
 		case kind != "" && a.Type.Line == 0:
@@ -44,7 +50,10 @@ func (a *Authentication) read(e *element) []Left {
 		case strings.Contains(name, "header") && isHeader(child.value()) && a.Header.Line == 0:
 			a.Header = Value{child.value(), child.line}
 		case strings.Contains(name, "prefix"):
-			left = append(left, Left{Line: child.line, What: child.name, Instead: `doors do not change user names; to change the name that engines receive, run usher setting set engine.identity_name`})
+			left = append(left, Left{
+				Line: child.line, What: child.name,
+				Instead: `doors do not change user names; to change the name that engines receive, run usher setting set engine.identity_name`,
+			})
 		case value == "" && len(child.children) > 0:
 			left = append(left, a.read(child)...)
 		case value != "" || len(child.children) > 0:
@@ -72,7 +81,8 @@ func (p *Plan) users(a Authentication, now State) {
 	case a.Type.Text == "ntlm":
 		addManualStep(a.Type, "Windows users", "they sign in with your directory: usher provider add NAME --kind ldap"+signIn)
 	case a.Type.Text == "custom":
-		addManualStep(a.Type, "custom users", "create local users with passwords: usher user add NAME, usher provider add own --kind local"+signIn)
+		addManualStep(a.Type, "custom users",
+			"create local users with passwords: usher user add NAME, usher provider add own --kind local"+signIn)
 	case a.UsesHeader():
 		header := a.Header
 		if header.Line == 0 {
@@ -88,7 +98,8 @@ func (p *Plan) users(a Authentication, now State) {
 		if now.UserSource == "none" { // set after the header name, so that doors never trust the wrong header
 			p.Changes = append(p.Changes, Change{max(a.Type.Line, header.Line), ChangeSetting, UserSourceKey, now.UserSource, "header"})
 		}
-		addManualStep(header, "header "+header.Text, "the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
+		addManualStep(header, "header "+header.Text,
+			"the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	}
 	if a.Level.Text == "login" && a.Type.Text != "header" {
 		addManualStep(a.Level, "users who do not log in", "to allow anonymous access, run usher setting set sign_in.access open")

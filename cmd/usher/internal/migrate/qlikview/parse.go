@@ -102,7 +102,10 @@ func (c *Config) walk(e *element) {
 			c.Left = append(c.Left, c.Authentication.read(child)...)
 		case child.name == elementTicket:
 			if len(child.children) > 0 { // some trusted callers are configured
-				c.Left = append(c.Left, Left{Line: child.line, What: child.name, Instead: "have the portal that signs users in send the doors a signed token, and run usher setting set user.source jwt"})
+				c.Left = append(c.Left, Left{
+					Line: child.line, What: child.name,
+					Instead: "have the portal that signs users in send the doors a signed token, and run usher setting set user.source jwt",
+				})
 			}
 		default:
 			c.Left = append(c.Left, unknown(child))

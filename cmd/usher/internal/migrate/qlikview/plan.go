@@ -126,7 +126,9 @@ func (p *Plan) documents(line int, now State) {
 	case "false":
 		p.Changes = append(p.Changes, Change{line, ChangeSetting, IgnoreCaseKey, "false", "true"})
 	case "":
-		p.Left = append(p.Left, Left{Line: line, What: "case-insensitive document names", Instead: "upgrade all nodes, then run this import again to set " + IgnoreCaseKey})
+		p.Left = append(p.Left, Left{
+			Line: line, What: "case-insensitive document names", Instead: "upgrade all nodes, then run this import again to set " + IgnoreCaseKey,
+		})
 	}
 }
 
@@ -140,7 +142,8 @@ func (p *Plan) strategy(v Value, now State) {
 	case word == "none":
 		p.addManualStep(v, "", "LoadBalancing", "no action needed: usher always balances by "+StrategyKey+", which stays "+now.Strategy)
 	default:
-		p.addManualStep(v, "", "LoadBalancing", "usher does not recognize this value; "+StrategyKey+" stays "+now.Strategy+": usher setting set "+StrategyKey+" VALUE")
+		p.addManualStep(v, "", "LoadBalancing",
+			"usher does not recognize this value; "+StrategyKey+" stays "+now.Strategy+": usher setting set "+StrategyKey+" VALUE")
 	}
 }
 
@@ -162,9 +165,11 @@ func (p *Plan) servers(all []Server, now State) {
 		case len(nodes) == 0:
 			p.Missing = append(p.Missing, Missing{at.Line, clip(at.Text), joinCommand(at.Text, now)})
 		case len(nodes) > 1:
-			p.addManualStep(at, "", "Machine", "several nodes match, such as "+nodes[0].Name+" and "+nodes[1].Name+": usher node set NODE --weight N")
+			p.addManualStep(at, "", "Machine", "several nodes match, such as "+nodes[0].Name+" and "+nodes[1].Name+
+				": usher node set NODE --weight N")
 		case seen[nodes[0].Name] != 0:
-			p.addManualStep(at, "", "Machine", "no action needed: it matches node "+nodes[0].Name+", as does the machine in line "+strconv.Itoa(seen[nodes[0].Name]))
+			p.addManualStep(at, "", "Machine", "no action needed: it matches node "+nodes[0].Name+", as does the machine in line "+
+				strconv.Itoa(seen[nodes[0].Name]))
 		default:
 			seen[nodes[0].Name] = at.Line
 			p.weight(s, nodes[0], largest)

@@ -38,8 +38,8 @@ func TestInsteadOf(t *testing.T) {
 		`\\nas\Documents\Sales.qvw`:    "/srv/usher/documents/Sales.qvw",
 		`\\nas\qlik\QVD\eu\sales.qvd`:  `D:\usher\qvd\eu\sales.qvd`,
 		`\\nas\qlik\QVD`:               `D:\usher\qvd`,
-		`\\nas\QlikShare\Apps`:         "its place in library apps, once that has the same folder on all nodes: usher library status apps",
-		`\\nas\new`:                    "its place in library new, which has no folder yet: usher library status new",
+		`\\nas\QlikShare\Apps`:         "its path in library apps, once the library has the same folder on all nodes: usher library status apps",
+		`\\nas\new`:                    "its path in library new, which has no folder yet: usher library status new",
 		`\\documents\other\budget.csv`: "its path in the library that now holds these files: usher library status NAME",
 	} {
 		if got := InsteadOf(path, all); got != want {

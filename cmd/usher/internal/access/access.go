@@ -112,7 +112,7 @@ func finishLogin(c *command.Call, address, agent, token string) error {
 	if err != nil {
 		return err
 	}
-	b, err := json.Marshal(command.Login{address, token, who.Expires})
+	b, err := json.Marshal(command.Login{Address: address, Token: token, Expires: who.Expires})
 	if err != nil {
 		return err
 	}

@@ -188,9 +188,7 @@ func grantPrint(c *command.Call, g api.Grant) error {
 			"to", strings.Join(g.To, ", "),
 			"changed", c.RelativeTime(g.At)+" by "+g.By,
 		)
-		for _, w := range g.Warnings {
-			o.Line("warning: %s", w)
-		}
+		o.Warnings(g.Warnings)
 	})
 }
 

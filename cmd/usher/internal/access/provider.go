@@ -252,9 +252,7 @@ func providerPrint(c *command.Call, p api.Provider) error {
 			"sends users to", callback,
 			"changed", c.RelativeTime(p.At)+" by "+p.By,
 		)
-		for _, warning := range p.Warnings {
-			o.Line("warning: %s", warning)
-		}
+		o.Warnings(p.Warnings)
 	})
 }
 
@@ -309,9 +307,7 @@ func providerTest(c *command.Call) error {
 			for _, step := range t.Steps {
 				o.Line("%s", step)
 			}
-			for _, problem := range t.HostProblems {
-				o.Line("warning: %s", problem)
-			}
+			o.Warnings(t.HostProblems)
 		})
 	}
 	if err == nil && !t.OK {

@@ -168,7 +168,7 @@ func userSignOut(c *command.Call) error {
 	if err := c.Confirm("sign out user %s (their unsaved work will be lost)", c.Arg(0)); err != nil {
 		return err
 	}
-	_, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.SignOutUser(ctx, c.Arg(0)) })
+	err := c.Do(func(ctx context.Context) error { return c.API.SignOutUser(ctx, c.Arg(0)) })
 	if err != nil {
 		return err
 	}

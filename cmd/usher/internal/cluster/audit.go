@@ -260,7 +260,7 @@ func auditAccess(c *command.Call) error {
 		})
 	}
 	if err == nil && len(l.Missing) > 0 {
-		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: no response from %s", output.NodeNames(l.Missing)),
+		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: no response from %s", output.NodeNames(l.Missing, " ")),
 			"try again when these nodes are reachable; see usher node list")
 	}
 	return err

@@ -297,9 +297,7 @@ func nodeRemove(c *command.Call) error {
 	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), SignOutWarning(c)); err != nil {
 		return err
 	}
-	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, c.API.RemoveNode(ctx, string(n.ID), c.CLI.Bool("force"))
-	})
+	err = c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(n.ID), c.CLI.Bool("force")) })
 	if command.IsCode(err, api.CodeNoQuorum) {
 		return command.NewFailure(command.ExitNoQuorum, err, noQuorumAdvice(c.CLI.Bool("force")))
 	}

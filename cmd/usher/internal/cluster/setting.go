@@ -133,9 +133,7 @@ func settingWrite(c *command.Call, write func(context.Context, api.Option) (api.
 	}
 	return c.Print(s, func(o *output.Printer) {
 		o.Line("%s is %s (%s)", s.Key, output.QuoteEmpty(s.Value), s.Source)
-		for _, w := range s.Warnings {
-			o.Line("warning: %s", w)
-		}
+		o.Warnings(s.Warnings)
 	})
 }
 
@@ -179,9 +177,7 @@ func settingImport(c *command.Call) error {
 	}
 	return c.Print(out, func(o *output.Printer) {
 		o.Line("set: %s%s", output.Plural(len(s.Settings), "setting"), others)
-		for _, w := range out.Warnings {
-			o.Line("warning: %s", w)
-		}
+		o.Warnings(out.Warnings)
 	})
 }
 

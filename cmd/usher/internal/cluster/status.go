@@ -60,9 +60,7 @@ func statusRun(c *command.Call) error {
 		)
 		o.Line("")
 		printNodes(o, nodes.Items)
-		for _, w := range s.Warnings {
-			o.Line("warning: %s", w)
-		}
+		o.Warnings(s.Warnings)
 	})
 }
 

@@ -209,6 +209,13 @@ func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
 	return f(ctx)
 }
 
+// Do makes one API request that has no result, limited by --timeout.
+func (c *Call) Do(f func(context.Context) error) error {
+	ctx, cancel := c.withTimeout()
+	defer cancel()
+	return f(ctx)
+}
+
 // Invoke calls a client method that has no arguments, limited by --timeout.
 func Invoke[T any](c *Call, method func(context.Context, ...api.Option) (T, error), opts ...api.Option) (T, error) {
 	return Request(c, func(ctx context.Context) (T, error) { return method(ctx, opts...) })

@@ -152,11 +152,7 @@ func fileHistory(c *command.Call) error {
 	return c.PrintState(all, all.Meta, func(o *output.Printer) {
 		var rows [][]string
 		for _, f := range all.Items {
-			var nodes []string
-			for _, n := range f.Nodes {
-				nodes = append(nodes, output.NodeName(n))
-			}
-			rows = append(rows, []string{strconv.FormatUint(f.Revision, 10), sizeOf(f), output.Time(f.At), f.By, strings.Join(nodes, ", ")})
+			rows = append(rows, []string{strconv.FormatUint(f.Revision, 10), sizeOf(f), output.Time(f.At), f.By, output.NodeNames(f.Nodes, ", ")})
 		}
 		o.Table([]string{"REVISION", "SIZE", "PUBLISHED", "BY", "ON"}, rows)
 		if len(all.Aside) > 0 {

@@ -54,9 +54,8 @@ func libraryCommand(p *command.Program) *cli.Command {
 					"If half of the files disappear from a writable folder, the library keeps them until you confirm the " +
 					"deletion with this command, or restore them with --put-back.",
 				Flags: []cli.Flag{
-					&cli.BoolFlag{
-						Name: "put-back", Usage: "restore the files that disappeared, instead of deleting them from the library",
-					}, command.YesFlag(),
+					command.BoolFlag("put-back", "restore the files that disappeared, instead of deleting them from the library"),
+					command.YesFlag(),
 				}, Action: p.LocalAction(command.Exactly(1), libraryConfirm),
 			},
 			{
@@ -394,9 +393,7 @@ func libraryConfirm(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if _, err := command.Request(c, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, c.API.ConfirmFolder(ctx, name, spec)
-	}); err != nil {
+	if err := c.Do(func(ctx context.Context) error { return c.API.ConfirmFolder(ctx, name, spec) }); err != nil {
 		return err
 	}
 	for range int(foldersWait / time.Second) {

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -275,11 +274,7 @@ func printMissingFiles(o *output.Printer, m missingFiles) {
 		o.Line("and %d more; --output json lists them all", more)
 	}
 	if len(m.Silent) > 0 {
-		names := make([]string, len(m.Silent))
-		for i, n := range m.Silent {
-			names[i] = output.NodeName(n)
-		}
-		o.Line("start %s, which may have them", strings.Join(names, ", "))
+		o.Line("start %s, which may have them", output.NodeNames(m.Silent, ", "))
 	}
 	o.Line("restore them from a backup with usher library restore, or delete them with usher file remove")
 }

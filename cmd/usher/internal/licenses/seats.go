@@ -91,7 +91,7 @@ func listSeats(c *command.Call, returning bool) error {
 		for _, s := range l.Items {
 			rows = append(rows, []string{
 				s.Kind, s.User, s.Document, s.Machine, strings.ReplaceAll(s.State, "_", " "), strconv.Itoa(s.Sessions),
-				output.NodeNames(s.Nodes), c.RelativeTime(s.Since), freeText(c, s),
+				output.NodeNames(s.Nodes, " "), c.RelativeTime(s.Since), freeText(c, s),
 			})
 			if group, ok := strings.CutPrefix(s.By, "group:"); byGroup && ok {
 				rows[len(rows)-1] = append(rows[len(rows)-1], group)
@@ -124,7 +124,7 @@ func seatCSV(c *command.Call, seats []api.Seat) error {
 	}
 	for _, s := range seats {
 		rows = append(rows, []string{
-			s.Kind, s.User, s.Document, s.Machine, s.State, strconv.Itoa(s.Sessions), output.NodeNames(s.Nodes), s.By, stamp(s.Since),
+			s.Kind, s.User, s.Document, s.Machine, s.State, strconv.Itoa(s.Sessions), output.NodeNames(s.Nodes, " "), s.By, stamp(s.Since),
 			stamp(s.Free),
 		})
 	}
@@ -147,9 +147,7 @@ func seatAssignGroup(c *command.Call, group string) error {
 	}
 	return c.Print(g, func(o *output.Printer) {
 		o.Line("members of %s now get a named seat when they sign in, as long as seats are free", g.Group)
-		for _, w := range g.Warnings {
-			o.Line("warning: %s", w)
-		}
+		o.Warnings(g.Warnings)
 	})
 }
 
@@ -221,7 +219,7 @@ func seatRelease(c *command.Call) error {
 			return command.Usage("write usher license release --document DOCUMENT --deleted",
 				"--deleted releases all seats for one document, so it needs --document and no USER")
 		}
-		_, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.FreeDocument(ctx, document) })
+		err := c.Do(func(ctx context.Context) error { return c.API.FreeDocument(ctx, document) })
 		if err != nil {
 			return err
 		}

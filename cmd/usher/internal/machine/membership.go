@@ -73,9 +73,7 @@ func (h *Host) joinRun(c *cli.Context) error {
 	}
 	return h.Emit(c, out, func(o *output.Printer) {
 		o.Line("%s is a node of %s", a.NodeName, a.ClusterName)
-		for _, w := range a.Warnings {
-			o.Line("warning: %s", w)
-		}
+		o.Warnings(a.Warnings)
 		o.Line("\nStart it:\n\n  %s", h.startCommand(c))
 	})
 }
@@ -242,9 +240,7 @@ func (h *Host) leave(c *command.Call) error {
 		cluster.SignOutWarning(c)); err != nil {
 		return err
 	}
-	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, c.API.RemoveNode(ctx, string(s.Node.ID), c.CLI.Bool("force"))
-	})
+	err = c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(s.Node.ID), c.CLI.Bool("force")) })
 	if err != nil && !command.IsCode(err, api.CodeRemoved) {
 		return err
 	}

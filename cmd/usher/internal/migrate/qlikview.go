@@ -192,7 +192,7 @@ func importChanges(c *command.Call, cluster string, all []qlikview.Change) error
 		return err
 	}
 	for i, ch := range all {
-		if _, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, importChange(ctx, c, ch) }); err != nil {
+		if err := c.Do(func(ctx context.Context) error { return importChange(ctx, c, ch) }); err != nil {
 			return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i, output.Plural(len(all), "change"),
 				ch.What, ch.Name, err)
 		}

@@ -111,13 +111,13 @@ func RefName(r *api.Ref, none string) string {
 	return NodeName(*r)
 }
 
-// NodeNames returns the names of nodes, separated by spaces.
-func NodeNames(refs []api.Ref) string {
+// NodeNames returns the names of nodes, joined by separator.
+func NodeNames(refs []api.Ref, separator string) string {
 	names := make([]string, 0, len(refs))
 	for _, r := range refs {
 		names = append(names, NodeName(r))
 	}
-	return strings.Join(names, " ")
+	return strings.Join(names, separator)
 }
 
 // Load formats an engine's load and the signal that determined it. It returns "" if the load is unknown.

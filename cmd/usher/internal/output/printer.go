@@ -26,6 +26,13 @@ func (o *Printer) Line(format string, args ...any) {
 	fmt.Fprintf(o, format+"\n", args...)
 }
 
+// Warnings prints one line for each warning.
+func (o *Printer) Warnings(all []string) {
+	for _, w := range all {
+		o.Line("warning: %s", w)
+	}
+}
+
 // Facts prints names and values in two columns; empty values are left out.
 func (o *Printer) Facts(pairs ...string) {
 	width := 0
@@ -111,11 +118,7 @@ func (o *Printer) Missing(nodes []api.Ref) {
 	if len(nodes) == 0 {
 		return
 	}
-	var names []string
-	for _, n := range nodes {
-		names = append(names, NodeName(n))
-	}
-	o.Line("\nthe list omits these nodes, which did not respond: %s", strings.Join(names, ", "))
+	o.Line("\nthe list omits these nodes, which did not respond: %s", NodeNames(nodes, ", "))
 }
 
 // StaleNotice prints a warning line if the status was not confirmed by a quorum.

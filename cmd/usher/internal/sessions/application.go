@@ -271,9 +271,7 @@ func applicationPrint(c *command.Call, a api.Application) error {
 			"to users", headersText(a.AnswerHeaders),
 			"changed", c.RelativeTime(a.At)+" by "+a.By,
 		)
-		for _, problem := range a.HostProblems {
-			o.Line("warning: %s", problem)
-		}
+		o.Warnings(a.HostProblems)
 		if len(a.Settings) > 0 {
 			o.Line("")
 			var rows [][]string

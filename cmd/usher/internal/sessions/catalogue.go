@@ -177,8 +177,8 @@ func catalogueRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, c.API.RemoveCatalogueEntry(ctx, e.Document, api.IfMatch(e.Etag))
+	err = c.Do(func(ctx context.Context) error {
+		return c.API.RemoveCatalogueEntry(ctx, e.Document, api.IfMatch(e.Etag))
 	})
 	if err != nil {
 		return err

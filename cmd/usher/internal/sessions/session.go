@@ -181,7 +181,7 @@ func sessionClose(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.CloseSession(ctx, id) })
+	err = c.Do(func(ctx context.Context) error { return c.API.CloseSession(ctx, id) })
 	if err != nil {
 		return err
 	}
@@ -250,12 +250,8 @@ func sessionID(c *command.Call, word string) (string, error) {
 		}
 		return "", command.Failed("specify more digits", "several sessions begin with %s: %s%s", word, strings.Join(found, ", "), more)
 	case len(l.Missing) > 0:
-		var names []string
-		for _, n := range l.Missing {
-			names = append(names, output.NodeName(n))
-		}
 		return "", command.NewFailure(command.ExitUnreachable,
-			fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, strings.Join(names, ", ")),
+			fmt.Errorf("no responding node has a session that begins with %s; no response from %s", word, output.NodeNames(l.Missing, ", ")),
 			"try again when these nodes are reachable")
 	}
 	return "", command.Failed("usher session list shows the session IDs", "there is no session that begins with %s", word)

@@ -169,7 +169,7 @@ func applyChanges(c *command.Call, changes []change, settings map[string]string)
 		if ch.apply == nil {
 			continue
 		}
-		if _, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, ch.apply(ctx) }); err != nil {
+		if err := c.Do(func(ctx context.Context) error { return ch.apply(ctx) }); err != nil {
 			return command.Failed("run the command again to apply the remaining changes", "%d of %s applied; %s %s: %w",
 				i, output.Plural(len(changes), "change"), ch.What, ch.Name, err)
 		}

@@ -316,7 +316,7 @@ func secretRemove(c *command.Call) error {
 	if err := c.Confirm("delete secret %s", c.Arg(0)); err != nil {
 		return err
 	}
-	_, err := command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.RemoveSecret(ctx, c.Arg(0)) })
+	err := c.Do(func(ctx context.Context) error { return c.API.RemoveSecret(ctx, c.Arg(0)) })
 	if err != nil {
 		return err
 	}

@@ -31,9 +31,7 @@ func taskNext(c *command.Call) error {
 		}
 		tasks, of = []api.Task{t}, t.Meta
 	} else {
-		l, err := command.ListAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.Task], error) {
-			return c.API.Tasks(ctx, append(opts, api.NextTimes(count))...)
-		})
+		l, err := command.ListAll(c, command.WithOption(c.API.Tasks, api.NextTimes(count)))
 		if err != nil {
 			return err
 		}

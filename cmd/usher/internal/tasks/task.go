@@ -140,8 +140,10 @@ func taskReports(p *command.Program) []*cli.Command {
 			Name: "output", Usage: "print the end of a run's output, 64 KiB at most", ArgsUsage: "NAME|OCCURRENCE",
 			Description: "The output is fetched from the node that ran the task. An occurrence is one run of a task. It is written " +
 				"TASK@DUE, where DUE is the due time that usher task history shows. Without @DUE, the latest run is used.",
-			Flags: []cli.Flag{command.InRange(command.IntFlag("attempt", "the output of this attempt; by default the last"), 1,
-				100), command.BoolFlag("follow", "keep printing until the run has ended")},
+			Flags: []cli.Flag{
+				command.InRange(command.IntFlag("attempt", "the output of this attempt; by default the last"), 1, 100),
+				command.BoolFlag("follow", "keep printing until the run has ended"),
+			},
 			Action: p.Action(command.Exactly(1), taskOutput),
 		},
 		{
@@ -404,7 +406,7 @@ func taskRemove(c *command.Call) error {
 	if err := c.Confirm("remove task %s (%s, %s)", t.Name, TaskWork(t.TaskSpec), schedule(t.TaskSpec)); err != nil {
 		return err
 	}
-	_, err = command.Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.API.RemoveTask(ctx, t.Name) })
+	err = c.Do(func(ctx context.Context) error { return c.API.RemoveTask(ctx, t.Name) })
 	if err != nil {
 		return err
 	}

@@ -18,11 +18,14 @@ import (
 const (
 	maxTokenTTL = 10 * 365 * 24 * time.Hour
 
-	aboutRoles = `Every role may read everything that is not secret. A runner may start tasks. An operator may also drain nodes, end sessions and move the central role. A scheduler may start, create and change tasks. The role license manages licenses and seats. An author may read and change files in libraries. An admin may do everything.
-
-Three flags limit a token to part of the cluster. --document limits it to matching documents and files (LIBRARY/PATH), with their tasks and sessions. --tag limits it to tagged nodes, with the tasks and sessions bound to them. --task limits it to tasks by name. For example:
-  usher token create reloads --role runner --document 'sales*' --ttl 30d
-  usher token create loader --role runner --task nightly`
+	aboutRoles = "Every role may read everything that is not secret. A runner may start tasks. An operator may also drain nodes, " +
+		"end sessions and move the central role. A scheduler may start, create and change tasks. The role license manages " +
+		"licenses and seats. An author may read and change files in libraries. An admin may do everything.\n\n" +
+		"Three flags limit a token to part of the cluster. --document limits it to matching documents and files " +
+		"(LIBRARY/PATH), with their tasks and sessions. --tag limits it to tagged nodes, with the tasks and sessions " +
+		"bound to them. --task limits it to tasks by name. For example:\n" +
+		"  usher token create reloads --role runner --document 'sales*' --ttl 30d\n" +
+		"  usher token create loader --role runner --task nightly"
 )
 
 func tokenCommand(p *command.Program) *cli.Command {

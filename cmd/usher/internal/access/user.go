@@ -180,8 +180,10 @@ func userSignOut(c *command.Call) error {
 	})
 }
 
-const aboutUserTokens = `If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. The identity provider is not consulted: the token has the groups that you specify until it expires or you revoke it. For example:
-  usher user-token create ada@corp.example --group finance --note 'nightly export' --ttl 30d`
+const aboutUserTokens = "If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. " +
+	"The identity provider is not consulted: the token has the groups that you specify until it expires or you revoke " +
+	"it. For example:\n" +
+	"  usher user-token create ada@corp.example --group finance --note 'nightly export' --ttl 30d"
 
 func userTokenCommand(p *command.Program) *cli.Command {
 	return &cli.Command{

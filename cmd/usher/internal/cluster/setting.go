@@ -43,7 +43,10 @@ func settingCommand(p *command.Program) *cli.Command {
 				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "read the value from this file; - is standard input"), command.YesFlag()},
 				Action: p.Action(command.Between(1, 2), settingSet),
 			},
-			{Name: "unset", Usage: "reset a setting to its default", ArgsUsage: "KEY", Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), settingUnset)},
+			{
+				Name: "unset", Usage: "reset a setting to its default", ArgsUsage: "KEY", Flags: []cli.Flag{command.YesFlag()},
+				Action: p.Action(command.Exactly(1), settingUnset),
+			},
 			{
 				Name: "export", Usage: "print the settings for import",
 				Flags:  []cli.Flag{command.BoolFlag("all", "include settings that have their defaults")},

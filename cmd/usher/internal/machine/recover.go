@@ -19,9 +19,14 @@ import (
 func (h *Host) recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "recover", Usage: "rebuild the cluster from this node after most voters are permanently lost",
-		Description: `Use this when the disks of most voters are lost, so that the cluster cannot regain a quorum. Run it on the survivor with the newest state, while its agent is stopped. It shows this node's state and which other nodes respond, backs up the state, and turns this node into a single-node cluster. All other nodes are permanently removed. To reuse their machines, run usher leave --purge on them and join again.
-
-Acknowledged changes are stored on a majority of the voters; any that never reached this node are lost. The command refuses to run if a majority responds without this node (use usher node remove for the lost nodes instead), if another responding survivor has a longer log, or if another one has already been recovered. Keep the other survivors stopped until this node is running. Otherwise two of them could continue as the old cluster.`,
+		Description: "Use this when the disks of most voters are lost, so that the cluster cannot regain a quorum. Run it on the " +
+			"survivor with the newest state, while its agent is stopped. It shows this node's state and which other nodes " +
+			"respond, backs up the state, and turns this node into a single-node cluster. All other nodes are permanently " +
+			"removed. To reuse their machines, run usher leave --purge on them and join again.\n\n" +
+			"Acknowledged changes are stored on a majority of the voters; any that never reached this node are lost. The " +
+			"command refuses to run if a majority responds without this node (use usher node remove for the lost nodes " +
+			"instead), if another responding survivor has a longer log, or if another one has already been recovered. Keep " +
+			"the other survivors stopped until this node is running. Otherwise two of them could continue as the old cluster.",
 		Flags: append([]cli.Flag{
 			command.RepeatedFlag("ignore", "NODE",
 				"treat this node as lost, because another machine has its address or its disk cannot be trusted"),

@@ -274,8 +274,14 @@ func documentCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "document", Usage: "list and show documents",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the documents that engines have loaded or that tasks reload", Action: p.Action(command.Exactly(0), documentList)},
-			{Name: "show", Usage: "show which engines have loaded a document, and its sessions", ArgsUsage: "DOCUMENT", Action: p.Action(command.Exactly(1), documentShow)},
+			{
+				Name: "list", Usage: "list the documents that engines have loaded or that tasks reload",
+				Action: p.Action(command.Exactly(0), documentList),
+			},
+			{
+				Name: "show", Usage: "show which engines have loaded a document, and its sessions", ArgsUsage: "DOCUMENT",
+				Action: p.Action(command.Exactly(1), documentShow),
+			},
 		},
 	}
 }

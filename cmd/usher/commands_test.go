@@ -11,18 +11,19 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // runCommand runs a command line against the API and returns its transcript.
 func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 	t.Helper()
-	f.vars["USHER_ADDRESS"] = api.URL
-	code, out, err := f.do(args...)
+	f.Vars["USHER_ADDRESS"] = api.URL
+	code, out, err := f.Do(args...)
 	return strings.ReplaceAll(transcript(args, code, out, err, api.requests()), api.URL, "http://API")
 }
 
-// Every command that uses the API, with its output as a table and as JSON.
+// TestCommandsGolden checks the table and JSON output of every command that uses the API.
 func TestCommandsGolden(t *testing.T) {
 	imports := filepath.Join(t.TempDir(), "settings.yaml")
 	if err := os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600); err != nil {
@@ -35,21 +36,22 @@ func TestCommandsGolden(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
-			people := runCommand(t, f, api, tt.args...)
-			api.fill() // begin anew: some answers come in an order
+			asText := runCommand(t, f, api, tt.args...)
+			api.fill() // reset the fake, because some responses are sequences
 			programs := runCommand(t, f, api, append(tt.args, "--output", "json")...)
-			if out := f.out.String(); !json.Valid([]byte(out)) {
+			if out := f.Out.String(); !json.Valid([]byte(out)) {
 				t.Errorf("--output json printed no JSON:\n%s", out)
 			}
-			golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(people+"\n"+programs, imports, "settings.yaml"))
+			commandtest.Golden(t, filepath.Join("commands", tt.name+".txt"), strings.ReplaceAll(asText+"\n"+programs, imports, "settings.yaml"))
 		})
 	}
 	// Every command must be tested.
 	f := newFixture(t)
-	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true, // see their own tests
+	// these have their own tests
+	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "demo keep": true, "audit export": true,
 		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true, "snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"license keygen": true, "license sign": true}
-	for _, c := range f.commands() {
+	for _, c := range f.Commands() {
 		for _, sub := range c.Subcommands {
 			if name := c.Name + " " + sub.Name; !covered[name] && !elsewhere[name] {
 				t.Errorf("usher %s has no golden file", name)
@@ -58,7 +60,7 @@ func TestCommandsGolden(t *testing.T) {
 	}
 }
 
-// commandLine is a command line for a healthy cluster.
+// commandLine is a test case that runs against a healthy cluster.
 type commandLine struct {
 	name string
 	args []string
@@ -257,12 +259,12 @@ func TestTheAuthorityIsPrintedAsPEM(t *testing.T) {
 	f, api := newFixture(t), newFakeAPI(t)
 	api.fill()
 	runCommand(t, f, api, "cluster", "ca")
-	if block, rest := pem.Decode(f.out.Bytes()); block == nil || len(rest) > 0 {
-		t.Errorf("it is not one PEM block:\n%s", f.out.String())
+	if block, rest := pem.Decode(f.Out.Bytes()); block == nil || len(rest) > 0 {
+		t.Errorf("it is not one PEM block:\n%s", f.Out.String())
 	}
 }
 
-// errorCase is a command line and the API's unusual answers.
+// errorCase is a command line together with the API responses that make it fail.
 type errorCase struct {
 	name string
 	args []string
@@ -270,18 +272,18 @@ type errorCase struct {
 }
 
 func TestErrorsGolden(t *testing.T) {
-	for _, tt := range slices.Concat(refusals(), mistakes(), licenseMistakes(), fileMistakes()) {
+	for _, tt := range slices.Concat(apiErrors(), commandErrors(), licenseErrors(), fileErrors()) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
 			tt.fill(api)
-			golden(t, filepath.Join("errors", tt.name+".txt"), runCommand(t, f, api, tt.args...))
+			commandtest.Golden(t, filepath.Join("errors", tt.name+".txt"), runCommand(t, f, api, tt.args...))
 		})
 	}
 }
 
-// fileMistakes are those with libraries and their files.
-func fileMistakes() []errorCase {
+// fileErrors returns the error cases for libraries and files.
+func fileErrors() []errorCase {
 	const at = "/v1/libraries/documents"
 	nothing := func(*fakeAPI) {}
 	many := func(a *fakeAPI) {
@@ -329,8 +331,8 @@ func fileMistakes() []errorCase {
 	}
 }
 
-// refusals are errors that any command may get.
-func refusals() []errorCase {
+// apiErrors returns the cases for API errors that any command may receive.
+func apiErrors() []errorCase {
 	return []errorCase{
 		{"no-quorum", []string{"setting", "set", "door.show_node", "true"}, func(a *fakeAPI) {
 			a.on("PUT /v1/settings/door.show_node", refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", ""))
@@ -419,8 +421,8 @@ func refusals() []errorCase {
 	}
 }
 
-// mistakes are errors that the commands for draining, sessions and imports find themselves.
-func mistakes() []errorCase {
+// commandErrors returns the cases for errors that the drain, session and import commands detect themselves.
+func commandErrors() []errorCase {
 	return []errorCase{
 		{"drain-undone", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
 			undone := node1()
@@ -433,7 +435,7 @@ func mistakes() []errorCase {
 			a.on("GET /v1/nodes/"+string(id1), drained(nil), lost)
 		}},
 		{"drain-behind", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
-			a.on("GET /v1/nodes/"+string(id1), node1()) // as it was before
+			a.on("GET /v1/nodes/"+string(id1), node1()) // the node's state from before the drain
 		}},
 		{"drain-unheard", []string{"node", "drain", "bi-1"}, func(a *fakeAPI) {
 			a.on("GET /v1/nodes/"+string(id1), drained(&api.Count{Revision: drainedAt - 1}))
@@ -442,13 +444,13 @@ func mistakes() []errorCase {
 			a.on("GET /v1/nodes/"+string(id1), drained(nil))
 		}},
 		{"session-ambiguous", []string{"session", "show", "e8de93a0"}, func(a *fakeAPI) {
-			l := sessions()
-			l.Items = append(l.Items, l.Items[0], l.Items[0]) // one of them twice, as when it moves
+			l := sampleSessions()
+			l.Items = append(l.Items, l.Items[0], l.Items[0]) // one session is listed twice, as it is during a move
 			l.Items[1].ID = sid2
 			a.on("GET /v1/sessions", l)
 		}},
 		{"session-absent", []string{"session", "close", "0123456789abcdef"}, func(a *fakeAPI) {
-			l := sessions()
+			l := sampleSessions()
 			l.Missing = nil
 			a.on("GET /v1/sessions", l)
 		}},
@@ -471,20 +473,20 @@ func mistakes() []errorCase {
 	}
 }
 
-// Without a quorum the output says so first.
+// Without a quorum, the output begins with a warning.
 func TestStaleGolden(t *testing.T) {
 	for name, args := range map[string][]string{"status": {"status"}, "node-list": {"node", "list"}, "session-list": {"session", "list"}} {
 		t.Run(name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.on("GET /v1/status", stale(statusAlone()))
 			api.on("GET /v1/nodes", stale(nodes()))
-			api.on("GET /v1/sessions", stale(sessions()))
-			people := runCommand(t, f, api, args...)
-			if !strings.Contains(people, "no quorum: 1 of 3 servers reachable; state as of index 812, 42 s old\n") {
+			api.on("GET /v1/sessions", stale(sampleSessions()))
+			asText := runCommand(t, f, api, args...)
+			if !strings.Contains(asText, "no quorum: 1 of 3 voters reachable; state as of index 812, 42 s old\n") {
 				t.Error("the stale notice is missing")
 			}
 			programs := runCommand(t, f, api, append(args, "--output", "json")...)
-			golden(t, filepath.Join("stale", name+".txt"), people+"\n"+programs)
+			commandtest.Golden(t, filepath.Join("stale", name+".txt"), asText+"\n"+programs)
 		})
 	}
 }
@@ -495,7 +497,7 @@ func TestStatusWithoutTasks(t *testing.T) {
 	s.Counts.Tasks, s.Counts.TasksPaused, s.Counts.Running, s.Counts.TasksUnknown = 0, 0, 0, true
 	api.on("GET /v1/status", s)
 	api.on("GET /v1/nodes", nodes())
-	if _, out, err := f.do("status", "--address", api.URL); !strings.Contains(out, "tasks     not known until there is a quorum\n") {
+	if _, out, err := f.Do("status", "--address", api.URL); !strings.Contains(out, "tasks     not known until there is a quorum\n") {
 		t.Errorf("%s%s", out, err)
 	}
 }
@@ -505,7 +507,7 @@ func TestRouteOfASessionThatMoved(t *testing.T) {
 	fake.fill()
 	fake.on("GET /v1/route", api.Route{Door: ref(id1, "bi-1"), Session: sid1, Moved: moved(), Verdict: "the session stays"})
 	runCommand(t, f, fake, "route", "explain", "--session", sid1)
-	if out := f.out.String(); !strings.Contains(out, "from shiny on bi-2: node-lost") {
+	if out := f.Out.String(); !strings.Contains(out, "from shiny on bi-2: node-lost") {
 		t.Errorf("it does not say that the session moved:\n%s", out)
 	}
 }

@@ -16,12 +16,15 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 )
 
-// These tests run the whole program, not stubs, and kill it at certain moments. Only Linux
-// lists every process with its environment.
+// These tests run the real program and kill it at chosen moments. They need Linux, which lists every process with its environment.
 
-// killTest is a demonstration whose processes all have TMPDIR=temp.
+// killTest is a demo whose processes all have TMPDIR=temp.
 type killTest struct {
 	temp   string
 	parent *exec.Cmd
@@ -32,7 +35,7 @@ type killTest struct {
 // newKillTest makes the directory. When the test ends, it kills the processes that are left.
 func newKillTest(t *testing.T) *killTest {
 	t.Helper()
-	k := &killTest{temp: shortTempDir(t)}
+	k := &killTest{temp: commandtest.ShortTempDir(t)}
 	t.Cleanup(func() {
 		for _, pid := range k.processes(t) {
 			_ = kill(pid)
@@ -64,11 +67,11 @@ func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd 
 	}
 	cmd := exec.Command(self, args...)
 	cmd.Env = append(os.Environ(), stubEnv+"="+stub, "STUB_NODES=3", "TMPDIR="+k.temp)
-	ownGroup(cmd)
+	platform.OwnGroup(cmd)
 	return cmd
 }
 
-// processes are those that are still running, including the parent until it has been waited for.
+// processes returns the IDs of the demo's running processes. The parent is included until it has been waited for.
 func (k *killTest) processes(t *testing.T) []int {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/environ")
@@ -77,7 +80,7 @@ func (k *killTest) processes(t *testing.T) []int {
 	}
 	var pids []int
 	for _, path := range all {
-		env, err := os.ReadFile(path) // another user's, or gone
+		env, err := os.ReadFile(path) // fails if the process belongs to another user or has exited
 		if err == nil && bytes.Contains(env, []byte("TMPDIR="+k.temp+"\x00")) {
 			pid := 0
 			_, _ = fmt.Sscanf(path, "/proc/%d/environ", &pid)
@@ -87,7 +90,7 @@ func (k *killTest) processes(t *testing.T) []int {
 	return pids
 }
 
-// find is the process whose command line has all these words; 0 for none.
+// find returns the ID of the process whose command line contains all the words, or 0 if there is none.
 func (k *killTest) find(t *testing.T, words ...string) int {
 	t.Helper()
 next:
@@ -103,10 +106,10 @@ next:
 	return 0
 }
 
-// exists reports whether the demonstration has created a file with that name.
+// exists reports whether the demo has created a file with that name.
 func (k *killTest) exists(t *testing.T, name string) bool {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join(k.temp, demoPrefix+"*", name))
+	found, err := filepath.Glob(filepath.Join(k.temp, demo.DirPrefix+"*", name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +153,7 @@ func TestDemoKilledEarly(t *testing.T) {
 	moments := map[string]func(*testing.T, *killTest) bool{
 		"its directory is there": func(t *testing.T, k *killTest) bool { return k.exists(t, "") },
 		"its supervisor runs":    func(t *testing.T, k *killTest) bool { return k.find(t, "keep") != 0 },
-		"its state is there":     func(t *testing.T, k *killTest) bool { return k.exists(t, stateName) },
+		"its state is there":     func(t *testing.T, k *killTest) bool { return k.exists(t, "demo.json") },
 		"the cluster is made":    func(t *testing.T, k *killTest) bool { return k.exists(t, "node-1/node.crt") },
 		"the first agent runs":   func(t *testing.T, k *killTest) bool { return k.find(t, "agent", "node-1") != 0 },
 		"an agent has its log":   func(t *testing.T, k *killTest) bool { return k.exists(t, "node-1/raft") },
@@ -170,13 +173,13 @@ func TestDemoKilledEarly(t *testing.T) {
 			if err := k.parent.Process.Kill(); err != nil {
 				t.Fatal(err)
 			}
-			_ = k.parent.Wait() // killed
+			_ = k.parent.Wait() // fails, because the process was killed
 			k.nothingLeft(t)
 		})
 	}
 }
 
-// An agent whose contact never answers retries forever; only the orphanGuard ends it.
+// An agent whose join address never responds retries forever, so only the OrphanGuard can stop it.
 func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real")
@@ -189,43 +192,43 @@ func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_ = k.parent.Wait() // killed
+	_ = k.parent.Wait() // fails, because the process was killed
 	k.nothingLeft(t)
 }
 
-// A supervisor cleans up even if the demonstration ended before it could read the reply.
+// A supervisor cleans up even if the demo ended before it could read the reply.
 func TestSupervisorWithBrokenOutput(t *testing.T) {
 	k := newKillTest(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	supervisor := k.command(t, "real", "demo", "keep") // its standard input is at its end
+	supervisor := k.command(t, "real", "demo", "keep") // its standard input is already at EOF
 	supervisor.Stdout = w
 	if err := errors.Join(r.Close(), supervisor.Start(), w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	var exit *exec.ExitError
-	if err := supervisor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != exitFailed {
+	if err := supervisor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed {
 		t.Errorf("it ended with %v", err)
 	}
 	k.nothingLeft(t)
 }
 
-// If the supervisor is killed, the demonstration reports that and ends. If both are killed, the
+// If the supervisor is killed, the demo reports that and ends. If both are killed, the
 // agents clean up.
 func TestDemoSupervisorKilled(t *testing.T) {
-	testtier.E2E(t, "runs the demonstration and its agents as processes")
-	for name, both := range map[string]bool{"alone": false, "with the demonstration": true} {
+	testtier.E2E(t, "runs the demo and its agents as processes")
+	for name, both := range map[string]bool{"alone": false, "with the demo": true} {
 		t.Run(name, func(t *testing.T) {
 			k := startKillTest(t, "agent")
 			readReady(t, bufio.NewReader(k.out))
 			supervisor := k.find(t, "keep")
-			if both { // it must not clean up
+			if both { // freeze the demo process, so that it cannot clean up
 				if err := k.parent.Process.Signal(syscall.SIGSTOP); err != nil {
 					t.Fatal(err)
 				}
-				await(t, "the demonstration stands still", func() bool { return stopped(k.parent.Process.Pid) })
+				await(t, "the demo stands still", func() bool { return stopped(k.parent.Process.Pid) })
 			}
 			if err := kill(supervisor); err != nil {
 				t.Fatal(err)
@@ -238,7 +241,7 @@ func TestDemoSupervisorKilled(t *testing.T) {
 			}
 			err := k.parent.Wait()
 			var exit *exec.ExitError
-			if !both && (!errors.As(err, &exit) || exit.ExitCode() != exitFailed || !strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
+			if !both && (!errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed || !strings.Contains(k.errs.String(), "usher demo keep) was killed\nnext: ")) {
 				t.Errorf("%v: %s", err, k.errs.String())
 			}
 			k.nothingLeft(t)
@@ -255,9 +258,9 @@ func stopped(pid int) bool {
 	})
 }
 
-// Demonstrations that start at the same moment do not disturb each other.
+// Demos that start at the same moment do not disturb each other.
 func TestDemosStartedTogether(t *testing.T) {
-	testtier.E2E(t, "runs five demonstrations as processes")
+	testtier.E2E(t, "runs five demos as processes")
 	k := startKillTest(t, "agent")
 	type one struct {
 		cmd  *exec.Cmd
@@ -279,14 +282,14 @@ func TestDemosStartedTogether(t *testing.T) {
 	}
 	others = append(others, &one{cmd: k.parent, out: k.out})
 	stop, swept := make(chan struct{}), make(chan struct{})
-	go func() { // far more often than starting demonstrations do it
+	go func() { // remove dead demos continuously, far more often than real demos do
 		defer close(swept)
 		for {
 			select {
 			case <-stop:
 				return
 			default:
-				removeDeadDemos(k.temp)
+				demo.RemoveDeadDemos(k.temp)
 			}
 		}
 	}()

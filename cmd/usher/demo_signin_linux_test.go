@@ -15,12 +15,13 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 // page is what a browser shows.
 type page struct{ address, text string }
 
-// row is what a page of the built-in engine says of a subject.
+// row returns the value of a labeled field on a page of the built-in engine.
 func (p page) row(name string) string {
 	m := regexp.MustCompile(`<dt>` + name + `</dt><dd>([^<]*)`).FindStringSubmatch(p.text)
 	if m == nil {
@@ -63,7 +64,7 @@ func (b *demoBrowser) ask(method, address string) page {
 	return page{resp.Request.URL.String(), string(text)}
 }
 
-// choose follows the link of the provider's page that names a user.
+// choose follows the link for a user on the identity provider's page.
 func (b *demoBrowser) choose(p page, user string) page {
 	b.t.Helper()
 	m := regexp.MustCompile(`href="([^"]*)">` + user).FindStringSubmatch(p.text)
@@ -74,7 +75,7 @@ func (b *demoBrowser) choose(p page, user string) page {
 	return b.ask(http.MethodGet, address+html.UnescapeString(m[1]))
 }
 
-// TestDemoSignIn does what docs/sign-in.md has people try.
+// TestDemoSignIn follows the walkthrough in docs/sign-in.md.
 func TestDemoSignIn(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	k := startKillTest(t, "real", "--sign-in")
@@ -93,16 +94,16 @@ func TestDemoSignIn(t *testing.T) {
 			t.Errorf("at %s: %s %s", n.Door, p.address, p.text)
 		}
 	}
-	putFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, demoLibrary, demoSaved+".csv"), "city\nOslo\n", 0o600)
+	commandtest.PutFile(t, filepath.Join(ready.Nodes[0].DataDir, datadir.Libraries, "documents", "cities.csv"), "city\nOslo\n", 0o600)
 	await(t, "Ada opens the document that the printed command saves", func() bool {
-		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/"+demoSaved).text, "Oslo")
+		return strings.Contains(b.ask(http.MethodGet, ready.SignIn+"/doc/cities").text, "Oslo")
 	})
 	for _, n := range ready.Nodes {
 		if n.Name == first.row("door") {
 			if err := kill(n.PID); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "the door is dead", func() bool { // its process takes connections while it ends
+			await(t, "the door is dead", func() bool { // a dying process still accepts connections for a moment
 				conn, err := net.Dial("tcp", strings.TrimPrefix(n.Door, "http://"))
 				if err == nil {
 					_ = conn.Close()

@@ -1,239 +1,67 @@
-// Command usher is the whole product in one binary: the agent that runs beside
-// session servers, the commands that operate a cluster of them, and a
-// demonstration that needs nothing else.
+// Command usher is the whole product in one binary: the agent that runs alongside application servers, the commands that operate a
+// cluster, and a self-contained demo.
 //
-// There is a file for each command. They hold flags, printing and exit codes, and no
-// logic. Everything that a command takes from its surroundings is a field of
-// program, so that tests can hand it something else:
-//
-//	parseLine  command line -> command, flags, arguments (pure)
-//	program    runs the command: admin API (client.go) or package agent (machine.go)
-//	explain    error -> exit code, what, next step
+// The packages under internal hold the commands, one package per subject. They are built on internal/command, which parses the
+// command line, connects to the admin API and turns errors into exit codes. This package only assembles them, and holds the tests
+// that drive the whole program.
 package main
 
 import (
-	"context"
-	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
-	"runtime"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
-	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/cmd/usher/internal/access"
+	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
+	"github.com/ushercluster/usher/cmd/usher/internal/files"
+	"github.com/ushercluster/usher/cmd/usher/internal/licenses"
+	"github.com/ushercluster/usher/cmd/usher/internal/machine"
+	"github.com/ushercluster/usher/cmd/usher/internal/migrate"
+	"github.com/ushercluster/usher/cmd/usher/internal/platform"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
+	"github.com/ushercluster/usher/cmd/usher/internal/snapshots"
+	"github.com/ushercluster/usher/cmd/usher/internal/tasks"
 )
 
 func main() {
-	umask := restrictUmask() // before the first file: some libraries create theirs 0644
+	umask := platform.RestrictUmask() // before any file is created, because some dependencies use mode 0644
 	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, stopSignals()...)
-	p := systemProgram(signals)
-	p.umask = umask
+	signal.Notify(signals, platform.StopSignals()...)
+	p := systemHost(signals)
+	p.Umask = umask
 	// Unlike signal.Ignore, a handler is not inherited by the programs that tasks start.
-	p.catch = func(sig os.Signal) { signal.Notify(make(chan os.Signal, 1), sig) }
-	os.Exit(p.run(os.Args[1:]))
+	p.Catch = func(sig os.Signal) { signal.Notify(make(chan os.Signal, 1), sig) }
+	os.Exit(p.Run(os.Args[1:]))
 }
 
-// program is one run of the command with everything that it takes from its
-// surroundings.
-type program struct {
-	stdin          io.Reader
-	stdout, stderr io.Writer
-	terminal       terminals
-	env            func(key string) (string, bool)
-	facts          config.Facts
-	now            func() time.Time
-	signals        <-chan os.Signal
-	catch          func(os.Signal) // see survive; may be nil
-	daemon         *daemon         // see becomeDaemon; nil for other commands
-	machine        machine         // this machine's part of a cluster
-	executable     string          // what the demonstration runs its agents with
-	build          build
-	poll           time.Duration // interval of pollUntil
-	examiner       localExaminer
-	defaultConfig  string      // the configuration file that doctor reads if none is named
-	systemSocket   string      // where an installed agent listens
-	configDir      string      // of this user; "" for none
-	cacheDir       string      // of this user; "" for none
-	umask          os.FileMode // the user's, for files that the user asked for
+// systemHost returns the program for the real machine, with all commands.
+func systemHost(signals <-chan os.Signal) *machine.Host {
+	h := machine.NewHost(command.SystemProgram(signals))
+	h.Now = wallClock(h.Env)
+	h.Options = agent.Options{NoDetection: noDetection(h.Env), ReloadDelay: reloadDelay(h.Env), LogBudget: logBudget}
+	addCommands(h)
+	return h
 }
 
-// terminals says which streams are terminals.
-type terminals struct {
-	in, out, err bool
-	readSecret   func(context.Context) (string, error) // a line of in that is not shown
-	width        int                                   // of out, in columns; 0: it is not known
-}
-
-const (
-	defaultPoll  = time.Second
-	leastTimeout = 10 * time.Millisecond
-)
-
-// systemProgram takes everything from the operating system.
-func systemProgram(signals <-chan os.Signal) *program {
-	executable, err := os.Executable()
-	if err != nil {
-		executable = os.Args[0] // only the demonstration needs it, and says so
+// addCommands gives the program the commands of all subjects, grouped and ordered as usher --help lists them.
+func addCommands(h *machine.Host) {
+	p := h.Program
+	p.ExplainLocal = machine.Explain
+	p.Tree = func() []*cli.Command {
+		return slices.Concat(
+			command.Group("Get started", demo.Command(p, h.Node.Init), migrate.Command(p)),
+			command.Group("Set up and run a node", machine.Commands(h)...),
+			command.Group("Operate the cluster", cluster.Commands(p)...),
+			command.Group("Serve applications", sessions.Commands(p)...),
+			command.Group("Control access", append(access.Commands(p), licenses.Command(p))...),
+			command.Group("Schedule tasks", tasks.Commands(p)...),
+			command.Group("Replicate files", files.Commands(p)...),
+			command.Group("Diagnose, back up and recover", append(machine.RepairCommands(h), snapshots.Command(h))...),
+		)
 	}
-	b := readBuild()
-	configDir, _ := os.UserConfigDir()
-	cacheDir, _ := os.UserCacheDir()
-	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 for what is no terminal
-	return &program{
-		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr,
-		terminal: terminals{
-			in:  term.IsTerminal(int(os.Stdin.Fd())),
-			out: term.IsTerminal(int(os.Stdout.Fd())),
-			err: term.IsTerminal(int(os.Stderr.Fd())), width: width, readSecret: readHidden,
-		},
-		env: os.LookupEnv, facts: systemFacts(os.LookupEnv), now: wallClock(os.LookupEnv), signals: signals,
-		machine: systemMachine{version: b.Version}, executable: executable, build: b, poll: defaultPoll,
-		examiner: systemExaminer{}, defaultConfig: defaultConfigFile, configDir: configDir, cacheDir: cacheDir,
-		systemSocket: filepath.Join(config.SystemRuntimeDir, datadir.Socket),
-	}
-}
-
-// readHidden reads a line of standard input, which the terminal does not show.
-func readHidden(ctx context.Context) (string, error) {
-	type result struct {
-		text []byte
-		err  error
-	}
-	fd := int(os.Stdin.Fd())
-	before, err := term.GetState(fd)
-	if err != nil {
-		return "", err
-	}
-	got := make(chan result, 1)
-	go func() { // a read from a terminal cannot be cancelled
-		text, err := term.ReadPassword(fd)
-		got <- result{text, err}
-	}()
-	select {
-	case r := <-got:
-		return string(r.text), r.err
-	case <-ctx.Done():
-		_ = term.Restore(fd, before) // or it would show nothing that is typed from now on
-		return "", errInterrupted
-	}
-}
-
-// systemFacts are the facts that the configuration's defaults depend on. Unknown ones stay empty,
-// and Validate asks for the value.
-func systemFacts(env func(string) (string, bool)) config.Facts {
-	f := config.Facts{Windows: runtime.GOOS == "windows", Root: os.Geteuid() == 0}
-	f.Hostname, _ = os.Hostname()
-	f.StateDir, _ = env("STATE_DIRECTORY")
-	f.RuntimeDir, _ = env("RUNTIME_DIRECTORY")
-	home, _ := os.UserHomeDir()
-	xdg, _ := env("XDG_DATA_HOME")
-	switch {
-	case f.Windows:
-		f.UserDir, _ = os.UserConfigDir()
-	case filepath.IsAbs(xdg):
-		f.UserDir = xdg
-	case home == "":
-	case runtime.GOOS == "darwin":
-		f.UserDir = filepath.Join(home, "Library", "Application Support")
-	default:
-		f.UserDir = filepath.Join(home, ".local", "share")
-	}
-	return f
-}
-
-// run executes a command line without the program's name and returns the exit code.
-func (p *program) run(args []string) int {
-	l, err := parseLine(p.globals(), p.commands(), args)
-	if err == nil && l.help {
-		_, err = io.WriteString(p.stdout, helpText(p.globals(), p.commands(), l.path))
-		return p.report(err)
-	}
-	if err != nil {
-		return p.report(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	err = p.app().RunContext(ctx, l.argv())
-	if d := p.daemon; d != nil {
-		p.daemon = nil
-		defer d.close()
-		return d.report(err)
-	}
-	return p.report(err)
-}
-
-// app is the command tree for the flag parser. Help, suggestions and errors are
-// ours: see parseLine, help.go and exit.go.
-func (p *program) app() *cli.App {
-	return &cli.App{
-		Name: "usher", Flags: p.globals(), Commands: p.commands(),
-		HideHelp: true, HideHelpCommand: true, HideVersion: true,
-		Reader: p.stdin, Writer: p.stdout, ErrWriter: p.stderr,
-		DisableSliceFlagSeparator: true,
-		OnUsageError:              flagError,
-		ExitErrHandler:            func(*cli.Context, error) {}, // reported once, in run
-		Before:                    checkGlobals,
-	}
-}
-
-// commands lists every command in the order of the help.
-func (p *program) commands() []*cli.Command {
-	all := []*cli.Command{
-		p.initCommand(), p.joinCommand(), p.agentCommand(), p.demoCommand(), p.engineCommand(), p.doctorCommand(), p.debugCommand(),
-		p.statusCommand(), p.consoleCommand(), p.clusterCommand(), p.caCommand(), p.centralCommand(), p.nodeCommand(), p.sessionCommand(), p.documentCommand(),
-		p.settingCommand(), p.applicationCommand(), p.providerCommand(), p.userCommand(), p.userTokenCommand(), p.grantCommand(), p.catalogueCommand(), p.auditCommand(), p.warningCommand(), p.ruleCommand(), p.routeCommand(), p.taskCommand(), p.secretCommand(), p.libraryCommand(), p.fileCommand(), p.licenseCommand(), p.joinTokenCommand(), p.tokenCommand(), p.loginCommand(), p.logoutCommand(), p.whoamiCommand(), p.snapshotCommand(), p.importCommand(), p.recoverCommand(), p.leaveCommand(),
-		p.validateCommand(), p.versionCommand(), p.completionCommand(), p.docsCommand(),
-	}
-	for _, c := range all {
-		finish(c, "usher "+c.Name)
-		c.HelpName = c.Name // the library puts the program's name before it
-	}
-	return all
-}
-
-// finish sets what all commands have in common; name is the command's full name.
-func finish(c *cli.Command, name string) {
-	c.HideHelp, c.HideHelpCommand, c.OnUsageError, c.HelpName = true, true, flagError, name
-	for _, sub := range c.Subcommands {
-		finish(sub, name+" "+sub.Name)
-	}
-	if c.Action == nil {
-		c.Action = func(*cli.Context) error { return missingCommand(c) }
-	}
-}
-
-// globals are the flags that may stand anywhere on the line.
-func (p *program) globals() []cli.Flag {
-	return []cli.Flag{
-		stringFlag("address", "ADDRESS", "admin API to ask: unix:/path, http://host:port or https://host:port; by default this machine's own [$USHER_ADDRESS]"),
-		stringFlag("token-file", "FILE", "file that holds the API token, - for standard input [$USHER_TOKEN holds the token itself]"),
-		withDefault(stringFlag("output", "FORMAT", "table for people, json for programs; csv for usher license seats and quarantine"), formatTable),
-		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION` for each call to the admin API", Value: 15 * time.Second},
-	}
-}
-
-// checkGlobals refuses values that are wrong for every command.
-func checkGlobals(c *cli.Context) error {
-	switch f := c.String("output"); f {
-	case formatTable, formatJSON:
-	case formatCSV:
-		if args := c.Args().Slice(); !slices.Contains(csvCommands(), strings.Join(args[:min(2, len(args))], " ")) {
-			names := csvCommands()
-			last := len(names) - 1
-			return usage("use --output json", "only usher %s and usher %s print CSV", strings.Join(names[:last], ", usher "), names[last])
-		}
-	default:
-		return usage("use --output table or --output json", "--output %q is not a format", f)
-	}
-	if d := c.Duration("timeout"); d < leastTimeout {
-		return usage("give a time such as --timeout 10s, at least "+leastTimeout.String(), "--timeout %s is too short for an answer", d)
-	}
-	return nil
 }

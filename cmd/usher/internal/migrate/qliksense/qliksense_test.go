@@ -59,7 +59,7 @@ func words(p Plan) string {
 	return b.String()
 }
 
-// carriedOut is the state after a plan, with times as the cluster writes them.
+// carriedOut returns the state after a plan is applied, with durations formatted as the cluster formats them.
 func carriedOut(s State, p Plan) State {
 	s.Applications, s.Rules, s.Providers = map[string]api.ApplicationSpec{}, map[string]api.RuleSpec{}, map[string]api.ProviderSpec{}
 	for _, c := range p.Changes {
@@ -80,7 +80,7 @@ func carriedOut(s State, p Plan) State {
 	return s
 }
 
-// The files below testdata are synthetic, with the fields of the vendor's reference.
+// The files in testdata are synthetic, and use the fields in the vendor's reference.
 func TestPlanGolden(t *testing.T) {
 	for name, files := range map[string][]string{"all": {"proxies.json", "rules.json", "services.json"}, "rules": {"rules.json"}, "odd": {"odd.json"}} {
 		t.Run(name, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestPlanGolden(t *testing.T) {
 	}
 }
 
-// TestWhatOthersHaveSet: an application that there is keeps its hosts, engines and further settings.
+// TestWhatOthersHaveSet checks that an existing application keeps its hosts, engines and other settings.
 func TestWhatOthersHaveSet(t *testing.T) {
 	e, s := exportOf(t, []byte(`{"prefix": "hdr", "authenticationMethod": 0, "sessionCookieHeaderName": "x", "sessionInactivityTimeout": 10}`)), state()
 	s.Applications = map[string]api.ApplicationSpec{"hdr": {Hosts: []string{"other.example"}, Engines: []string{"e*"}, Settings: map[string]string{"session.idle_timeout": "1h", "placement.strategy": "user"}}}
@@ -120,7 +120,7 @@ func TestWhatOthersHaveSet(t *testing.T) {
 	}
 }
 
-// TestHowPeopleSave: whatever program has saved the answer, it says the same.
+// TestHowPeopleSave checks that the plan is the same whichever tool saved the export.
 func TestHowPeopleSave(t *testing.T) {
 	plain := string(read(t, "proxies.json"))
 	want := words(exportOf(t, []byte(plain)).Plan(state()))
@@ -142,8 +142,8 @@ func TestHowPeopleSave(t *testing.T) {
 		}
 	}
 	for file, want := range map[string]string{
-		"": "empty", " \n": "empty", "<html>": "this is a page", "id;name\n": "no JSON", "[{": "ends too early", "\n[\n{},\n}": "line 4", "[1]": "no list", `{"a": 1}`: "neither virtual proxies",
-		plain[:len(plain)/2]: "ends too early", "\xff\xfe[": "was cut off",
+		"": "empty", " \n": "empty", "<html>": "is a web page", "id;name\n": "not JSON", "[{": "truncated", "\n[\n{},\n}": "line 4", "[1]": "not a list", `{"a": 1}`: "no virtual proxies",
+		plain[:len(plain)/2]: "truncated", "\xff\xfe[": "was cut off",
 	} {
 		if err := new(Export).Add([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q: %v, want %q", file, err, want)
@@ -168,16 +168,16 @@ func TestConditions(t *testing.T) {
 		`"Central" = node.name and resource.id = "a'b"`:     `(node.name == 'n1' and document.key endsWith "a'b")`,
 		`resource.id matches "[0-7]{1}[a-f]*"`:              "document.key matches '[0-7]{1}[a-f]*'",
 		`resource.resourcetype="App" and node.name="*"`:     "true",
-		`node.name="Nowhere"`:                               "no node of usher is Nowhere",
-		`resource.name="Sales"`:                             "an app by its ID alone",
-		`resource.@a=node.@a`:                               "do not compare",
-		`user.IsAnonymous()`:                                "nothing like user.IsAnonymous",
-		`node.name="a`:                                      "no end", `(node.iscentral`: "no end", ``: "no condition", `node.name =`: "too early", `node.iscentral node.iscentral`: "does not understand",
-		strings.Repeat("(", 99): "too deeply", `"a"`: "compared with nothing", `node.cpu > "1"`: "nothing like node.cpu", `resource.id matches "("`: "does not know an expression",
+		`node.name="Nowhere"`:                               "no usher node matches Nowhere",
+		`resource.name="Sales"`:                             "an app only by its ID",
+		`resource.@a=node.@a`:                               "cannot compare",
+		`user.IsAnonymous()`:                                "no equivalent of user.IsAnonymous",
+		`node.name="a`:                                      "unterminated", `(node.iscentral`: "unclosed", ``: "no condition", `node.name =`: "incomplete", `node.iscentral node.iscentral`: "cannot parse",
+		strings.Repeat("(", 99): "too deeply", `"a"`: "not part of a comparison", `node.cpu > "1"`: "no equivalent of node.cpu", `resource.id matches "("`: "regular expression",
 	} {
 		tr := &translator{tags: map[string]bool{}, node: func(name string) (string, error) {
 			if name != "Central" {
-				return "", errors.New("no node of usher is " + name)
+				return "", errors.New("no usher node matches " + name)
 			}
 			return "n1", nil
 		}}

@@ -40,7 +40,7 @@ func read(t testing.TB, name string) []byte {
 	return b
 }
 
-// All files below testdata are synthetic: the vendor's format is known by an example alone.
+// All files in testdata are synthetic. The vendor's format is known only from an example.
 func TestPlanGolden(t *testing.T) {
 	for _, tt := range []struct{ file, cluster string }{{"cluster", ""}, {"odd", ""}, {"two", "PROD"}, {"two", "test ü"}, {"header", ""}, {"ntlm", ""}} {
 		name := strings.TrimSuffix(tt.file+"-"+strings.ReplaceAll(tt.cluster, " ü", ""), "-")
@@ -87,7 +87,7 @@ func words(p Plan) string {
 	return b.String()
 }
 
-// after is the state once a plan was carried out.
+// after returns the state after a plan is applied.
 func after(t testing.TB, s State, p Plan) State {
 	t.Helper()
 	for _, c := range p.Changes {
@@ -116,7 +116,7 @@ func after(t testing.TB, s State, p Plan) State {
 	return s
 }
 
-// A name that is none here is told until somebody has followed the advice.
+// An invalid cluster name is reported until the cluster has been given the suggested name.
 func TestAdvisedNameIsFollowed(t *testing.T) {
 	s, k := state(), Cluster{Name: Value{"My_Cluster", 1}}
 	if p := k.Plan(s); len(p.Left) != 1 || !strings.HasSuffix(p.Left[0].Instead, "usher cluster rename my-cluster") {
@@ -128,7 +128,7 @@ func TestAdvisedNameIsFollowed(t *testing.T) {
 	}
 }
 
-// QlikView does not tell names apart by case; usher learns that as soon as all servers can.
+// QlikView ignores case in document names. The import enables that as soon as all nodes support it.
 func TestDocumentsInAnyCase(t *testing.T) {
 	k, s := Cluster{Line: 3}, state()
 	for _, c := range []struct {
@@ -149,7 +149,7 @@ func TestPick(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"":  "there are 3 clusters in the file: a (line 1), b (line 2), B (line 3)",
-		"c": "there is no cluster c in the file, but a (line 1), b (line 2), B (line 3)",
+		"c": "there is no cluster c in the file, only a (line 1), b (line 2), B (line 3)",
 		"b": "2 clusters in the file are called b: a (line 1), b (line 2), B (line 3)",
 		"A": "<nil>",
 	} {
@@ -159,7 +159,7 @@ func TestPick(t *testing.T) {
 	}
 }
 
-// Windows writes both; a declaration that says otherwise does no harm.
+// Windows writes both UTF-8 and UTF-16. A wrong encoding in the XML declaration is ignored.
 func TestEncodings(t *testing.T) {
 	plain := strings.ReplaceAll(string(read(t, "two.xml")), "\n", "\r\n")
 	want, err := Parse([]byte(plain))
@@ -192,19 +192,19 @@ func TestBrokenFiles(t *testing.T) {
 		{"empty", "", "there is no AddCluster in the file: is it the web server's config.xml?"},
 		{"no xml", "settings: {}", "there is no AddCluster in the file: is it the web server's config.xml?"},
 		{"another xml", "<Config><Name>x</Name></Config>", "there is no AddCluster in the file: is it the web server's config.xml?"},
-		{"cut off", "<AddCluster>\n<AddQvs>\n<Machine>qv", "line 3, inside Machine of line 3: the file ends too early"},
-		{"cut off between tags", "<AddCluster>\n<AddQvs>\n", "line 3, inside AddQvs of line 2: the file ends too early"},
-		{"wrong end", in("<Machine>qvs1\n</Port>"), "line 4, inside Machine of line 3: a tag ends here that is not open"},
-		{"an end too many", "<AddCluster/>\n</AddCluster>", "line 2: a tag ends here that is not open"},
-		{"ampersand", in("<Machine>a&b</Machine>"), "line 3, inside Machine of line 3: this is no XML: in a text & is written &amp; and < is &lt;"},
-		{"password with an ampersand", in("<Password>a&canary</Password>"), "line 3, inside Password of line 3: this is no XML: in a text & is written &amp; and < is &lt;"},
-		{"password with a tag", in("<Password>a<canary>b</Password>"), "line 3, inside Password of line 3: a tag ends here that is not open"},
-		{"password with an end", in("<Password>a</canary>"), "line 3, inside Password of line 3: a tag ends here that is not open"},
-		{"latin 1", in("<Machine>M\xfcnchen</Machine>"), "line 3: this is no UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark"},
+		{"cut off", "<AddCluster>\n<AddQvs>\n<Machine>qv", "line 3, inside Machine of line 3: the file is truncated"},
+		{"cut off between tags", "<AddCluster>\n<AddQvs>\n", "line 3, inside AddQvs of line 2: the file is truncated"},
+		{"wrong end", in("<Machine>qvs1\n</Port>"), "line 4, inside Machine of line 3: this end tag has no matching start tag"},
+		{"an end too many", "<AddCluster/>\n</AddCluster>", "line 2: this end tag has no matching start tag"},
+		{"ampersand", in("<Machine>a&b</Machine>"), "line 3, inside Machine of line 3: invalid XML: in text, write & as &amp; and < as &lt;"},
+		{"password with an ampersand", in("<Password>a&canary</Password>"), "line 3, inside Password of line 3: invalid XML: in text, write & as &amp; and < as &lt;"},
+		{"password with a tag", in("<Password>a<canary>b</Password>"), "line 3, inside Password of line 3: this end tag has no matching start tag"},
+		{"password with an end", in("<Password>a</canary>"), "line 3, inside Password of line 3: this end tag has no matching start tag"},
+		{"latin 1", in("<Machine>M\xfcnchen</Machine>"), "line 3: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark"},
 		{"half a character", "\xff\xfe<\x00A", "the file begins as UTF-16 and is not: it was cut off or damaged: copy it again, or save it as UTF-8"},
-		{"deep", strings.Repeat("<a>", 65), "line 1, inside a of line 1: elements stand in each other over 64 deep: is it the right file?"},
+		{"deep", strings.Repeat("<a>", 65), "line 1, inside a of line 1: elements are nested more than 64 deep: is it the right file?"},
 		{"many", strings.Repeat("<a/>", 20_001), "line 1: there are over 20000 elements: is it the right file?"},
-		{"large", strings.Repeat(" ", MaxSize+1), "the file has over 1048576 bytes: is it the right one?"},
+		{"large", strings.Repeat(" ", MaxSize+1), "the file is larger than 1048576 bytes: is it the right one?"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, err := Parse([]byte(tt.file)); fmt.Sprint(err) != tt.want {
@@ -214,7 +214,7 @@ func TestBrokenFiles(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever the file holds, a plan can be carried out, and then asks for nothing more.
+// FuzzParse checks that the plan for any file can be applied, and that a second plan then has no changes.
 func FuzzParse(f *testing.F) {
 	for _, name := range []string{"cluster.xml", "odd.xml", "two.xml"} {
 		f.Add(read(f, name))
@@ -242,7 +242,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestMachinesInADomain finds nodes whose names are written with a domain in the file alone, or here alone.
+// TestMachinesInADomain checks that names match if only the file, or only the cluster, includes the domain.
 func TestMachinesInADomain(t *testing.T) {
 	nodes := []Node{{Name: "node-1"}, {Name: "node-2.corp.example"}, {Name: "10"}, {Name: "x", Addresses: []string{"node-3.corp.example:14747"}}, {Name: "node-3"}}
 	for machine, want := range map[string]string{

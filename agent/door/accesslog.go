@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// accessLine is what the access log tells of a request, except how it ended. It holds copies only:
-// the line of a WebSocket is written long after the memory of its request was used again.
+// accessLine holds the access log fields of a request, except for its outcome. It holds only copies, because a WebSocket is logged
+// long after the memory of its request has been reused.
 type accessLine struct {
 	method, path, request, document, user string
 
@@ -19,17 +19,17 @@ type accessLine struct {
 	session SessionID
 	code    string
 
-	combined *combinedLine // in that form; nil in JSON
+	combined *combinedLine // nil if the log format is JSON
 }
 
-// combinedLine is what only the combined format has.
+// combinedLine holds the fields that only the combined log format has.
 type combinedLine struct {
 	target         string // redacted
 	proto          string
 	referer, agent string // redacted
 }
 
-// line is what the access log tells of a request.
+// line copies the access log fields out of the request.
 func (r *request) line(engine peer.EngineID, session SessionID) *accessLine {
 	a := &accessLine{
 		method: string(r.Method), path: unescapedPath(r.wholePath()), request: string(r.id), document: string(r.document),
@@ -48,7 +48,7 @@ func (r *request) line(engine peer.EngineID, session SessionID) *accessLine {
 	return a
 }
 
-// protocol is the version that the client speaks.
+// protocol returns the client's HTTP version.
 func (r *request) protocol() string {
 	switch {
 	case r.conn.by != nil:
@@ -59,11 +59,11 @@ func (r *request) protocol() string {
 	return "HTTP/1.1"
 }
 
-// writeAccess writes the line of a request that ended so.
+// writeAccess writes the access log line of a finished request.
 func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Duration) {
 	if a.combined != nil && d.cfg.AccessOut != nil {
 		line := a.combined.format(a, d.wall().Add(-took), status, bytes)
-		_, _ = d.cfg.AccessOut.Write(line) // there is nobody to tell that a log is full
+		_, _ = d.cfg.AccessOut.Write(line) // a failure to write the log cannot be reported anywhere
 		return
 	}
 	e := d.cfg.AccessLog.Info().Str(logs.Method, a.method).Str(logs.Path, a.path).
@@ -87,9 +87,8 @@ func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Dur
 	e.Msg("request")
 }
 
-// format is one line in the combined form of Apache's httpd (mod_log_config), in one
-// write: host, -, user, [time], "request", status, bytes, "referer", "user agent", and
-// behind these the request's ID.
+// format returns a line in the combined format of Apache httpd (mod_log_config), followed by the request ID: host, -, user, [time],
+// "request", status, bytes, "referer", "user agent", ID.
 func (c *combinedLine) format(a *accessLine, began time.Time, status int, bytes int64) []byte {
 	b := make([]byte, 0, 256)
 	if a.client.IsValid() {
@@ -128,8 +127,8 @@ func appendWord(b []byte, s string) []byte {
 	return appendLogged(b, s, true)
 }
 
-// appendLogged appends what somebody sent, so that nobody can end a field or a line with
-// it: quotes, backslashes, and all that is not printable ASCII are escaped as httpd does.
+// appendLogged appends untrusted text so that it cannot end a field or a line. Like httpd, it escapes quotes, backslashes and
+// everything that is not printable ASCII.
 func appendLogged(b []byte, s string, word bool) []byte {
 	const digits = "0123456789abcdef"
 	for i := range len(s) {

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Log fields that only the door has.
+// Log keys that only the door uses.
 const (
 	fieldLogClient  = "client"
 	fieldLogCode    = "code"
@@ -20,18 +20,17 @@ const (
 	fieldCircuit    = "circuit"
 )
 
-// answered is how a request of a user ended.
+// answered is the outcome of a user's request.
 type answered struct {
-	status  int           // 0 when no head was sent
-	bytes   int64         // of the body
-	broken  bool          // the answer was cut short
-	code    string        // of a problem; "" for an engine's answer
-	engine  peer.EngineID // that answered, or was tried last
+	status  int           // 0 if no response header was sent
+	bytes   int64         // size of the response body
+	broken  bool          // the response was truncated
+	code    string        // the door's error code; "" for an engine's response
+	engine  peer.EngineID // the engine that responded or was tried last
 	session SessionID
 }
 
-// account counts a request of a user that is done, and writes its line in the access log if it is
-// to have one.
+// account records a user's finished request in the metrics and, if the settings say so, in the access log.
 func (d *Door) account(r *request, a *answered) {
 	took := d.cfg.Now().Sub(r.began)
 	d.metrics.answered(a.status, took)
@@ -42,18 +41,18 @@ func (d *Door) account(r *request, a *answered) {
 	}
 }
 
-// logged reports whether a request has a line in the access log.
+// logged reports whether the request belongs in the access log.
 func (r *request) logged(status int, broken bool) bool {
 	failed := status < 100 || status >= 400 || broken
 	return r.set.AccessLog == AccessAll || r.set.AccessLog != AccessOff && failed || r.sampled
 }
 
-// sample picks one request in so many for the access log.
+// sample selects one request in every AccessSample for the access log.
 func (d *Door) sample(set *Settings) bool {
 	return set.AccessLog == AccessSampled && d.draws.Add(1)%uint64(max(set.AccessSample, 1)) == 0
 }
 
-// failed counts and logs an attempt that came to nothing.
+// failed counts and logs a failed attempt to forward a request.
 func (d *Door) failed(x *exchange, f *failure) {
 	kind := string(f.refused)
 	switch {
@@ -69,10 +68,10 @@ func (d *Door) failed(x *exchange, f *failure) {
 		Str("kind", kind).Err(f.err).Msg("request not served")
 }
 
-// kindCircuitOpen is the kind of an attempt that an open circuit refused.
+// kindCircuitOpen is the metric label for an attempt that an open circuit breaker refused.
 const kindCircuitOpen = "engine_circuit_open"
 
-// knownKind keeps what a peer of another version may say out of the labels.
+// knownKind maps unknown kinds, which a peer of another version may send, to "other", so that they do not become metric labels.
 func knownKind(kind string) string {
 	switch refusal(kind) {
 	case refusedNotHere, refusedDead, refusedLost, refusedBusy, refusedUnhealthy, refusedDraining, refusedFull,
@@ -87,7 +86,7 @@ func knownKind(kind string) string {
 	return "other"
 }
 
-// broke notes that an answer or a tunnel did not come to its end; nil is a good end.
+// broke records that a response or a tunnel ended early. It does nothing if err is nil.
 func (d *Door) broke(p *reply, engine peer.EngineID, err error) {
 	if err == nil {
 		return
@@ -100,7 +99,7 @@ func (d *Door) broke(p *reply, engine peer.EngineID, err error) {
 	d.cutShort(engine, kind, err)
 }
 
-// cutShort notes what broke, unless err is nil.
+// cutShort counts and logs a truncated response. It does nothing if err is nil.
 func (d *Door) cutShort(engine peer.EngineID, kind string, err error) {
 	if err == nil {
 		return
@@ -115,10 +114,10 @@ func (d *Door) cutShort(engine peer.EngineID, kind string, err error) {
 				Msg("ended a request whose client and engine were both idle for longer than a setting allows")
 		}
 	}
-	d.log.Debug().Str(logs.Engine, string(engine)).Str("kind", kind).Str("setting", limitPassed(err)).Err(err).Msg("answer cut short")
+	d.log.Debug().Str(logs.Engine, string(engine)).Str("kind", kind).Str("setting", limitPassed(err)).Err(err).Msg("response truncated")
 }
 
-// moved notes that a session has a new engine.
+// moved counts and logs a session's move to another engine.
 func (d *Door) moved(from, to binding, why placement.Reason) {
 	d.metrics.moves.Inc()
 	d.metrics.total.moves.Add(1)

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// activeRequests counts the requests under way, tunnels included, so that whoever stops the
-// door can wait for them. The server does not wait for what it has handed over.
+// activeRequests counts the requests in progress, including tunnels, so that a shutdown can wait for them. The HTTP server does not
+// wait for hijacked connections.
 type activeRequests struct {
 	mu    sync.Mutex
 	n     int
-	empty chan struct{} // closed when n falls to 0; nil while nobody waits
+	empty chan struct{} // closed when n drops to 0; nil if no caller is waiting
 }
 
 func (g *activeRequests) enter() {
@@ -34,7 +34,7 @@ func (g *activeRequests) count() int {
 	return g.n
 }
 
-// wait returns when no request is under way.
+// wait blocks until no request is in progress or ctx is done.
 func (g *activeRequests) wait(ctx context.Context) error {
 	g.mu.Lock()
 	if g.n == 0 {

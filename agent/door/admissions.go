@@ -9,25 +9,25 @@ import (
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
-// admission is a WebSocket or an event stream of a user who is at this door. It ends when grants, the need to sign in or a sign-out
-// would keep it out.
+// admission records why a user's open WebSocket or event stream was allowed. The door ends the stream if it would now be refused
+// because of changed grants, a new sign-in requirement or a sign-out.
 type admission struct {
-	engine   string // its name
-	unsigned bool   // its user is not signed in, and did not have to be
+	engine   string // engine name
+	unsigned bool   // the user is not signed in and did not have to be
 	user     string
-	pass     *passMark // nil: the user has none
-	granted  *granted  // nil: there were no grants
-	end      func()    // does not block
+	pass     *passMark // nil if the user has no sign-in cookie
+	granted  *granted  // nil if the application had no grants
+	end      func()    // ends the stream; does not block
 }
 
-// granted is who has asked the grants of an application for what.
+// granted holds the inputs of a grant check, so that the check can be repeated.
 type granted struct {
 	application string
 	may         *grant.Holder
 	asked       grant.Request
 }
 
-// admit notes what the request was let in for.
+// admit returns the admission for a request that has become a stream.
 func (r *request) admit(engine string, end func()) *admission {
 	a := &admission{engine: engine, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
 	if k := r.signedIn; k != nil {
@@ -43,9 +43,9 @@ func (r *request) admit(engine string, end func()) *admission {
 	return a
 }
 
-// holds judges it by the present settings.
+// holds reports whether the current settings still allow the stream.
 func (a *admission) holds(set *Settings) bool {
-	g, now := a.granted, set.OfEngine(a.engine) // which may have changed hands
+	g, now := a.granted, set.OfEngine(a.engine) // the engine may belong to another application by now
 	if g != nil {
 		now = set.named(g.application)
 	}
@@ -54,7 +54,7 @@ func (a *admission) holds(set *Settings) bool {
 		return false
 	case now.Grants == nil:
 		return !a.unsigned || !now.needsSignIn()
-	case g == nil: // the first grant: nobody has noted what it is for. It comes again if it may
+	case g == nil: // The application got its first grant, and what the stream accesses was not recorded. An authorized client reconnects.
 		return false
 	case g.may.Of() == now.Grants:
 		return true
@@ -63,10 +63,10 @@ func (a *admission) holds(set *Settings) bool {
 	return g.may.Judge(&g.asked).By != ""
 }
 
-// needsSignIn reports whether nobody comes in without. Grants may let in anyone.
+// needsSignIn reports whether all users must sign in. It is false if there are grants, because they may allow anonymous users.
 func (s *Settings) needsSignIn() bool { return s.SignIn != nil && !s.SignIn.Open && s.Grants == nil }
 
-// admissions are those that are open for the users of this door. The zero value is empty.
+// admissions is the set of open streams of this door's users. The zero value is empty.
 type admissions struct {
 	mu   sync.Mutex
 	open map[*admission]struct{}
@@ -81,7 +81,7 @@ func (l *admissions) add(a *admission) {
 	l.open[a] = struct{}{}
 }
 
-// remove has returned before anybody calls end, or after. It takes nil, too.
+// remove takes a, which may be nil, out of the set. It never runs concurrently with a.end.
 func (l *admissions) remove(a *admission) {
 	if a == nil {
 		return
@@ -91,7 +91,7 @@ func (l *admissions) remove(a *admission) {
 	delete(l.open, a)
 }
 
-// review ends those that do not hold any more.
+// review ends the streams that the settings no longer allow.
 func (l *admissions) review(set *Settings) {
 	l.endIf(func(a *admission) bool { return !a.holds(set) })
 }
@@ -107,7 +107,7 @@ func (l *admissions) endIf(isOver func(*admission) bool) {
 	}
 }
 
-// named are the settings of an application; nil when there is none of that name.
+// named returns the settings of the named application, or nil if it does not exist.
 func (s *Settings) named(application string) *Settings {
 	switch {
 	case s.applications == nil && application == "":
@@ -120,12 +120,12 @@ func (s *Settings) named(application string) *Settings {
 	return s.applications.named[application]
 }
 
-// isStream reports whether an answer to a user is an event stream.
+// isStream reports whether a response is an event stream.
 func isStream(method []byte, h http.Header) bool {
 	return len(h["Content-Type"]) == 1 && upstream.EventStream(method, []byte(h["Content-Type"][0]))
 }
 
-// all are the settings of all applications.
+// all returns the settings of every application.
 func (s *Settings) all() []*Settings {
 	if s.applications == nil {
 		return []*Settings{s}
@@ -137,7 +137,7 @@ func (s *Settings) all() []*Settings {
 	return out
 }
 
-// endOpen ends the WebSockets and event streams of the sessions that isOver chooses. The sessions stay.
+// endOpen ends the WebSockets and event streams of the sessions that isOver selects. The sessions stay open.
 func (d *Door) endOpen(isOver func(*row) bool) {
 	var over []SessionID
 	var open []socket

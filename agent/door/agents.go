@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// answerAgent has a request of another agent answered, in the connection's goroutine.
+// answerAgent serves a request from another agent. It runs in the connection's goroutine.
 func (d *Door) answerAgent(c *serve.Conn, q *http1.Request) {
 	d.active.enter()
 	defer d.active.leave()
@@ -26,9 +26,8 @@ func (d *Door) answerAgent(c *serve.Conn, q *http1.Request) {
 	}
 }
 
-// serveAgent answers other agents on the slow path: questions for places, ends of sessions,
-// requests of sessions whose engine is here, and requests to be relayed once. missed is how the
-// fast path failed; nil when it was not tried.
+// serveAgent returns the slow-path handler for a request from another agent: a control call, a request for a local engine, or a
+// request to relay. missed is the fast path's failure, or nil if the fast path was not tried.
 func (d *Door) serveAgent(req *request, missed *failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := d.newReply(w, r, req)
@@ -55,12 +54,12 @@ func (d *Door) serveAgent(req *request, missed *failure) http.HandlerFunc {
 			p.page(problemNotFound)
 		}
 		if p.broken {
-			panic(http.ErrAbortHandler) // net/http's way to cut the connection, without a log line
+			panic(http.ErrAbortHandler) // closes the connection without a log line
 		}
 	}
 }
 
-// respond tells the other agent of a failure; nil is an answer that has been sent.
+// respond reports a failure to the other agent. A nil f means that a response has already been sent.
 func (d *Door) respond(p *reply, f *failure) {
 	switch {
 	case f == nil:
@@ -72,11 +71,11 @@ func (d *Door) respond(p *reply, f *failure) {
 		p.refuse(f)
 	}
 	if f != nil && f.err != nil && !f.gone {
-		d.log.Debug().Err(f.err).Str("refused", string(f.refused)).Msg("request of another door not served")
+		d.log.Debug().Err(f.err).Str("refused", string(f.refused)).Msg("request from another door not served")
 	}
 }
 
-// serveSession serves a request whose engine is beside this agent. It is never forwarded.
+// serveSession serves another door's request for a local engine. It never forwards the request to a third agent.
 func (d *Door) serveSession(p *reply) *failure {
 	c, err := p.req.claim.claim(p.req.conn.agent)
 	if err != nil {
@@ -95,8 +94,8 @@ func (d *Door) serveSession(p *reply) *failure {
 	return d.forwardToEngine(ctx, c, q, p, 0)
 }
 
-// relay passes a request on to the owner that another door cannot reach, and no
-// further: what it sends carries no fieldVia.
+// relay forwards a request to an owner that the sending door cannot reach. It removes fieldVia, so a request is relayed at most
+// once.
 func (d *Door) relay(p *reply) *failure {
 	node := peer.ID(p.req.claim.via)
 	dir := d.cfg.Directory()
@@ -121,14 +120,14 @@ func (d *Door) relay(p *reply) *failure {
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
 		f := diagnose(ctx, err).ofOwner()
-		if f.sent && f.refused != "" { // only the refusal travels, and no other says that an engine may have seen the request
+		// Only the refusal code is sent back, and only this code says that an engine may have seen the request.
+		if f.sent && f.refused != "" {
 			f.refused = refusedLost
 		}
 		return f
 	}
 	if resp.Pinned != nil {
-		// Authentication by connection does not survive a relay: end it rather than
-		// share it.
+		// Connection-based authentication does not work through a relay. Close the connection so that no other user gets it.
 		defer resp.Pinned.Close()
 	}
 	engine := peer.MakeEngineID(node, string(p.req.claim.engine))
@@ -140,12 +139,12 @@ func (d *Door) relay(p *reply) *failure {
 	return nil
 }
 
-// agentRequest makes a request of another agent ready to go on.
+// agentRequest prepares another agent's request for forwarding.
 func (d *Door) agentRequest(p *reply) (*upstream.Request, error) {
 	t := p.req.set.Traffic
-	t.MaxBodyBytes = 0 // the door where the user arrived has seen to it
+	t.MaxBodyBytes = 0 // the entry door enforces this limit
 	if t.BodyIdle > 0 {
-		t.BodyIdle += ownerGrace // That door also ends an idle request, and names the limit.
+		t.BodyIdle += ownerGrace // let the entry door time out first, because it names the limit to the user
 	}
 	b, err := newBody(p.r, p.rc, t, d.cfg.Now, false)
 	if err != nil {
@@ -155,7 +154,7 @@ func (d *Door) agentRequest(p *reply) (*upstream.Request, error) {
 	return d.request(p, p.req.header(p.r.Header), b), nil
 }
 
-// answerControl serves one call between agents.
+// answerControl serves a JSON control call from another agent.
 func answerControl[In, Out any](p *reply, f func(In) (Out, error)) {
 	var in In
 	p.renew()
@@ -182,7 +181,7 @@ func answerControl[In, Out any](p *reply, f func(In) (Out, error)) {
 	}
 	p.w.Header().Set("Content-Type", "application/json")
 	p.status = http.StatusOK
-	_, _ = p.w.Write(b) // an agent that has gone is noticed by its connection
+	_, _ = p.w.Write(b) // the server notices a broken connection
 }
 
 type endRequest struct {
@@ -193,10 +192,10 @@ type endAnswer struct {
 	Ended int `json:"ended"`
 }
 
-// maxEnds bounds one call: a browser has no more cookies than that.
+// maxEnds limits the sessions in one call. A browser has at most that many session cookies.
 const maxEnds = maxDocumentCookies + 1
 
-// answerEnd ends sessions here, on the wish of their user at another door.
+// answerEnd ends local sessions whose user has asked another door to end them.
 func (d *Door) answerEnd(q endRequest) (endAnswer, error) {
 	var a endAnswer
 	if len(q.Sessions) > maxEnds {
@@ -214,7 +213,7 @@ func (d *Door) answerEnd(q endRequest) (endAnswer, error) {
 	return a, nil
 }
 
-// endAt ends sessions at their owner.
+// endAt ends sessions on the node that owns them.
 func (d *Door) endAt(ctx context.Context, node peer.ID, ids []SessionID) error {
 	if node == d.cfg.Self {
 		for _, id := range ids {

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// startSignIn is the page at which users sign in: those of this host, or of another one that asks for them.
+// startSignIn serves the sign-in page, both for users of this host and for users whom another host has sent here.
 func (x *exchange) startSignIn() {
 	q, err := url.ParseQuery(string(x.req.Query))
 	if ask := q.Get("ask"); err == nil && ask != "" {
@@ -27,7 +27,8 @@ func (x *exchange) startSignIn() {
 	}
 }
 
-// answerHost tells another host, or a console, who is signed in here. The provider is asked first, unless it was of late.
+// answerHost tells a secondary host or a console which user is signed in here. If the user is not signed in or is due for a
+// recheck, it sends the browser to the provider first.
 func (x *exchange) answerHost(text string) {
 	ask, err := x.d.passes.OpenAsk(text)
 	switch {
@@ -40,11 +41,11 @@ func (x *exchange) answerHost(text string) {
 	}
 	to := x.answerAddress(ask)
 	if to == "" {
-		x.d.log.Warn().Str("address", ask.Address).Msg("an address asks who is signed in, and is none of an application or in sign_in.consoles")
+		x.d.log.Warn().Str("address", ask.Address).Msg("refused a sign-in for an address that belongs to no application and is not in sign_in.consoles")
 		x.refuse(problemNoHost)
 		return
 	}
-	if x.req.wants() != aPage { // nothing may find out in a page's back who its user is
+	if x.req.wants() != aPage { // background requests must not learn the user's identity
 		x.refuse(problemSignIn)
 		return
 	}
@@ -62,7 +63,7 @@ func (x *exchange) answerHost(text string) {
 		if pr == nil {
 			return
 		}
-		// Else the provider is away, and what it has said holds, but for a strict application.
+		// The provider is unreachable. An existing sign-in stays valid, unless it has expired for a strict application.
 		if asks := x.set.ofHost(hostOfAddress(ask.Address)).SignIn; k == nil || asks != nil && !x.d.wall().Before(asks.end(k.pass)) {
 			x.refuseLogin(string(question), pr)
 			return
@@ -72,14 +73,14 @@ func (x *exchange) answerHost(text string) {
 	p.Host = hostOfAddress(ask.Address)
 	answer, err := x.d.passes.SealAnswer(&pass.Answer{Ask: *ask, At: x.d.wall(), Pass: &p})
 	if err != nil {
-		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("answer to another host not sealed")
+		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("cannot seal the sign-in response for another host")
 		x.refuse(problemInternal)
 		return
 	}
 	x.redirect(to + answer)
 }
 
-// answerAddress is where an answer goes: to hosts and consoles of the settings alone; else "".
+// answerAddress returns the URL that receives the response to a. It returns "" unless the settings name that host or console.
 func (x *exchange) answerAddress(a *pass.Ask) string {
 	g, host := x.req.signIn, hostOfAddress(a.Address)
 	if !g.Reaches(host) {
@@ -94,7 +95,7 @@ func (x *exchange) answerAddress(a *pass.Ask) string {
 	return a.Address + x.set.OwnPath + pass.AnswerPath
 }
 
-// leadBack sends a browser that has signed in to the page that it wanted, or to the question of another host, which is answered now.
+// leadBack sends a browser that has signed in to the page that it requested, or resumes the sign-in for another host.
 func (x *exchange) leadBack(back string) {
 	if back[0] == '/' {
 		x.redirect(x.req.signIn.URL + back)
@@ -103,14 +104,14 @@ func (x *exchange) leadBack(back string) {
 	x.leadOn(back)
 }
 
-// leadOn does so by a page, not a redirect: in Chrome and Safari the page with a form says to which hosts redirects may lead after
-// it (form-action of CSP). A provider knows this one alone, and the door's own form allows no other.
+// leadOn is like leadBack but uses a page that refreshes instead of a redirect. After a form is submitted, Chrome and Safari follow
+// redirects only to hosts in the form page's CSP form-action. The provider's form and the door's own form allow only this host.
 func (x *exchange) leadOn(back string) {
 	to := x.req.signIn.URL + back
 	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
 		text, err := x.d.passes.SealAsk(ask)
 		if err != nil {
-			x.d.log.Error().Err(err).Msg("question of another host not sealed")
+			x.d.log.Error().Err(err).Msg("cannot seal the sign-in request of another host")
 			x.refuse(problemInternal)
 			return
 		}

@@ -13,50 +13,50 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// One door serves several applications. Each has a Settings of its own, which is that of the cluster but for what the
-// application has in place of it. A request gets those of the application at its host; the sessions of an engine go by
-// those of the application that the engine belongs to, at the door beside it as well, so that nothing has to be told there.
+// One door serves several applications. Each has its own Settings: the cluster's, with the application's overrides. A request uses
+// the settings of the application at its host. A session uses those of the application that its engine belongs to, so the owner
+// finds them without being told.
 //
-// What no application claims, hosts and engines, is the default application's. Its Settings are those that
-// Config.Settings gives; without others nothing of what is here is looked at.
+// Hosts and engines that no application claims belong to the default application, whose Settings come from Config.Settings. If
+// there are no other applications, the lookups in this file are skipped.
 
-// ApplicationSettings are what only an application beside the default one has.
+// ApplicationSettings are the settings that only named applications have.
 type ApplicationSettings struct {
-	Name        string         // of lower-case letters, digits, "-" and "."; "" is the default application
-	Hosts       []string       // in lower case, without ports; *.example.com is every name below that one; with a path, such as bi.example/wiki/, only that
-	StripPrefix bool           // engines do not get that path, but X-Forwarded-Prefix
-	Maintenance string         // what users read in place of the application; "": it is open
-	Request     []HeaderChange // of what engines get
-	Answer      []HeaderChange // of what users get
+	Name string // lowercase letters, digits, "-" and "."; "" is the default application
+	// Hosts are lowercase and have no port. *.example.com matches all subdomains, and bi.example/wiki/ matches only that path.
+	Hosts       []string
+	StripPrefix bool           // remove the host's path from requests and send it as X-Forwarded-Prefix
+	Maintenance string         // text shown instead of the application; "" if not in maintenance
+	Request     []HeaderChange // changes to request headers
+	Answer      []HeaderChange // changes to response headers
 
-	prefix string   // of its documents' keys
+	prefix string   // prefix of the application's document keys
 	cookie string   // name of its session cookie
-	closed *problem // while it is in maintenance
+	closed *problem // the error page while the application is in maintenance
 }
 
-// DocumentKey is the key in the whole cluster of a document that engines know by that one: two applications may have
-// documents of the same name.
+// DocumentKey turns the key by which engines know a document into its cluster-wide key. They differ because two applications may
+// have documents with the same name.
 func (a *ApplicationSettings) DocumentKey(key string) string { return a.prefix + key }
 
-// HeaderChange puts a value in place of whatever a header field held. Fields of which the door makes something itself, and
-// those of one connection, must not be changed.
+// HeaderChange replaces or removes a header. It must not be used for hop-by-hop headers or for headers that the door manages.
 type HeaderChange struct {
 	name   string
-	folded string // as foldName has it
-	value  string // "" removes the field
+	folded string // name, normalized by foldName
+	value  string // "" removes the header
 }
 
-// ChangeHeader gives a field a value, or with "" removes it.
+// ChangeHeader returns a change that sets a header, or removes it if value is "".
 func ChangeHeader(name, value string) HeaderChange {
 	return HeaderChange{name: http.CanonicalHeaderKey(name), folded: string(foldName(nil, []byte(name))), value: value}
 }
 
-// changes reports whether a field is one of those.
+// changes reports whether any of the changes applies to the named header.
 func changes(all []HeaderChange, name []byte) bool {
 	return slices.ContainsFunc(all, func(c HeaderChange) bool { return sameName(name, c.folded) })
 }
 
-// appendChanges appends the fields that get a value.
+// appendChanges appends the headers that the changes set.
 func appendChanges(dst []byte, all []HeaderChange) []byte {
 	for i := range all {
 		if c := &all[i]; c.value != "" {
@@ -66,7 +66,7 @@ func appendChanges(dst []byte, all []HeaderChange) []byte {
 	return dst
 }
 
-// changeHeader is both for the slow path.
+// changeHeader applies the changes on the slow path.
 func changeHeader(h http.Header, all []HeaderChange) {
 	if len(all) == 0 {
 		return
@@ -83,32 +83,32 @@ func changeHeader(h http.Header, all []HeaderChange) {
 	}
 }
 
-// applications are the default one and those beside it.
+// applications indexes the settings of all applications.
 type applications struct {
-	rest  *Settings            // of the default one
+	rest  *Settings            // the default application
 	named map[string]*Settings // the others, by name
 	hosts map[string]*Settings // by host
-	below []hostsBelow         // the longest first
-	paths []pathOfHost         // likewise; they go before the others
+	below []hostsBelow         // wildcard hosts, longest first
+	paths []pathOfHost         // longest first; paths take precedence over hosts
 	owner func(engine string) string
 }
 
-// hostsBelow are all names that end so, such as .example.com.
+// hostsBelow matches all host names with a suffix, such as .example.com.
 type hostsBelow struct {
 	suffix string
 	set    *Settings
 }
 
-// pathOfHost is a path that belongs to another application than the rest of its host.
+// pathOfHost is a path that belongs to a different application than the rest of its host.
 type pathOfHost struct {
-	host string // or *.example.com
+	host string // may be a wildcard, such as *.example.com
 	path string // begins and ends with a slash
 	set  *Settings
 }
 
-// AddApplications makes s the settings of the default application, beside others that have theirs. owner names the one
-// that an engine belongs to, "" for the default one; it is asked for each request and must not allocate. Call it before
-// a request sees any of these settings.
+// AddApplications makes s the settings of the default application and registers the other applications. owner returns the name of
+// an engine's application, or "" for the default one. It is called for each request and must not allocate. Call AddApplications
+// before any request uses these settings.
 func (s *Settings) AddApplications(others []*Settings, owner func(engine string) string) {
 	if len(others) == 0 {
 		return
@@ -140,15 +140,15 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 	slices.SortStableFunc(all.below, func(a, b hostsBelow) int { return len(b.suffix) - len(a.suffix) })
 }
 
-// maxHost is the longest name that there is (RFC 1035 2.3.4).
+// maxHost is the maximum length of a DNS name (RFC 1035 2.3.4).
 const maxHost = 253
 
-// lowerHost writes the name in a Host field to buf, without port and in lower case; nil when it is too long for one.
+// lowerHost writes the name in a Host header to buf, in lowercase and without the port. It returns nil if the name is too long.
 func lowerHost(buf *[maxHost]byte, host []byte) []byte {
 	if i := bytes.LastIndexByte(host, ':'); i >= 0 {
 		host = host[:i]
 	}
-	host = bytes.TrimSuffix(host, []byte(".")) // of a name that is whole
+	host = bytes.TrimSuffix(host, []byte(".")) // a fully qualified name ends with a dot
 	if len(host) > maxHost {
 		return nil
 	}
@@ -161,7 +161,7 @@ func lowerHost(buf *[maxHost]byte, host []byte) []byte {
 	return buf[:len(host)]
 }
 
-// at are the settings of the application at a host, as a Host field names it.
+// at returns the settings of the application for the value of a Host header.
 func (a *applications) at(host []byte) *Settings {
 	var buf [maxHost]byte
 	name := lowerHost(&buf, host)
@@ -176,17 +176,17 @@ func (a *applications) at(host []byte) *Settings {
 	return a.rest
 }
 
-// LookAt is how the site looks at a host: as the application there does.
+// LookAt returns the branding of the application at a host.
 func (s *Settings) LookAt(host string) *branding.Look { return &s.ofHost(host).Look }
 
-// chooseApplication gives a user's request the settings of the application that it is for. A connection may carry
-// requests for several.
+// chooseApplication sets r.set to the settings of the requested application. One connection may carry requests for several
+// applications.
 func (r *request) chooseApplication() {
 	if r.set.applications == nil {
 		return
 	}
 	host := r.client.host
-	if r.client.trusted { // the last field's, as in applyProxyFields
+	if r.client.trusted { // use the last X-Forwarded-Host, as applyProxyFields does
 		var told []byte
 		for i := r.Find("x-forwarded-host", 0); i >= 0; i = r.Find("x-forwarded-host", i+1) {
 			told = lastElement(r.Value(i))
@@ -206,8 +206,7 @@ func (r *request) chooseApplication() {
 	}
 }
 
-// pathAt is the path to which an address belongs, if another application than that of the rest of the host has it. Without its last
-// slash a path belongs to the same.
+// pathAt returns the application path that matches host and path, or nil. The trailing slash of the application path is optional.
 func (a *applications) pathAt(host, path []byte) *pathOfHost {
 	for i := range a.paths {
 		p := &a.paths[i]
@@ -224,7 +223,7 @@ func (a *applications) pathAt(host, path []byte) *pathOfHost {
 	return nil
 }
 
-// find are the settings of the application at an address without a scheme, such as bi.example/wiki/.
+// find returns the settings of the application at a URL without a scheme, such as bi.example/wiki/.
 func (a *applications) find(address string) *Settings {
 	host, path, _ := strings.Cut(address, "/")
 	if p := a.pathAt([]byte(host), []byte("/"+path)); p != nil {
@@ -233,7 +232,7 @@ func (a *applications) find(address string) *Settings {
 	return a.at([]byte(host))
 }
 
-// OfEngine are the settings of the application that an engine belongs to.
+// OfEngine returns the settings of the application that an engine belongs to.
 func (s *Settings) OfEngine(name string) *Settings {
 	if s.applications == nil {
 		return s
@@ -249,13 +248,13 @@ func (s *Settings) has(e peer.EngineID) bool {
 	return s.applications == nil || s.applications.owner(e.Name()) == s.Application.Name
 }
 
-// sharesHost reports whether an engine belongs to another application that may have the rest of a host: its session goes on beside
-// that of this one.
+// sharesHost reports whether e belongs to another application that may share a host with this one. A browser can then have a
+// session in both applications.
 func (s *Settings) sharesHost(e peer.EngineID) bool {
 	return s.applications != nil && len(s.applications.paths) > 0 && !s.has(e)
 }
 
-// own are those of the engines that belong to the application. It may change cs.
+// own returns the candidates that belong to the application. It may modify cs.
 func (s *Settings) own(cs []placement.Candidate) []placement.Candidate {
 	if s.applications == nil {
 		return cs
@@ -263,7 +262,7 @@ func (s *Settings) own(cs []placement.Candidate) []placement.Candidate {
 	return slices.DeleteFunc(cs, func(c placement.Candidate) bool { return !s.has(c.Engine) })
 }
 
-// sessionCookie is the name of the cookie that says which session the browser used last.
+// sessionCookie returns the name of the cookie that identifies the browser's most recently used session.
 func (s *Settings) sessionCookie() string {
 	if s.Application.cookie == "" {
 		return cookieName
@@ -271,7 +270,7 @@ func (s *Settings) sessionCookie() string {
 	return s.Application.cookie
 }
 
-// documentKey is the key of a document in the whole cluster: two applications may have documents of the same name.
+// documentKey returns the cluster-wide key of a document. See ApplicationSettings.DocumentKey.
 func (r *request) documentKey(name []byte) []byte {
 	key, prefix := boundKey(name), r.set.Application.prefix
 	if prefix == "" {
@@ -282,11 +281,10 @@ func (r *request) documentKey(name []byte) []byte {
 	return r.scratchSince(begin)
 }
 
-// maintenanceRetry is when programs are to try again.
+// maintenanceRetry is the Retry-After value during maintenance.
 const maintenanceRetry = time.Minute
 
-// problemMaintenance is the answer of an application that is in maintenance, in the site's own words: the first line is the
-// heading.
+// problemMaintenance returns the error page with the administrator's maintenance text. The first line of text is the heading.
 func problemMaintenance(text string) *problem {
 	return &problem{Status: http.StatusServiceUnavailable, Code: "maintenance", Title: text, retry: maintenanceRetry, own: true}
 }

@@ -16,8 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Paths between agents. A user's request never carries one: isPrivate refuses all
-// that is below wellKnown.
+// Paths of the control calls between agents. Users cannot reach them, because the door refuses all paths under wellKnown.
 const (
 	askPath   = wellKnown + "/ask"
 	endPath   = wellKnown + "/end"
@@ -26,20 +25,20 @@ const (
 )
 
 const (
-	maxControlBytes = 64 << 10 // of a body between agents
-	maxAsked        = 16       // engines in one question
+	maxControlBytes = 64 << 10 // maximum body size of a control call
+	maxAsked        = 16       // maximum number of engines in one query
 
-	// askLife is how long a question may go on after its answer is of no use any
-	// more: so that a connection that is slow to open is there for the next one.
+	// askLife is the timeout of a control call. A call continues after its response has become useless, so that a connection that
+	// is slow to open is ready for the next call.
 	askLife = 2 * time.Second
 )
 
-// askBatch is the body of a call: questions that travel together.
+// askBatch is the body of a call that carries several placement queries.
 type askBatch struct {
 	Questions []askRequest `json:"questions"`
 }
 
-// answerBatch answers the questions in their order.
+// answerBatch holds the responses to a batch, in the order of the queries.
 type answerBatch struct {
 	Answers []askAnswer `json:"answers"`
 }
@@ -48,22 +47,22 @@ type askRequest struct {
 	Session  string   `json:"session"`
 	Engines  []string `json:"engines"`
 	Document string   `json:"document,omitempty"`
-	// Since is a stamp of the asking door: it counts what it decided later by itself.
+	// Since is a time on the querying door's clock. The door itself counts the sessions that it placed after that time.
 	Since stamp `json:"since,omitempty"`
-	// Busy says that an engine will do which does not answer in time: there is no other.
+	// Busy means that a slow engine is acceptable, because no other is available.
 	Busy bool `json:"busy,omitempty"`
-	// Release gives back the places that were kept for the session at the engines,
-	// because it went elsewhere; there is nothing to answer.
+	// Release cancels the session's reservations on the engines, because the session was placed elsewhere. The response is empty.
 	Release bool `json:"release,omitempty"`
-	// Withdrawn is, with Release, the attempt in which the engines may have taken the session. It stays where it was.
+	// Withdrawn, together with Release, cancels a move attempt that may have opened the session on the engines.
 	Withdrawn moveAttempt `json:"withdrawn,omitempty"`
-	// Key asks whether the one engine would refuse the session of a client's key, which it may have already.
+	// Key asks whether the one named engine would refuse a session derived from a client key. The engine may already have that
+	// session.
 	Key bool `json:"key,omitempty"`
 }
 
 type askAnswer struct {
 	Engines []offer `json:"engines"`
-	Refuses bool    `json:"refuses,omitempty"` // answers Key; agents that do not know that never say it
+	Refuses bool    `json:"refuses,omitempty"` // the response to Key; older agents never set it
 }
 
 // offer is a placement.Answer on the wire.
@@ -71,8 +70,8 @@ type offer struct {
 	Name        string `json:"name"`
 	OK          bool   `json:"ok"`
 	Reason      string `json:"reason,omitempty"`
-	Sessions    int    `json:"sessions"`  // open askLag ago
-	InFlight    int    `json:"in_flight"` // on average; for older doors
+	Sessions    int    `json:"sessions"`  // sessions that were open askLag ago
+	InFlight    int    `json:"in_flight"` // an average, for older doors
 	Permille    int    `json:"load_permille"`
 	CPUPermille int    `json:"cpu_permille"`
 	MemFree     uint64 `json:"memory_free_bytes"`
@@ -96,9 +95,8 @@ func (o offer) answer(node peer.ID) placement.Answer {
 	}
 }
 
-// ask asks the owners of the engines for a place, one call for each node, and
-// returns what was answered within the time for it, and the nodes that are late: not
-// those whose call failed. Engines beside this door need no call.
+// ask requests a reservation from the owner of each engine, with one call per remote node. It returns the responses that arrived in
+// time and the nodes that were late. A node whose call failed is not late.
 func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate) (answers []loadAnswer, late []peer.ID) {
 	began := d.cfg.Now()
 	since := stampAt(began.Add(-askLag))
@@ -129,7 +127,7 @@ func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate
 				Session: w.session.String(), Engines: names, Document: w.request.Document, Since: since, Busy: w.busy,
 			})
 			if err != nil {
-				d.log.Debug().Str("peer", string(node)).Err(err).Msg("no answer to a question for a place")
+				d.log.Debug().Str("peer", string(node)).Err(err).Msg("no response to a placement query")
 			}
 			got <- reply{node, as}
 		})
@@ -153,7 +151,7 @@ func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate
 	return answers, slices.Collect(maps.Keys(remote))
 }
 
-// refusesKey reports whether the owner of an engine says that it neither has a session nor would open it.
+// refusesKey reports whether e's owner says that e does not have the session and would not open it.
 func (d *Door) refusesKey(ctx context.Context, w placeRequest, e peer.EngineID) bool {
 	ctx, cancel := context.WithTimeout(ctx, askLife)
 	defer cancel()
@@ -162,10 +160,10 @@ func (d *Door) refusesKey(ctx context.Context, w placeRequest, e peer.EngineID) 
 	return d.control(ctx, e.Node(), askPath, askBatch{[]askRequest{q}}, &out) == nil && len(out.Answers) == 1 && out.Answers[0].Refuses
 }
 
-// errAgentStopping means that a call was answered with farewell.
+// errAgentStopping means that the other agent refused a call because it is shutting down.
 var errAgentStopping = errors.New("the agent is stopping")
 
-// control makes one call between agents: JSON there and back.
+// control makes a control call to another agent. It sends in as JSON and decodes the JSON response into out.
 func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out any) error {
 	b, err := json.Marshal(in)
 	if err != nil {
@@ -180,26 +178,26 @@ func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out a
 		return fmt.Errorf("call agent: %w", err)
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxControlBytes))
-	_ = resp.Body.Close() // the connection is not used again if it was not read to the end
+	_ = resp.Body.Close() // the connection is reused only if the body was read to the end
 	switch {
 	case err != nil:
-		return fmt.Errorf("read answer of agent: %w", err)
+		return fmt.Errorf("read agent response: %w", err)
 	case resp.Header.Get(fieldRefused) == string(refusedGone):
 		return errAgentStopping
 	case resp.Status != http.StatusOK:
-		return fmt.Errorf("agent answered %d", resp.Status)
+		return fmt.Errorf("agent responded with status %d", resp.Status)
 	}
 	if err := json.Unmarshal(body, out); err != nil {
-		return fmt.Errorf("decode answer of agent: %w", err)
+		return fmt.Errorf("decode agent response: %w", err)
 	}
 	return nil
 }
 
-// answerAsks is the owner's side: each answer counts the places kept by the ones
-// before it towards the limit.
+// answerAsks serves a batch of placement queries on the owner. Reservations made for earlier queries count toward the session limit
+// for later ones.
 func (d *Door) answerAsks(from peer.ID, b askBatch) (answerBatch, error) {
 	if len(b.Questions) > maxQuestions {
-		return answerBatch{}, fmt.Errorf("%d questions in one call", len(b.Questions))
+		return answerBatch{}, fmt.Errorf("too many queries in one call: %d", len(b.Questions))
 	}
 	var out answerBatch
 	for _, q := range b.Questions {
@@ -214,14 +212,14 @@ func (d *Door) answerAsks(from peer.ID, b askBatch) (answerBatch, error) {
 
 func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	if len(q.Engines) == 0 {
-		return askAnswer{}, nil // only to open a connection
+		return askAnswer{}, nil // an empty query only opens a connection
 	}
 	id, err := ParseSessionID(q.Session)
 	if err != nil {
 		return askAnswer{}, err
 	}
 	if len(q.Engines) > maxAsked {
-		return askAnswer{}, fmt.Errorf("%d engines in one question", len(q.Engines))
+		return askAnswer{}, fmt.Errorf("too many engines in one query: %d", len(q.Engines))
 	}
 	var out askAnswer
 	if q.Release {
@@ -244,7 +242,7 @@ func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	return out, nil
 }
 
-// ownLoad is what this node reported last of one of its engines.
+// ownLoad returns the load that this node last reported for a local engine.
 func (d *Door) ownLoad(name string) placement.Load {
 	if dir := d.cfg.Directory(); dir != nil {
 		id := peer.MakeEngineID(d.cfg.Self, name)

@@ -10,16 +10,15 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Questions for the same agent travel together, without being delayed for it:
-// whoever finds fewer than maxAskCalls calls under way starts one, and what
-// arrives meanwhile waits and becomes the next. When a thousand users arrive at
-// once, the first second would else be spent on opening a connection for each.
+// Queries for the same agent are batched without adding delay. If fewer than maxAskCalls calls are in progress, a query starts one.
+// Otherwise it waits and joins the next call. Without batching, a burst of a thousand users would spend its first second opening
+// one connection per user.
 const (
 	maxAskCalls  = 2
-	maxQuestions = 64 // in one call
+	maxQuestions = 64 // per call
 )
 
-// askBatcher is ready as its zero value.
+// askBatcher queues placement queries by node. The zero value is ready to use.
 type askBatcher struct {
 	mu     sync.Mutex
 	queues map[peer.ID]*askQueue
@@ -30,15 +29,15 @@ type askQueue struct {
 	calls   int
 }
 
-// question waits for its answer, which is nil when the call failed.
+// question is a queued query. It receives nil if the call fails.
 type question struct {
 	askRequest
-	answered chan []placement.Answer // has room for the one
+	answered chan []placement.Answer // has a buffer of one
 }
 
-var errNoAnswer = errors.New("the agent did not answer")
+var errNoAnswer = errors.New("the agent did not respond")
 
-// enqueue queues a question and reports whether the caller must send it.
+// enqueue queues a query and reports whether the caller must start a call.
 func (a *askBatcher) enqueue(node peer.ID, q *question) (send bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -58,7 +57,7 @@ func (a *askBatcher) enqueue(node peer.ID, q *question) (send bool) {
 	return true
 }
 
-// nextBatch takes the next batch; when there is none, the call slot is free.
+// nextBatch dequeues the next batch. If the queue is empty, it frees the caller's call slot.
 func (a *askBatcher) nextBatch(node peer.ID) []*question {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -74,9 +73,8 @@ func (a *askBatcher) nextBatch(node peer.ID) []*question {
 	return batch
 }
 
-// askNode asks one agent for a place and waits for as long as ctx allows. The call
-// itself goes on for a while after that, so that a connection which is slow to open
-// is there for the next one.
+// askNode sends a placement query to one agent and waits for the response until ctx is done. The call itself may continue; see
+// askLife.
 func (d *Door) askNode(ctx context.Context, node peer.ID, r askRequest) ([]placement.Answer, error) {
 	q := &question{askRequest: r, answered: make(chan []placement.Answer, 1)}
 	d.sendQuestion(node, q)
@@ -91,15 +89,14 @@ func (d *Door) askNode(ctx context.Context, node peer.ID, r askRequest) ([]place
 	}
 }
 
-// sendQuestion queues a question, and starts a call if fewer than maxAskCalls are under way. It
-// does not wait for the answer.
+// sendQuestion queues a query and starts a call if fewer than maxAskCalls are in progress. It does not wait for the response.
 func (d *Door) sendQuestion(node peer.ID, q *question) {
 	if d.askBatcher.enqueue(node, q) {
 		d.spawn(func() { d.sendBatches(node) })
 	}
 }
 
-// sendBatches makes one call after the other until no question waits.
+// sendBatches makes calls until the node's queue is empty.
 func (d *Door) sendBatches(node peer.ID) {
 	for batch := d.askBatcher.nextBatch(node); len(batch) > 0; batch = d.askBatcher.nextBatch(node) {
 		d.sendBatch(node, batch)
@@ -116,10 +113,10 @@ func (d *Door) sendBatch(node peer.ID, batch []*question) {
 	var out answerBatch
 	err := d.control(ctx, node, askPath, in, &out)
 	if err != nil {
-		d.log.Debug().Str("peer", string(node)).Err(err).Msg("no answer to questions for places")
+		d.log.Debug().Str("peer", string(node)).Err(err).Msg("no response to a batch of placement queries")
 	}
 	for i, q := range batch {
-		if err != nil || i >= len(out.Answers) { // part of a bad answer is none
+		if err != nil || i >= len(out.Answers) { // ignore a partly decoded response
 			q.answered <- nil
 			continue
 		}

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// Where grants decide, a request is read more strictly than where it is only routed. Whatever may name a document counts, and
-// what two engines may read in two ways is refused.
+// Authorization by grants parses a request more strictly than routing does. It considers everything that might name a document, and
+// it refuses requests that different engines could interpret differently.
 
-// readAsked finds out what a request asks for. It returns false if engines may read that in two ways.
+// readAsked stores the requested path and documents in r.asked. It returns false if the request is ambiguous.
 func (r *request) readAsked() bool {
 	plain, path := r.plainPath, r.Path
 	if !plain {
@@ -25,7 +25,7 @@ func (r *request) readAsked() bool {
 			return false
 		}
 	}
-	slashed, twoWays := path, !plain && bytes.IndexByte(path, '\\') >= 0 // few engines take a backslash for what it is
+	slashed, twoWays := path, !plain && bytes.IndexByte(path, '\\') >= 0 // most engines treat a backslash as a slash
 	if twoWays {
 		slashed = bytes.ReplaceAll(path, []byte(`\`), []byte("/"))
 	}
@@ -35,7 +35,7 @@ func (r *request) readAsked() bool {
 		case inPath:
 			if name := p.nameIn(slashed); twoWays {
 				ok = r.askFor(name) && r.askFor(p.nameIn(path))
-			} else if len(name) > 0 { // a part of what was looked at above
+			} else if len(name) > 0 { // name is part of the path, which was checked above
 				r.asked.Documents = append(r.asked.Documents, r.askedKey(name, plain))
 			}
 		case inQuery:
@@ -53,7 +53,7 @@ func (r *request) readAsked() bool {
 	return true
 }
 
-// askFor notes a document by its decoded name, "" for none. It returns false if engines may read the name in two ways.
+// askFor adds a decoded document name, unless it is empty, to the requested documents. It returns false if the name is ambiguous.
 func (r *request) askFor(name []byte) bool {
 	if len(name) == 0 {
 		return true
@@ -65,7 +65,7 @@ func (r *request) askFor(name []byte) bool {
 	return true
 }
 
-// askedKey is a name as grant.Key has it. plain says that isPlain holds for it.
+// askedKey normalizes a name as grant.Key does. plain means that the name satisfies isPlain.
 func (r *request) askedKey(name []byte, plain bool) []byte {
 	switch {
 	case plain && !r.set.Session.Names.IgnoreCase:
@@ -84,8 +84,8 @@ func (r *request) askedKey(name []byte, plain bool) []byte {
 	return key
 }
 
-// isPlain reports whether a path, as it came, is read by every engine as it is written: most consist of letters, digits and a
-// few marks, with no two of dot and slash beside each other.
+// isPlain reports whether every engine takes a raw path literally. That is true of most paths: they have only letters, digits and a
+// few punctuation marks, and no adjacent dots or slashes.
 func isPlain(path []byte) bool {
 	last := letterByte
 	for _, c := range path {
@@ -101,8 +101,8 @@ func isPlain(path []byte) bool {
 type pathByte uint8
 
 const (
-	otherByte  pathByte = iota // it may mean more than itself
-	letterByte                 // or a digit, or a mark that means nothing
+	otherByte  pathByte = iota // may have a special meaning
+	letterByte                 // a letter, a digit, or punctuation without a special meaning
 	markByte                   // dot or slash
 )
 
@@ -118,7 +118,7 @@ var pathBytes = func() (kinds [256]pathByte) {
 	return kinds
 }()
 
-// hidesSlash reports whether a path, as it came, has an encoded slash: some engines take it for a part of a name.
+// hidesSlash reports whether a raw path contains an encoded slash, which only some engines treat as part of a name.
 func hidesSlash(raw []byte) bool {
 	for i := range raw {
 		if raw[i] == '%' {
@@ -130,11 +130,11 @@ func hidesSlash(raw []byte) bool {
 	return false
 }
 
-// readsPlainly reports whether all engines read a decoded path or name in one way: it has no dot segments or doubled slashes,
-// no parameters behind a semicolon, nothing that may be decoded once more, and no control characters. Where the case of names
-// does not count, engines run on Windows, which drops dots and spaces at the end of names.
+// readsPlainly reports whether all engines interpret a decoded path or name the same way. It must have no dot segments, double
+// slashes, semicolon parameters, control characters, or escapes that could be decoded again. If names are case-insensitive, the
+// engines run on Windows, which also drops trailing dots and spaces from names.
 func (r *request) readsPlainly(b []byte) bool {
-	begin := 0 // of the segment
+	begin := 0 // start of the current segment
 	for i := 0; i <= len(b); i++ {
 		if i == len(b) || b[i] == '/' || b[i] == '\\' {
 			segment := b[begin:i]
@@ -148,7 +148,7 @@ func (r *request) readsPlainly(b []byte) bool {
 			continue
 		}
 		switch c := b[i]; {
-		case c < ' ', c == 0x7f, c == ';', c == 0xc2 && i+1 < len(b) && b[i+1] < 0xa0, // the other control characters
+		case c < ' ', c == 0x7f, c == ';', c == 0xc2 && i+1 < len(b) && b[i+1] < 0xa0, // U+0080 to U+009F
 			c == '%' && isEncoded(b[i+1:]):
 			return false
 		}
@@ -156,7 +156,7 @@ func (r *request) readsPlainly(b []byte) bool {
 	return utf8.Valid(b)
 }
 
-// isEncoded reports whether what stands behind a % makes it another character: two hexadecimal digits, and on Windows also u and four.
+// isEncoded reports whether b, the text after a %, forms an escape: two hex digits or, on Windows, u and four hex digits.
 func isEncoded(b []byte) bool {
 	digits := 2
 	if len(b) > 0 && b[0]|0x20 == 'u' {
@@ -174,7 +174,7 @@ func hasEncoded(b []byte) bool {
 	return false
 }
 
-// nameIn is the document that a decoded path names; nil for none. The case of letters around it does not count.
+// nameIn returns the document name in a decoded path, or nil. The other segments are matched case-insensitively.
 func (p *Pattern) nameIn(path []byte) (name []byte) {
 	rest, more := path[1:], true
 	for i, want := range p.segments {
@@ -193,7 +193,8 @@ func (p *Pattern) nameIn(path []byte) (name []byte) {
 	return name
 }
 
-// askForParameter notes the documents that all parameters of a name have. Some engines end a pair with a semicolon.
+// askForParameter adds the values of all query parameters called name to the requested documents. It also splits at semicolons, as
+// some engines do.
 func (r *request) askForParameter(name string) bool {
 	query, more := r.Query, true
 	for more {
@@ -225,19 +226,19 @@ func (r *request) askForParameter(name string) bool {
 	return true
 }
 
-// isParameter reports whether an engine may take a decoded key for a parameter of that name: some ignore case, make a list of
-// name[], or take a_name for a.name.
+// isParameter reports whether an engine might treat a decoded key as the parameter name. Some engines ignore case, read name[] as a
+// list, or equate a_name with a.name.
 func isParameter(key []byte, name string) bool {
 	list, _, _ := bytes.Cut(key, []byte("["))
 	return sameWord(list, name) || sameField(list, name) || sameField(key, name)
 }
 
-// sameWord compares without the case of letters.
+// sameWord compares case-insensitively.
 func sameWord(b []byte, word string) bool {
-	return string(b) == word || len(b) <= 3*len(word) && strings.EqualFold(string(b), word) // a short string takes no memory
+	return string(b) == word || len(b) <= 3*len(word) && strings.EqualFold(string(b), word) // converting a short slice does not allocate
 }
 
-// sameField compares names of header fields as engines do: see foldName.
+// sameField compares header names as engines do. See foldName.
 func sameField(name []byte, as string) bool {
 	if len(name) != len(as) {
 		return false

@@ -8,7 +8,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// signInAt sends the browser to where its user can sign in for a path of this host. known is a user who can go on without it.
+// signInAt redirects the browser to sign in and then return to path on this host. known means that the user is only being rechecked
+// and can continue if that fails.
 func (x *exchange) signInAt(path string, tries byte, known bool) *problem {
 	s := x.req.signIn
 	switch {
@@ -23,20 +24,20 @@ func (x *exchange) signInAt(path string, tries byte, known bool) *problem {
 	return x.beginLogin(path, tries, known)
 }
 
-// askHost has the host in URL tell who is signed in. This one remembers a secret in the browser, the same for all tabs.
+// askHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all tabs share.
 func (x *exchange) askHost(host, path string, tries byte, known bool) *problem {
 	s := x.req.signIn
 	if !s.Reaches(host) {
 		return problemNoHost
 	}
-	if known && s.Accounts != nil { // any door can ask them
+	if known && s.Accounts != nil { // any door can query the accounts directly
 		return x.lookAgain(func() { x.redirect(s.address(host) + path) })
 	}
 	l := x.loginIn(cookie.Asked)
 	if tries > maxTries || l != nil && (l.spent >= maxTries || known && l.spent > 0) {
 		return problemNoCookies
 	}
-	if known { // without the provider the way there is for nothing
+	if known { // the redirect is pointless if the provider is unreachable
 		if pr := x.reachProvider(); pr != nil {
 			return pr
 		}
@@ -58,11 +59,11 @@ func (x *exchange) askHost(host, path string, tries byte, known bool) *problem {
 			}
 		}
 	}
-	x.d.log.Error().Err(err).Msg("login at another host not begun")
+	x.d.log.Error().Err(err).Msg("cannot start a sign-in at the sign-in host")
 	return problemInternal
 }
 
-// takeAnswer takes a browser that comes back from the host in URL. To take an answer twice gives the same pass.
+// takeAnswer serves a browser that returns from the sign-in host. Using the same response twice yields the same sign-in.
 func (x *exchange) takeAnswer() {
 	s, host := x.req.signIn, hostName(string(x.req.client.host))
 	q, err := url.ParseQuery(string(x.req.Query))
@@ -82,7 +83,8 @@ func (x *exchange) takeAnswer() {
 	}
 	l, now := x.loginIn(cookie.Asked), x.d.wall()
 	former, _ := x.d.passOf(x.req)
-	if l == nil || !a.For(l.secret[:], address, now) || !s.counts(a.Pass, host, x.d.signOuts(), now) { // of another browser, or too old
+	// the response is for another browser or has expired
+	if l == nil || !a.For(l.secret[:], address, now) || !s.counts(a.Pass, host, x.d.signOuts(), now) {
 		if former != nil && x.req.began.Before(former.recheck) {
 			x.redirect(address + a.Ask.Path)
 		} else if pr := x.signInAt(a.Ask.Path, a.Ask.Tries+1, false); pr != nil {
@@ -96,7 +98,7 @@ func (x *exchange) takeAnswer() {
 	}
 	l.spent++
 	if err := x.keepLogin(cookie.Asked, l, spentFor); err != nil {
-		x.d.log.Warn().Err(err).Msg("the end of a login cannot be noted")
+		x.d.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
 	}
 	x.d.log.Debug().Str(fieldLogUser, a.Pass.Name).Str("host", host).Msg("user signed in at another host")
 	x.redirect(address + a.Ask.Path)

@@ -6,22 +6,22 @@ import (
 	"slices"
 )
 
-// AssertionSettings say by which fields the door tells engines who the user is, in place of whatever they held: nobody else
-// can send them then, in any form (see foldName), nor can a proxy that names the user to the door name another one to the
-// engine. The zero value tells nothing.
+// AssertionSettings name the headers in which the door sends the user's identity to engines. The door removes these headers from
+// incoming requests, in any spelling (see foldName). So neither a client nor a proxy can name a different user to the engine than
+// to the door. The zero value sends nothing.
 type AssertionSettings struct {
 	names  []string // canonical
-	folded []string // as foldName has them
+	folded []string // names, normalized by foldName
 
-	groups     []string // that engines hear of, sorted
+	groups     []string // the groups that are disclosed to engines, sorted
 	value      func(user []byte, groups string) []byte
 	lasting    bool
 	publicKeys func() (kind string, text []byte)
 }
 
-// Assert has the door write these fields for each user that it knows. value is what they hold; empty: engines are not told
-// of this user. It is asked for each request (but see Lasting), is safe for concurrent use, and must not allocate for a user whom it
-// knows. publicKeys are served below the door's own path; empty: there are none.
+// Assert returns settings that make the door set the named headers for every identified user. value returns the header value, or
+// nothing to omit the headers. It is called for each request (but see Lasting), must be safe for concurrent use, and must not
+// allocate for a user it has seen before. publicKeys returns the keys, if any, that the door serves under its own path.
 func Assert(names []string, value func(user []byte, groups string) []byte, publicKeys func() (kind string, text []byte)) AssertionSettings {
 	s := AssertionSettings{value: value, publicKeys: publicKeys}
 	for _, name := range names {
@@ -31,20 +31,21 @@ func Assert(names []string, value func(user []byte, groups string) []byte, publi
 	return s
 }
 
-// WithGroups has value hear in which of these groups a user is, each followed by a line end. They are sorted, and as grant.Group
-// has them.
+// WithGroups makes the door pass the value function those of groups that the user belongs to, each followed by a newline. groups
+// must be sorted and normalized by grant.Group.
 func (s AssertionSettings) WithGroups(groups []string) AssertionSettings {
 	s.groups = groups
 	return s
 }
 
-// Lasting says that value is always the same for a user and their groups: it is asked once for a pass, not for each request.
+// Lasting declares that the value depends only on the user and the groups. The door then computes it once per sign-in cookie
+// instead of once per request.
 func (s AssertionSettings) Lasting() AssertionSettings {
 	s.lasting = true
 	return s
 }
 
-// groupsOf is that text for a user.
+// groupsOf returns the user's groups in the format that WithGroups describes.
 func (s *AssertionSettings) groupsOf(in func(group string) bool) string {
 	var b []byte
 	for _, g := range s.groups {
@@ -55,10 +56,10 @@ func (s *AssertionSettings) groupsOf(in func(group string) bool) string {
 	return string(b)
 }
 
-// maxAssertedGroups keeps a field below the 8 KiB that servers take, also in a signed token.
+// maxAssertedGroups keeps the header below the usual server limit of 8 KiB, even as a signed token.
 const maxAssertedGroups = 2 << 10
 
-// assertsIn reports whether the door tells engines of users by a field of that name, or does so by others in place of it.
+// assertsIn reports whether the door's identity headers overwrite or supersede the named header.
 func (s *Settings) assertsIn(name []byte) bool {
 	if len(s.Assertion.names) == 0 {
 		return false
@@ -67,7 +68,7 @@ func (s *Settings) assertsIn(name []byte) bool {
 		slices.ContainsFunc(s.Assertion.folded, func(folded string) bool { return sameName(name, folded) })
 }
 
-// assertion is what the engine is told of who asks; empty for nobody that is known.
+// assertion returns the value of the identity headers. It is empty for anonymous users.
 func (r *request) assertion() []byte {
 	if len(r.set.Assertion.names) == 0 || len(r.user) == 0 {
 		return nil
@@ -82,7 +83,7 @@ func (r *request) assertion() []byte {
 	}
 }
 
-// appendAssertion tells the engine who asks.
+// appendAssertion appends the identity headers on the fast path.
 func (r *request) appendAssertion(dst []byte) []byte {
 	if value := r.assertion(); len(value) > 0 {
 		for _, name := range r.set.Assertion.names {
@@ -92,7 +93,7 @@ func (r *request) appendAssertion(dst []byte) []byte {
 	return dst
 }
 
-// assert is the same for the slow path.
+// assert sets the identity headers on the slow path.
 func (r *request) assert(h http.Header) {
 	if value := r.assertion(); len(value) > 0 {
 		for _, name := range r.set.Assertion.names {
@@ -101,7 +102,7 @@ func (r *request) assert(h http.Header) {
 	}
 }
 
-// sendPublicKeys answers engines, or whoever sets them up, that ask by which keys to check what they are told.
+// sendPublicKeys serves the public keys with which engines verify the identity headers.
 func (x *exchange) sendPublicKeys() {
 	if x.r.Method != http.MethodGet && x.r.Method != http.MethodHead {
 		x.refuse(problemMethod)

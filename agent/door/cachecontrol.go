@@ -9,8 +9,9 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// keepFromSharedCaches makes an answer one for this user: it sets a session cookie, and a cache that handed it to others
-// would hand them the session (RFC 9111 7.3); or only signed-in users may see it. The browser may keep it for as long as the engine says.
+// keepFromSharedCaches marks a response as private. That is needed if only signed-in users may see it, or if it sets a session
+// cookie, which a shared cache would give to other users (RFC 9111 7.3). The browser may still cache it for as long as the engine
+// allows.
 func keepFromSharedCaches(h http.Header) {
 	for name := range h {
 		if name != "Cache-Control" && isForCaches([]byte(name)) {
@@ -20,11 +21,12 @@ func keepFromSharedCaches(h http.Header) {
 	h["Cache-Control"] = []string{string(appendKept(nil, []byte(strings.Join(h["Cache-Control"], ", "))))}
 }
 
-// isForCaches reports whether a field says who may keep an answer. Caches that find one written for them alone do not look at
-// Cache-Control (RFC 9213; X-Accel-Expires is nginx's).
+// isForCaches reports whether a header controls caching. A cache that finds a header meant specifically for it ignores
+// Cache-Control (RFC 9213; nginx uses X-Accel-Expires).
 func isForCaches(name []byte) bool {
 	n := len(name)
-	return n >= len("edge-control") && (name[n-1]|0x20 == 'l' || name[n-1]|0x20 == 's') && endsForCaches(name) // few do
+	// The cheap tests of length and last letter exclude most names.
+	return n >= len("edge-control") && (name[n-1]|0x20 == 'l' || name[n-1]|0x20 == 's') && endsForCaches(name)
 }
 
 func endsForCaches(name []byte) bool {
@@ -34,7 +36,7 @@ func endsForCaches(name []byte) bool {
 
 const cacheControl = "cache-control"
 
-// joinDirectives adds those of another field. It takes memory only where the engine has several.
+// joinDirectives joins two Cache-Control values. It allocates only if the engine sent several headers.
 func joinDirectives(said, more []byte) []byte {
 	if said == nil {
 		return more
@@ -42,9 +44,9 @@ func joinDirectives(said, more []byte) []byte {
 	return slices.Concat(said, []byte(", "), more)
 }
 
-// appendPrivate is keepFromSharedCaches for the fast path, where the engine has said that.
+// appendPrivate is keepFromSharedCaches for the fast path. said is the engine's Cache-Control value.
 func appendPrivate(dst, said []byte) []byte {
-	switch string(said) { // as most engines write it
+	switch string(said) { // shortcuts for the most common values
 	case "":
 		return append(dst, "Cache-Control: private\r\n"...)
 	case "no-store":
@@ -53,16 +55,17 @@ func appendPrivate(dst, said []byte) []byte {
 	return append(appendKept(append(dst, "Cache-Control: "...), said), '\r', '\n')
 }
 
-// appendKept appends what Cache-Control says in place of an engine's, which has said that.
+// appendKept appends the private version of said, the engine's Cache-Control value.
 func appendKept(dst, said []byte) []byte {
 	begin := len(dst)
 	dst = append(dst, "private"...)
 	for d, rest := cutDirective(said); len(d) > 0 || len(rest) > 0; d, rest = cutDirective(rest) {
 		name, _, _ := bytes.Cut(d, []byte("="))
 		switch name = bytes.TrimSpace(name); {
-		case http1.EqualFold(name, "no-store"): // nobody keeps it
+		case http1.EqualFold(name, "no-store"): // no cache stores it anyway
 			return append(dst[:begin], said...)
-		case len(d) == 0, http1.EqualFold(name, "public"), http1.EqualFold(name, "private"), http1.EqualFold(name, "s-maxage"): // private may name some fields, and leave the rest to all
+		// Drop these. Even private may list only some headers and leave the rest public.
+		case len(d) == 0, http1.EqualFold(name, "public"), http1.EqualFold(name, "private"), http1.EqualFold(name, "s-maxage"):
 		default:
 			dst = append(append(dst, ", "...), d...)
 		}

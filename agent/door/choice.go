@@ -8,22 +8,22 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// choice is what an agent noted when a session opened beside it, for people who ask why it is there: how it came, and how
-// many engines took new sessions then. Each row has one, so it is small.
+// choice records how a session was placed and how many engines were available, so that operators can see why it is on its engine.
+// It is compact because every session has one.
 type choice struct {
-	opening          byte // an index of openings
-	held, documented bool // the engine had the document in memory, and the strategy looks for that
+	opening          byte // an index into openings
+	held, documented bool // the engine had the document loaded; the strategy also prefers such engines
 	engines, holders uint16
 }
 
-// openings are how sessions come; the first one had a cookie of before this agent was started.
+// openings lists the ways in which a session opens. "" means that it was adopted: its cookie predates this agent's start.
 func openings() [4]opening { return [...]opening{"", openNew, openMove, openKey} }
 
-// Choice is why a session came to its engine.
+// Choice explains why a session is on its engine.
 type Choice struct {
-	Adopted, Moved, Keyed bool // it was there already; its engine was lost; its key leads here
-	Engines, Holders      int  // that took new sessions then, this one included, and that had the document in memory
-	Held, ByDocument      bool // this one had it, and the strategy looks for that
+	Adopted, Moved, Keyed bool // it predates the agent's start; it left another engine; its client key maps here
+	Engines, Holders      int  // engines that accepted sessions, including this one; those that had the document loaded
+	Held, ByDocument      bool // this engine had the document loaded; the strategy also prefers such engines
 }
 
 func (c choice) export() Choice {
@@ -34,7 +34,7 @@ func (c choice) export() Choice {
 	}
 }
 
-// choiceFor looks at what the directory says when a session opens.
+// choiceFor builds the choice for a session that is opening from the current directory.
 func (d *Door) choiceFor(e peer.EngineID, how opening, document string) choice {
 	all := openings()
 	c := choice{opening: byte(max(slices.Index(all[:], how), 0))}

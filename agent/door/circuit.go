@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// enterCircuit asks the engine's circuit whether a request of an open session may go to it.
+// enterCircuit asks the engine's circuit breaker for a permit for a request of an open session.
 func (o *owner) enterCircuit(e *ownedEngine) (circuit.Permit, *failure) {
 	t, wait := e.circuit.Enter(true, o.now(), o.settings().Place.Circuit)
 	if wait > 0 {
@@ -21,21 +21,21 @@ func (o *owner) enterCircuit(e *ownedEngine) (circuit.Permit, *failure) {
 	return t, nil
 }
 
-// enterCircuitToOpen is enterCircuit for the request that opens a session. It may be the probe.
+// enterCircuitToOpen is enterCircuit for a request that opens a session. That request may become the breaker's probe.
 func (o *owner) enterCircuitToOpen(e *ownedEngine) (circuit.Permit, *failure) {
 	t, wait := e.circuit.Enter(false, o.now(), o.settings().Place.Circuit)
 	if wait > 0 {
-		return t, refused(refusedUnhealthy) // so that it goes elsewhere at once
+		return t, refused(refusedUnhealthy) // makes the door try another engine immediately
 	}
 	return t, nil
 }
 
-// circuitOpen reports whether the engine's circuit lets no session open.
+// circuitOpen reports whether the engine's circuit breaker refuses new sessions.
 func (o *owner) circuitOpen(e *ownedEngine) bool {
 	return !e.circuit.Opens(o.now(), o.settings().Place.Circuit)
 }
 
-// recordOutcome tells the engine's circuit how a request ended that it had permitted.
+// recordOutcome reports the outcome of a permitted request to the engine's circuit breaker.
 func (d *Door) recordOutcome(e *ownedEngine, t circuit.Permit, who SessionID, out circuit.Outcome) {
 	if out == circuit.Answered && e.circuit.UnchangedByAnswer(t) {
 		return
@@ -54,8 +54,8 @@ func (d *Door) recordOutcome(e *ownedEngine, t circuit.Permit, who SessionID, ou
 		Dur("pause", st.Wait).Msg("engine circuit changed")
 }
 
-// outcome is what a failed attempt tells of the engine. What the client may have caused
-// tells nothing, nor does a refused connection: the engine's health is the judge of those.
+// outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, and for
+// refused connections, which the health check handles.
 func (f *failure) outcome() circuit.Outcome {
 	var limit *upstream.TimeoutError
 	late := errors.As(f.err, &limit)
@@ -70,7 +70,7 @@ func (f *failure) outcome() circuit.Outcome {
 	return circuit.Unclear
 }
 
-// outcome is f's, unless the request's own body was at fault.
+// outcome returns f's outcome, or Unclear if the client failed to send the request body.
 func (p *reply) outcome(f *failure) circuit.Outcome {
 	if p.clientFailed() {
 		return circuit.Unclear
@@ -78,10 +78,10 @@ func (p *reply) outcome(f *failure) circuit.Outcome {
 	return f.outcome()
 }
 
-// clientFailed reports whether the client did not send the request's body as it should.
+// clientFailed reports whether the request body was too large, too slow or malformed.
 func (p *reply) clientFailed() bool { return p.body != nil && p.body.clientProblem() != nil }
 
-// Circuit is where the circuit of an engine beside this agent stands.
+// Circuit returns the status of a local engine's circuit breaker.
 func (d *Door) Circuit(engine string) circuit.Status {
 	e := d.owner.engines[engine]
 	if e == nil {
@@ -90,12 +90,12 @@ func (d *Door) Circuit(engine string) circuit.Status {
 	return e.circuit.Status(d.cfg.Now(), d.settings().Place.Circuit)
 }
 
-// circuitStates reads the circuits when they are scraped.
+// circuitStates collects the metrics of the circuit breakers at scrape time.
 type circuitStates struct{ d *Door }
 
 func (circuitStates) descs() (open, opens *prometheus.Desc) {
-	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit of an engine beside this agent is open or half-open.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_circuit_opened_total", "How often the circuit of an engine beside this agent opened, by probes that failed included.", []string{"engine"}, nil)
+	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit breaker of a local engine is open or half-open.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_circuit_opened_total", "Times that the circuit breaker of a local engine opened, including after failed probes.", []string{"engine"}, nil)
 }
 
 // Describe implements prometheus.Collector.
@@ -118,8 +118,8 @@ func (c circuitStates) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// reportedHealth is the engine's health as new sessions see it: not well while its circuit lets
-// none open. Reports say so in a word that every version knows.
+// reportedHealth returns the engine's health for load reports. An engine whose circuit breaker refuses new sessions is reported as
+// unhealthy, which every version understands.
 func (o *owner) reportedHealth(e *ownedEngine) peer.Health {
 	health, _ := e.Health()
 	if health == peer.Healthy && o.circuitOpen(e) {
@@ -128,7 +128,7 @@ func (o *owner) reportedHealth(e *ownedEngine) peer.Health {
 	return health
 }
 
-// problemCircuitOpen is the answer while an engine's circuit is open.
+// problemCircuitOpen returns the error page for an engine whose circuit breaker is open.
 func problemCircuitOpen(left time.Duration) *problem {
 	p := *problemEngineUnreachable
 	p.Code, p.Title = "engine_circuit_open", "The application is not responding. Please try again in a moment."

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// write puts the claim into the fields that agents send each other.
+// write encodes the claim in the headers that agents send each other.
 func (c claim) write(h http.Header) {
 	set := func(name, value string) {
 		if value != "" {
@@ -48,16 +48,16 @@ func (c claim) write(h http.Header) {
 	}
 }
 
-// agentClaim is a claim as it came: what write wrote, and where to.
+// agentClaim holds the unparsed claim headers of another agent's request, and the node to relay it to.
 type agentClaim struct {
 	session, engine, open, age, decided, client, door, movedFrom, left, moves, via, siblings []byte
 
 	document, user []byte // decoded
 	pass           passMark
-	err            error // why these fields are no valid claim
+	err            error // why the headers are not a valid claim
 }
 
-// read reads the fields that agents send each other. Those of later versions are passed over.
+// read collects the claim headers of a request. It ignores unknown ones, which later versions may send.
 func (c *agentClaim) read(r *request) {
 	for i, u := range r.actions {
 		if u != claimField {
@@ -106,13 +106,13 @@ func (c *agentClaim) readPass(v []byte) passMark {
 			return readMark(b)
 		}
 	}
-	c.err = errors.New("claim's pass is malformed")
+	c.err = errors.New("malformed sign-in in claim")
 	return passMark{}
 }
 
 func (c *agentClaim) decoded(r *request, v []byte) []byte {
 	if !wellEscaped(v) {
-		c.err = fmt.Errorf("claim holds %q", v)
+		c.err = fmt.Errorf("malformed escape in claim: %q", v)
 		return nil
 	}
 	begin := len(r.scratch)
@@ -120,7 +120,7 @@ func (c *agentClaim) decoded(r *request, v []byte) []byte {
 	return r.scratchSince(begin)
 }
 
-// bound reports whether the session is open, and here, for all that the other agent knows.
+// bound returns the session ID and reports whether the other agent expects the session to be already open on this node.
 func (c *agentClaim) bound() (SessionID, bool) {
 	var id SessionID
 	if c.err != nil || len(c.session) != 2*len(id) || len(c.open)+len(c.movedFrom)+len(c.via) > 0 {
@@ -130,7 +130,7 @@ func (c *agentClaim) bound() (SessionID, bool) {
 	return id, err == nil
 }
 
-// claim is for the owner. An error says what is wrong with it.
+// claim parses and validates the headers.
 func (c *agentClaim) claim(from peer.ID) (claim, error) {
 	out := claim{
 		engine: string(c.engine), open: opening(c.open), document: string(c.document), user: string(c.user), pass: c.pass,
@@ -139,7 +139,7 @@ func (c *agentClaim) claim(from peer.ID) (claim, error) {
 	switch out.open {
 	case "", openNew, openMove, openKey:
 	default:
-		return out, fmt.Errorf("claim opens by %q", out.open)
+		return out, fmt.Errorf("unknown open mode %q in claim", out.open)
 	}
 	if c.err != nil {
 		return out, c.err
@@ -159,38 +159,38 @@ func (c *agentClaim) claim(from peer.ID) (claim, error) {
 	if len(c.decided) > 0 {
 		n, err := strconv.ParseInt(string(c.decided), 10, 64)
 		if err != nil {
-			return out, fmt.Errorf("claim's decision: %w", err)
+			return out, fmt.Errorf("decision time in claim: %w", err)
 		}
 		out.decided = stamp(n)
 	}
 	if len(c.moves) > 0 {
 		n, err := strconv.ParseUint(string(c.moves), 10, 16)
 		if err != nil {
-			return out, fmt.Errorf("claim's moves: %w", err)
+			return out, fmt.Errorf("move count in claim: %w", err)
 		}
 		out.moves = uint16(n)
 	}
 	if len(c.client) > 0 {
 		if out.client, err = netip.ParseAddr(string(c.client)); err != nil {
-			return out, fmt.Errorf("claim's client: %w", err)
+			return out, fmt.Errorf("client address in claim: %w", err)
 		}
 	}
 	return out, nil
 }
 
-// maxAge is beyond what any setting allows: session.max_life is a month at most.
+// maxAge exceeds any valid session age, because session.max_life is at most a month.
 const maxAge = 10 * 365 * 24 * time.Hour
 
-// readAge reads how old a session is.
+// readAge parses a session age in seconds.
 func readAge(s string) (time.Duration, error) {
 	seconds, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || seconds < 0 || seconds > int64(maxAge/time.Second) {
-		return 0, fmt.Errorf("claim's age %q is no number of seconds", s)
+		return 0, fmt.Errorf("age %q in claim is not a valid number of seconds", s)
 	}
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// tell sets the fields by which the engine learns of its session.
+// tell replaces the X-Usher-* headers with those that describe the session to the engine.
 func (c claim) tell(h http.Header) {
 	dropUsher(h)
 	h[fieldSession] = []string{c.session.Short()}

@@ -8,11 +8,11 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// tlsHandshake is the first byte of everything that speaks TLS (RFC 8446 5.1).
+// tlsHandshake is the first byte of every TLS connection (RFC 8446 5.1).
 const tlsHandshake = 0x16
 
-// answerCleartext reports whether a client speaks HTTP where TLS is expected, and tells it to come again by https.
-// Engines that do not know X-Forwarded-Proto send browsers to such addresses.
+// answerCleartext reports whether a client sent plain HTTP to the TLS port, and if so redirects it to HTTPS. Engines that ignore
+// X-Forwarded-Proto send browsers to such URLs.
 func (d *Door) answerCleartext(nc net.Conn) bool {
 	if first, ok := peekByte(nc); !ok || first == tlsHandshake {
 		return false
@@ -21,17 +21,18 @@ func (d *Door) answerCleartext(nc net.Conn) bool {
 	defer r.Release()
 	if q, err := r.ReadRequest(); err == nil {
 		_ = nc.SetWriteDeadline(d.wall().Add(time.Second))
-		_, _ = nc.Write(cleartextAnswer(q)) // who has gone needs none
+		_, _ = nc.Write(cleartextAnswer(q)) // the client may have disconnected
 	}
 	return true
 }
 
-// cleartextAnswer is a redirect, unless a proxy says that its user does come by https: that one would go in circles.
+// cleartextAnswer returns a redirect to HTTPS. If a proxy says that the user already uses HTTPS, it returns an error instead,
+// because the redirect would loop.
 func cleartextAnswer(q *http1.Request) []byte {
 	const end = "Cache-Control: no-store\r\nConnection: close\r\nContent-Length: "
 	proto, _ := q.Get("x-forwarded-proto")
 	if len(q.Host) == 0 || readScheme(proto) == schemeTLS {
-		const text = "This port speaks TLS only.\n"
+		const text = "This port accepts only TLS.\n"
 		return append([]byte("HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n"+end), strconv.Itoa(len(text))+"\r\n\r\n"+text...)
 	}
 	b := append([]byte("HTTP/1.1 308 Permanent Redirect\r\nLocation: https://"), q.Host...)

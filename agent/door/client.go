@@ -10,23 +10,22 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// client is what the door believes about who is asking.
+// client describes the sender of a request.
 type client struct {
 	peer    clientAddr // the other end of the connection
-	addr    clientAddr // the user: as a trusted proxy says, else peer
+	addr    clientAddr // the user's address as reported by a trusted proxy; otherwise the same as peer
 	trusted bool       // peer is in a trusted network
 	secure  bool       // the user's own connection is TLS
 	host    []byte     // as the user typed it
 }
 
-// clientAddr is an address as text and parsed. Of one that another agent has sent only the text is
-// there: parsing it would cost an allocation.
+// clientAddr is an IP address in text and parsed form. An address from another agent has only the text, because parsing allocates.
 type clientAddr struct {
 	text []byte
 	addr netip.Addr
 }
 
-// parse is the address, invalid when the text is none.
+// parse returns the address, or the zero Addr if the text is invalid.
 func (a clientAddr) parse() netip.Addr {
 	if a.addr.IsValid() {
 		return a.addr
@@ -38,7 +37,7 @@ func (a clientAddr) parse() netip.Addr {
 	return addr
 }
 
-// is reports whether it is that address.
+// is reports whether a equals other.
 func (a clientAddr) is(other netip.Addr) bool {
 	if a.addr.IsValid() {
 		return a.addr == other
@@ -47,17 +46,16 @@ func (a clientAddr) is(other netip.Addr) bool {
 	return bytes.Equal(other.AppendTo(text[:0]), a.text)
 }
 
-// proxyFields are the fields of a request that a proxy may have set. They count only if they come
-// from a trusted network.
+// proxyFields holds the request headers that a proxy may have set. They are used only if they come from a trusted network.
 type proxyFields struct {
-	scheme       scheme // of the user's own connection
-	host         []byte // the last element of the last field, which the nearest proxy wrote
+	scheme       scheme // the scheme that the user connected with
+	host         []byte // the last X-Forwarded-Host value, which the nearest proxy wrote
 	id           []byte
 	ids          int
-	forwardedFor bool // there is such a field
+	forwardedFor bool // X-Forwarded-For is present
 }
 
-// applyProxyFields believes a trusted proxy about the user.
+// applyProxyFields updates the client and the request ID from the headers of a trusted proxy.
 func (r *request) applyProxyFields(by *proxyFields) {
 	c := &r.client
 	if by.forwardedFor {
@@ -78,8 +76,8 @@ func (r *request) applyProxyFields(by *proxyFields) {
 	}
 }
 
-// forwardedAddr is the last address in X-Forwarded-For that no trusted proxy owns: those before it
-// are whatever the user cared to write. It costs an allocation for each address.
+// forwardedAddr returns the last address in X-Forwarded-For that is not a trusted proxy. The user can forge the ones before it. It
+// allocates once per address.
 func (r *request) forwardedAddr() netip.Addr {
 	var found netip.Addr
 	for i := r.Len() - 1; i >= 0; i-- {
@@ -104,8 +102,7 @@ func (r *request) forwardedAddr() netip.Addr {
 	return found
 }
 
-// forwardedFor is the X-Forwarded-For that goes on: a trusted proxy's, and the other end of the
-// connection.
+// forwardedFor returns the outgoing X-Forwarded-For value: that of a trusted proxy, if any, followed by the peer's address.
 func (r *request) forwardedFor() []byte {
 	if !r.client.trusted {
 		return r.client.peer.text
@@ -120,7 +117,7 @@ func (r *request) forwardedFor() []byte {
 	return r.scratchSince(begin)
 }
 
-// scheme says how a user's connection is made, as far as a proxy tells.
+// scheme is the user's connection type as reported by a proxy.
 type scheme uint8
 
 const (
@@ -129,9 +126,8 @@ const (
 	schemeTLS
 )
 
-// readScheme reads a list of X-Forwarded-Proto. Each proxy adds how it was asked, so that the first
-// element that means anything is the user's connection. Whoever writes one of his own there has the
-// links and cookies of his own answers wrong, and nobody else's.
+// readScheme parses an X-Forwarded-Proto list. Each proxy appends a value, so the first recognized one describes the user's
+// connection. A user who forges it breaks only the links and cookies in their own responses.
 func readScheme(list []byte) scheme {
 	for more := true; more; {
 		var e []byte
@@ -143,8 +139,8 @@ func readScheme(list []byte) scheme {
 	return schemeUnknown
 }
 
-// schemeOf reads what proxies write for a scheme: Traefik that of WebSockets, and configurations of
-// nginx its variables $https and $server_port.
+// schemeOf parses one X-Forwarded-Proto value. Traefik sends WebSocket schemes, and some nginx configurations send $https or
+// $server_port.
 func schemeOf(word []byte) scheme {
 	for _, tls := range [...]string{"https", "wss", "on", "443", "ssl", "tls", "8443"} {
 		if http1.EqualFold(word, tls) {
@@ -159,7 +155,7 @@ func schemeOf(word []byte) scheme {
 	return schemeUnknown
 }
 
-// lastElement is that of a comma-separated list.
+// lastElement returns the last element of a comma-separated list.
 func lastElement(list []byte) []byte {
 	return bytes.TrimSpace(list[bytes.LastIndexByte(list, ',')+1:])
 }

@@ -2,18 +2,16 @@ package door
 
 import "time"
 
-// monotonic returns a clock that begins with the time of the wall clock and then counts elapsed
-// time, so that it does not jump when somebody sets the machine's clock. Whatever has a duration is
-// measured by it: what is idle, alive, late or kept. Otherwise a clock that is set a day ahead
-// would end all sessions.
+// monotonic returns a clock that starts at the wall time and then advances with elapsed time, so it does not jump when the system
+// clock is set. The door measures all durations with it. Otherwise, setting the clock a day ahead would end all sessions.
 //
-// The wall clock itself is for what other machines read: when a session began, in its cookie.
+// The wall clock is used only for times that other machines read, such as the start time in a session cookie.
 func monotonic(wall func() time.Time) func() time.Time {
 	began, since := wall(), time.Now()
 	return func() time.Time { return began.Add(time.Since(since)) }
 }
 
-// age is how old a session is that began at that time of the wall clock.
+// age returns the age of a session that began at the wall time issued.
 func (d *Door) age(issued time.Time) time.Duration {
 	if issued.IsZero() {
 		return 0
@@ -21,7 +19,7 @@ func (d *Door) age(issued time.Time) time.Duration {
 	return max(d.wall().Sub(issued), 0)
 }
 
-// wallTime converts a time of the monotonic clock, in Unix nanoseconds.
+// wallTime converts a monotonic time in Unix nanoseconds to wall time.
 func (d *Door) wallTime(at int64) time.Time {
 	return d.wall().Add(time.Duration(at - d.cfg.Now().UnixNano()))
 }

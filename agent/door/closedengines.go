@@ -9,10 +9,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// closedEngines are the engines that take no new session, and why.
+// closedEngines maps the engines that refuse new sessions to their reasons.
 type closedEngines map[peer.EngineID]placement.Reason
 
-// without takes those that refused out of cs, and notes why. It changes neither slice.
+// without returns cs without the engines that responded, and records the reasons of those that refused. It modifies neither slice.
 func (s closedEngines) without(cs []placement.Candidate, answers []loadAnswer) []placement.Candidate {
 	for _, a := range answers {
 		if !a.OK {
@@ -24,10 +24,9 @@ func (s closedEngines) without(cs []placement.Candidate, answers []loadAnswer) [
 	})
 }
 
-// String counts the reasons in words that users may read, such as "2 draining, 1
-// full". It is empty when there is no such engine.
+// String summarizes the reasons for users, as in "2 draining, 1 full". It returns "" if there are none.
 func (s closedEngines) String() string {
-	words := []string{"draining", "standby", "full", "busy", "unhealthy", "dead", "out of reach"}
+	words := []string{"draining", "standby", "full", "busy", "unhealthy", "dead", "unreachable"}
 	counts := make([]int, len(words))
 	for _, reason := range s {
 		if i := slices.Index(words, reasonWord(reason)); i >= 0 {
@@ -43,7 +42,7 @@ func (s closedEngines) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// reasonWord is "" for what concerns one request only.
+// reasonWord returns the word that users see for a reason, or "" if the reason applies to only one request.
 func reasonWord(r placement.Reason) string {
 	switch r {
 	case placement.NodeDraining:
@@ -59,7 +58,7 @@ func reasonWord(r placement.Reason) string {
 	case placement.Dead:
 		return "dead"
 	case placement.NodeSuspect, placement.NodeLost, placement.NodeUnknown:
-		return "out of reach"
+		return "unreachable"
 	}
 	return ""
 }
@@ -68,7 +67,7 @@ func reasonWord(r placement.Reason) string {
 func problemNoPlace(s closedEngines) *problem {
 	p := *problemNoEngine
 	if why := s.String(); why != "" {
-		p.Title = "No engine takes new sessions: " + why + ". Please try again."
+		p.Title = "No engine is accepting new sessions: " + why + ". Please try again."
 	}
 	return &p
 }

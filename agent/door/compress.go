@@ -14,22 +14,23 @@ import (
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
-// Where a site wants it, the door at which a user arrives compresses what engines send as it is. Requests that could get such an answer
-// take the slow path, since compressing costs many times what that does.
+// If compression is enabled, the entry door gzips the engines' uncompressed responses. Requests that accept gzip then take the slow
+// path, whose overhead is small compared with compression.
 
 const (
 	minCompressed = 1 << 10
-	// maxCompressors bounds how many answers are compressed at a time, since each takes 1.2 MB for as long as its user reads. Others go as they are.
+	// maxCompressors limits how many responses are compressed at a time, because each holds 1.2 MB until the client has read it.
+	// Further responses are sent uncompressed.
 	maxCompressors = 64
 )
 
-// compressors lends writers. The zero value is ready.
+// compressors is a bounded pool of gzip writers. The zero value is ready to use.
 type compressors struct {
 	idle sync.Pool // of *gzip.Writer
 	lent atomic.Int32
 }
 
-// take lends one, or nil when too many are lent. Give it back.
+// take returns a writer, or nil if too many are in use. The caller must return it with give.
 func (c *compressors) take() *gzip.Writer {
 	if c.lent.Add(1) > maxCompressors {
 		c.lent.Add(-1)
@@ -38,7 +39,7 @@ func (c *compressors) take() *gzip.Writer {
 	if w, ok := c.idle.Get().(*gzip.Writer); ok {
 		return w
 	}
-	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is one that there is
+	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // fails only for an invalid level
 	return w
 }
 
@@ -48,7 +49,7 @@ func (c *compressors) give(w *gzip.Writer) {
 	c.lent.Add(-1)
 }
 
-// acceptsGzip reports whether the user's browser takes gzip (RFC 9110 12.5.3).
+// acceptsGzip reports whether the client accepts gzip (RFC 9110 12.5.3).
 func (r *request) acceptsGzip() bool {
 	for i := r.Find("accept-encoding", 0); i >= 0; i = r.Find("accept-encoding", i+1) {
 		for list, more := r.Value(i), true; more; {
@@ -64,7 +65,7 @@ func (r *request) acceptsGzip() bool {
 	return false
 }
 
-// isCompressible reports whether an answer gets smaller, and may be changed. h is its head.
+// isCompressible reports whether a response with the headers h may be compressed and would get smaller.
 func isCompressible(method string, status int, length int64, h http.Header) bool {
 	switch {
 	case method == http.MethodHead, status < 200, status == http.StatusNoContent, status == http.StatusResetContent,
@@ -89,7 +90,7 @@ func isCompressible(method string, status int, length int64, h http.Header) bool
 	return strings.HasPrefix(kind, "text/") || strings.HasSuffix(kind, "+json") || strings.HasSuffix(kind, "+xml")
 }
 
-// compress prepares to send an answer by gzip, if that is wanted and worth it.
+// compress sets up gzip for the response if that is enabled and worthwhile.
 func (p *reply) compress(resp *upstream.Response) {
 	h := p.w.Header()
 	if p.markedTag && resp.Status == http.StatusNotModified {
@@ -104,14 +105,15 @@ func (p *reply) compress(resp *upstream.Response) {
 	p.gzip.Reset(sent{p})
 	h["Content-Encoding"] = []string{"gzip"}
 	delete(h, "Content-Length")
-	delete(h, "Accept-Ranges") // they would be of other bytes
+	delete(h, "Accept-Ranges") // ranges would refer to the uncompressed body
 	if vary := h["Vary"]; !strings.Contains(strings.ToLower(strings.Join(vary, ",")), "accept-encoding") {
 		h["Vary"] = append(slices.Clip(vary), "Accept-Encoding")
 	}
 	markTag(h)
 }
 
-// gzipMark ends an ETag that the door has weakened. It tells such a tag from an engine's own weak one, which must come back as it is.
+// gzipMark is the suffix of an ETag that the door has weakened. It distinguishes such a tag from an engine's own weak tag, which
+// must reach the engine unchanged.
 const gzipMark = "-usher-gzip"
 
 // markTag weakens a strong ETag, because a compressed response has other bytes (RFC 9110 8.8.1).
@@ -134,7 +136,7 @@ func restoreTags(h http.Header, name string) bool {
 
 var markedTags = regexp.MustCompile(`(?:W/)?("?[^"\s]*)` + gzipMark)
 
-// hasMarkedTag reports whether restoreTags has something to do.
+// hasMarkedTag reports whether the request has an ETag that restoreTags must restore.
 func (r *request) hasMarkedTag() bool {
 	for _, name := range [...]string{"if-match", "if-none-match"} {
 		for i := r.Find(name, 0); i >= 0; i = r.Find(name, i+1) {
@@ -155,7 +157,7 @@ func (s sent) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// writeBody passes a part of the body on.
+// writeBody writes part of the response body, compressed if necessary.
 func (p *reply) writeBody(b []byte) (err error) {
 	if p.gzip != nil {
 		_, err = p.gzip.Write(b)
@@ -165,7 +167,7 @@ func (p *reply) writeBody(b []byte) (err error) {
 	return err
 }
 
-// flushBody passes on what is there.
+// flushBody sends buffered data to the client.
 func (p *reply) flushBody() error {
 	if p.gzip != nil {
 		if err := p.gzip.Flush(); err != nil {
@@ -175,7 +177,7 @@ func (p *reply) flushBody() error {
 	return p.rc.Flush()
 }
 
-// endBody ends a compressed body, if it is whole.
+// endBody releases the gzip writer, if any. It finishes the gzip stream only if the body is complete.
 func (p *reply) endBody(whole bool) (err error) {
 	if p.gzip == nil {
 		return nil

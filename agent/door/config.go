@@ -19,179 +19,168 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Engine is an engine beside this agent. Its methods are safe for concurrent use
-// and, but for Dial, do not block.
+// Engine is a local engine. Its methods are safe for concurrent use, and only Dial blocks.
 type Engine interface {
 	Name() string
 	Host() string                               // host:port, for logs
-	Dial(ctx context.Context) (net.Conn, error) // may be called often; reports refusals to Health by itself
-	Health() (peer.Health, time.Time)           // and since when
-	Busy() bool                                 // it is unhealthy because it does not answer in time
+	Dial(ctx context.Context) (net.Conn, error) // may be called often; refused connections update Health
+	Health() (peer.Health, time.Time)           // the health and when it last changed
+	Busy() bool                                 // the engine is unhealthy because it responds too slowly
 	MaxSessions() int                           // 0 for no limit
 	HostHeader() string                         // sent to the engine as Host; "" preserves the user's
 }
 
-// Peers is how the door reaches the doors of other agents, and they this one.
+// Peers connects the door to the doors of other agents.
 type Peers struct {
-	// Listener hands out authenticated connections of usher/session/1. The door
-	// closes it.
+	// Listener accepts authenticated usher/session/1 connections. The door closes it.
 	Listener net.Listener
 	// RejectNew makes new handshakes for Listener fail, while those that have begun complete. It may be nil.
 	RejectNew func()
-	// Remote says which agent is at the other end of a connection from Listener or Trunks;
-	// "" refuses it.
+	// Remote returns the agent at the other end of a connection from Listener or Trunks, or "" to refuse the connection.
 	Remote func(net.Conn) peer.ID
 	// Dial opens an authenticated usher/session/1 connection.
 	Dial func(ctx context.Context, to peer.ID) (net.Conn, error)
 	// Trunks and DialTrunk are Listener and Dial for usher/trunk/1.
 	Trunks    net.Listener
 	DialTrunk func(ctx context.Context, to peer.ID) (net.Conn, error)
-	// Crowd is upstream.Config's; 0 but in tests.
+	// Crowd sets upstream.Config.Crowd. Only tests use it.
 	Crowd int
 }
 
-// NodeInfo is what the door needs to know of a node.
+// NodeInfo is what the door needs to know about a node.
 type NodeInfo struct {
 	Name     string
-	Status   peer.Status // as gossip has it
-	State    peer.State  // as operators, or the cluster itself, have set it
+	Status   peer.Status // according to gossip
+	State    peer.State  // set by operators or by the cluster
 	Addr     string
 	Reported time.Time // when its last load report arrived here
 }
 
 // Directory is an immutable snapshot of the cluster as this agent knows it.
 type Directory struct {
-	Engines []placement.Candidate // of all nodes, this one included; Unreported is filled in by the door
-	Nodes   map[peer.ID]NodeInfo  // this one included
-	// Documents are those that an engine's last report names, sorted; may be nil.
+	Engines []placement.Candidate // on all nodes, including this one; the door fills in Unreported
+	Nodes   map[peer.ID]NodeInfo  // includes this node
+	// Documents holds the sorted documents of each engine's last report. It may be nil.
 	Documents map[peer.EngineID][]string
-	// Draining are the engines of active nodes that take no new sessions; may be nil.
+	// Draining is the set of engines that are draining although their node is active. It may be nil.
 	Draining map[peer.EngineID]bool
 	Revision uint64
-	// FeatureLevel is what every server of the cluster knows. It never sinks.
+	// FeatureLevel is the feature level of the cluster. It never decreases.
 	FeatureLevel uint32
 	Stale        bool          // read from state.cache, or without a quorum
-	Age          time.Duration // of what is stale
+	Age          time.Duration // age of the data if it is stale
 }
 
 // Key is one key of the ring that seals session cookies.
 type Key = cookie.Key
 
-// Opening is a session about to open on an engine beside this agent.
+// Opening describes a session that is about to open on a local engine.
 type Opening struct {
 	Session  SessionID
 	Engine   peer.EngineID
 	Document string // "" when the request names none
 	Client   string // the user's address
-	User     string // "" when nobody is known
+	User     string // "" for an anonymous user
 	// Known says that the session existed before: it moved here from a lost engine,
 	// or this agent was restarted. It must not cost a second seat.
 	Known bool
-	// AskOnly says that no seat is to be taken yet: is there one, as far as is known? The same is asked without
-	// it once the engine has answered.
+	// AskOnly checks whether a seat appears to be available, without taking it. The call is repeated without AskOnly after the
+	// engine has responded.
 	AskOnly bool
-	// Siblings are the other sessions whose cookies the browser has shown, if its user is known.
+	// Siblings are the other sessions whose cookies the browser sent. They are set only for identified users.
 	Siblings []SessionID
 }
 
-// Admit decides whether a session may open; an error refuses it with 402. It may
-// block for as long as ctx allows. It can be called more than once for a session
-// and must then give the same answer.
+// Admit decides whether a session may open. An error refuses the session with status 402. Admit may block until ctx is done. It can
+// be called more than once for a session and must then return the same result.
 type Admit func(context.Context, Opening) error
 
-// Membership says in which groups a user is, as the provider has it just now. For somebody who may no longer come in it says that
-// there are none.
+// Membership lists a user's current groups according to the provider. A user who is no longer allowed has no groups.
 type Membership struct {
 	User string
-	In   func(group string) bool // by its name in the form of grant.Group
-	// Opens says that the user opens a session instead, and that this is what the provider said last.
+	In   func(group string) bool // takes a name normalized by grant.Group
+	// Opens means that the user is opening a session, and that the groups are the last known ones rather than fresh ones.
 	Opens bool
 }
 
-// Over hears of a session of an engine beside this agent that is over for good. Unused ones never
-// began: no engine has seen them, or it had nothing for them. One that has lost its engine or moved away is not over. It is
-// called under a lock: it must not block, nor call the door.
+// Over is called when a local session ends permanently, but not when it moves or loses its engine. unused means that the session
+// never really began: no engine saw it, or the engine had no content for it. Over is called under a lock, so it must not block or
+// call the door.
 type Over func(id SessionID, engine peer.EngineID, unused bool)
 
 // IdleWarning is a WebSocket that is about to end because its user is silent.
 type IdleWarning struct {
 	Session  SessionID
 	Engine   peer.EngineID
-	User     string // "" when nobody is known
+	User     string // "" for an anonymous user
 	Document string // "" when the request named none
 	Left     time.Duration
 }
 
-// Rules narrow the engines that may take a new session. The methods are safe for
-// concurrent use and do not block.
+// Rules restrict which engines may get a new session. The methods are safe for concurrent use and do not block.
 type Rules interface {
-	// Narrow returns those of cs that may take the session, and the rule that kept others
-	// out, "" when all may. It must not change cs.
+	// Narrow returns the allowed candidates and the rule that excluded the others, or "" if all are allowed. It must not modify cs.
 	Narrow(r FilterRequest, cs []placement.Candidate) (allowed []placement.Candidate, by string)
-	// Names are the rules that decide on a document.
+	// Names returns the names of the rules that apply to a document.
 	Names(document string) []string
-	// Refused tells that a rule left no engine for a session.
+	// Refused is called when a rule has excluded all engines for a session.
 	Refused(by string, r FilterRequest)
 }
 
-// FilterRequest is what a rule may look at.
+// FilterRequest is the input of a placement rule.
 type FilterRequest struct {
 	Document string
-	User     string // "" when nobody is known
+	User     string // "" for an anonymous user
 	Client   string
 	Path     string
 }
 
-// Config is what a Door is made of. Everything is required unless it says
-// otherwise.
+// Config configures a Door. All fields are required unless stated otherwise.
 type Config struct {
 	Self  peer.ID
-	Users net.Listener // where users arrive; the door closes it
-	// TLS is how users are spoken to on Users; nil is in cleartext. Only its certificates
-	// have to be set: versions below 1.2 are not spoken, and of protocols only HTTP/2 and 1.1.
-	// With others that it names a connection ends after the handshake.
+	Users net.Listener // accepts the connections of users; the door closes it
+	// TLS enables TLS on Users; nil means cleartext. Only its certificates need to be set. The door requires TLS 1.2 or later and
+	// offers HTTP/2 and HTTP/1.1. A connection that negotiates another protocol from NextProtos is closed after the handshake.
 	TLS      *tls.Config
-	Redirect net.Listener // with TLS: users who come here in cleartext are sent to Users; the door closes it; may be nil
-	// ProxyProtocol says that users come through proxies in Settings.TrustedNetworks, which
-	// pass their connections on and say whose they are. They have to, on Users and Redirect,
-	// and nobody else is served.
+	Redirect net.Listener // optional, needs TLS: redirects cleartext requests to Users; the door closes it
+	// ProxyProtocol requires every connection on Users and Redirect to come from Settings.TrustedNetworks and to begin with a PROXY
+	// protocol header.
 	ProxyProtocol bool
 	Peers         Peers
-	Local         []Engine // may be empty: a door only
+	Local         []Engine // empty on a node without engines
 
 	Directory func() *Directory // cheap, called per request; nil while there is none
 	Settings  func() *Settings  // cheap, called per request; a new pointer after each change
-	Keys      func() []Key      // the first seals, all open; empty while there is no state
+	Keys      func() []Key      // session cookie keys: the first seals, all open; empty until the state is loaded
 
-	Identify Identify // nil: nobody is known
-	// PassKeys are those of Keys' kind that seal who is signed in. PassKeys, SignOuts and SignOut are needed where Settings.SignIn is.
-	PassKeys func() []Key          // other memory after each change
-	SignOuts func() *pass.SignOuts // cheap, called per request; a new pointer after each change; nil while nobody signs in
+	Identify Identify // if nil, users are anonymous
+	// PassKeys is like Keys, but for sign-in cookies. PassKeys, SignOuts and SignOut are required if Settings.SignIn is set.
+	PassKeys func() []Key          // returns a new slice after each change
+	SignOuts func() *pass.SignOuts // cheap, called per request; a new pointer after each change; nil if sign-in is off
 	SignOut  func(ctx context.Context, user string, pass uint64) error
-	LogOut   func(ctx context.Context, of uint64) error // by a mark of pass.Origin; needed where the provider is a LogoutProvider
-	Admit    Admit                                      // nil admits everybody
+	LogOut   func(ctx context.Context, of uint64) error // of is an ID from pass.Origin; required for a LogoutProvider
+	Admit    Admit                                      // nil admits every session
 	Over     Over                                       // may be nil
 	Rules    Rules                                      // nil allows every engine
 	// IdleWarning hears of WebSockets that are about to end, each time in a goroutine that the
 	// door waits for when it closes; nil: nobody does. It is for programs that want to tell the
 	// user. The agent sets none: the door itself logs and counts these WebSockets.
 	IdleWarning func(IdleWarning)
-	// Member hears in which groups a user is. The user waits for it; nil: nobody hears it.
+	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, Membership) error
-	// Record hears of users who sign in, open documents or are refused. It must not block; nil: nobody does.
+	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.
 	Record  func(audit.Record)
-	Portal  *PortalSource // needed where Settings.Portal is
-	Private []string      // path prefixes never forwarded, beside /.well-known/usher/
+	Portal  *PortalSource // required if Settings.Portal is set
+	Private []string      // path prefixes that are never forwarded, in addition to /.well-known/usher/
 
-	// Descriptors is how many the process may have open; users get less than half. 0 is
-	// any number.
+	// Descriptors is the file descriptor limit of the process, or 0 for no limit. User connections get less than half of it.
 	Descriptors int
 
 	Now        func() time.Time // the wall clock; nil is time.Now
 	Rand       io.Reader        // nil is crypto/rand
 	Log        zerolog.Logger
 	AccessLog  zerolog.Logger
-	AccessOut  io.Writer             // of lines in the combined form, each in one call; nil: they go to AccessLog
+	AccessOut  io.Writer             // receives combined-format lines, one per Write; if nil, AccessLog is used
 	Registerer prometheus.Registerer // nil: metrics are not registered
 }
 
@@ -200,9 +189,9 @@ func (c *Config) check() error {
 	case !c.Self.Valid():
 		return fmt.Errorf("door: own node id %q is malformed", c.Self)
 	case c.Users == nil, c.Peers.Listener == nil, c.Peers.Remote == nil, c.Peers.Dial == nil, c.Peers.Trunks == nil, c.Peers.DialTrunk == nil:
-		return errors.New("door: a listener or the way to other agents is missing")
+		return errors.New("door: a listener or a field of Peers is missing")
 	case c.Redirect != nil && c.TLS == nil:
-		return errors.New("door: users can only be sent to TLS where there is TLS")
+		return errors.New("door: the redirect listener requires TLS")
 	case c.Directory == nil, c.Settings == nil, c.Keys == nil:
 		return errors.New("door: the directory, the settings or the keys are missing")
 	}

@@ -10,25 +10,25 @@ import (
 	"time"
 )
 
-// connCounter counts connections, in all and by address, so that no single user, and not all users
-// together, take what the others need. The zero value is ready.
+// connCounter counts connections in total and per address, so that neither one user nor all users together can exhaust the agent's
+// resources. The zero value is ready to use.
 type connCounter struct {
 	mu      sync.Mutex
 	all     int
 	perAddr map[netip.Addr]int
 }
 
-// limits are what a connCounter keeps to; 0 is no limit.
+// limits are the limits that a connCounter enforces. 0 means no limit.
 type limits struct{ all, perAddr int }
 
-// Why a connection is not taken.
+// Reasons for refusing a connection.
 var (
 	errTooMany          = errors.New("too many connections")
-	errTooManyOfAddress = errors.New("too many connections of one address")
+	errTooManyOfAddress = errors.New("too many connections from one address")
 )
 
-// enter counts a connection in; addr is the zero Addr for one that is not counted by
-// address. On an error it was not counted.
+// enter counts a new connection, or returns an error if it would exceed a limit. The zero Addr is exempt from the per-address
+// limit.
 func (c *connCounter) enter(addr netip.Addr, l limits) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,12 +65,11 @@ func (c *connCounter) count() int {
 	return c.all
 }
 
-// Descriptors of the process that are not for users: the cluster's connections, files,
-// and listeners.
+// otherDescriptors is the number of file descriptors reserved for cluster connections, files and listeners.
 const otherDescriptors = 256
 
-// connectionLimits are those in force. A connection of a user may need another one to an
-// engine or an agent, so that half of the descriptors is the most.
+// connectionLimits returns the current limits. Users get at most half of the descriptors, because each of their connections may
+// need another one to an engine or an agent.
 func (d *Door) connectionLimits() limits {
 	t := &d.settings().Traffic
 	l := limits{t.MaxConnections, t.MaxConnectionsPerAddress}
@@ -82,8 +81,8 @@ func (d *Door) connectionLimits() limits {
 	return l
 }
 
-// admit counts a connection of a user in, or tells that it is not taken. Proxies that may
-// speak for their users are many users in one address.
+// admit counts a user's connection, or refuses and closes it. Trusted proxies are exempt from the per-address limit, because they
+// carry many users.
 func (d *Door) admit(c *clientConn) bool {
 	addr := c.addr().addr
 	if c.trusts(d.settings()) {
@@ -107,9 +106,8 @@ func (d *Door) admit(c *clientConn) bool {
 	return false
 }
 
-// refuseConn answers the first request of a connection that is not taken, without reading it whole.
-// It waits for the first byte: programs that keep connections take an answer to nothing for a
-// fault.
+// refuseConn sends an error response on a refused connection without parsing the request. It waits for the first byte, because
+// clients with connection pools treat an unsolicited response as a protocol error.
 func refuseConn(nc net.Conn, status int, code string, wait time.Duration) {
 	text := http.StatusText(status) + "\n"
 	b := "HTTP/1.1 " + strconv.Itoa(status) + " " + http.StatusText(status) + "\r\n" +
@@ -124,7 +122,7 @@ func refuseConn(nc net.Conn, status int, code string, wait time.Duration) {
 	if _, err := nc.Write([]byte(b)); err != nil {
 		return
 	}
-	// What the client still sends would reset the connection, and the answer be lost.
+	// Drain the connection. Unread data would cause a reset, and the client would lose the response.
 	if w, ok := nc.(interface{ CloseWrite() error }); ok && w.CloseWrite() == nil {
 		for {
 			if _, err := nc.Read(rest[:]); err != nil {

@@ -6,17 +6,17 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 )
 
-// cookieLine is a Cookie field that has come over a connection, with what was made of it. Browsers send the same with each request:
-// it is compared once then, instead of being read and opened piece by piece. It never changes.
+// cookieLine caches a connection's Cookie header with its parsed and decrypted contents. Browsers send the same header with every
+// request, so one comparison replaces all that work. A cookieLine is immutable.
 type cookieLine struct {
 	text  string
 	count uint8
 	ours  [maxPlaces]cookiePlace
-	pass  *knownPass // that is among them, and counts for all requests; nil when none is
+	pass  *knownPass // the sign-in cookie in the header if it is valid for all requests, or nil
 
 	secure  bool // the user's connection was TLS
 	name    string
-	session cookie.Token // what sessionOf found for that name
+	session cookie.Token // the result of sessionOf for name
 }
 
 // newCookieLine has a copy of the pass right behind it: both are seldom in the processor's caches, and so are waited for once.
@@ -32,20 +32,20 @@ func newCookieLine(pass *knownPass) *cookieLine {
 	return &both.line
 }
 
-// Bounds of what is remembered: idle connections have to stay small, and browsers whose cookies change all the time gain nothing.
+// Limits of the Cookie header cache. Idle connections must stay small, and caching is useless if the cookies keep changing.
 const (
-	maxPlaces      = 4 // of our cookies
+	maxPlaces      = 4 // door cookies per header
 	maxCookieLine  = 2 << 10
-	maxCookieLines = 32 // of a connection, one after the other
+	maxCookieLines = 32 // headers cached over the life of a connection
 )
 
-// cookiePlace is where a sessionCookie stands in its field.
+// cookiePlace is the position of a sessionCookie in its header.
 type cookiePlace struct {
 	kind, as                                   cookieKind
 	start, end, name, nameEnd, value, valueEnd uint16
 }
 
-// recallCookies is readCookies for a field that the connection remembers; false when it does not.
+// recallCookies fills r.cookies from the connection's cache. It returns false if the header is not cached.
 func (r *request) recallCookies(field int) bool {
 	k, line := r.conn.cookies, r.Value(field)
 	if k == nil || r.set.User.cookie != "" {
@@ -64,8 +64,8 @@ func (r *request) recallCookies(field int) bool {
 	return true
 }
 
-// rememberCookies notes the Cookie field of a request that took the fast path, in that session. Over HTTP/2 requests come beside
-// each other: nothing is noted.
+// rememberCookies caches the Cookie header and the session of a request that took the fast path. It does nothing for HTTP/2, whose
+// requests run concurrently.
 func (r *request) rememberCookies(session cookie.Token) {
 	c, name := r.conn, r.set.sessionCookie()
 	if k := r.cookieLine; k != nil && (k.pass == r.signedIn || k.pass == r.passByCookie()) && k.name == name && k.secure == r.client.secure {
@@ -92,7 +92,7 @@ func (r *request) rememberCookies(session cookie.Token) {
 	c.shareText(k.text)
 }
 
-// passByCookie is the pass by which the user is signed in, if that depends on the cookies alone.
+// passByCookie returns the user's sign-in if it depends only on the cookies, and otherwise nil.
 func (r *request) passByCookie() *knownPass {
 	if r.inFrame() || r.byProgram() {
 		return nil
@@ -100,7 +100,7 @@ func (r *request) passByCookie() *knownPass {
 	return r.signedIn
 }
 
-// shareText has what is remembered of single cookies stand in a text that has them all.
+// shareText saves memory by making the cached cookie values substrings of text, the whole Cookie header.
 func (c *clientConn) shareText(text string) {
 	share := func(part *string) {
 		if at := strings.Index(text, *part); at >= 0 {

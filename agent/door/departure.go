@@ -8,24 +8,24 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// departure is the engine that a session had to leave, and why; the zero one is none. The owner keeps the last one of
-// each session, for people who ask why it is where it is.
+// departure names the engine that a session left and the reason. The zero value means no move. The owner keeps each session's last
+// departure so that operators can see why it moved.
 type departure struct {
 	from peer.EngineID
 	why  placement.Reason
 }
 
-// Departure is where a session came from when it moved.
+// Departure describes a session's last move.
 type Departure struct {
 	From peer.EngineID
-	Why  placement.Reason // what was wrong there
+	Why  placement.Reason // why the session left
 	At   time.Time
 }
 
-// EngineGone is the reason of a session whose engine is not beside its agent any more.
+// EngineGone is the reason for a move when the agent no longer has the session's engine.
 const EngineGone placement.Reason = "engine-gone"
 
-// cause is what a refusal that makes a session move says of its engine.
+// cause converts a refusal that makes a session move into the reason for the move.
 func (r refusal) cause() placement.Reason {
 	switch r {
 	case refusedNotHere:
@@ -42,7 +42,7 @@ func (r refusal) cause() placement.Reason {
 	return placement.NodeLost
 }
 
-// String is the form between agents.
+// String returns the encoding that agents exchange.
 func (l departure) String() string {
 	if l.from == "" {
 		return ""
@@ -50,7 +50,7 @@ func (l departure) String() string {
 	return string(l.from) + " " + string(l.why)
 }
 
-// parseDeparture reads what String wrote. What is none is left out: the session does not depend on it.
+// parseDeparture parses the output of String. It returns the zero value for invalid input, because the session works without it.
 func parseDeparture(s string) departure {
 	from, why, _ := strings.Cut(s, " ")
 	if l := (departure{peer.EngineID(from), placement.Reason(why)}); l.from.Valid() && peer.ValidName(why) {
@@ -59,16 +59,16 @@ func parseDeparture(s string) departure {
 	return departure{}
 }
 
-// origin is where a session has come from, which few have: rows of others are smaller without.
+// origin describes how a moved session arrived. It is allocated separately because few sessions move.
 type origin struct {
 	departure
-	at int64 // when it came
+	at int64 // arrival time
 
-	// awaited says that the engine which it left still has it, for all that is known here: see table.settle.
+	// awaited means that the move is unconfirmed, so the previous engine may still have the session. See table.settle.
 	awaited bool
 }
 
-// left is what the session has left; zero where it began here.
+// left returns the session's last departure, or the zero value if the session began here.
 func (r *row) left() departure {
 	if r.origin == nil {
 		return departure{}
@@ -76,7 +76,7 @@ func (r *row) left() departure {
 	return r.origin.departure
 }
 
-// arrived notes that a session came from another engine. Several requests say so of one move.
+// arrived records that a session came from another engine. Several requests may report the same move.
 func (t *table) arrived(r *row, c claim, now int64) {
 	if c.left == (departure{}) {
 		return
@@ -84,7 +84,7 @@ func (t *table) arrived(r *row, c claim, now int64) {
 	s := t.shard(r.id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.taken() && (!s.attempts.stands(&c) || r.moves >= c.moves && r.left() != c.left) { // it is late
+	if c.taken() && (!s.attempts.stands(&c) || r.moves >= c.moves && r.left() != c.left) { // the claim is outdated
 		return
 	}
 	r.moves = max(r.moves, c.moves)
@@ -93,9 +93,10 @@ func (t *table) arrived(r *row, c claim, now int64) {
 	}
 }
 
-// settle judges a request for a session that was taken from another engine: it is here once that engine sends somebody, or is
-// given up by a door. Until then a cookie from an earlier stay leads to that engine, which may never have heard that the session
-// was taken. It returns that engine, or "".
+// settle handles a request for a session whose move to this engine is unconfirmed. The request confirms the move if the previous
+// engine redirected it here or a door has given up on that engine. Otherwise it carries a cookie from an earlier stay here and must
+// go to the previous engine, which may never have learned that the move succeeded. settle returns that engine, or "" to serve the
+// request here.
 func (t *table) settle(at stay, c *claim) peer.EngineID {
 	s := t.shard(at.session)
 	s.mu.Lock()

@@ -1,33 +1,26 @@
-// Package door is the front door of an agent: the HTTP server where users arrive,
-// and the other end of it, where the doors of other agents bring sessions whose
-// engine is beside this one.
+// Package door is the reverse proxy of an agent. It serves users, and it serves other doors whose users have sessions on this
+// agent's engines.
 //
-//	user ──► accept ─► head ─► session ─► place ─► admit ─► forward ─► account
-//	           │        │        │          │        │         │
-//	           │        │        │          │        │         ├─► engine beside us
-//	           │        │        │          │        │         └─► owner's agent ─► its engine
-//	           │        │        │          │        └ the owner asks for a seat when a session opens
-//	           │        │        │          └ placement; the best two are asked (usher/session/1)
-//	           │        │        └ sealed cookie: session, engine, time; it routes, it never authenticates
-//	           │        └ read once, for all that follows (request.go): client, cookies, document, user
-//	           └ one goroutine per connection (serve)
+//	user ──► accept ─► read ─► session ─► place ─► admit ─► forward ─► account
+//	           │        │         │         │        │         ├─► local engine
+//	           │        │         │         │        │         └─► owner ─► its engine
+//	           │        │         │         │        └ the owner requests a seat when a session opens
+//	           │        │         │         └ the owners of the best two engines are queried (usher/session/1)
+//	           │        │         └ sealed cookie with session, engine and time; it routes but never authenticates
+//	           │        └ client, cookies, document and user are parsed once
+//	           └ one goroutine per connection
 //
-// A request of a session that is open and well skips what stands between: it is passed on from the
-// bytes that were read (fastpath.go).
+// A simple request of an open session on a healthy engine takes the fast path, which forwards it directly from the read buffer. All
+// other requests take the slow path.
 //
-// The owner of an engine is the agent beside it. It alone keeps the table of the
-// engine's sessions, so counts are exact whichever door a user came through. A door
-// that is not the owner sends the request to it over a pooled connection of the
-// cluster port, with X-Usher-* fields that only agents may set; the owner serves it
-// with the same code and never forwards it again. When the owner does not want the
-// request it says so with X-Usher-Refused, which promises that no engine has seen
-// it, or for "engine_lost" that the engine may have.
+// The entry door is the door that the user connects to. An engine's owner is the agent on the engine's node. Only the owner tracks
+// the engine's sessions, so the counts are exact whichever door users come through. The entry door sends requests to a remote owner
+// over pooled connections to the cluster port, with X-Usher-* headers that only agents may set. The owner serves them with the same
+// code and never forwards them again. It refuses a request with X-Usher-Refused, which guarantees that no engine has seen the
+// request, except for the value "engine_lost".
 //
-// One door serves several applications, which differ in their hosts, engines and settings (application.go).
+// One door serves several applications, each with its own hosts, engines and settings. The door's error responses carry a stable
+// code in X-Usher-Error and reveal no internal details.
 //
-// Answers that the door makes itself carry X-Usher-Error with a stable code, and
-// nothing of what went on inside.
-//
-// A Door is safe for concurrent use. It starts goroutines in Run only, and those
-// for asking other owners, which Close waits for.
+// A Door is safe for concurrent use. It starts no goroutines before Run, and Close waits for its background work.
 package door

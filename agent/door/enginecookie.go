@@ -8,36 +8,32 @@ import (
 	"time"
 )
 
-// In document scope one browser has several sessions, on several engines, at one
-// host. Their engines' cookies would overwrite each other: all engines of a kind
-// give theirs the same name and Path=/, and each would forget its session whenever
-// the user turns to another tab. So the door adds the session to the names of
-// engines' cookies on the way out, and takes it off again on the way in:
+// In document scope, one browser has sessions on several engines behind one host. Engines of the same kind use the same cookie name
+// with Path=/, so they would overwrite each other's cookies whenever the user switches tabs. The door therefore tags cookie names
+// with the session in responses and removes the tag in requests:
 //
-//	engine            door                                      browser
-//	Set-Cookie: sid=1; HttpOnly  ──►  Set-Cookie: sid~5f0c...=1; HttpOnly
-//	Cookie: sid=1   ◄──  Cookie: sid~5f0c...=1; sid~77ab...=2
+//	engine                        door   browser
+//	Set-Cookie: sid=1; HttpOnly   ──►    Set-Cookie: sid~5f0c...=1; HttpOnly
+//	Cookie: sid=1                 ◄──    Cookie: sid~5f0c...=1; sid~77ab...=2
 //
-// An engine sees the cookies of its own session only. Path, Secure, Max-Age and the
-// prefixes __Host- and __Secure- keep their meaning. A narrower Path instead would
-// lose the cookie on requests outside of the document's path, is not there for
-// documents named by a query, and __Host- forbids it.
+// An engine sees only the cookies of its own session. Path, Secure, Max-Age and the prefixes __Host- and __Secure- keep their
+// meaning. Narrowing Path would not work: requests outside the document's path would lose the cookie, documents named in the query
+// have no path, and __Host- forbids it.
 //
-// Cookies that scripts may read keep their names, because a script looks for the
-// name that its engine gave (Jupyter's and Streamlit's _xsrf are sent back in a
-// field). They are the browser's, as without a door: of two engines the last one
-// counts. Those with a Domain are meant for other servers too, and also keep theirs.
+// Cookies that scripts can read keep their names, because scripts look them up by name (Jupyter and Streamlit send _xsrf back in a
+// header). For these, the last engine to set one wins, as it would without a door. Cookies with a Domain also keep their names,
+// because they are meant for other servers too.
 
-// tagMark divides an engine's name for its cookie from the session.
+// tagMark separates the engine's cookie name from the session.
 const tagMark = '~'
 
 const (
 	tagLen         = 1 + 16 // tagMark and 16 hexadecimal digits
 	maxCookieBytes = 4096   // browsers drop cookies whose name and value are longer (RFC 6265bis 5.6)
-	maxCleared     = 8      // cookies of sessions that are over, in one answer
+	maxCleared     = 8      // maximum number of stale cookies that one response deletes
 )
 
-// cookieTag is what is added to the names of the cookies of a session's engine.
+// cookieTag returns the suffix that is added to the names of a session's engine cookies.
 func cookieTag(id SessionID) string { return string(tagMark) + id.Short() }
 
 // cutTag takes the tag off a cookie's name; ok is false when there is none.
@@ -54,19 +50,17 @@ func cutTag(name string) (base, tag string, ok bool) {
 	return name[:at], name[at:], true
 }
 
-// engineCookies are the cookies of one request that are not ours, in document scope.
+// engineCookies holds the engine cookies of one request in document scope.
 type engineCookies struct {
 	tag   string
-	lines []string // for the engine
-	own   []string // engine's names of those that came with the tag
-	plain []string // names of those that came without any
-	other []string // names, whole, of those of other sessions
+	lines []string // Cookie headers for the engine
+	own   []string // untagged names of this session's cookies
+	plain []string // names of the cookies without a tag
+	other []string // tagged names of other sessions' cookies
 }
 
-// readCookies divides the Cookie fields of a request of the session. One that came
-// with the session's tag is given to the engine under the name that the engine chose,
-// and hides one that came without: a script cannot set what the engine meant to keep
-// from scripts. All else is left as it is, in order.
+// readCookies sorts the cookies of a request by their tag. A cookie with this session's tag gets its original name back and hides
+// an untagged cookie of that name, so that a script cannot override an HttpOnly cookie. Other untagged cookies keep their order.
 func readCookies(lines []string, tag string) *engineCookies {
 	e := &engineCookies{tag: tag}
 	for _, line := range lines {
@@ -100,8 +94,7 @@ func readCookies(lines []string, tag string) *engineCookies {
 	return e
 }
 
-// pairName is the name in a pair of a Cookie field, and its two parts when it has
-// a tag.
+// pairName returns the name of a name=value pair, and that name split into base and tag.
 func pairName(pair string) (name, base, tag string) {
 	name, _, _ = strings.Cut(pair, "=")
 	name = strings.Trim(name, " \t")
@@ -111,7 +104,7 @@ func pairName(pair string) (name, base, tag string) {
 	return name, name, ""
 }
 
-// restore gives the engine its cookies.
+// restore replaces the Cookie headers with those for the engine.
 func (e *engineCookies) restore(h http.Header) {
 	if len(e.lines) == 0 {
 		delete(h, "Cookie")
@@ -137,15 +130,14 @@ func (e *engineCookies) rename(h http.Header, now time.Time) {
 		}
 		out = append(out, name+e.tag+"="+rest)
 		if c.isDeletion(now) && slices.Contains(e.plain, name) {
-			out = append(out, f) // from the time before the scope was set
+			out = append(out, f) // also delete the untagged cookie, which predates document scope
 		}
 	}
 	h["Set-Cookie"] = out
 }
 
-// renames says whether a cookie that the engine sets gets the tag: one that scripts
-// cannot see, one that came with the tag (engines forget HttpOnly when they delete),
-// and one whose name would pass for that of another session.
+// renames reports whether an engine's cookie gets the tag. It does if it is HttpOnly, if the browser sent it with the tag (engines
+// omit HttpOnly when they delete a cookie), or if its name could be mistaken for another session's.
 func (e *engineCookies) renames(name string, c setCookie) bool {
 	if _, _, tagged := cutTag(name); tagged {
 		return true
@@ -154,8 +146,7 @@ func (e *engineCookies) renames(name string, c setCookie) bool {
 		len(name)+tagLen+c.valueLen <= maxCookieBytes
 }
 
-// setCookie is what the door reads of a Set-Cookie field. net/http's own reader
-// refuses values that browsers take.
+// setCookie holds the parts of a Set-Cookie header that the door needs. The parser in net/http rejects values that browsers accept.
 type setCookie struct {
 	valueLen int
 	httpOnly bool
@@ -164,7 +155,7 @@ type setCookie struct {
 	expires  string
 }
 
-// readAttributes reads what follows the name and its equals sign.
+// readAttributes parses the part of a Set-Cookie header after "name=".
 func readAttributes(rest string) setCookie {
 	value, attributes, _ := strings.Cut(rest, ";")
 	c := setCookie{valueLen: len(strings.Trim(value, " \t"))}
@@ -185,8 +176,7 @@ func readAttributes(rest string) setCookie {
 	return c
 }
 
-// isDeletion reports whether the field makes the browser delete the cookie. Max-Age goes before
-// Expires.
+// isDeletion reports whether the header deletes the cookie. Max-Age takes precedence over Expires.
 func (c setCookie) isDeletion(now time.Time) bool {
 	if n, err := strconv.ParseInt(c.maxAge, 10, 64); err == nil {
 		return n <= 0
@@ -199,9 +189,9 @@ func (c setCookie) isDeletion(now time.Time) bool {
 	return false
 }
 
-// clearStale makes the browser delete cookies of sessions that it has no more, at most so many at a
-// time, so that they do not pile up. live reports whether the browser has the session of a tag. The
-// path of a cookie is not known; it is mostly the engine's root, which users see below prefix.
+// clearStale deletes a limited number of engine cookies whose session the browser no longer has, so that they do not pile up. live
+// reports whether the browser has a tag's session. A cookie's path is unknown, so clearStale assumes the usual one: the engine's
+// root under prefix.
 func (e *engineCookies) clearStale(h http.Header, live func(tag string) bool, prefix string, secure bool, most int) {
 	var done []string
 	for _, name := range e.other {

@@ -10,14 +10,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Settings that end a request on which nothing happens, each for whoever is silent.
+// Names of the timeout settings that end an idle request.
 const (
-	settingHeadTimeout = "door.head_timeout"        // the engine, until it answers
-	settingAnswerIdle  = "door.answer_idle_timeout" // the engine, within its answer
-	settingBodyIdle    = "door.body_idle_timeout"   // the client
+	settingHeadTimeout = "door.head_timeout"        // the engine does not start its response
+	settingAnswerIdle  = "door.answer_idle_timeout" // the engine stalls during its response
+	settingBodyIdle    = "door.body_idle_timeout"   // the client stalls
 )
 
-// limitPassed names the setting by which a request has ended, "" when it ended otherwise.
+// limitPassed returns the name of the timeout setting that caused err, or "" for other errors.
 func limitPassed(err error) string {
 	var (
 		limit  *upstream.TimeoutError
@@ -35,7 +35,7 @@ func limitPassed(err error) string {
 	return ""
 }
 
-// notHTTP is why an answer is not HTTP, "" when that was not the fault.
+// notHTTP returns why a response was not valid HTTP, or "" for other errors.
 func notHTTP(err error) string {
 	var (
 		bad  *upstream.BadAnswerError
@@ -50,8 +50,8 @@ func notHTTP(err error) string {
 	return ""
 }
 
-// reportEngine tells operators what they can mend of an engine beside this agent: an answer that is
-// not HTTP, or that takes longer than a setting allows. Each fault of an engine has a line a minute.
+// reportEngine logs the faults of a local engine that operators can fix: invalid HTTP and timeouts. It logs each fault at most once
+// a minute per engine.
 func (d *Door) reportEngine(engine peer.EngineID, err error) {
 	reason, setting := notHTTP(err), limitPassed(err)
 	if reason == "" && (setting == "" || setting == settingBodyIdle) {
@@ -63,7 +63,7 @@ func (d *Door) reportEngine(engine peer.EngineID, err error) {
 	}
 	ev := d.log.Warn().Str(logs.Engine, string(engine)).Uint64("repeated", hidden)
 	if reason != "" {
-		ev.Str("reason", reason).Msg("the engine's answer is not HTTP")
+		ev.Str("reason", reason).Msg("the engine's response is not valid HTTP")
 		return
 	}
 	ev.Str("setting", setting).Msg("the engine was silent for longer than a setting allows")

@@ -1,7 +1,5 @@
 package door
 
-// Percent-encoding of bytes, in buffers that the caller has.
-
 // wellEscaped reports whether two hexadecimal digits follow each "%".
 func wellEscaped(b []byte) bool {
 	for i := range b {
@@ -16,7 +14,7 @@ func isHex(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'f' || 'A' <= c && c <= 'F'
 }
 
-// appendUnescaped appends b without its percent-encoding, which is well-formed.
+// appendUnescaped decodes b, whose percent-encoding must be valid, and appends it to dst.
 func appendUnescaped(dst, b []byte, query bool) []byte {
 	for i := 0; i < len(b); i++ {
 		switch c := b[i]; {
@@ -32,7 +30,7 @@ func appendUnescaped(dst, b []byte, query bool) []byte {
 	return dst
 }
 
-// appendQueryEscaped is url.QueryEscape.
+// appendQueryEscaped is like url.QueryEscape but appends to dst.
 func appendQueryEscaped(dst, b []byte) []byte {
 	const digits = "0123456789ABCDEF"
 	for _, c := range b {

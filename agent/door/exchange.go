@@ -18,18 +18,18 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// maxAttempts bounds how often one request is tried anywhere.
+// maxAttempts limits the attempts for one request across all engines.
 const maxAttempts = 4
 
-// maxFollows bounds how often operators may have moved a session while its user was away.
+// maxFollows limits how many moves by operators a request follows to find its session.
 const maxFollows = 32
 
-// exchange is one request of a user on the slow path: here an engine is chosen, and a failed
-// attempt repeated, on another engine if need be.
+// exchange is a user's request on the slow path, which chooses an engine and retries failed attempts, on another engine if
+// necessary.
 type exchange struct {
 	d        *Door
 	req      *request
-	r        *http.Request // the same for net/http, with the body
+	r        *http.Request // req in the form of net/http, with the body
 	set      *Settings
 	dir      *Directory
 	reply    *reply
@@ -37,15 +37,15 @@ type exchange struct {
 	header   http.Header // for the engine, without the claim
 	body     *body
 	document string
-	user     string        // who asks; "" for nobody that is known
-	engine   peer.EngineID // that answered, or was tried last
+	user     string        // "" for an anonymous user
+	engine   peer.EngineID // the engine that responded or was tried last
 	session  SessionID
-	cancel   context.CancelFunc // of what goes on for the request; nil where no event stream can come
-	stream   *admission         // of the answer, if that is an event stream
-	vouched  *serviceWord       // nil where no service is asked
+	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
+	stream   *admission         // set if the response is an event stream
+	vouched  *serviceWord       // nil without forward authentication
 }
 
-// answerUser has a request of a user answered, in the connection's goroutine.
+// answerUser serves a user's request. It runs in the connection's goroutine.
 func (d *Door) answerUser(c *serve.Conn, q *http1.Request) {
 	d.active.enter()
 	defer d.active.leave()
@@ -69,8 +69,8 @@ func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
 	}
 }
 
-// serveUser answers a request of a user on the slow path. missed is how the fast path failed; nil
-// when it was not tried.
+// serveUser returns the slow-path handler for a user's request. missed is the fast path's failure, or nil if the fast path was not
+// tried.
 func (d *Door) serveUser(req *request, missed *failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		d.metrics.inFlight.Inc()
@@ -92,13 +92,12 @@ func (d *Door) serveUser(req *request, missed *failure) http.HandlerFunc {
 			d.account(req, &answered{p.status, p.bytes, p.broken, w.Header().Get(fieldError), x.engine, x.session})
 		}
 		if x.reply.broken {
-			panic(http.ErrAbortHandler) // the way to cut the connection, without a log line
+			panic(http.ErrAbortHandler) // closes the connection without a log line
 		}
 	}
 }
 
-// idleWarning tells that the user of a WebSocket has been silent for nearly too long; nil
-// where nobody wants to know.
+// idleWarning returns a function that logs and counts a WebSocket that is about to time out, or nil if such warnings are disabled.
 func (x *exchange) idleWarning() func() {
 	left := x.set.Traffic.WebSocketIdleWarning
 	if left <= 0 || x.set.Traffic.WebSocketIdle <= left {
@@ -108,14 +107,14 @@ func (x *exchange) idleWarning() func() {
 	return func() {
 		d.metrics.idleWarnings.Inc()
 		d.log.Info().Str(logs.Session, w.Session.Short()).Str(logs.Engine, string(w.Engine)).Dur("left", left).
-			Msg("a WebSocket will be closed, for its user is silent")
+			Msg("a WebSocket will soon be closed because its user is idle")
 		if d.cfg.IdleWarning != nil {
 			d.cfg.IdleWarning(w)
 		}
 	}
 }
 
-// run takes the request through the steps up to forwarding.
+// run checks the request and then serves, refuses or forwards it.
 func (x *exchange) run(missed *failure) {
 	if x.req.client.secure && x.set.HSTS > 0 {
 		x.reply.hsts = string(x.set.appendHSTS(nil))
@@ -137,7 +136,7 @@ func (x *exchange) run(missed *failure) {
 		}
 		if !x.d.checkOrigin(x.req) {
 			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).Bytes(fieldLogClient, x.req.client.addr.text).
-				Msg("page of another site may not open a WebSocket: see door.websocket_origins")
+				Msg("refused a WebSocket from a page of another site: see door.websocket_origins")
 			x.refuse(problemOrigin)
 			return
 		}
@@ -170,7 +169,7 @@ func (x *exchange) run(missed *failure) {
 	}
 }
 
-// answerItself answers what is for the door; false when the request is for an engine.
+// answerItself serves the door's own pages. It returns false if the request is for an engine.
 func (x *exchange) answerItself() bool {
 	switch x.req.target {
 	case toStatus:
@@ -222,9 +221,8 @@ func (x *exchange) answerItself() bool {
 	return true
 }
 
-// refuse answers with a problem and counts it. A browser's EventSource gives up for good when it meets any
-// status but 200, and comes again when the connection ends: so where it is worth another try, that is what it
-// gets.
+// refuse sends an error page and counts it. For a temporary error on an event stream, it closes the connection instead: a browser's
+// EventSource reconnects after that, but gives up permanently on any status other than 200.
 func (x *exchange) refuse(pr *problem) {
 	x.d.metrics.refuse(pr.Code)
 	if pr.Code == codeNotGranted {
@@ -240,7 +238,7 @@ func (x *exchange) refuse(pr *problem) {
 	x.reply.page(pr)
 }
 
-// takeBody prepares the request's body; false when the client failed to send it.
+// takeBody prepares the request body. If the client fails to send it, takeBody ends the request and returns false.
 func (x *exchange) takeBody() bool {
 	var err error
 	x.body, err = newBody(x.r, x.reply.rc, x.set.Traffic, x.d.cfg.Now, true)
@@ -258,12 +256,11 @@ func (x *exchange) takeBody() bool {
 	return false
 }
 
-// forward finds the session's engine and has the request served, elsewhere if it
-// must be.
+// forward sends the request to its session's engine, and moves the session if necessary.
 func (x *exchange) forward(missed *failure) {
 	ctx, done := x.body.context(x.r.Context())
 	defer done()
-	if x.r.Method == http.MethodGet { // others get no event streams
+	if x.r.Method == http.MethodGet { // only GET requests get event streams
 		ctx, x.cancel = context.WithCancel(ctx)
 		defer func() { x.d.admissions.remove(x.stream); x.cancel() }()
 	}
@@ -275,14 +272,15 @@ func (x *exchange) forward(missed *failure) {
 			x.refuse(pr)
 			return
 		}
-		if missed == nil { // else that is first judged, for the engine at which it happened
+		if missed == nil { // a fast-path failure must first be handled for the engine on which it occurred
 			b = x.d.moves.follow(b, x.lost)
 		}
-		if b.open == openNew && x.set.SignIn != nil && b.session != b.session.ownedBy(x.user) { // for another user who came with that cookie
+		// The new session was opened for another user who had the same cookie.
+		if b.open == openNew && x.set.SignIn != nil && b.session != b.session.ownedBy(x.user) {
 			b, pr = x.open(ctx, tried)
 			continue
 		}
-		if !x.set.has(b.engine) { // it was given to another application since
+		if !x.set.has(b.engine) { // the engine now belongs to another application
 			b, pr = x.reopen(ctx, b, tried)
 			continue
 		}
@@ -318,7 +316,7 @@ func (x *exchange) forward(missed *failure) {
 			b, pr = x.reopen(ctx, b, tried)
 		case followSession:
 			if b = x.follow(b, f.movedTo); follows < maxFollows {
-				follows, tries = follows+1, tries+1 // nothing is wrong
+				follows, tries = follows+1, tries+1 // following a move is not a failed attempt
 			}
 		case moveSession:
 			tried = append(tried, b.engine)
@@ -362,8 +360,8 @@ func (x *exchange) bind(ctx context.Context) (binding, *problem) {
 	return x.open(ctx, nil)
 }
 
-// userPart is the part of a client key that keeps users apart who share the rest, and the sign-ins of one user: each ends what it
-// has begun.
+// userPart returns the part of a client key that separates users, and the sign-ins of one user, so that each sign-out ends only its
+// own sessions.
 func (x *exchange) userPart() string {
 	switch {
 	case x.user == "":
@@ -374,7 +372,7 @@ func (x *exchange) userPart() string {
 	return "\x00user\x00" + x.user
 }
 
-// applicationPart is likewise for applications.
+// applicationPart returns the part of a client key that separates applications.
 func (x *exchange) applicationPart() string {
 	if x.set.Application.Name == "" {
 		return ""
@@ -388,7 +386,7 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *p
 	x.tellVouchedOpening()
 	id, err := newSessionID(x.d.cfg.Rand)
 	if err != nil {
-		x.d.log.Error().Err(err).Msg("no randomness for a session")
+		x.d.log.Error().Err(err).Msg("cannot generate a session ID")
 		return binding{}, problemInternal
 	}
 	if x.set.SignIn != nil {
@@ -397,15 +395,14 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *p
 	return x.d.place(ctx, x.want(id, x.d.wall(), openNew, tried))
 }
 
-// reopen places a new session in place of one that is over, the same for all
-// requests that still carry the old one.
+// reopen replaces a session that has ended. All requests with the old cookie get the same new session.
 func (x *exchange) reopen(ctx context.Context, over binding, tried []peer.EngineID) (binding, *problem) {
 	return x.d.moves.do(over, x.d.cfg.Now(), false, func() (binding, *problem) {
 		return x.open(context.WithoutCancel(ctx), tried)
 	})
 }
 
-// want describes a session that needs an engine.
+// want builds the placement request for a session.
 func (x *exchange) want(id SessionID, issued time.Time, open opening, tried []peer.EngineID) placeRequest {
 	return placeRequest{
 		session: id, issued: issued, open: open, exclude: tried, set: x.set, once: x.body != nil && x.body.length != 0 && x.body.small == nil,
@@ -413,7 +410,7 @@ func (x *exchange) want(id SessionID, issued time.Time, open opening, tried []pe
 	}
 }
 
-// relocate finds another engine for a session that cannot be served where it is, and for what reason.
+// relocate finds another engine for a session that its engine has refused for the reason why.
 func (x *exchange) relocate(ctx context.Context, b binding, why refusal, tried []peer.EngineID) (binding, *problem) {
 	if b.open == openNew || b.open == openKey {
 		return x.d.place(ctx, x.want(b.session, b.issued, b.open, tried))
@@ -421,7 +418,7 @@ func (x *exchange) relocate(ctx context.Context, b binding, why refusal, tried [
 	return x.d.moves.do(b, x.d.cfg.Now(), x.lost(b.engine.Node()), func() (binding, *problem) {
 		w := x.want(b.session, b.issued, openMove, tried)
 		w.left, w.moves = departure{b.engine, why.cause()}, b.moves+1
-		to, pr := x.d.place(context.WithoutCancel(ctx), w) // others wait for it too
+		to, pr := x.d.place(context.WithoutCancel(ctx), w) // other requests wait for this result too
 		if pr == nil {
 			x.d.moved(b, to, w.left.why)
 		}
@@ -429,8 +426,8 @@ func (x *exchange) relocate(ctx context.Context, b binding, why refusal, tried [
 	})
 }
 
-// clientKey is what stands for the session of a client without cookies, "" for nothing. A key
-// is never the same as an address, whatever a client says.
+// clientKey returns the key that identifies the session of a client without cookies, or "". The prefixes ensure that a key chosen
+// by a client never equals one made from an address.
 func (x *exchange) clientKey() string {
 	set, key := &x.set.Session, ""
 	if set.ClientKeyHeader != "" {
@@ -440,9 +437,9 @@ func (x *exchange) clientKey() string {
 		key = string(appendParameter(nil, x.req.Query, set.ClientKeyQuery, document.Names{}))
 	}
 	switch {
-	case key != "" && strings.IndexByte(key, 0) < 0: // which ends it in what is hashed
+	case key != "" && strings.IndexByte(key, 0) < 0: // NUL separates the parts of the hash input
 		return "client-key\x00" + key
-	case x.req.byProgram(): // userPart tells them apart
+	case x.req.byProgram(): // userPart distinguishes the programs
 		return "program"
 	case set.ClientKeyAddress && x.req.client.addr.addr.IsValid():
 		return "client-address\x00" + string(x.req.client.addr.text)

@@ -12,28 +12,26 @@ import (
 type Explanation struct {
 	Application string // "" is the default one
 	Strategy    placement.Strategy
-	Rules       []string // that decide on the document; none: every engine is allowed
+	Rules       []string // the rules that apply to the document; if there are none, every engine is allowed
 	Engines     []ExplainedEngine
-	Documents   []string // that the path names, as grants have them
+	Documents   []string // the documents that the path names, normalized as for grants
 }
 
 // ExplainedEngine is one engine as this door sees it.
 type ExplainedEngine struct {
 	placement.Explanation
-	Rule string // that keeps it out, with Reason RuledOut
+	Rule string // the rule that excludes the engine, if Reason is RuledOut
 }
 
-// RuledOut is the reason of an engine that could take the session, but that a rule
-// forbids.
+// RuledOut means that a rule excludes an engine that could otherwise take the session.
 const RuledOut placement.Reason = "rule"
 
-// OtherApplication is the reason of an engine that belongs to another application.
+// OtherApplication means that an engine belongs to another application.
 const OtherApplication placement.Reason = "other-application"
 
-// Explain says how every engine stands for a request: those that may take a new session
-// first, the best of them at the top, then the others with the reason. It opens nothing
-// and asks nobody: the two best are asked when a session comes, and their word counts.
-// The application is that of the host, or without one that of the document.
+// Explain ranks all engines for a request: first the eligible ones, best first, then the others with their reasons. It opens no
+// session and queries no owner, so a real placement, which queries the best two, may differ. The application is chosen by host or,
+// if host is "", by the document.
 func (d *Door) Explain(host string, r FilterRequest) (Explanation, bool) {
 	dir := d.cfg.Directory()
 	if dir == nil {
@@ -91,7 +89,7 @@ func (d *Door) Explain(host string, r FilterRequest) (Explanation, bool) {
 	return out, true
 }
 
-// documentsIn are those that an address names where grants decide.
+// documentsIn returns the documents that a grant check would find in a request target.
 func (s *Settings) documentsIn(address string) []string {
 	path, query, _ := strings.Cut(address, "?")
 	if path == "" || path[0] != '/' || !wellEscaped([]byte(path)) {

@@ -9,55 +9,55 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// refusal is why an owner does not serve a request. All but refusedLost promise
-// that no engine has seen it. The values travel in X-Usher-Refused.
+// refusal is an owner's reason for not serving a request. It is sent in X-Usher-Refused. Every value except refusedLost guarantees
+// that no engine has seen the request.
 type refusal string
 
 const (
-	refusedNotHere     refusal = "not_here"         // no such engine beside this agent
-	refusedDead        refusal = "engine_dead"      // it refuses connections
-	refusedLost        refusal = "engine_lost"      // the connection ended without an answer
-	refusedBusy        refusal = "engine_busy"      // it does not take connections in time
-	refusedUnhealthy   refusal = "engine_unhealthy" // opening only
-	refusedDraining    refusal = "draining"         // opening only
-	refusedFull        refusal = "full"             // opening only
+	refusedNotHere     refusal = "not_here"         // the agent has no such engine
+	refusedDead        refusal = "engine_dead"      // the engine refuses connections
+	refusedLost        refusal = "engine_lost"      // the connection closed without a response
+	refusedBusy        refusal = "engine_busy"      // the engine does not accept connections in time
+	refusedUnhealthy   refusal = "engine_unhealthy" // only when a session opens
+	refusedDraining    refusal = "draining"         // only when a session opens
+	refusedFull        refusal = "full"             // only when a session opens
 	refusedEnded       refusal = "ended"            // the session was idle too long, or was closed
 	refusedMoved       refusal = "moved"            // an operator moved the session to another engine
-	refusedOtherUser   refusal = "another_user"     // the session is another known user's
-	refusedNoSeat      refusal = "no_seat"          // opening only
+	refusedOtherUser   refusal = "another_user"     // the session belongs to another user
+	refusedNoSeat      refusal = "no_seat"          // only when a session opens
 	refusedGone        refusal = "owner_gone"       // the owner is stopping, or a relay cannot reach it
 	refusedUnreachable refusal = "owner_unreachable"
 )
 
-// failure is how an attempt to serve a request ended without an answer.
+// failure describes an attempt that got no response from an engine.
 type failure struct {
 	refused        refusal
-	deadFor        time.Duration // of the engine, with refusedDead
-	circuitOpenFor time.Duration // with refusedBusy: its circuit is open for this long; 0 when it is not
+	deadFor        time.Duration // with refusedDead: how long the engine has been dead
+	circuitOpenFor time.Duration // with refusedBusy: how long the circuit breaker stays open; 0 if it is closed
 	seat           *NoSeat       // with refusedNoSeat: what to tell the user; may be nil
 	movedTo        peer.EngineID // with refusedMoved
 	sent           bool          // an engine may have seen the request
-	ofRelay        bool          // with refusedUnreachable: the agent in between is, and nothing is known of the owner
-	final          *problem      // nothing else can help: tell the user this
-	gone           bool          // the client has left; there is nobody to tell
+	ofRelay        bool          // with refusedUnreachable: the relay is unreachable, and the owner's state is unknown
+	final          *problem      // if set, do not retry but send this error page
+	gone           bool          // the client has disconnected
 	err            error         // for the log
 }
 
-// refused is the failure for a refusal. Only with refusedLost an engine may have seen the request.
+// refused returns the failure for a refusal.
 func refused(r refusal) *failure { return &failure{refused: r, sent: r == refusedLost} }
 
-// movedOn is the failure of a request whose session is at another engine by now.
+// movedOn returns the failure for a request whose session has moved to another engine.
 func movedOn(to peer.EngineID) *failure { return &failure{refused: refusedMoved, movedTo: to} }
 
-// Errors of a request body, which is the client's to send.
+// Errors for a request body that the client failed to send.
 var (
 	errBodyTooLarge = errors.New("request body is larger than allowed")
 	errBodyStalled  = errors.New("request body made no progress")
-	errBodyForm     = errors.New("request body is not framed as it should be")
+	errBodyForm     = errors.New("request body has invalid framing")
 )
 
-// diagnose turns an error of the client towards an engine into a failure. ctx ends
-// when the user has gone; a dial is also cancelled when gossip gives a node up.
+// diagnose converts an error from package upstream into a failure. Only ctx shows whether the user has disconnected, because a dial
+// is also canceled when gossip declares a node lost.
 func diagnose(ctx context.Context, err error) *failure {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return &failure{gone: true, err: err}
@@ -87,7 +87,7 @@ func diagnose(ctx context.Context, err error) *failure {
 	return &failure{refused: refusedLost, sent: true, err: err}
 }
 
-// ofOwner reads a failure of the connection to an owner's agent, not to an engine.
+// ofOwner adjusts f for a connection that led to the owner's agent rather than to an engine, and returns f.
 func (f *failure) ofOwner() *failure {
 	switch f.refused {
 	case refusedDead:
@@ -98,37 +98,37 @@ func (f *failure) ofOwner() *failure {
 	return f
 }
 
-// action is what the entry door does next with a request that was not answered.
+// action is what the entry door does after a failed attempt.
 type action int
 
 const (
-	giveUp          action = iota // tell the user
-	retryEngine                   // the same engine once more
+	giveUp          action = iota // send an error page
+	retryEngine                   // retry on the same engine
 	moveSession                   // the session moves, or opens, on another engine
 	replaceSession                // the session is over: open another one
-	openForThisUser               // it goes on, but for somebody else: open another one for this user
-	followSession                 // it is where the owner says
+	openForThisUser               // the session belongs to another user: open a new one for this user
+	followSession                 // go to the engine that the owner named
 )
 
-// attempt is what decide looks at.
+// attempt is the input of decide.
 type attempt struct {
 	failure
-	opening    bool // the session is not open yet: nobody's work is there
+	opening    bool // the session is not open yet, so moving it loses no work
 	replayable bool // the request can be sent once more
-	repeated   bool // "again" was tried already
+	repeated   bool // retryEngine has already been tried
 	failAfter  time.Duration
 }
 
-// decide is the policy after an attempt that failed (DESIGN.md, Requests of sessions): a busy
-// engine is not dead; a session moves only on a refused connection or a lost node, at once if its
-// owner is lost, and after failAfter if the engine's agent is alive to bring it back.
+// decide chooses what to do after a failed attempt (see DESIGN.md). A busy engine keeps its sessions. An open session moves
+// immediately if its owner is lost. If only the engine refuses connections, the session moves after failAfter, which gives the
+// engine time to restart.
 func decide(a attempt) (action, *problem) {
 	if a.final != nil {
 		return giveUp, a.final
 	}
 	next, page := a.nextAction()
 	if a.sent && page == problemOwnerUnreachable {
-		page = problemConnectionLost // it may have been served
+		page = problemConnectionLost // the engine may have processed the request
 	}
 	if next != giveUp && !a.replayable {
 		return giveUp, page
@@ -173,10 +173,10 @@ func (a attempt) nextAction() (action, *problem) {
 	case refusedUnreachable:
 		return giveUp, problemOwnerUnreachable
 	case refusedUnhealthy, refusedDraining, refusedFull:
-		return moveSession, problemNoEngine // of a session that the owner does not know and has to open
+		return moveSession, problemNoEngine // the owner did not know the session and could not open it
 	}
 	return giveUp, problemInternal
 }
 
-// lostNode reports whether gossip has given a node up.
+// lostNode reports whether gossip considers a node failed or departed.
 func lostNode(s peer.Status) bool { return s == peer.StatusFailed || s == peer.StatusLeft }

@@ -13,34 +13,32 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// fastPath carries a request of an open session to its healthy engine, and the answer back, and
-// allocates nothing for it. It decides nothing: where something has to be decided, before the
-// request has gone out or after, the slow path gets the request as it was read, and how it failed
-// here.
+// fastPath proxies a request of an open session to a healthy engine without allocating. It makes no decisions. If one is needed,
+// before or after the request was sent, it hands the parsed request and any failure to the slow path.
 //
-// This file says which requests take the fast path, fastpath_head.go writes the request's head, and
-// fastpath_exchange.go and fastpath_body.go carry request and answer.
+// This file selects the requests and writes their headers. fastpath_exchange.go and fastpath_body.go send the request and copy the
+// response.
 type fastPath struct {
 	d *Door
 	c *serve.Conn
 	r *request
 
-	binding  binding // at the user's door only
-	node     peer.ID // of the engine; at the user's door only
-	nodeName string  // of that node, if responses show it
+	binding  binding // set on the entry door only
+	node     peer.ID // the engine's node; set on the entry door only
+	nodeName string  // that node's name, if responses show it
 	pool     *upstream.Pool
-	engine   *ownedEngine   // at the owner only
-	row      *row           // at the owner only: a request of it is counted
-	permit   circuit.Permit // of the engine's circuit; with row
-	replied  bool           // the engine has answered; with row
-	opens    bool           // the request may open its document; with row
-	pausing  bool           // the answer has begun, and more of it is waited for
+	engine   *ownedEngine   // set on the owner only
+	row      *row           // the session in which the request is counted; set on the owner only
+	permit   circuit.Permit // from the engine's circuit breaker; set on the owner only
+	replied  bool           // the engine has responded; set on the owner only
+	opens    bool           // the request may be the session's first for its document; set on the owner only
+	pausing  bool           // the response has begun, and the door is waiting for more of it
 
-	out      []byte // what is written next
-	head     int    // the length of the request's head in out
-	caching  []byte // the engine's Cache-Control, where the answer is kept private
+	out      []byte // write buffer
+	head     int    // length of the request's header section in out
+	caching  []byte // the engine's Cache-Control value, if the response must be private
 	answered answered
-	cause    error    // why the answer was cut short
+	cause    error    // why the response was truncated
 	failure  *failure // for the slow path; nil when no engine can have seen the request
 }
 
@@ -60,8 +58,8 @@ func (x *fastPath) free() {
 	fastPaths.Put(x)
 }
 
-// passUsers passes a request of a user on, if it is simple. When it returns false the slow path has
-// to answer, with what became of the attempt.
+// passUsers tries to serve a user's request on the fast path. If done is false, the slow path must serve it, starting from the
+// failure f, if any.
 func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
 	b, ok := d.bound(r)
 	if !ok {
@@ -97,8 +95,7 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
 	return done, x.failure
 }
 
-// bound is the session of a request that is simple; false when it is not, or there is something to
-// be decided.
+// bound returns the request's session and reports whether the request qualifies for the fast path.
 func (d *Door) bound(r *request) (binding, bool) {
 	set, most := r.set, r.set.Traffic.MaxBodyBytes
 	switch {
@@ -115,7 +112,7 @@ func (d *Door) bound(r *request) (binding, bool) {
 	return binding{session: t.Session, engine: t.Engine, issued: t.Issued, moves: t.Moves}, ok && set.has(t.Engine)
 }
 
-// passAgents is passUsers for requests that other agents bring.
+// passAgents is passUsers for requests from other agents.
 func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *failure) {
 	id, ok := r.claim.bound()
 	if !ok || r.target != toEngine || !r.plain() {
@@ -134,7 +131,7 @@ func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *failure) {
 	return done, x.failure
 }
 
-// reachable reports whether the owner of the session is as it should be.
+// reachable reports whether the session's owner is directly reachable.
 func (x *fastPath) reachable() bool {
 	dir := x.d.cfg.Directory()
 	if dir == nil || x.d.isLost(dir, x.node) {
@@ -144,7 +141,7 @@ func (x *fastPath) reachable() bool {
 	return s == reachable
 }
 
-// enter counts the request of a session that is open here.
+// enter registers the request with its local session. It returns false if the slow path must take over.
 func (x *fastPath) enter(id SessionID, e *ownedEngine, addr clientAddr) bool {
 	if e == nil {
 		return false
@@ -178,7 +175,7 @@ func (x *fastPath) enter(id SessionID, e *ownedEngine, addr clientAddr) bool {
 	return true
 }
 
-// recordOpening tells that the engine has answered for the document that the request names.
+// recordOpening records that the engine has served the requested document.
 func (x *fastPath) recordOpening() {
 	document := x.r.document
 	if x.r.conn.agent != "" {
@@ -189,7 +186,7 @@ func (x *fastPath) recordOpening() {
 
 func (x *fastPath) leave() { x.d.owner.table.leave(x.row, x.d.cfg.Now().UnixNano(), x.replied) }
 
-// logBroken counts and logs an answer that was cut short.
+// logBroken counts and logs a truncated response.
 func (x *fastPath) logBroken() {
 	if x.cause == nil {
 		return
@@ -205,8 +202,8 @@ func (x *fastPath) logBroken() {
 	x.d.cutShort(engine, kind, x.cause)
 }
 
-// fallBack leaves the request to the slow path. f is how the attempt failed; nil when no engine can
-// have seen the request. It returns false, as pass then does.
+// fallBack hands the request to the slow path. f is the failure, or nil if no engine can have seen the request. It always returns
+// false, for the caller to return.
 func (x *fastPath) fallBack(f *failure) bool {
 	if x.r.ContentLength > 0 {
 		x.c.GiveBody(bytes.Clone(x.out[x.head:]))

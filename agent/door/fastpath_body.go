@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// copy carries the body, behind the head in out; its last bytes are left in out.
+// copy sends the response body after the headers in x.out. It leaves the last bytes in x.out.
 func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 	r, limit := w.Reader(), serve.Ticks(x.r.set.Traffic.BodyIdle)
 	for {
@@ -28,7 +28,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 		if p == nil && err == nil && r.ReadAvailable() {
 			continue
 		}
-		if p == nil && err == nil { // the engine makes a pause: what there is goes now
+		if p == nil && err == nil { // the engine has paused: send what is buffered
 			if err := x.flush(limit); err != nil {
 				return err
 			}
@@ -53,7 +53,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 				return errCutShort
 			}
 			_, err := x.c.WriteBoth(x.out, p)
-			if x.out = x.out[:0]; err != nil { // of which a part may be out
+			if x.out = x.out[:0]; err != nil { // part of the buffer may have been sent
 				return &clientError{err}
 			}
 		default:
@@ -72,7 +72,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 	}
 }
 
-// awaitEngine begins a wait for more of the answer, for as long as an engine may pause.
+// awaitEngine starts the idle timer for the next part of the engine's response.
 func (x *fastPath) awaitEngine() bool {
 	idle := x.r.set.Traffic.AnswerIdle
 	if idle > 0 && x.row == nil {
@@ -82,7 +82,7 @@ func (x *fastPath) awaitEngine() bool {
 	return x.pausing
 }
 
-// flush writes what there is in out.
+// flush sends x.out to the client.
 func (x *fastPath) flush(limit int64) error {
 	if !x.c.Await(limit) {
 		return errCutShort
@@ -97,7 +97,7 @@ func (x *fastPath) flush(limit int64) error {
 
 func (x *fastPath) write(b []byte) error {
 	if len(b) == 0 {
-		return nil // the system would be called for nothing
+		return nil // avoid a useless system call
 	}
 	if _, err := x.c.Write(b); err != nil {
 		return &clientError{err}
@@ -105,7 +105,7 @@ func (x *fastPath) write(b []byte) error {
 	return nil
 }
 
-// writeEnd writes what is left of the answer.
+// writeEnd sends the rest of the response.
 func (x *fastPath) writeEnd() error {
 	if len(x.out) == 0 {
 		return nil
@@ -116,7 +116,7 @@ func (x *fastPath) writeEnd() error {
 	return nil
 }
 
-// appendLast ends a chunked body, with those trailer fields that may go on.
+// appendLast appends the last chunk and the trailers that may be forwarded.
 func (x *fastPath) appendLast(f *http1.Fields) {
 	x.out = http1.AppendLastChunk(x.out)
 	for i := range f.Len() {
@@ -127,11 +127,11 @@ func (x *fastPath) appendLast(f *http1.Fields) {
 	x.out = http1.AppendEnd(x.out)
 }
 
-// largeBody is from how much on a body goes in larger pieces than a Reader has.
+// largeBody is the size from which a body is copied in pieces larger than the Reader's buffer.
 const largeBody = 16 << 10
 
-// large carries the rest of a sized body, or of a large chunk for a client that knows none, in
-// large pieces. What is in out goes with the first.
+// large copies the rest of a body of known length in large pieces. It also copies a large chunk for a client that does not support
+// chunked encoding. x.out is sent with the first piece.
 func (x *fastPath) large(w *upstream.BorrowedConn) error {
 	limit := serve.Ticks(x.r.set.Traffic.BodyIdle)
 	if done, err := x.splice(w, limit); done || err != nil {
@@ -169,8 +169,8 @@ func (x *fastPath) large(w *upstream.BorrowedConn) error {
 	return nil
 }
 
-// gather moves what is in out into buf, with that of the body behind it which is there
-// already, and returns how many bytes they are: 0 when out has gone to the client alone.
+// gather moves x.out into buf, followed by the body bytes that are already available, and returns the total length. It returns 0 if
+// it has flushed x.out on its own instead.
 func (x *fastPath) gather(w *upstream.BorrowedConn, buf []byte, limit int64) (int, error) {
 	if len(x.out) > len(buf)/2 {
 		return 0, x.flush(limit)
@@ -179,7 +179,7 @@ func (x *fastPath) gather(w *upstream.BorrowedConn, buf []byte, limit int64) (in
 	room := min(int64(len(buf)-len(x.out)), r.Remaining())
 	n, err := r.TryRead(buf[len(x.out):][:room])
 	if n == 0 {
-		if ferr := x.flush(limit); ferr != nil || err == nil || errors.Is(err, io.EOF) { // which comes again
+		if ferr := x.flush(limit); ferr != nil || err == nil || errors.Is(err, io.EOF) { // the next read returns EOF again
 			return 0, ferr
 		}
 		return 0, fmt.Errorf("read body: %w", err)
@@ -191,9 +191,9 @@ func (x *fastPath) gather(w *upstream.BorrowedConn, buf []byte, limit int64) (in
 	return n, nil
 }
 
-// Pieces in which a body goes from socket to socket, and from how much on it does. A piece
-// is what has to be done within the limit: they grow while they go well. The engine has pieceTime
-// for its part, for only a client may be ended for taking longer than the limit.
+// Bodies of at least splicedBody bytes are spliced in pieces. Each piece must complete within the client's idle timeout, and the
+// pieces grow while they complete quickly. Reads from the engine are interrupted after pieceTime, so that a slow engine does not
+// trigger the client's timeout.
 const (
 	splicedBody = 256 << 10
 	firstPiece  = 64 << 10
@@ -201,8 +201,8 @@ const (
 	pieceTime   = time.Second
 )
 
-// splice lets the system carry a large body from one socket to the other, where it can
-// (splice(2)); it returns false where it cannot, or need not.
+// splice copies a large body between the sockets inside the kernel (splice(2)). It returns false if that is impossible or not
+// worthwhile.
 func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 	r := w.Reader()
 	src, from := w.Net().(*net.TCPConn)
@@ -220,7 +220,7 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 		}
 		began, want := x.d.cfg.Now(), min(piece, r.Remaining())
 		part.N = want
-		_ = src.SetReadDeadline(began.Add(pieceTime)) // a dead connection shows when it is read from
+		_ = src.SetReadDeadline(began.Add(pieceTime)) // the read reports a dead connection
 		n, err := dst.ReadFrom(&part)
 		r.Advance(n)
 		x.answered.bytes += n
@@ -230,7 +230,7 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 				return false, err
 			}
 		case err != nil:
-			return false, fmt.Errorf("pass on body: %w", err)
+			return false, fmt.Errorf("forward body: %w", err)
 		case n < want:
 			return false, fmt.Errorf("read body: %w", io.ErrUnexpectedEOF)
 		case x.d.cfg.Now().Sub(began) < time.Second:
@@ -240,7 +240,7 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 	return true, src.SetReadDeadline(time.Time{})
 }
 
-// passNext waits for an engine that makes a pause, and passes on what then comes.
+// passNext waits for an engine that has paused and forwards its next bytes.
 func (x *fastPath) passNext(src net.Conn, r *http1.Reader, limit int64) error {
 	if err := src.SetReadDeadline(time.Time{}); err != nil {
 		return fmt.Errorf("read body: %w", err)

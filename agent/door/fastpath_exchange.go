@@ -13,19 +13,17 @@ import (
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
-// maxInterim bounds the interim answers to one request.
+// maxInterim limits the 1xx responses to one request.
 const maxInterim = 32
 
-// gatherSize is how much of an answer is gathered before it is written: 16 KiB with their
-// head, or with those of their chunks.
+// gatherSize is how much of a response is buffered before it is written: 16 KiB of body, plus headers or chunk framing.
 const gatherSize = 17 << 10
 
-// gatherSlack is what the last piece of a Reader may add to that. There is room for it from the
-// start: growing the buffer would double the memory of answers that clients read slowly.
+// gatherSlack is how far the last read can exceed gatherSize. It is allocated up front, because growing the buffer would double the
+// memory held for slow clients.
 const gatherSlack = 9 << 10
 
-// pass carries the request to the other side and the answer back. It returns false when
-// the slow path has to do it.
+// pass sends the request to the engine or owner and copies the response back. It returns false if the slow path must take over.
 func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	x.out = head(x, x.out[:0])
 	x.head = len(x.out)
@@ -44,7 +42,7 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	}
 	x.c.Attach(w)
 	if !x.c.Await(serve.Ticks(limit)) {
-		_, _ = w.Failed(x.d.life.ctx, errCutShort, false) // there is nobody to tell
+		_, _ = w.Failed(x.d.life.ctx, errCutShort, false) // the client has disconnected
 		return x.ended(nil)
 	}
 	if n, err := w.Write(x.out); err != nil {
@@ -75,7 +73,7 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	return true
 }
 
-// recordOutcome tells the engine's circuit, at the owner.
+// recordOutcome reports the outcome to the circuit breaker if the engine is local.
 func (x *fastPath) recordOutcome(out circuit.Outcome) {
 	if x.row != nil {
 		x.replied = out == circuit.Answered
@@ -83,10 +81,9 @@ func (x *fastPath) recordOutcome(out circuit.Outcome) {
 	}
 }
 
-var errCutShort = errors.New("the client has gone")
+var errCutShort = errors.New("the client has disconnected")
 
-// takeBody reads a small body behind the head in out. It returns false when it did not
-// come, and the client was told.
+// takeBody appends a small request body to x.out. If the body does not arrive, it ends the request and returns false.
 func (x *fastPath) takeBody() bool {
 	if x.r.ContentLength <= 0 {
 		return true
@@ -129,7 +126,7 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn) (*http1.Response, error) 
 	return resp, err
 }
 
-// readHead reads up to the head of the final answer, and passes on those before it.
+// readHead returns the header section of the final response and forwards any 1xx responses before it.
 func (x *fastPath) readHead(w *upstream.BorrowedConn) (*http1.Response, error) {
 	for range maxInterim {
 		resp, err := w.Reader().ReadResponse(x.r.Method)
@@ -139,28 +136,28 @@ func (x *fastPath) readHead(w *upstream.BorrowedConn) (*http1.Response, error) {
 		case resp.Status >= 200:
 			return resp, nil
 		case resp.Status == http.StatusSwitchingProtocols:
-			return nil, &http1.Error{Status: http.StatusBadGateway, Reason: "switches protocols without being asked"}
+			return nil, &http1.Error{Status: http.StatusBadGateway, Reason: "switched protocols without an upgrade request"}
 		case x.r.Minor == 0:
 			continue
 		}
-		b := x.appendAnswer(x.out[len(x.out):], resp) // the request is kept
+		b := x.appendAnswer(x.out[len(x.out):], resp) // keep the request in x.out for a retry
 		if err := x.write(http1.AppendEnd(b)); err != nil {
 			return nil, err
 		}
 	}
-	return nil, &http1.Error{Status: http.StatusBadGateway, Reason: "too many informational answers"}
+	return nil, &http1.Error{Status: http.StatusBadGateway, Reason: "too many informational responses"}
 }
 
-// failed ends an exchange that came to no head of an answer. sent says that the engine may have got
-// the request.
+// failed handles an error that occurred before the response headers arrived. sent means that the engine may have received the
+// request.
 func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 	var gone *clientError
 	if errors.As(err, &gone) {
-		_, _ = w.Failed(x.d.life.ctx, err, sent) // there is nobody to tell
+		_, _ = w.Failed(x.d.life.ctx, err, sent) // the client has disconnected
 		return x.ended(err)
 	}
 	reason, stale := w.Failed(x.d.life.ctx, err, sent)
-	if x.c.Revive() { // it took too long
+	if x.c.Revive() { // the wait timed out
 		return x.fallBack(&failure{final: problemTimeout, sent: true, err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason)})
 	}
 	if x.c.Over() {
@@ -169,19 +166,19 @@ func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 	return x.fallBackFrom(reason, stale)
 }
 
-// ended closes the connection of a client that has gone before its answer came.
+// ended closes the connection of a client that disconnected before the response arrived.
 func (x *fastPath) ended(err error) bool {
 	x.cause = err
 	x.c.Cut()
 	return true
 }
 
-// refuses reports whether an agent's answer is that it does not serve the request.
+// refuses reports whether an agent's response is a refusal.
 func refuses(resp *http1.Response) bool {
 	return resp.Status == http.StatusServiceUnavailable && resp.Find("x-usher-refused", 0) >= 0
 }
 
-// refused leaves a request to the slow path that the owner does not serve.
+// refused hands a request that the owner has refused to the slow path.
 func (x *fastPath) refused(w *upstream.BorrowedConn, resp *http1.Response) bool {
 	h := http.Header{}
 	for _, name := range [...]string{"x-usher-refused", "x-usher-dead-for", "x-usher-shut-for", "x-usher-seat", "x-usher-seat-free", "x-usher-moved-to"} {
@@ -199,7 +196,7 @@ func (x *fastPath) refused(w *upstream.BorrowedConn, resp *http1.Response) bool 
 	return x.fallBack(f)
 }
 
-// answer passes an answer on.
+// answer forwards the response to the client.
 func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 	var stream *admission
 	framing := resp.Framing(x.r.Method)
@@ -208,7 +205,7 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 		x.recordOpening()
 	}
 	keep := resp.KeepAlive && framing.Kind != http1.UntilClose
-	if code, ok := resp.Get("x-usher-error"); ok && x.row == nil { // the owner's: it lets no engine set one
+	if code, ok := resp.Get("x-usher-error"); ok && x.row == nil { // set by the owner, which strips it from engine responses
 		x.answered.code = string(code)
 	}
 	if authenticatesConnection(resp) {
@@ -238,14 +235,14 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 	if x.c.Late() {
 		err = x.late()
 	}
-	// The connection is free before the last bytes have gone to a client that may be slow.
+	// Release the upstream connection before writing the last bytes, because the client may be slow.
 	if err == nil && keep && len(w.Reader().Buffered()) == 0 {
 		w.Return()
 	} else {
 		w.Drop()
 	}
-	// What has come of an answer that breaks off goes on, too: who gets nothing at all may
-	// take it for a connection that died while it was idle, and ask again.
+	// Send even a truncated response. A client that receives nothing may assume that an idle connection died, and repeat the
+	// request.
 	if werr := x.writeEnd(); err == nil {
 		err = werr
 	}
@@ -255,7 +252,7 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 	}
 }
 
-// late is the error of an answer that was ended because nothing happened for too long.
+// late returns the error for a response that hit an idle timeout.
 func (x *fastPath) late() error {
 	if x.pausing {
 		return &upstream.TimeoutError{Phase: upstream.PhaseBody}
@@ -263,16 +260,16 @@ func (x *fastPath) late() error {
 	return &clientError{os.ErrDeadlineExceeded}
 }
 
-// bodyForm is how a body goes to the client.
+// bodyForm is the framing of the response body sent to the client.
 type bodyForm uint8
 
 const (
-	bodyAsIs    bodyForm = iota // with its length, or without any
-	bodyChunked                 // in chunks of our own
-	bodyToClose                 // its end is that of the connection
+	bodyAsIs    bodyForm = iota // with Content-Length, or no body
+	bodyChunked                 // chunked by the door
+	bodyToClose                 // ended by closing the connection
 )
 
-// form is chosen as net/http chooses it.
+// form chooses the framing as net/http does.
 func (x *fastPath) form(f http1.Framing) bodyForm {
 	switch {
 	case f.Kind == http1.NoBody, f.Kind == http1.Sized:
@@ -284,11 +281,11 @@ func (x *fastPath) form(f http1.Framing) bodyForm {
 	return bodyToClose
 }
 
-// appendAnswer appends status line and fields.
+// appendAnswer appends the status line and the headers of the response.
 func (x *fastPath) appendAnswer(dst []byte, resp *http1.Response) []byte {
-	dst, _ = http1.AppendStatusLine(dst, resp.Status, http.StatusText(resp.Status)) // it was read as a status
+	dst, _ = http1.AppendStatusLine(dst, resp.Status, http.StatusText(resp.Status)) // the parser has validated the status
 	f := &resp.Fields
-	edits := x.r.set.Application.Answer // at the owner, too: the user's door makes them again
+	edits := x.r.set.Application.Answer // applied by the owner and again by the entry door
 	private, rewrites := x.keepsPrivate(), x.r.set.Rewrite != nil || x.r.prefix != nil
 	x.caching = nil
 	for i := range f.Len() {
@@ -310,7 +307,7 @@ func (x *fastPath) appendAnswer(dst []byte, resp *http1.Response) []byte {
 				x.caching = joinDirectives(x.caching, f.Value(i))
 				continue
 			}
-			if x.row == nil && http1.EqualFold(name, "x-usher-error") { // the owner's: it lets no engine set one
+			if x.row == nil && http1.EqualFold(name, "x-usher-error") { // set by the owner, which strips it from engine responses
 				dst = f.AppendTo(dst, i)
 				continue
 			}
@@ -333,10 +330,10 @@ func (x *fastPath) appendAnswer(dst []byte, resp *http1.Response) []byte {
 	return dst
 }
 
-// keepsPrivate reports whether the answer is to be kept from shared caches: the user's door does that.
+// keepsPrivate reports whether this door must mark the response as private. Only the entry door does so.
 func (x *fastPath) keepsPrivate() bool { return x.r.conn.agent == "" && x.r.set.private() }
 
-// appendFraming ends the head of the answer.
+// appendFraming appends the framing headers and the door's own headers, and ends the header section.
 func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm) []byte {
 	switch {
 	case form == bodyChunked:
@@ -370,7 +367,7 @@ func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm
 	return http1.AppendEnd(dst)
 }
 
-// authenticatesConnection reports whether an answer offers to authenticate its connection.
+// authenticatesConnection reports whether a response offers connection-based authentication (NTLM or Negotiate).
 func authenticatesConnection(resp *http1.Response) bool {
 	name := ""
 	switch resp.Status {

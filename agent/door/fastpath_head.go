@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// headToEngine writes the head for an engine beside this agent.
+// headToEngine appends the header section of a user's request to a local engine.
 func (x *fastPath) headToEngine(dst []byte) []byte {
 	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
 	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.session[:8])
@@ -16,7 +16,7 @@ func (x *fastPath) headToEngine(dst []byte) []byte {
 	return x.appendEnd(dst)
 }
 
-// headToOwner writes the head for the agent beside the engine, with the claim.
+// headToOwner appends the header section of a request to a remote owner, including the claim.
 func (x *fastPath) headToOwner(dst []byte) []byte {
 	dst = http1.AppendRequestLine(dst, x.r.Request)
 	dst = append(append(append(dst, "Host: "...), x.r.Host...), '\r', '\n')
@@ -41,8 +41,7 @@ func (x *fastPath) headToOwner(dst []byte) []byte {
 	return x.appendEnd(dst)
 }
 
-// headFromAgent writes the head for an engine beside this agent, of a request that
-// another one brings.
+// headFromAgent appends the header section of another agent's request to a local engine.
 func (x *fastPath) headFromAgent(dst []byte) []byte {
 	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
 	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.session[:8])
@@ -52,7 +51,7 @@ func (x *fastPath) headFromAgent(dst []byte) []byte {
 	return x.appendEnd(dst)
 }
 
-// appendHost writes the Host of an engine beside this agent.
+// appendHost appends the Host header for a local engine.
 func (x *fastPath) appendHost(dst []byte) []byte {
 	dst = append(dst, "Host: "...)
 	if host := x.engine.HostHeader(); host != "" {
@@ -63,8 +62,7 @@ func (x *fastPath) appendHost(dst []byte) []byte {
 	return append(dst, '\r', '\n')
 }
 
-// appendEnd ends the last field line, and the head, with the length of the body as
-// upstream.Request has it.
+// appendEnd ends the last header line, adds Content-Length as upstream.Request would, and ends the header section.
 func (x *fastPath) appendEnd(dst []byte) []byte {
 	dst = append(dst, '\r', '\n')
 	switch n := x.r.ContentLength; {
@@ -76,7 +74,7 @@ func (x *fastPath) appendEnd(dst []byte) []byte {
 	return http1.AppendEnd(dst)
 }
 
-// saysEmpty is for methods that have a content most of the time (RFC 9110 8.6).
+// saysEmpty reports whether a method usually has a body, so that an empty one needs Content-Length: 0 (RFC 9110 8.6).
 func saysEmpty(method []byte) bool {
 	switch string(method) {
 	case "POST", "PUT", "PATCH":

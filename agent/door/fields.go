@@ -12,49 +12,48 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Fields of our own. Those of the first group engines and users may see; those of
-// the second are between agents.
+// The door's own headers. Engines and users may see the first group. The second group is used only between agents.
 const (
 	fieldError     = "X-Usher-Error"
 	fieldNode      = "X-Usher-Node"
 	fieldDoor      = "X-Usher-Door"       // name of the node where the user arrived
-	fieldSession   = "X-Usher-Session"    // to engines the short form, between agents the whole
+	fieldSession   = "X-Usher-Session"    // the short ID to engines, the full ID between agents
 	fieldMovedFrom = "X-Usher-Moved-From" // name of the node that was lost
 
-	fieldEngine   = "X-Usher-Engine"    // which engine of the owner
+	fieldEngine   = "X-Usher-Engine"    // name of the owner's engine
 	fieldOpen     = "X-Usher-Open"      // the session opens: "new", "move" or "key"
-	fieldDecided  = "X-Usher-Decided"   // when the door chose the engine, by its own clock: a stamp
-	fieldAge      = "X-Usher-Age"       // of the session, in seconds
-	fieldDocument = "X-Usher-Document"  // its key, query-escaped
+	fieldDecided  = "X-Usher-Decided"   // when the door chose the engine, by its own clock
+	fieldAge      = "X-Usher-Age"       // age of the session in seconds
+	fieldDocument = "X-Usher-Document"  // document key, query-escaped
 	fieldClient   = "X-Usher-Client"    // the user's address
-	fieldUser     = "X-Usher-User"      // who asks, query-escaped; absent for nobody that is known
-	fieldPass     = "X-Usher-Pass"      // by which the user is signed in: a passMark, in hexadecimal digits
-	fieldLeft     = "X-Usher-Left"      // the engine that the session had to leave, and why: a departure
-	fieldMoves    = "X-Usher-Moves"     // with "move": how often the session has moved, this time included
+	fieldUser     = "X-Usher-User"      // user name, query-escaped; absent for anonymous users
+	fieldPass     = "X-Usher-Pass"      // the user's sign-in: a passMark in hex
+	fieldLeft     = "X-Usher-Left"      // the engine that the session left, and why
+	fieldMoves    = "X-Usher-Moves"     // with "move": the number of moves, including this one
 	fieldAttempt  = "X-Usher-Attempt"   // with takePath: a moveAttempt
 	fieldMovedTo  = "X-Usher-Moved-To"  // with moved: the engine that has the session
-	fieldVia      = "X-Usher-Via"       // relay this to that node, once
+	fieldVia      = "X-Usher-Via"       // the node to relay the request to
 	fieldRefused  = "X-Usher-Refused"   // the owner's refusal
 	fieldDeadFor  = "X-Usher-Dead-For"  // milliseconds since the engine died
-	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until its circuit lets one through
+	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until the circuit breaker allows a probe
 	fieldSeat     = "X-Usher-Seat"      // with no_seat: what to tell the user, query-escaped
-	fieldSeatFree = "X-Usher-Seat-Free" // milliseconds until one may be free
-	fieldSeatAway = "X-Usher-Seat-Away" // 1 when the owner could not ask the cluster
+	fieldSeatFree = "X-Usher-Seat-Free" // milliseconds until a seat may be free
+	fieldSeatAway = "X-Usher-Seat-Away" // 1 if the owner could not reach the cluster
 )
 
 const usherPrefix = "X-Usher-"
 
-// fieldAction is what happens to a field of a request.
+// fieldAction is what the door does with a request header.
 type fieldAction uint8
 
 const (
-	dropField       fieldAction = iota // it is for this connection only, is written anew, or is not believed of its sender
-	passField                          // goes on to the engine, as it came
-	stripOurCookies                    // goes on without the cookies of this door
-	claimField                         // is from another agent, for this one
+	dropField       fieldAction = iota // remove it: it is hop-by-hop, rewritten or untrusted
+	passField                          // forward it unchanged
+	stripOurCookies                    // forward it without the door's cookies
+	claimField                         // read it as part of another agent's claim
 )
 
-// knownField is a field that means something to the door.
+// knownField identifies a header that the door handles specially.
 type knownField uint8
 
 const (
@@ -66,17 +65,17 @@ const (
 	forwardedForField
 	forwardedHostField
 	forwardedProtoField
-	forwardedOtherField // X-Forwarded- and something else
+	forwardedOtherField // any other X-Forwarded-* header
 	maxForwardsField
-	framingField   // Host, Content-Length, Trailer: written with the head, or not at all
-	proxyAuthField // for a proxy that asks who may use it, which we are not
+	framingField   // Host, Content-Length or Trailer, which are never copied
+	proxyAuthField // proxy authentication, which the door does not use
 	realIPField
 	requestIDField
 	teField
 	usherField // X-Usher-...
 )
 
-// fieldOf finds out whether a field means something to the door.
+// fieldOf classifies a header by its name.
 func fieldOf(name []byte) knownField {
 	switch n := len(name); {
 	case n == 2 && http1.EqualFold(name, "te"):
@@ -115,18 +114,18 @@ func fieldOf(name []byte) knownField {
 	return otherField
 }
 
-// proxyAuth reports whether a field is for a proxy that asks who may use it.
+// proxyAuth reports whether a header belongs to proxy authentication.
 func proxyAuth(name []byte) bool {
 	return foldedPrefix(name, "proxy-a") && (http1.EqualFold(name, "proxy-authorization") ||
 		http1.EqualFold(name, "proxy-authenticate") || http1.EqualFold(name, "proxy-authentication-info"))
 }
 
-// readField reads a field of a user's request, and says what becomes of it. What may be a proxy's
-// word on the user is noted in by.
+// readField parses header i of a user's request and returns what to do with it. It collects the headers that a proxy may have set
+// in by.
 func (r *request) readField(i int, by *proxyFields) fieldAction {
 	name, trusted := r.Name(i), r.client.trusted
 	switch fieldOf(name) {
-	case cookieField: // also where Connection names it: that is no reason to lose a session
+	case cookieField: // even if Connection lists it, so that the session is not lost
 		return r.readCookies(i)
 	case requestIDField:
 		by.id, by.ids = r.Value(i), by.ids+1
@@ -154,10 +153,10 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 			return dropField
 		}
 	case expectField:
-		if r.Minor == 0 { // it knows no interim answers (RFC 9110 10.1.1)
+		if r.Minor == 0 { // HTTP/1.0 has no 1xx responses (RFC 9110 10.1.1)
 			return dropField
 		}
-	case maxForwardsField: // other methods may have it, and mean nothing by it (RFC 9110 7.6.2)
+	case maxForwardsField: // ignored for methods other than OPTIONS (RFC 9110 7.6.2)
 		if string(r.Method) == http.MethodOptions {
 			r.needsSlowPath, r.lastHop = true, string(bytes.TrimLeft(r.Value(i), "0")) == ""
 		}
@@ -165,7 +164,7 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		r.needsSlowPath = true
 	case authorizationField:
 		r.needsSlowPath = r.needsSlowPath || connectionAuth(r.Value(i))
-		if r.readAuthorization(i) { // also where nobody signs in: it may count at the application beside this one
+		if r.readAuthorization(i) { // even without sign-in, because the token may be valid for another application
 			return dropField
 		}
 	}
@@ -177,7 +176,7 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		return dropField
 	}
 	if r.set.claimsIdentity(name, trusted) {
-		if trusted && isPlainName(name) { // a proxy's, by the look of it
+		if trusted && isPlainName(name) { // probably set by the proxy
 			r.withheld = i + 1
 		}
 		return dropField
@@ -188,7 +187,7 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 	return passField
 }
 
-// readAgentField is readField for a request that another agent brings.
+// readAgentField is readField for a request from another agent.
 func (r *request) readAgentField(i int) fieldAction {
 	switch fieldOf(r.Name(i)) {
 	case usherField:
@@ -208,8 +207,8 @@ func (r *request) readAgentField(i int) fieldAction {
 	return passField
 }
 
-// connectionAuth reports whether a list of challenges, or credentials, names a scheme that
-// authenticates connections. A word too many costs a connection, not more.
+// connectionAuth reports whether challenges or credentials name a connection-based scheme. A false positive costs only a
+// connection.
 func connectionAuth(v []byte) bool {
 	for len(v) > 0 {
 		var word []byte
@@ -225,8 +224,8 @@ func connectionAuth(v []byte) bool {
 	return false
 }
 
-// appendFields appends the fields that go on, and of a user's request who is asking. It is for the
-// fast path; header is the same for the slow path.
+// appendFields appends the headers to forward on the fast path. For a user's request it adds those that describe the client and the
+// user. The slow path uses header.
 func (r *request) appendFields(dst []byte) []byte {
 	for i, u := range r.actions {
 		switch u {
@@ -255,8 +254,8 @@ func (r *request) appendFields(dst []byte) []byte {
 	return appendChanges(r.appendAssertion(dst), r.set.Application.Request)
 }
 
-// header is the fields that go on, out of those that a http.Handler has of the same request, and of
-// a user's request who is asking.
+// header returns the headers to forward on the slow path, selected from all. For a user's request it adds those that describe the
+// client and the user.
 func (r *request) header(all http.Header) http.Header {
 	h := make(http.Header, len(all)+6)
 	maps.Copy(h, all)
@@ -269,7 +268,7 @@ func (r *request) header(all http.Header) http.Header {
 		}
 	}
 	if te := all["Te"]; te != nil {
-		h["Te"] = te // of the hop; but upstream says anew that trailers are welcome
+		h["Te"] = te // hop-by-hop, but package upstream uses it to announce support for trailers
 	}
 	if r.conn.agent != "" {
 		return h
@@ -293,13 +292,13 @@ func (r *request) header(all http.Header) http.Header {
 	return h
 }
 
-// fieldLine is a field that the door writes.
+// fieldLine is a header that the door writes.
 type fieldLine struct {
 	name  string
 	value []byte
 }
 
-// forwarded tells an engine who is asking.
+// forwarded returns the headers that describe the client to the engine.
 func (r *request) forwarded() [5]fieldLine {
 	begin := len(r.scratch)
 	if r.scratch = append(r.scratch, "http"...); r.client.secure {
@@ -312,13 +311,13 @@ func (r *request) forwarded() [5]fieldLine {
 	}
 }
 
-// isUsherField reports whether a field is one of ours.
+// isUsherField reports whether a header name begins with X-Usher-.
 func isUsherField(name string) bool {
 	return len(name) >= len(usherPrefix) && strings.EqualFold(name[:len(usherPrefix)], usherPrefix)
 }
 
-// dropUsher removes all fields of ours: from an engine's answer, so that it cannot
-// speak as an agent, and from an agent's before it goes to a user. Nor does an engine set cookies of sign-ins.
+// dropUsher removes all X-Usher-* headers, so that an engine cannot pose as an agent and users do not see what agents exchange. It
+// also removes Set-Cookie headers for sign-in cookies, which engines must not set.
 func dropUsher(h http.Header) {
 	for name, values := range h {
 		switch {
@@ -330,8 +329,8 @@ func dropUsher(h http.Header) {
 	}
 }
 
-// setsReserved reports whether a Set-Cookie field is for a reserved cookie. One without a name comes back as its value alone, which
-// may look like another cookie.
+// setsReserved reports whether a Set-Cookie header sets a reserved cookie. It skips a leading "=", because browsers send a nameless
+// cookie back as just its value, which could imitate another cookie.
 func setsReserved[T string | []byte](field T) bool {
 	for len(field) > 0 && (field[0] == ' ' || field[0] == '\t' || field[0] == '=') {
 		field = field[1:]

@@ -13,23 +13,22 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ownerGrace is what an owner may take longer than its engine, so that the owner's
-// own word on a slow engine comes first.
+// ownerGrace is added to the timeouts of a request to an owner, so that the owner reports a slow engine before the entry door times
+// out.
 const ownerGrace = 5 * time.Second
 
-// maxOwnerTries bounds how often one attempt of a request is sent to an owner that cannot be reached.
+// maxOwnerTries limits how often one attempt is sent to an unreachable owner.
 const maxOwnerTries = 3
 
-// allowOwner gives an owner more time than its engine has.
+// allowOwner extends the timeouts of a request to an owner.
 func allowOwner(q *upstream.Request, more time.Duration) {
 	if q.HeadTimeout += more; q.AnswerIdle > 0 {
 		q.AnswerIdle += more
 	}
 }
 
-// try has the request served by the engine of b, wherever that is. It returns nil
-// when an answer went to the user, whole or broken. With missed, what became of it on
-// the fast path, the first attempt was made already.
+// try makes one attempt to serve the request on b's engine, local or remote. It returns nil if the user got a response, even a
+// truncated one. A non-nil missed is the failure of an attempt that the fast path has already made.
 func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure {
 	c := claim{
 		session: b.session, engine: b.engine.Name(), open: b.open, age: x.d.age(b.issued), document: x.document, user: x.user, pass: x.req.mark(),
@@ -42,11 +41,11 @@ func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure
 	c.noteVisit(x.req)
 	c.noteSiblings(x)
 	stay := !c.passes() || len(x.req.cookies) > 0 && !x.req.fromPageAround()
-	var cookies *engineCookies // nil: those of engines are not touched
+	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
 		cookies = readCookies(x.header["Cookie"], cookieTag(b.session))
 	}
-	served := x.d.nodeName(b.engine.Node()) // now: a node that is being removed has no name afterwards
+	served := x.d.nodeName(b.engine.Node()) // look it up now: a removed node has no name later
 	x.reply.edit = func(h http.Header) {
 		changeHeader(h, x.set.Application.Answer)
 		x.req.addPrefixes(h)
@@ -86,8 +85,7 @@ func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure
 	return x.forwardToOwner(ctx, q.Header, node, missed)
 }
 
-// forwardToOwner has the request served by the agent beside its engine, or through another one
-// that reaches that. h carries the claim.
+// forwardToOwner sends the request to a remote owner, directly or through a relay. h contains the claim.
 func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, missed *failure) *failure {
 	f := missed
 	for try := 1; ; try++ {
@@ -99,7 +97,7 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			return f
 		}
 		failed := x.d.cfg.Now()
-		if s, _ := x.d.peerWatch.of(node); s == reachable || f.ofRelay { // is it only this door, or is it still?
+		if s, _ := x.d.peerWatch.of(node); s == reachable || f.ofRelay { // check whether the owner is reachable, and through which agent
 			select {
 			case <-x.d.inquire(node):
 			case <-ctx.Done():
@@ -109,7 +107,7 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			f.refused = refusedGone
 			return f
 		}
-		// The agent may answer an inquiry after it was too slow for the request, or has started again meanwhile.
+		// The agent may have responded to the check because it was only slow, or because it has restarted.
 		answers := !x.d.peers.To(node).Heard().Before(failed)
 		if !x.replayable(f) || try == maxOwnerTries || try > 1 && !answers {
 			return f
@@ -117,7 +115,7 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 	}
 }
 
-// tryOwner is one attempt of forwardToOwner. over says that another one is of no use.
+// tryOwner makes one attempt for forwardToOwner. over means that retrying is pointless.
 func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *failure, over bool) {
 	if x.lost(node) {
 		return refused(refusedGone), true
@@ -131,8 +129,7 @@ func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f
 	return x.forwardToAgent(ctx, q, node), false
 }
 
-// lost reports whether a node was removed or is given up, by now: the attempt before
-// may have waited long.
+// lost reports whether a node is lost. It reloads the directory, because the previous attempt may have taken a long time.
 func (x *exchange) lost(node peer.ID) bool {
 	if dir := x.d.cfg.Directory(); dir != nil {
 		x.dir = dir
@@ -140,8 +137,7 @@ func (x *exchange) lost(node peer.ID) bool {
 	return x.d.isLost(x.dir, node)
 }
 
-// isLost reports whether a node was removed, or was given up by gossip or by this door
-// and a witness.
+// isLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness.
 func (d *Door) isLost(dir *Directory, node peer.ID) bool {
 	info, known := dir.Nodes[node]
 	if !known || lostNode(info.Status) {
@@ -151,8 +147,7 @@ func (d *Door) isLost(dir *Directory, node peer.ID) bool {
 	return s == unreachable
 }
 
-// forwardByRelay has the request served by way of the agent that reaches the owner, which this door
-// does not.
+// forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.
 func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *failure {
 	if !x.body.whole() {
 		return refused(refusedUnreachable)
@@ -164,7 +159,7 @@ func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via 
 	switch g := x.forwardToAgent(ctx, q, via); {
 	case g == nil:
 		return nil
-	case g.refused == refusedUnreachable && g.err == nil: // the relay's own word: two agents cannot reach it
+	case g.refused == refusedUnreachable && g.err == nil: // the relay cannot reach the owner either
 		return refused(refusedGone)
 	case g.refused == refusedUnreachable, g.refused == refusedGone && g.err != nil:
 		g.refused, g.ofRelay = refusedUnreachable, true
@@ -174,7 +169,7 @@ func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via 
 	}
 }
 
-// request is the request for one attempt; the header is copied.
+// request builds the upstream request for one attempt. It copies h.
 func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 	t, r := p.req.set.Traffic, p.r
 	q := &upstream.Request{
@@ -188,8 +183,7 @@ func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 	return q
 }
 
-// forwardToEngine serves a request at the owner: the engine is beside this agent. With ping
-// 0 the user is not here but at another door.
+// forwardToEngine sends a request to a local engine. ping is 0 if the user is connected to another door.
 func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request, p *reply, ping time.Duration) *failure {
 	l, f := d.owner.beginRequest(ctx, c)
 	if f != nil {
@@ -204,7 +198,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request
 	q.Pin, q.Session = conn.pin(e.pool), c.session.mark()
 	resp, err := e.roundTrip(ctx, q, p.body, d.cfg.Now)
 	if err != nil {
-		// A dead engine was refused by begin: one that refuses now has died just now.
+		// beginRequest refuses dead engines, so a refused connection here means that the engine has just died.
 		f = diagnose(ctx, err)
 		if !p.clientFailed() {
 			d.reportEngine(e.id, err)
@@ -222,7 +216,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request
 	conn.keep(e.pool, resp.Pinned)
 	if l.seatDue && !holdsNothing(resp.Status) {
 		if f := d.owner.admitted(ctx, e, c, false); f != nil {
-			_ = resp.Body.Close() // nobody gets to see it
+			_ = resp.Body.Close() // the response is discarded
 			l.cancel()
 			return f
 		}
@@ -246,7 +240,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request
 	return nil
 }
 
-// forwardToAgent has another agent serve the request.
+// forwardToAgent sends the request to another agent and forwards its response.
 func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *failure {
 	pool := x.d.peers.To(node)
 	q.Pin = x.req.conn.pin(pool)
@@ -259,7 +253,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		_ = resp.Body.Close() // it is empty
 		return f
 	}
-	code := resp.Header[fieldError] // the owner's: it lets no engine set one
+	code := resp.Header[fieldError] // set by the owner, which strips it from engine responses
 	dropUsher(resp.Header)
 	if code != nil {
 		resp.Header[fieldError] = code
@@ -272,7 +266,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 	return nil
 }
 
-// refusalOf reads the refusal in an agent's answer; nil when it is an answer.
+// refusalOf parses the refusal in an agent's response. It returns nil for a normal response.
 func refusalOf(resp *upstream.Response) *failure {
 	code := resp.Header.Get(fieldRefused)
 	if code == "" || resp.Status != http.StatusServiceUnavailable {
@@ -287,7 +281,7 @@ func refusalOf(resp *upstream.Response) *failure {
 	return f
 }
 
-// millis reads a count of milliseconds; what is none is 0.
+// millis parses a number of milliseconds. It returns 0 for invalid input.
 func millis(s string) time.Duration {
 	ms, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || ms < 0 {

@@ -18,47 +18,48 @@ import (
 	"github.com/ushercluster/usher/agent/door/portal"
 )
 
-// Where a service says who may come in, the door at which a user arrives asks it about each request. Reading a request waits for
-// nobody: it leaves problemUnasked, which keeps the request from the fast path and from every engine, and the slow path asks.
+// With forward authentication, the entry door asks an external service about every request. The request reader never blocks, so it
+// only sets problemUnasked. That keeps the request off the fast path and away from engines until the slow path has called the
+// service.
 
 const codeForwardAuth = "forward_auth"
 
 var (
 	problemUnasked = &problem{
-		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", heading: "Signing in does not work now", retry: 5 * time.Second,
-		Title: "The service that says who may come in has not answered as it should. Please try again, or tell whoever runs this site.",
+		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", heading: "Sign-in is temporarily unavailable", retry: 5 * time.Second,
+		Title: "The authentication service did not respond correctly. Please try again or contact your administrator.",
 	}
 	problemOtherHost = &problem{
-		Status: http.StatusNotFound, Code: "forward_auth_host", heading: "There is nothing at this address",
-		Title: "This site is not served by that name. Whoever runs it can add the name to user.forward_hosts.",
+		Status: http.StatusNotFound, Code: "forward_auth_host", heading: "Site not found",
+		Title: "This site is not available under this host name. An administrator can add the name to user.forward_hosts.",
 	}
 )
 
-// authService is a service with what the door has to know beside it.
+// authService is a forward authentication service with the door's state for it.
 type authService struct {
 	*forwardauth.Service
-	hosts  []string // of the default application
-	fields []string // by which it speaks of users, as foldName has them
+	hosts  []string // hosts of the default application
+	fields []string // the service's identity headers, normalized by foldName
 
 	damp logs.Damper
 	told toldGroups
 }
 
-// UserService has a service asked about each request. hosts are the names of the default application, in lower case; the others
-// have theirs.
+// UserService returns settings that authenticate each request with s. hosts are the lowercase host names of the default
+// application. Other applications use their own hosts.
 func UserService(s *forwardauth.Service, hosts []string) UserSettings {
 	return UserSettings{service: &authService{Service: s, hosts: hosts, fields: IdentityHeaders(s.Fields()...).names}}
 }
 
-// speaksIn reports whether engines may take a field for the service's word on the user, or serve another path by it than the
-// service was asked about.
+// speaksIn reports whether an engine might mistake a header for one of the service's, or use it to serve a different path than the
+// service authorized.
 func (s *authService) speaksIn(name []byte) bool {
 	return renamesPath(name) || slices.ContainsFunc(s.fields, func(folded string) bool { return sameName(name, folded) })
 }
 
-// hostForService is the host that the request is for, in one spelling; false if it is none of the application's. Services
-// judge by the host, and the default application gets whatever no other one has: a user could name one at which the service
-// lets everybody in.
+// hostForService returns the request's normalized host and reports whether it belongs to the application. The check matters because
+// services authorize by host and the default application gets all unclaimed hosts: a user could otherwise name a host for which the
+// service allows everyone.
 func (r *request) hostForService() (string, bool) {
 	name, port := string(r.client.host), ""
 	if at := strings.LastIndexByte(name, ':'); at > strings.LastIndexByte(name, ']') {
@@ -68,14 +69,14 @@ func (r *request) hostForService() (string, bool) {
 		}
 	}
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" { // some proxies pass on what anybody writes
+	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" { // some proxies forward any client input
 		return "", false
 	}
 	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts, func(pattern string) bool { return fitsHost(pattern, name) })
 	return name + port, own
 }
 
-// questionForService is the request as the service is to judge it, or the problem why it could not.
+// questionForService builds the request to the service, or returns why the user's request is refused.
 func (x *exchange) questionForService() (*forwardauth.Question, *problem) {
 	r := x.req
 	host, ok := r.hostForService()
@@ -83,7 +84,7 @@ func (x *exchange) questionForService() (*forwardauth.Question, *problem) {
 		return nil, problemOtherHost
 	}
 	r.asked.Documents = r.asked.Documents[:0]
-	if !r.readAsked() || bytes.IndexByte(r.Path, '\\') >= 0 { // /public/../admin must not be judged as public
+	if !r.readAsked() || bytes.IndexByte(r.Path, '\\') >= 0 { // /public/../admin must not be authorized as public
 		return nil, problemTwoWays
 	}
 	target := string(r.wholePath())
@@ -104,7 +105,7 @@ func (x *exchange) questionForService() (*forwardauth.Question, *problem) {
 	}, nil
 }
 
-// askService finds out whether the request may come in, and whose it is. It returns false when the request has been answered.
+// askService asks the service to authenticate and authorize the request. It returns false if it has already ended the request.
 func (x *exchange) askService() bool {
 	s := x.set.User.service
 	if x.req.target == toPortal && x.req.page.Public() {
@@ -117,13 +118,13 @@ func (x *exchange) askService() bool {
 	}
 	a, err := s.Ask(x.r.Context(), q)
 	switch {
-	case err != nil && x.r.Context().Err() != nil: // the user has gone
+	case err != nil && x.r.Context().Err() != nil: // the client has disconnected
 		x.reply.broken = true
 		return false
 	case err != nil:
 		if show, hidden := s.damp.See("", x.d.cfg.Now()); show {
 			x.d.log.Warn().Err(err).Str("application", x.set.Application.Name).Uint64("not_shown", hidden).
-				Msg("nobody comes in, because the service in user.forward_url does not decide")
+				Msg("refusing all requests because the service in user.forward_url returns no decision")
 		}
 		x.refuse(problemUnasked)
 		return false
@@ -137,13 +138,13 @@ func (x *exchange) askService() bool {
 	return true
 }
 
-// serviceWord is what a service has said of a request that it lets in.
+// serviceWord is the service's response to a request that it allows.
 type serviceWord struct {
-	in     func(group string) bool // in the form of grant.Group
+	in     func(group string) bool // takes a name normalized by grant.Group
 	header http.Header             // for the engine
 }
 
-// believeService does what readUser does once the user is known.
+// believeService adopts the user that the service named, and then runs the remaining steps of readUser.
 func (x *exchange) believeService(a *forwardauth.Answer) {
 	groups := make(map[string]bool, len(a.Groups))
 	for _, g := range a.Groups {
@@ -171,7 +172,7 @@ func (x *exchange) believeService(a *forwardauth.Answer) {
 	}
 }
 
-// addVouched gives the engine what the service has said for it. What the user wrote in these fields is gone: see speaksIn.
+// addVouched adds the service's headers to the request for the engine. The client's own values were already removed; see speaksIn.
 func (x *exchange) addVouched() {
 	if x.vouched == nil {
 		return
@@ -190,18 +191,18 @@ func (x *exchange) tellVouchedOpening() {
 	}
 }
 
-// passRefusal gives the user the service's answer.
+// passRefusal forwards the service's refusal to the user.
 func (x *exchange) passRefusal(no *forwardauth.Refusal) {
 	x.d.metrics.refuse(codeForwardAuth)
-	if no.Status == http.StatusForbidden { // the others ask to sign in
+	if no.Status == http.StatusForbidden { // other statuses only ask the user to sign in
 		x.req.readDocument()
 		x.document = string(x.req.document)
-		if x.d.turned.add("", x.document, "The service in user.forward_url has refused it.", x.d.cfg.Now()) {
+		if x.d.turned.add("", x.document, "The service in user.forward_url denied the request.", x.d.cfg.Now()) {
 			x.record(audit.Refused, "", codeForwardAuth)
 		}
 	}
 	h := x.reply.w.Header()
-	h[fieldPolicy] = []string{} // the page is the service's, which the door's policy would break
+	h[fieldPolicy] = []string{} // the door's policy would break the service's page
 	maps.Copy(h, no.Header)
 	h.Set(fieldError, codeForwardAuth)
 	h.Set(fieldRequestID, string(x.req.id))
@@ -212,7 +213,7 @@ func (x *exchange) passRefusal(no *forwardauth.Refusal) {
 	x.reply.send(no.Status, kind, no.Body)
 }
 
-// addCookies adds those of a service to the head of whatever answer the user gets: services renew theirs as users work.
+// addCookies adds the authentication service's cookies to a response. Services renew their cookies while users are active.
 func (p *reply) addCookies(h http.Header) {
 	if len(p.cookies) > 0 {
 		h["Set-Cookie"] = slices.Concat(h["Set-Cookie"], p.cookies)
@@ -221,22 +222,24 @@ func (p *reply) addCookies(h http.Header) {
 
 const (
 	maxToldGroups = 1 << 16
-	// tellGroupsAgain is after how long the same groups are news again: another door may have heard of others meanwhile.
+	// tellGroupsAgain is how soon unchanged groups are reported again, because another door may have reported different ones
+	// meanwhile.
 	tellGroupsAgain = 10 * time.Minute
 )
 
-// toldGroups remembers in which groups users were, so that the cluster does not hear of it at each request. The zero value is ready.
+// toldGroups remembers the groups last reported for each user, so that they are not reported on every request. The zero value is
+// ready to use.
 type toldGroups struct {
 	mu    sync.Mutex
-	users map[uint64]toldGroup // by hashes of names
+	users map[uint64]toldGroup // keyed by the hash of the user name
 }
 
 type toldGroup struct {
-	groups uint64 // the sum of their hashes: services name them in any order
+	groups uint64 // sum of the group hashes, because services list groups in any order
 	at     time.Time
 }
 
-// isNews notes a user's groups, and reports whether they are to be told.
+// isNews records a user's groups and reports whether the cluster should be notified.
 func (t *toldGroups) isNews(user string, groups []string, now time.Time) bool {
 	key, sum := maphash.String(documentSeed, user), uint64(0)
 	for _, g := range groups {

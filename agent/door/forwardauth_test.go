@@ -146,7 +146,7 @@ func TestServiceAway(t *testing.T) {
 			began := time.Now()
 			a := b.get(at, "/public/", "Accept", "text/html")
 			if a.status != http.StatusServiceUnavailable || a.code != "forward_auth_away" || retryAfter(a) == 0 || time.Since(began) != takes ||
-				!strings.Contains(a.body, "Signing in does not work now") || strings.Contains(a.body, "10.1.2.3") || s.engineRequests() != 1 {
+				!strings.Contains(a.body, "Sign-in is temporarily unavailable") || strings.Contains(a.body, "10.1.2.3") || s.engineRequests() != 1 {
 				t.Errorf("after %v: %d %s", time.Since(began), a.status, a.body)
 			}
 		}

@@ -1,10 +1,10 @@
-// The page of a frame whose user has to sign in: see framesignin.go.
+// Script of the page in a frame whose user must sign in. See frame.go.
 (() => {
 	const note = document.getElementById("note"), data = JSON.parse(note.dataset.frame);
 	const say = what => { note.textContent = data[what] ?? "" };
 	const home = new URL(data.address).origin, wanted = home + (data.to || location.pathname + location.search + location.hash);
 	const goOn = () => {
-		history.replaceState(null, "", data.call); // to the same address with a fragment, browsers would only scroll
+		history.replaceState(null, "", data.call); // otherwise a URL with a fragment would only scroll
 		location.replace(wanted);
 	};
 	if (data.again || location.origin !== home) {
@@ -25,13 +25,13 @@
 		clearInterval(watch);
 		if (popup) popup.close();
 		try {
-			popup = open("", "_blank", "popup,width=520,height=680"); // at once: later it would not count as the user's wish
+			popup = open("", "_blank", "popup,width=520,height=680"); // open it now, or the pop-up blocker will refuse
 		} catch {
 			popup = null; // Firefox, in a sandbox
 		}
 		say(popup ? "" : "blocked");
 		if (!popup) return;
-		// A provider's page can cut the window off from the frame, to which it looks closed then. The next one need not pass by there.
+		// A provider's page can detach the window, which then appears closed. A second window will not need to visit the provider.
 		watch = setInterval(() => { if (popup.closed) { clearInterval(watch); say("closed") } }, 500);
 		const own = popup;
 		call({}).then(path => { if (own === popup) own.location = asked = home + path }).catch(fail);

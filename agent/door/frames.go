@@ -14,20 +14,20 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// In a frame of another site's page browsers do not send the pass. There the user has a second one, which browsers keep for that site
-// alone and send with whatever its pages cause (SameSite=None; Partitioned). This file says when it counts; how the frame gets it,
-// framesignin.go.
+// Browsers do not send the sign-in cookie from a frame on another site. Such a frame gets a second sign-in cookie (SameSite=None;
+// Partitioned), which the browser stores per embedding site and sends with every request from that site's pages. This file decides
+// when that cookie is valid. Package signin issues it.
 
-// FrameSettings name the sites whose pages may show an application in a frame. Make one with ParseFrames.
+// FrameSettings list the sites that may embed an application in a frame. ParseFrames creates them.
 type FrameSettings struct {
 	sites  []frameSite
-	policy string // has browsers refuse all others
+	policy string // the frame-ancestors directive that makes browsers refuse other sites
 }
 
-// frameSite is an origin. Its host is in lower case; *.example.com is every name below that one.
+// frameSite is an origin with a lowercase host. *.example.com matches all subdomains.
 type frameSite struct{ scheme, host, port string }
 
-// ParseFrames reads a list of origins, such as https://intranet.example.com. It is nil for an empty one.
+// ParseFrames parses a list of origins, such as https://intranet.example.com. It returns nil for an empty list.
 func ParseFrames(list []string) (*FrameSettings, error) {
 	var sites []frameSite
 	for _, text := range list {
@@ -61,9 +61,9 @@ func parseFrameSite(text string) (frameSite, error) {
 }
 
 var (
-	errNoSite    = errors.New("is no site: write https://intranet.example.com or https://*.example.com, with a port if it has one and without a path")
-	errManySites = errors.New("takes in the sites of everybody: name your own domain, as in https://*.example.com")
-	errClearSite = errors.New("has no https, so that others could pass for it: only localhost needs none")
+	errNoSite    = errors.New("is not a valid origin: use https://intranet.example.com or https://*.example.com, with an optional port and no path")
+	errManySites = errors.New("matches too many sites: name your own domain, as in https://*.example.com")
+	errClearSite = errors.New("must use https, or others could impersonate it; only localhost may use http")
 )
 
 func siteOf(u *url.URL) frameSite {
@@ -82,7 +82,7 @@ func newFrames(sites []frameSite) *FrameSettings {
 	return &FrameSettings{sites: sites, policy: strings.Join(sources, " ")}
 }
 
-// names reports whether the page at an address is of one of the sites.
+// names reports whether a URL belongs to one of the sites.
 func (f *FrameSettings) names(address []byte) bool {
 	u, err := url.Parse(string(address))
 	if err != nil {
@@ -94,7 +94,7 @@ func (f *FrameSettings) names(address []byte) bool {
 	})
 }
 
-// frames are the sites that may show the application; nil when none is named.
+// frames returns the sites that may embed the application, or nil.
 func (s *Settings) frames() *FrameSettings {
 	if s.SignIn == nil {
 		return nil
@@ -102,7 +102,7 @@ func (s *Settings) frames() *FrameSettings {
 	return s.SignIn.Frames
 }
 
-// frames are the sites that may show what is asked for. The door's own pages are there for all applications at a host.
+// frames returns the sites that may embed the requested page. The door's own pages allow the sites of all applications on the host.
 func (r *request) frames() *FrameSettings {
 	own := r.set.frames()
 	if r.target == toEngine || r.set.applications == nil {
@@ -120,13 +120,13 @@ func (r *request) frames() *FrameSettings {
 	return newFrames(sites)
 }
 
-// signsInFrames reports whether frames can have a pass here. Browsers keep none without TLS.
+// signsInFrames reports whether a frame can sign in here. That requires TLS, without which browsers reject the cookie.
 func (r *request) signsInFrames() bool {
 	return r.signIn != nil && r.signIn.cookieKind() == hostCookie && r.target != toPortal && r.frames() != nil
 }
 
-// enginePolicy is what the user's door adds to an engine's answer, beside a policy of the engine's own; "" for nothing. With 304 it
-// would take the place of that in the browser's cache.
+// enginePolicy returns the Content-Security-Policy that the entry door adds to an engine's response, or "". A 304 gets none,
+// because it would replace the engine's own policy in the browser's cache.
 func (r *request) enginePolicy(status int) string {
 	if f := r.set.frames(); f != nil && r.conn.agent == "" && status != http.StatusNotModified {
 		return f.policy
@@ -134,7 +134,8 @@ func (r *request) enginePolicy(status int) string {
 	return ""
 }
 
-// pageAncestors says who may show a page of the door's own: the named sites those of leaving, nobody the others.
+// pageAncestors returns the frame-ancestors directive for the door's own pages. The configured sites may embed only the pages for
+// leaving and signing out.
 func (r *request) pageAncestors() string {
 	if r != nil && (r.target == toSignOut || r.target == toSignedOut || r.target == toLeave || r.target == toLeft) {
 		if f := r.frames(); f != nil {
@@ -146,7 +147,7 @@ func (r *request) pageAncestors() string {
 
 const noAncestors = "frame-ancestors 'none'"
 
-// frameCookie is the reserved one of that name that the browser keeps for a frame; nil when there is none.
+// frameCookie returns the frame variant of the named reserved cookie, or nil.
 func (r *request) frameCookie(name string) *sessionCookie {
 	for i := range r.cookies {
 		if c := &r.cookies[i]; c.is(name, crossCookie) {
@@ -156,7 +157,7 @@ func (r *request) frameCookie(name string) *sessionCookie {
 	return nil
 }
 
-// framePassOf is passOf for a browser that has no other pass.
+// framePassOf is passOf for the sign-in cookie of a frame.
 func (d *Door) framePassOf(r *request) (*knownPass, error) {
 	if c := r.frameCookie(cookie.Pass); c != nil && r.signsInFrames() && r.speaksForFrame() {
 		return r.conn.pass(d, r, c)
@@ -164,10 +165,11 @@ func (d *Door) framePassOf(r *request) (*knownPass, error) {
 	return nil, nil
 }
 
-// speaksForFrame reports whether a frame's pass counts for the request: the frame's own page has caused it, or a page of a named site
-// loads the frame. It never counts for a page in a window, and so brings no other pass.
+// speaksForFrame reports whether a frame's sign-in cookie is valid for the request. It is if the frame's own page made the request
+// or an allowed site is loading the frame. It is never valid for a top-level page, so it cannot be exchanged for an ordinary
+// sign-in cookie.
 func (r *request) speaksForFrame() bool {
-	if r.WebSocket { // of which Chrome tells no more than the origin
+	if r.WebSocket { // Chrome sends only Origin for WebSockets
 		origin, _ := r.Get("origin")
 		return strings.EqualFold(string(origin), strings.TrimSuffix(r.ownAddress(), ":443"))
 	}
@@ -179,9 +181,9 @@ func (r *request) speaksForFrame() bool {
 	return r.loadsFrame() && r.frames().names(page)
 }
 
-// speaksForUser reports whether the ordinary pass counts for a request to an application that sites may frame. Browsers send that
-// pass with the requests of every host in the same domain, such as intranet.example.com for bi.example.com. Those hosts get what
-// any other site gets: they can link to the application, and load it in a frame if they are named.
+// speaksForUser reports whether the ordinary sign-in cookie is valid for a request to an embeddable application. Browsers send that
+// cookie with requests from every host in the same domain, such as intranet.example.com for bi.example.com. Those hosts are treated
+// like any other site: they can link to the application, and embed it if they are allowed to.
 func (r *request) speaksForUser() bool {
 	if r.fromOwnPage() || r.wants() == aPage {
 		return true
@@ -200,7 +202,8 @@ func (r *request) fromPageAround() bool {
 	return string(site) == "same-site" && r.wants() == data
 }
 
-// fromOwnPage reports whether the browser says that a page of this origin has caused the request. All say so that keep cookies for frames.
+// fromOwnPage reports whether Sec-Fetch-Site marks the request as same-origin. Every browser that supports cookies for frames sends
+// that header.
 func (r *request) fromOwnPage() bool {
 	site, _ := r.Get("sec-fetch-site")
 	return string(site) == "same-origin"
@@ -208,25 +211,26 @@ func (r *request) fromOwnPage() bool {
 
 func (r *request) loadsFrame() bool { return string(r.Method) == http.MethodGet && r.wants() == aFrame }
 
-// ownAddress is that of the host at which the request's user signs in and stays.
+// ownAddress returns the origin for which the user's sign-in cookie is issued.
 func (r *request) ownAddress() string {
 	return r.signIn.address(r.signIn.passHost(string(r.client.host)))
 }
 
-// hidesItsSite reports whether a frame that has a pass is loaded by a page that is not known to be of a named site. It gets a page that
-// only these can show, and that asks again.
+// hidesItsSite reports whether a frame with a sign-in cookie is loaded by a page that cannot be identified as an allowed site. The
+// door then sends a page that only allowed sites can embed and that reloads the frame.
 func (r *request) hidesItsSite() bool {
 	hasPass := slices.ContainsFunc(r.cookies, func(c sessionCookie) bool { return c.is(cookie.Pass, crossCookie) || c.is(cookie.Pass, hostCookie) })
 	return hasPass && r.signsInFrames() && r.loadsFrame() && !r.speaksForFrame()
 }
 
-// inFrame reports whether the user is signed in by the pass of a frame.
+// inFrame reports whether the user is signed in with a frame's cookie.
 func (r *request) inFrame() bool { return r.signedIn != nil && r.signedIn.framed }
 
-// frameGrace is how long a frame is not asked again after it got its pass. While the provider is away, a window has only an old one to give.
+// frameGrace is how long a frame is not rechecked after it got its cookie. While the provider is unreachable, the pop-up window can
+// only hand over a sign-in that is already due for a recheck.
 const frameGrace = 5 * time.Minute
 
-// unsealPass opens the cookie of either pass. handed is when a frame got it; zero for the other.
+// unsealPass decrypts either kind of sign-in cookie. handed is when a frame received the cookie, or zero for an ordinary one.
 func (d *Door) unsealPass(c *sessionCookie) (plain []byte, handed time.Time, err error) {
 	if c.as == crossCookie {
 		return d.passes.OpenFramed(string(c.value))
@@ -235,7 +239,7 @@ func (d *Door) unsealPass(c *sessionCookie) (plain []byte, handed time.Time, err
 	return plain, time.Time{}, err
 }
 
-// forFrame makes it the pass of a frame, which got it so long ago.
+// forFrame marks k as the sign-in of a frame that received its cookie age ago.
 func (k *knownPass) forFrame(now time.Time, age time.Duration) {
 	k.framed = true
 	if rest := now.Add(min(frameGrace, k.by.Recheck) - age); rest.After(k.recheck) {

@@ -372,7 +372,7 @@ func TestRecheckInAFrame(t *testing.T) {
 		f.signIn()
 		asks := func(when string, want bool) {
 			t.Helper()
-			if a := f.load("/"); strings.Contains(a.body, "Is it still you?") != want || !want && a.status != http.StatusOK {
+			if a := f.load("/"); strings.Contains(a.body, "Confirm your sign-in") != want || !want && a.status != http.StatusOK {
 				t.Errorf("%s: %d %s", when, a.status, a.body)
 			}
 		}

@@ -11,23 +11,25 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// Providers do not show their pages in frames, and nobody could tell there who asks for the password. So a frame has a window sign in:
+// Providers do not allow their pages in frames, where users could not see which site asks for their password. So a frame signs in
+// through a pop-up window on the same host:
 //
-//	the frame: a page that only named sites can show       the window, at the same host
+//	frame (only allowed sites can embed it)                 window
 //
-//	a click: POST sign-in/frame, a secret in a cookie
-//	opens sign-in/window with the secret's hash      ────►  signs in as any page does
-//	POST sign-in/frame: with the secret, the pass    ◄────  a message to its own origin: an Answer; 60 seconds
+//	on click, POST sign-in/frame sets a secret cookie
+//	opens sign-in/window with the secret's hash     ────►   signs in like any other page
+//	POST sign-in/frame exchanges the Answer and     ◄────   posts an Answer, valid for 60 seconds,
+//	the secret for a sign-in cookie                         to its own origin
 const (
 	frameWord  = "sign-in/frame"
 	windowWord = "sign-in/window"
 )
 
 var problemFrameAnswer = &problem{
-	Status: http.StatusForbidden, Code: "sign_in_frame", Title: "This sign-in is too old, or for another frame, or the browser keeps no cookies for frames.",
+	Status: http.StatusForbidden, Code: "sign_in_frame", Title: "This sign-in has expired or belongs to another frame, or your browser blocks cookies in frames.",
 }
 
-// frameCall answers the script of a frame's page.
+// frameCall serves the requests that frame.js makes.
 func (x *exchange) frameCall() {
 	switch {
 	case !x.req.signsInFrames():
@@ -61,7 +63,7 @@ func (x *exchange) frameCall() {
 	x.reply.send(http.StatusOK, "text/plain; charset=utf-8", []byte(text))
 }
 
-// askWindow has the frame keep a secret, and returns the address of the window that signs in for it.
+// askWindow stores a secret in a cookie of the frame and returns the path for the pop-up window.
 func (x *exchange) askWindow() (string, *problem) {
 	l, err := x.newLogin()
 	value := ""
@@ -70,7 +72,7 @@ func (x *exchange) askWindow() (string, *problem) {
 		value, err = x.d.passes.Seal(pass.Begun, l.encode())
 	}
 	if err != nil {
-		x.d.log.Error().Err(err).Msg("login of a frame not begun")
+		x.d.log.Error().Err(err).Msg("cannot start the sign-in of a frame")
 		return "", problemInternal
 	}
 	x.setFrameCookie(cookie.Asked, value, loginLife)
@@ -78,16 +80,16 @@ func (x *exchange) askWindow() (string, *problem) {
 	return x.set.OwnPath + windowWord + "?ask=" + base64.RawURLEncoding.EncodeToString(hash[:]), nil
 }
 
-// answerFrame is the window: it has its user sign in, and hands that to the frame.
+// answerFrame serves the pop-up window, which signs the user in and sends the result to the frame.
 func (x *exchange) answerFrame() {
 	if !x.req.signsInFrames() {
 		x.refuse(problemNotFound)
 		return
 	}
 	ask := pass.Ask{Address: x.req.ownAddress(), Path: "/"}
-	q, _ := url.ParseQuery(string(x.req.Query)) // without what is malformed
+	q, _ := url.ParseQuery(string(x.req.Query)) // malformed pairs are skipped
 	hash, err := base64.RawURLEncoding.DecodeString(q.Get("ask"))
-	if err != nil || len(hash) != len(ask.Secret) || x.req.wants() != aPage { // no script gets an answer in a page's back
+	if err != nil || len(hash) != len(ask.Secret) || x.req.wants() != aPage { // background requests must not get the result
 		x.refuse(problemNoLogin)
 		return
 	}
@@ -102,21 +104,21 @@ func (x *exchange) answerFrame() {
 		if pr == nil {
 			return
 		}
-		if k == nil { // else the provider is away, and what it has said holds
+		if k == nil { // an existing sign-in stays valid while the provider is unreachable
 			x.refuse(pr)
 			return
 		}
 	}
 	answer, err := x.d.passes.SealFrameAnswer(&pass.Answer{Ask: ask, At: x.d.wall(), Pass: k.pass})
 	if err != nil {
-		x.d.log.Error().Err(err).Str(fieldLogUser, k.pass.Name).Msg("answer to a frame not sealed")
+		x.d.log.Error().Err(err).Str(fieldLogUser, k.pass.Name).Msg("cannot seal the sign-in response for a frame")
 		x.refuse(problemInternal)
 		return
 	}
 	x.showWindow(answer)
 }
 
-// takeFrameAnswer gives the frame its pass. It has the ID of the window's, so that a sign-out in either ends both.
+// takeFrameAnswer sets the frame's sign-in cookie. It has the same ID as the window's, so signing out of either ends both.
 func (x *exchange) takeFrameAnswer(text string) *problem {
 	a, err := x.d.passes.OpenFrameAnswer(text)
 	if errors.Is(err, pass.ErrNewKey) {
@@ -128,7 +130,7 @@ func (x *exchange) takeFrameAnswer(text string) *problem {
 	}
 	value, err := x.d.sealShort(pass.Framed, a.Pass, func() ([]byte, error) { return a.Pass.EncodeFramed(now) })
 	if err != nil {
-		x.d.log.Error().Err(err).Str(fieldLogUser, a.Pass.Name).Msg("pass of a frame not sealed")
+		x.d.log.Error().Err(err).Str(fieldLogUser, a.Pass.Name).Msg("cannot seal the sign-in cookie of a frame")
 		return problemInternal
 	}
 	if former, _ := x.d.framePassOf(x.req); former != nil && !sameUser(former.pass, a.Pass) { // as in keepPass
@@ -137,7 +139,7 @@ func (x *exchange) takeFrameAnswer(text string) *problem {
 	}
 	x.setFrameCookie(cookie.Asked, "", 0)
 	x.setFrameCookie(cookie.Pass, value, s.Life)
-	x.d.log.Debug().Str(fieldLogUser, a.Pass.Name).Msg("user signed in in a frame")
+	x.d.log.Debug().Str(fieldLogUser, a.Pass.Name).Msg("user signed in from a frame")
 	return nil
 }
 

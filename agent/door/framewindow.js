@@ -1,5 +1,5 @@
-// The page of the window that signs in for a frame: see framesignin.go. Only a page of this origin gets the answer, and only the one
-// that has asked for it.
+// Script of the pop-up window that signs in for a frame. See frame.go. It sends the result only to the same-origin page
+// that requested it.
 (() => {
 	if (!opener) return;
 	const {answer} = JSON.parse(document.getElementById("note").dataset.frame);

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// givePass lets the browser say who is signed in. asked is the host that wants to know, nil for this one.
+// givePass issues the sign-in cookie for u. asked is the request of the secondary host that started the sign-in, or nil.
 func (x *exchange) givePass(u *account.User, asked *pass.Ask) *problem {
 	p, pr := x.newPass(u)
 	if pr != nil {
@@ -26,38 +26,38 @@ func (x *exchange) givePass(u *account.User, asked *pass.Ask) *problem {
 	return nil
 }
 
-// newPass is for somebody whom the provider has signed in now.
+// newPass returns the initial cookie contents for a user whom the provider has just authenticated.
 func (x *exchange) newPass(u *account.User) (*pass.Pass, *problem) {
 	s := x.req.signIn
 	name, err := s.Named(u.Name)
 	if err != nil {
-		x.d.log.Info().Err(err).Str("provider", s.Name).Str(fieldLogUser, u.Name).Msg("the provider's name for a user cannot be used")
+		x.d.log.Info().Err(err).Str("provider", s.Name).Str(fieldLogUser, u.Name).Msg("the user name from the provider cannot be used")
 		x.user = u.Name
 		return nil, problemNotAllowed
 	}
 	return &pass.Pass{Host: s.Host(), Provider: s.Name, Subject: u.Subject, Session: pass.SessionMark(u.Session), Name: name, At: x.d.wall(), Revision: x.dir.Revision}, nil
 }
 
-// completePass gives a pass its number, and the browser the pass. by is what lets the user in. describe notes the rest once there is a
-// number, and returns how many groups were left out.
+// completePass assigns p an ID and sets the sign-in cookie. by is the reason why the user is allowed. describe is called once p has
+// its ID; it adds the claims and groups and returns how many groups it omitted.
 func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, describe func() int) *problem {
 	former, _ := x.d.passOf(x.req)
-	if former != nil && sameUser(former.pass, p) { // who signs out ends both
+	if former != nil && sameUser(former.pass, p) { // keep the ID, so that a sign-out ends both the old and the new cookie
 		p.ID = former.pass.ID
 	}
-	if former == nil && asked != nil { // browsers forget cookies of hosts that they only pass by
+	if former == nil && asked != nil { // browsers delete the cookies of hosts that they are only redirected through
 		if id := asked.Former(p); !x.d.signOuts().Ended(id, p.Name, p.Revision) {
 			p.ID = id
 		}
 	}
-	fresh := p.ID == 0 // otherwise the provider has only been asked again
+	fresh := p.ID == 0 // otherwise this is only a recheck
 	if fresh {
 		p.ID = x.idOfAllTabs(p)
 	}
 	for p.ID == 0 {
 		var id [8]byte
 		if _, err := io.ReadFull(x.d.cfg.Rand, id[:]); err != nil {
-			x.d.log.Error().Err(err).Msg("no randomness for a pass")
+			x.d.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
 			return problemInternal
 		}
 		p.ID = binary.BigEndian.Uint64(id[:])
@@ -66,7 +66,8 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 	if pr := x.keepPass(p, former); pr != nil {
 		return pr
 	}
-	if former != nil && former.pass.Subject == p.Subject && former.pass.Name != p.Name { // nobody has that name any more
+	// the user was renamed, so the old name has no groups
+	if former != nil && former.pass.Subject == p.Subject && former.pass.Name != p.Name {
 		x.tellGroups(former.pass.Name, nil)
 	}
 	if fresh {
@@ -76,9 +77,9 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 	return nil
 }
 
-// idOfAllTabs is the number of a first pass, 0 for any. Tabs that come back from the provider together have no pass yet, and the
-// browser keeps one of theirs, while other hosts may have got another: signing out has to end them all. What they have in common is
-// the oldest login.
+// idOfAllTabs derives the ID of a new sign-in from the browser's oldest pending login, or returns 0 if there is none. Tabs that
+// return from the provider at the same time each get a sign-in cookie, and different hosts may end up with different ones. A shared
+// ID lets one sign-out end them all.
 func (x *exchange) idOfAllTabs(p *pass.Pass) uint64 {
 	var id uint64
 	var oldest *begunLogin
@@ -86,7 +87,7 @@ func (x *exchange) idOfAllTabs(p *pass.Pass) uint64 {
 		if l == nil || l.spent > 0 || oldest != nil && !l.until.Before(oldest.until) {
 			continue
 		}
-		// That of a tab which has stayed at the provider may have served before.
+		// The login of a tab left open at the provider may yield an ID that was already used and signed out.
 		if its := binary.BigEndian.Uint64(l.derive("pass\x00" + p.Subject + "\x00" + p.Name)); !x.d.signOuts().Ended(its, p.Name, p.Revision) {
 			id, oldest = its, l
 		}
@@ -94,7 +95,7 @@ func (x *exchange) idOfAllTabs(p *pass.Pass) uint64 {
 	return id
 }
 
-// describe notes what the provider says of a user. It returns how many groups were left out.
+// describe copies the user's claims and groups into p. It returns how many groups it omitted.
 func (s *SignInSettings) describe(p *pass.Pass, u *account.User) (left int) {
 	p.Claims = nil
 	for _, claim := range []string{"email", "name", "preferred_username"} {
@@ -110,11 +111,12 @@ func (s *SignInSettings) describe(p *pass.Pass, u *account.User) (left int) {
 	return len(groups) - keep + p.NameGroups(groups[:keep])
 }
 
-// usualGroups is how many groups a pass keeps, unless grants and roles name more. Groups that nothing names are kept so that a new
-// grant applies immediately. More of them would push the response header beyond the 4 KiB that nginx accepts by default.
+// usualGroups is how many groups a sign-in cookie holds, unless grants and roles refer to more. Unreferenced groups are kept so
+// that a new grant applies immediately. More of them would push the response headers beyond the 4 KiB that nginx accepts by
+// default.
 const usualGroups = 150
 
-// tellGroups tells in which groups a user is by the provider's word, as it spells them.
+// tellGroups reports a user's groups to Config.Member. groups has the provider's spelling.
 func (x *exchange) tellGroups(user string, groups []string) {
 	if x.d.cfg.Member == nil {
 		return
@@ -126,7 +128,7 @@ func (x *exchange) tellGroups(user string, groups []string) {
 	x.tellMember(Membership{User: user, In: func(g string) bool { return known[g] }})
 }
 
-// tellOpening tells it as the user's pass has it, because a session is about to open.
+// tellOpening reports the groups in the user's sign-in cookie to Config.Member before a session opens.
 func (x *exchange) tellOpening() {
 	if x.d.cfg.Member == nil || x.req.mark().id == 0 {
 		return
@@ -136,16 +138,16 @@ func (x *exchange) tellOpening() {
 	}
 }
 
-// tellMember lets the user go on also when nobody can take note.
+// tellMember calls Config.Member. It only logs an error, so that the user can continue.
 func (x *exchange) tellMember(m Membership) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), signOutTime)
 	defer cancel()
 	if err := x.d.cfg.Member(ctx, m); err != nil {
-		x.d.log.Info().Err(err).Str(fieldLogUser, m.User).Msg("the seat that a group brings is not given or taken back")
+		x.d.log.Info().Err(err).Str(fieldLogUser, m.User).Msg("cannot assign or revoke the seat that a user gets through a group")
 	}
 }
 
-// tellNoGroups tells it of somebody whom the provider knows and who may not come in; "" is for nobody.
+// tellNoGroups reports that a user who is authenticated but not allowed has no groups. It does nothing if user is "".
 func (x *exchange) tellNoGroups(user string) {
 	if user == "" {
 		return
@@ -157,12 +159,12 @@ func (x *exchange) tellNoGroups(user string) {
 
 func sameUser(a, b *pass.Pass) bool { return a.Subject == b.Subject && a.Name == b.Name }
 
-// keepPass has the browser keep it, in place of the one that it has here. Who was somebody else before is signed out: nobody could
-// do that here any more.
+// keepPass replaces the browser's sign-in cookie with p. If former belongs to a different user, that user is signed out, because
+// this browser could not do so later.
 func (x *exchange) keepPass(p *pass.Pass, former *knownPass) *problem {
 	value, err := x.d.sealPass(p)
 	if err != nil {
-		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("pass not sealed")
+		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("cannot seal a sign-in cookie")
 		return problemInternal
 	}
 	if former != nil && !sameUser(former.pass, p) {
@@ -177,7 +179,7 @@ func (d *Door) sealPass(p *pass.Pass) (string, error) {
 	return d.sealShort(pass.SignedIn, p, p.Encode)
 }
 
-// sealShort leaves out of a pass what is least needed when browsers would not keep what is sealed with it.
+// sealShort seals the output of encode. While the result is too long for browsers, it drops p's claims and then halves its groups.
 func (d *Door) sealShort(kind pass.Kind, p *pass.Pass, encode func() ([]byte, error)) (string, error) {
 	for {
 		plain, err := encode()

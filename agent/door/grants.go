@@ -8,12 +8,12 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 )
 
-// Where an application has grants, the door at which users arrive judges each request, whatever way it takes then. The agent
-// beside the engine believes that door: see readAgent.
+// If an application has grants, the entry door authorizes every request, on both the fast and the slow path. The owner trusts that
+// decision; see readAgent.
 
 const codeNotGranted = "not_granted"
 
-// judge finds out whether the user may have what the request asks for.
+// judge checks the request against the application's grants and records any denial in r.
 func (d *Door) judge(r *request) {
 	if !r.readAsked() {
 		r.refused = problemTwoWays
@@ -21,30 +21,31 @@ func (d *Door) judge(r *request) {
 	}
 	known := len(r.user) > 0
 	switch {
-	case r.may != nil: // by a pass
+	case r.may != nil: // already set from the sign-in cookie
 	case known:
 		r.may = r.conn.holder(r.set.Grants, r.user)
-	case r.refused != nil: // who it is may be known in a moment
+	case r.refused != nil: // the user may still be identified later
 		return
 	default:
 		r.may = r.set.Grants.Nobody()
 	}
 	a := r.may.Judge(&r.asked)
 	if a.Document != nil && len(r.asked.Documents) > 1 {
-		r.document = r.documentKey(a.Document) // it is what the refusal is about
+		r.document = r.documentKey(a.Document) // report the document that was denied
 	}
 	switch {
 	case a.By != "":
 	case !known && r.set.SignIn != nil:
 		r.refused = problemSignIn
-	case r.refused != nil: // the provider is asked first, which may know of other groups
+	case r.refused != nil: // recheck with the provider first, which may return new groups
 		r.denied = r.notGranted(a)
 	default:
 		r.refused = r.notGranted(a)
 	}
 }
 
-// holder is what was granted to a user whom a header or a token names: they have no groups. The connection remembers the last one.
+// holder returns the grants of a user identified by a header or token. Such users have no groups. The connection caches the last
+// result.
 func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {
 	c = c.memory()
 	c.mu.Lock()
@@ -55,7 +56,7 @@ func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {
 	return c.granted
 }
 
-// notGranted tells users who they are here, what they may not have, and what they can do.
+// notGranted returns an error page that names the user, the denied resource and what to do next.
 func (r *request) notGranted(a grant.Answer) *problem {
 	what := "this application"
 	switch {
@@ -70,15 +71,15 @@ func (r *request) notGranted(a grant.Answer) *problem {
 	}
 	var links []link
 	if r.set.SignIn != nil {
-		links = []link{{Text: "Sign out, to sign in as somebody else", To: r.set.OwnPath + signOutWord}}
+		links = []link{{Text: "Sign out and use another account", To: r.set.OwnPath + signOutWord}}
 	}
 	return &problem{
-		Status: http.StatusForbidden, Code: codeNotGranted, heading: "You may not open this", links: links,
-		Title: who + ", and may not open " + what + ".\nAsk whoever runs this site to grant it to you.",
+		Status: http.StatusForbidden, Code: codeNotGranted, heading: "Access denied", links: links,
+		Title: who + " and do not have access to " + what + ".\nContact your administrator to request access.",
 	}
 }
 
-// logDenied tells operators what was refused to whom.
+// logDenied logs which user was denied access to what.
 func (x *exchange) logDenied() {
 	e := x.d.log.Info().Str(fieldLogUser, x.user).Bytes(fieldLogClient, x.req.client.addr.text).Str("path", unescapedPath(x.req.Path))
 	if len(x.req.asked.Documents) > 0 {
@@ -88,11 +89,11 @@ func (x *exchange) logDenied() {
 		}
 		e = e.Strs("documents", names)
 	}
-	e.Msg("no grant lets this user in: usher route explain shows what is missing")
+	e.Msg("no grant allows this request: run usher route explain to see what is missing")
 }
 
-// groupsFirst are a user's groups as grants compare them, with those at the front that grants or sign_in.roles name: a pass
-// has no room for thousands.
+// groupsFirst normalizes a user's groups and puts those that grants or sign_in.roles refer to first, because a sign-in cookie
+// cannot hold thousands.
 func (s *SignInSettings) groupsFirst(names []string) []string {
 	out := make([]string, len(names))
 	for i, name := range names {
@@ -110,7 +111,7 @@ func (s *SignInSettings) groupsFirst(names []string) []string {
 	return slices.Compact(out)
 }
 
-// renamesPath reports whether a field names another path than the request line: some frameworks go by it.
+// renamesPath reports whether some frameworks use this header instead of the path in the request line.
 func renamesPath(name []byte) bool {
 	return sameName(name, "x-original-url") || sameName(name, "x-rewrite-url")
 }

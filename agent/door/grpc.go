@@ -68,10 +68,10 @@ func (p *reply) endCall(resp *upstream.Response, err error) bool {
 	return true
 }
 
-// isMetadata reports whether field i, whose name has an underscore, is metadata of a gRPC call that may go on.
+// isMetadata reports whether header i, whose name has an underscore, is gRPC metadata that may be forwarded.
 //
-// Engines that read headers from variables take X_Real_IP for X-Real-IP, and any client can claim to speak gRPC. So the name
-// must not be another spelling of one that the door reads or writes, or that the request has too: a proxy may have set that one.
+// Engines that read headers from CGI variables treat X_Real_IP as X-Real-IP, and any client can claim to use gRPC. So the name must
+// not be another spelling of a header that the door handles, or of another header in the request, which a proxy may have set.
 func (r *request) isMetadata(i int) bool {
 	kind, _ := r.Get("content-type")
 	if r.conn.by == nil || string(r.Method) != http.MethodPost || !isGRPC(string(kind)) {

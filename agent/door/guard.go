@@ -13,15 +13,15 @@ import (
 	"github.com/ushercluster/usher/agent/base/clientaddr"
 )
 
-// GuardSettings say what requests of users may go on to engines. Make one with NewGuard.
+// GuardSettings restrict the methods and the rate of users' requests. NewGuard creates them.
 type GuardSettings struct {
-	method *problem      // the answer to others; nil: all methods are allowed
-	every  time.Duration // a user may send one request in this time; 0: any number
-	burst  time.Duration // and those of so long at once
+	method *problem      // the error page that lists the allowed methods; nil allows all
+	every  time.Duration // interval between the requests of one user; 0 for no limit
+	burst  time.Duration // how far a user may run ahead of that rate
 }
 
-// NewGuard lets users send those methods alone, and so many requests a minute, of which burst may come at once. No methods are all,
-// and 0 is any number. It is nil where everything is allowed.
+// NewGuard returns settings that allow only the given methods, and perMinute requests per user with bursts of up to burst. An empty
+// list allows all methods, and a perMinute of 0 any rate. It returns nil if nothing is restricted.
 func NewGuard(methods []string, perMinute, burst int) *GuardSettings {
 	if len(methods) == 0 && perMinute <= 0 {
 		return nil
@@ -44,10 +44,11 @@ func NewGuard(methods []string, perMinute, burst int) *GuardSettings {
 
 const codeRate = "rate_limited"
 
-// guard refuses a request of a user that may not go on. It is called once for each, at the door where the user arrived.
+// guard enforces the method and rate limits. The entry door calls it once per request.
 func (d *Door) guard(r *request) {
 	s := r.set.Guard
-	mayGoOn := r.refused == nil || r.refused == problemSignIn && len(r.user) > 0 // without the provider, if that is away
+	// a user who is due for a recheck continues if the provider is unreachable
+	mayGoOn := r.refused == nil || r.refused == problemSignIn && len(r.user) > 0
 	if r.target != toEngine || !mayGoOn {
 		return
 	}
@@ -61,12 +62,12 @@ func (d *Door) guard(r *request) {
 	if wait := d.rates.take(rateKey(r), r.began, s.every, s.burst); wait > 0 {
 		r.refused = &problem{
 			Status: http.StatusTooManyRequests, Code: codeRate, heading: "Too many requests", retry: wait,
-			Title: "You have sent more requests than one user may send here. Please wait a moment.",
+			Title: "You have sent too many requests. Please wait a moment and try again.",
 		}
 	}
 }
 
-// rated is who has a limit of its own: a user of an application, or a network where no user is known.
+// rated is the key of a rate limit: an application and a user or, for anonymous users, a network.
 type rated struct {
 	application string
 	user        [16]byte // a hash of the name
@@ -81,16 +82,16 @@ func rateKey(r *request) rated {
 	return rated{application: r.set.Application.Name, network: clientaddr.Key(r.client.addr.addr)}
 }
 
-// maxRated bounds the memory for rates to some 10 MB. Who comes when it is full is not counted.
+// maxRated limits the rate table to about 10 MB. While it is full, new clients are not limited.
 const maxRated = 1 << 17
 
-// rates count requests by who sends them. The zero value is ready.
+// rates limits request rates per client. The zero value is ready to use.
 type rates struct {
 	mu   sync.Mutex
-	free map[rated]time.Time // when all requests of each are paid for, at one in every
+	free map[rated]time.Time // when each client will have its full burst again
 }
 
-// take counts a request, or says after how long it may come again.
+// take counts a request and returns 0, or returns how long the client must wait.
 func (l *rates) take(by rated, now time.Time, every, burst time.Duration) (wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -111,7 +112,7 @@ func (l *rates) take(by rated, now time.Time, every, burst time.Duration) (wait 
 	return 0
 }
 
-// sweep forgets those who may send as many requests as newcomers.
+// sweep removes the clients that have their full burst again.
 func (l *rates) sweep(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,26 +15,27 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Password attempts are counted per account before they are sent to the directory, which would lock the account after a few more
-// wrong ones, also for the user's computer. Two doors count the attempts for an account, and all doors choose the same two:
+// Password attempts are counted per account before they are sent to the directory. After a few more wrong passwords the directory
+// would lock the account, even for the user's own computer. Two doors count the attempts for an account, and all doors choose the
+// same two:
 //
-//	door ── may this account be tried? ──► each door that counts ── yes, and that is one more, or: in 7 minutes
-//	     ── it was the right password ──► forgotten
+//	door ── may this account be tried? ──► each counting door: yes (and counts it), or wait 7 minutes
+//	     ── the password was right ──────► each counting door resets the count
 //
-// So the count survives the loss or restart of one of them. If both are unreachable, a deputy counts. It does not know their count,
-// so it allows one attempt at a time.
+// So the count survives the loss or restart of one of them. If both are unreachable, a third door, the deputy, counts. It does not
+// know their count, so it allows one attempt at a time.
 const (
 	guessPath = wellKnown + "/guess"
-	guessTime = time.Second // for each door that counts
+	guessTime = time.Second // timeout per counting door
 
 	guessesAtOnce = 5
 	guessPause    = account.LockoutWindow
 	countingDoors = 2
 
-	maxGuessed = 1 << 18 // accounts
+	maxGuessed = 1 << 18 // maximum number of tracked accounts
 )
 
-// guessed stands for an account: other doors need not know which one it is.
+// guessed is the hash of an account, so that other doors do not learn its name.
 type guessed [16]byte
 
 func accountOf(provider, subject string) guessed {
@@ -54,7 +55,7 @@ type guessCounter struct {
 
 type guessCount struct {
 	n     int
-	until time.Time // when they are forgotten
+	until time.Time // when the count is reset
 }
 
 func newGuessCounter(most int, pause time.Duration) *guessCounter {
@@ -92,20 +93,20 @@ func (c *guessCounter) sweep(now time.Time) {
 
 type guessRequest struct {
 	Account string `json:"account"`
-	Right   bool   `json:"right,omitempty"`  // the password that was tried; else one is about to be
+	Right   bool   `json:"right,omitempty"`  // the attempt succeeded; if false, an attempt is about to be made
 	Deputy  bool   `json:"deputy,omitempty"` // the doors that count are unreachable
-	Ticket  bool   `json:"ticket,omitempty"` // it is a ticket, which may be used once
+	Ticket  bool   `json:"ticket,omitempty"` // Account identifies a Kerberos ticket, which may be used only once
 }
 
 type guessAnswer struct {
 	Wait int64 `json:"wait_seconds"`
 }
 
-// answerGuess is the side of the door that counts.
+// answerGuess serves another door's request to count an attempt.
 func (d *Door) answerGuess(q guessRequest) (guessAnswer, error) {
 	b, err := hex.DecodeString(q.Account)
 	if err != nil || len(b) != len(guessed{}) {
-		return guessAnswer{}, errors.New("it names no account")
+		return guessAnswer{}, errors.New("invalid account hash")
 	}
 	return guessAnswer{int64(d.counter(q).take(guessed(b), q.Right, d.cfg.Now()) / time.Second)}, nil
 }
@@ -118,7 +119,7 @@ func (c *guessCounter) take(a guessed, right bool, now time.Time) time.Duration 
 	return c.try(a, now)
 }
 
-// counter is for the accounts of which this door counts the guesses, or for those of a door that is away.
+// counter returns the counter that q refers to.
 func (d *Door) counter(q guessRequest) *guessCounter {
 	switch {
 	case q.Ticket:
@@ -137,7 +138,8 @@ func countsGuesses(dir *Directory, a guessed) []peer.ID {
 	})
 }
 
-// guess tells the door that counts of a try, and returns how long the user has to wait; or that the password was right.
+// guess reports an attempt to the counting doors and returns how long the user must wait. If right is true, it resets the count
+// instead.
 func (d *Door) guess(ctx context.Context, dir *Directory, a guessed, right bool) time.Duration {
 	return d.count(ctx, dir, a, guessRequest{Right: right})
 }
@@ -174,7 +176,7 @@ func (d *Door) countAt(ctx context.Context, dir *Directory, who peer.ID, a guess
 	defer cancel()
 	var answer guessAnswer
 	if err := d.control(ctx, who, guessPath, q, &answer); err != nil {
-		d.log.Debug().Str("peer", string(who)).Err(err).Msg("a door that counts wrong passwords does not answer")
+		d.log.Debug().Str("peer", string(who)).Err(err).Msg("a door that counts password attempts did not respond")
 		return 0, false
 	}
 	return time.Duration(answer.Wait) * time.Second, true

@@ -12,9 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
-// tlsConfig is what a caller gives, made fit for a door. Protocols that it names are accepted
-// too, for the sake of the handshake: "acme-tls/1" is all that a client of ACME needs, whose
-// GetCertificate answers the challenge (RFC 8737).
+// tlsConfig returns Config.TLS with the door's minimum version and protocols. It keeps the caller's protocols, so that an ACME
+// client can answer "acme-tls/1" challenges in GetCertificate (RFC 8737).
 func (d *Door) tlsConfig() *tls.Config {
 	c := d.cfg.TLS.Clone()
 	c.MinVersion = max(c.MinVersion, tls.VersionTLS12)
@@ -30,8 +29,8 @@ func (d *Door) tlsConfig() *tls.Config {
 	return c
 }
 
-// handshake makes the TLS handshake of a user's connection. It returns true when the user speaks
-// HTTP/1.x. Otherwise the connection has been closed, or speaks HTTP/2.
+// handshake performs the TLS handshake with a user and reports whether the client uses HTTP/1.x. Otherwise the connection has been
+// closed or handed to the HTTP/2 server.
 func (d *Door) handshake(c *clientConn) bool {
 	tc, ok := c.Conn.(*tls.Conn)
 	if !ok {
@@ -42,7 +41,7 @@ func (d *Door) handshake(c *clientConn) bool {
 		_ = c.Close()
 		return false
 	}
-	if err := tc.HandshakeContext(context.Background()); err != nil { // serve.Server ends what takes too long
+	if err := tc.HandshakeContext(context.Background()); err != nil { // serve.Server enforces the timeout
 		_ = c.Close()
 		return false
 	}
@@ -53,11 +52,11 @@ func (d *Door) handshake(c *clientConn) bool {
 	case "http/1.1", "":
 		return true
 	}
-	_ = c.Close() // nothing is to be said in it
+	_ = c.Close() // other protocols need only the handshake
 	return false
 }
 
-// newHTTP2Server makes requests of HTTP/2 come by connections of HTTP/1.1 in memory, which the users' server serves.
+// newHTTP2Server returns a server that translates HTTP/2 streams into in-memory HTTP/1.1 connections to the users' server.
 func (d *Door) newHTTP2Server() *h2.Server {
 	return h2.New(h2.Config{
 		Start: d.serveStreams, MaxHead: maxHeadBytes, Idle: keepAlive, Now: d.cfg.Now, Log: d.log,
@@ -67,7 +66,7 @@ func (d *Door) newHTTP2Server() *h2.Server {
 	})
 }
 
-// serveStreams has requests served that come by HTTP/2.
+// serveStreams hands an in-memory connection with HTTP/2 requests to the users' server.
 func (d *Door) serveStreams(x *h2.Conn) h2.Exchange {
 	by := x.Client().(*clientConn)
 	c := d.servers.users.ServeConn(&clientConn{Conn: x, by: by, secure: by.secure, proxyHeader: by.proxyHeader})
@@ -77,7 +76,7 @@ func (d *Door) serveStreams(x *h2.Conn) h2.Exchange {
 	return c
 }
 
-// answerStream is answerUser for a request that came by HTTP/2, if it is not one too many.
+// answerStream is answerUser for an HTTP/2 request. It enforces the stream limits.
 func (d *Door) answerStream(c *serve.Conn, q *http1.Request) {
 	leave, pr := d.admitStream(c.Net().(*clientConn).by)
 	if pr != nil {
@@ -88,7 +87,7 @@ func (d *Door) answerStream(c *serve.Conn, q *http1.Request) {
 	d.serveRequest(c, q)
 }
 
-// awaitHTTP2 lets clients of HTTP/2 read the ends of their answers, before a door that stops closes their connections.
+// awaitHTTP2 gives HTTP/2 clients time to finish reading their responses before a shutdown closes their connections.
 func (d *Door) awaitHTTP2(ctx context.Context) {
 	if s := d.servers.http2; s != nil {
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)

@@ -5,21 +5,20 @@ import (
 	"strings"
 )
 
-// IdentitySettings say which fields that name a user reach engines. Engines believe them, because a proxy that signs
-// users in has to be the only way to them; here the door is that way. So those that applications are known to read
-// (see identityNames) are dropped, unless a trusted network sends them and the settings name them. Names are compared
-// as engines do that read them from variables, to which X-Remote-User, X_Remote_User and X.Remote.User are the same.
+// IdentitySettings control which headers that name a user reach engines. Engines trust such headers, because they expect to be
+// reachable only through an authenticating proxy. So the door drops the well-known ones (see identityNames), unless they come from
+// a trusted network and the settings list them. Names are compared like CGI variables: X-Remote-User, X_Remote_User and
+// X.Remote.User are the same.
 //
-// The zero value keeps none but Settings.User.
+// The zero value allows only the header in Settings.User.
 type IdentitySettings struct {
-	// Trusted lets trusted networks send all of them: also those that users wrote, which most proxies pass on.
+	// Trusted allows all identity headers from trusted networks. That includes headers forged by users, which most proxies forward.
 	Trusted bool
 
-	names []string // as foldName has them
+	names []string // normalized by foldName
 }
 
-// IdentityHeaders are the settings by which trusted networks may send those names, and nobody else, also where they
-// are not known.
+// IdentityHeaders returns settings that accept the named headers only from trusted networks. The names need not be well known.
 func IdentityHeaders(names ...string) IdentitySettings {
 	var s IdentitySettings
 	for _, name := range names {
@@ -28,8 +27,7 @@ func IdentityHeaders(names ...string) IdentitySettings {
 	return s
 }
 
-// foldName appends a field's name in the form in which names are compared: lower case, and "-" for whatever is neither
-// letter nor digit.
+// foldName appends a header name normalized for comparison: in lowercase, with "-" for every byte that is not a letter or digit.
 func foldName(dst, name []byte) []byte {
 	for _, c := range name {
 		dst = append(dst, foldByte(c))
@@ -47,7 +45,7 @@ func foldByte(c byte) byte {
 	return '-'
 }
 
-// sameName reports whether a name is the same as one that foldName has written.
+// sameName reports whether name, normalized by foldName, equals folded.
 func sameName(name []byte, folded string) bool {
 	if len(name) != len(folded) {
 		return false
@@ -60,13 +58,13 @@ func sameName(name []byte, folded string) bool {
 	return true
 }
 
-// claimsIdentity reports whether an engine may take a field for a word on the user that whoever sent the request may
-// not give. It is asked for fields that mean nothing else to the door.
+// claimsIdentity reports whether a header must be dropped because an engine might read the user's identity from it and the sender
+// may not set it. It is called for headers that the door does not otherwise handle.
 func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 	switch {
-	case s.User.reads(name) && (trusted || !s.User.proxied): // the door itself has looked at it
+	case s.User.reads(name) && (trusted || !s.User.proxied): // the door checks this header itself
 		return false
-	case len(name) > len(usherPrefix) && sameName(name[:len(usherPrefix)], "x-usher-"): // in another form
+	case len(name) > len(usherPrefix) && sameName(name[:len(usherPrefix)], "x-usher-"): // in an alternative spelling
 		return true
 	case s.User.service != nil && s.User.service.speaksIn(name):
 		return true
@@ -76,34 +74,34 @@ func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 	switch {
 	case !trusted:
 		return named || isIdentityName(name)
-	case s.Identity.Trusted && s.User.service == nil: // with a service no proxy in front signs users in
+	case s.Identity.Trusted && s.User.service == nil: // with forward authentication, no proxy in front identifies users
 		return false
 	case named:
-		return !isPlainName(name) // the proxy writes the name as it is set; whoever writes another form goes around it
+		return !isPlainName(name) // the proxy uses the configured spelling; any other would bypass it
 	}
 	return isIdentityName(name)
 }
 
-// tellWithheld tells whoever wonders why an application does not know its users, once after each change of the settings.
+// tellWithheld logs that an identity header from a trusted network was dropped, once per change of the settings. That explains why
+// an application does not recognize its users.
 func (d *Door) tellWithheld(r *request) {
 	if r.withheld == 0 || r.set.User.service != nil || d.withheld.Load() == d.settings() {
 		return
 	}
 	d.withheld.Store(d.settings())
 	d.log.Info().Bytes("header", r.Name(r.withheld-1)).Bytes(fieldLogClient, r.client.peer.text).
-		Msg("engines do not get a header by which a trusted network names a user: if your proxy writes it, add it to door.identity_headers")
+		Msg("dropped an identity header from a trusted network: if your proxy sets it, add it to door.identity_headers")
 }
 
-// isPlainName reports whether a name is what it is compared as.
+// isPlainName reports whether a header name has only letters, digits and hyphens.
 func isPlainName(name []byte) bool {
 	return !slices.ContainsFunc(name, func(c byte) bool { return c != '-' && foldByte(c) == '-' })
 }
 
-// longestIdentity is more than any name in identityNames has.
+// longestIdentity exceeds the length of every name in identityNames.
 const longestIdentity = 48
 
-// isIdentityName reports whether engines may take a field for a word on the user, or a name in another form for one
-// of those that the door writes itself.
+// isIdentityName reports whether name is a well-known identity header or an alternative spelling of a header that the door sets.
 func isIdentityName(name []byte) bool {
 	if len(name) < 4 {
 		return false
@@ -124,9 +122,9 @@ func isIdentityName(name []byte) bool {
 	return !isPlainName(name) && fieldOf(folded) != otherField
 }
 
-// identityNames are the names of fields by which proxies tell applications who is asking, by their first two letters:
-// a search through all of them would cost more than the rest of a head. A star stands for any end. Signed tokens that
-// an application has to verify (Cf-Access-Jwt-Assertion and its like) are not among them: they prove themselves.
+// identityNames returns the well-known identity headers that begin with the two letters. Searching all of them would cost more than
+// parsing the rest of the request. A star matches any suffix. Signed tokens such as Cf-Access-Jwt-Assertion are not listed, because
+// applications verify them.
 func identityNames(first, second byte) string {
 	switch string([]byte{first, second}) {
 	case "au": // CGI, LemonLDAP::NG
@@ -139,7 +137,7 @@ func identityNames(first, second byte) string {
 		return "client-cert client-cert-chain"
 	case "ep": // Shibboleth
 		return "eppn"
-	case "fo": // in another form
+	case "fo": // in an alternative spelling
 		return "forwarded-user forwarded-email"
 	case "hd": // Qlik Sense
 		return "hdr-usr"

@@ -5,13 +5,12 @@ import (
 	"time"
 )
 
-// An answer can go on for as long as a WebSocket. When its session is over, or the door stops, event
-// streams end at once: browsers open them again by themselves, as they do with WebSockets. Other answers of
-// a session that was closed may still come to their end, for closeTimeout. If the door stops, open-ended responses
-// get as long (see upstream.OpenEnded), and the others whatever time the stop has.
+// A response can last as long as a WebSocket. When a session ends or the door stops, event streams end immediately, because
+// browsers reconnect them automatically. Other responses of a closed session get closeTimeout to finish. When the door stops,
+// open-ended responses (see upstream.OpenEnded) get the same time, and all others may use the whole shutdown period.
 
-// lastAnswers are sessions that were closed with requests under way, and by when those must have ended. The
-// zero value is empty.
+// lastAnswers holds the sessions that were closed with requests in progress, and the deadlines for those requests. The zero value
+// is empty.
 type lastAnswers struct {
 	mu sync.Mutex
 	by map[*row]time.Time
@@ -26,7 +25,7 @@ func (l *lastAnswers) add(of *row, by time.Time) {
 	l.by[of] = by
 }
 
-// due takes out the sessions whose time has come.
+// due removes and returns the sessions whose deadline has passed.
 func (l *lastAnswers) due(now time.Time) []stay {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,7 +53,7 @@ func (l *lastAnswers) unfinished(e *ownedEngine, t *table) (n int) {
 	return n
 }
 
-// marks are those of sessions, as connections have them.
+// marks returns the set of tags that the engine connections of the sessions carry.
 func marks(of []SessionID) map[uint64]bool {
 	out := make(map[uint64]bool, len(of))
 	for _, id := range of {
@@ -63,7 +62,7 @@ func marks(of []SessionID) map[uint64]bool {
 	return out
 }
 
-// endStreams ends the event streams of sessions of engines beside this agent.
+// endStreams ends the event streams of the given local sessions.
 func (d *Door) endStreams(of []SessionID) {
 	if len(of) == 0 {
 		return
@@ -74,10 +73,10 @@ func (d *Door) endStreams(of []SessionID) {
 	}
 }
 
-// endAnswers ends what has had its time, and all event streams when the door stops.
+// endAnswers aborts the overdue responses of closed sessions and, during a shutdown, all event streams.
 func (d *Door) endAnswers(now time.Time) {
 	for _, over := range d.lastAnswers.due(now) {
-		if !d.owner.table.has(over) { // that of a client's key may have been opened again under the same ID
+		if !d.owner.table.has(over) { // a session derived from a client key may have reopened with the same ID
 			over.engine.pool.End(func(session uint64, _ bool) bool { return session == over.session.mark() })
 		}
 	}
@@ -85,7 +84,7 @@ func (d *Door) endAnswers(now time.Time) {
 		for _, e := range d.owner.engines {
 			e.pool.End(func(_ uint64, stream bool) bool { return stream })
 		}
-		// Those of users who are here, and whose engines are not.
+		// Also end the streams from remote engines to this door's users.
 		for _, pool := range d.peers.All() {
 			pool.End(func(_ uint64, stream bool) bool { return stream })
 		}

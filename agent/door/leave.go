@@ -10,13 +10,13 @@ import (
 )
 
 var (
-	leavePage = &page{Heading: "End this session?", Text: "What you have not saved in the application is lost.", Button: "End the session"}
+	leavePage = &page{Heading: "End this session?", Text: "Any unsaved work in the application will be lost.", Button: "End the session"}
 	leftPage  = &page{Heading: "Your session has ended", Links: []link{{Text: "Start again", To: "/"}}}
 )
 
-// leave ends the user's sessions at their owners, and takes the cookies back and sends the browser to a page
-// that says so: in the application it would get another session at once, and a seat. Other sites must not do that to a user, so the request
-// has to show that it comes from here; a GET that does not is asked once more.
+// leave ends the browser's sessions, deletes their cookies and redirects to a confirmation page. Redirecting to the application
+// would immediately open a new session and take a seat. Other sites must not end a user's sessions, so the request must be
+// same-origin; any other GET is asked to confirm.
 func (x *exchange) leave() {
 	if !x.comesFromHere(leavePage) {
 		return
@@ -26,8 +26,8 @@ func (x *exchange) leave() {
 	x.reply.send(http.StatusSeeOther, "text/plain; charset=utf-8", []byte("The session has ended.\n"))
 }
 
-// comesFromHere reports whether a page of this host wants what is asked for. If not, the request has been answered: with a page
-// that asks the user where that is of use.
+// comesFromHere reports whether the request is same-origin. If not, it responds with the confirmation page question for a GET, and
+// otherwise with an error.
 func (x *exchange) comesFromHere(question *page) bool {
 	from, _ := x.req.initiator()
 	switch x.r.Method {
@@ -48,7 +48,7 @@ func (x *exchange) comesFromHere(question *page) bool {
 	return true
 }
 
-// endSessions ends those of the browser and takes their cookies back.
+// endSessions ends the browser's sessions and deletes their cookies.
 func (x *exchange) endSessions() {
 	byNode := map[peer.ID][]SessionID{}
 	for _, t := range x.cookies.tokens() {
@@ -62,13 +62,13 @@ func (x *exchange) endSessions() {
 	}
 }
 
-// end tells the owners. One that does not hear of it lets the session idle out.
+// end asks the owners to end the sessions. If a call fails, those sessions expire when they have been idle long enough.
 func (x *exchange) end(ctx context.Context, byNode map[peer.ID][]SessionID) {
 	var calls sync.WaitGroup
 	for node, ids := range byNode {
 		calls.Go(func() {
 			if err := x.d.endAt(ctx, node, ids[:min(len(ids), maxEnds)]); err != nil {
-				x.d.log.Debug().Str(logs.Peer, string(node)).Err(err).Msg("owner not told that a session ends")
+				x.d.log.Debug().Str(logs.Peer, string(node)).Err(err).Msg("cannot ask the owner to end a session")
 			}
 		})
 	}

@@ -17,25 +17,27 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// A login goes from one door to the provider and back to any other. What it needs is in the browser:
+// A login is one attempt to sign in. It goes from one door to the provider and back to any door, so all its data is kept in the
+// browser:
 //
-//	cookie   a secret, from which state, nonce and PKCE's verifier are made: so the answer belongs to this browser
-//	state    the secret's mark, the page to go back to, and which try it is
+//	cookie   a secret from which the state, nonce and PKCE verifier are derived; it ties the response to this browser
+//	state    an ID derived from the secret, the page to return to, and the number of the attempt
 //
-// One cookie for each login, five at most, lets several tabs sign in at a time.
+// Each login has its own cookie, so up to five tabs can sign in at the same time.
 const (
 	loginLife   = 10 * time.Minute
-	loginTime   = 15 * time.Second // for the provider, all told
+	loginTime   = 15 * time.Second // total timeout for calls to the provider
 	maxLogins   = 5
-	maxBackPath = pass.MaxPath // longer ones lead to the start: some providers refuse a long state
+	maxBackPath = pass.MaxPath // longer paths return to the start page, because some providers reject a long state
 	maxTries    = 3
 
-	// spentFor is how long a login is remembered that came to its end. Three of them mean that the browser does not keep
-	// the pass.
+	// spentFor is how long the cookie of a finished login is kept. Three such cookies mean that the browser does not store the
+	// sign-in cookie.
 	spentFor = 30 * time.Second
 )
 
-// backPath is the path that a browser comes back to. It follows URL's host, so that whatever it says, it leads there.
+// backPath returns the path and query to return to after signing in. It begins with a slash and is appended to a configured origin,
+// so it cannot lead to another site.
 func backPath(r *request) string {
 	b := r.Path
 	if r.prefix != nil {
@@ -52,8 +54,8 @@ func backPath(r *request) string {
 
 func (x *exchange) callback() string { return x.req.signIn.URL + x.set.OwnPath + callbackWord }
 
-// signIn answers a request of which nobody knows who asks, or of which the provider is to say so again. It returns false when
-// the request goes on.
+// signIn responds to a request whose user must sign in or is due for a recheck. It returns false if the request may continue
+// instead.
 func (x *exchange) signIn() bool {
 	known := x.user != ""
 	switch x.req.wants() {
@@ -62,12 +64,12 @@ func (x *exchange) signIn() bool {
 		if pr == nil {
 			return true
 		}
-		if known { // the provider may be away for a while
+		if known { // signed-in users continue while the provider is unreachable
 			return false
 		}
 		x.refuse(pr)
 	case aFrame:
-		if known && !x.req.inFrame() { // a page of the same domain shows the frame, so it has the ordinary pass
+		if known && !x.req.inFrame() { // a frame within the same domain has the ordinary sign-in cookie
 			if x.req.signIn.Accounts != nil { // the door asks the directory itself, which needs no window
 				return x.signInAt(backPath(x.req), 1, true) == nil
 			}
@@ -101,7 +103,7 @@ func (x *exchange) reachProvider() *problem {
 	return nil
 }
 
-// beginLogin sends the browser to the provider, and from there back to a path or another host: see loginState.
+// beginLogin redirects the browser to the provider. back is where it goes afterward; see loginState.
 func (x *exchange) beginLogin(back string, tries byte, known bool) *problem {
 	if known && x.req.signIn.Accounts != nil {
 		return x.lookAgain(func() { x.leadBack(back) })
@@ -128,14 +130,14 @@ func (x *exchange) beginLogin(back string, tries byte, known bool) *problem {
 		err = x.keepLogin(cookie.Login(slot), l, loginLife)
 	}
 	if err != nil {
-		x.d.log.Error().Err(err).Msg("login not begun")
+		x.d.log.Error().Err(err).Msg("cannot start a sign-in")
 		return problemInternal
 	}
 	x.redirect(to)
 	return nil
 }
 
-// providerAddress is where a new login begins.
+// providerAddress creates a login and returns the URL of the provider's page or of the password form.
 func (x *exchange) providerAddress(back string, tries byte, known bool) (string, *begunLogin, error) {
 	l, err := x.newLogin()
 	if err != nil {
@@ -169,7 +171,7 @@ func (x *exchange) redirect(to string) {
 	x.reply.send(http.StatusSeeOther, "text/plain; charset=utf-8", nil)
 }
 
-// finishLogin takes a browser that comes back from the provider.
+// finishLogin serves a browser that returns from the provider.
 func (x *exchange) finishLogin() {
 	if p, ok := x.req.signIn.Provider.(PostingProvider); ok {
 		x.finishPosted(p)
@@ -190,7 +192,7 @@ func (x *exchange) finishLogin() {
 		return
 	}
 	slot, l := x.loginOf(st)
-	if l == nil { // of another browser, taken already, or too old
+	if l == nil { // the login belongs to another browser, was already used, or has expired
 		x.beginAgain(st)
 		return
 	}
@@ -202,13 +204,13 @@ func (x *exchange) finishLogin() {
 	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
 	defer cancel()
 	u, err := provider.Finish(ctx, x.callback(), answer, l.forProvider(""))
-	if x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil); err != nil { // its code may be used up
+	if x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil); err != nil { // the authorization code may be used up
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 	}
 	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
 	var e *account.Error
-	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have died with the code in its hands
-		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("the answer to a login does not count; the provider is asked again")
+	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have crashed after redeeming the code
+		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
 	}
@@ -220,7 +222,7 @@ func (x *exchange) finishLogin() {
 			x.endPassOf(asked)
 		} else {
 			l.spent = failedLogin
-			_ = x.keepLogin(cookie.Login(slot), l, loginLife) // without the mark, a reload only counts as a try
+			_ = x.keepLogin(cookie.Login(slot), l, loginLife) // if this fails, a reload merely counts as another attempt
 		}
 		x.refuseLogin(st.back, x.loginProblem(err))
 		return
@@ -233,7 +235,7 @@ func (x *exchange) finishLogin() {
 	x.leadBack(st.back)
 }
 
-// openState reads what a login has sent along in the address; false when that was answered.
+// openState decrypts a login's state parameter. On failure it sends an error page and returns false.
 func (x *exchange) openState(text string) (*loginState, bool) {
 	plain, err := x.d.passes.Open(pass.State, text)
 	if errors.Is(err, pass.ErrNewKey) {
@@ -248,7 +250,7 @@ func (x *exchange) openState(text string) (*loginState, bool) {
 	return &st, true
 }
 
-// beginAgain takes a browser whose login is not known: it may be signed in all the same.
+// beginAgain handles a browser whose login is unknown. It starts a new login unless the user is already signed in.
 func (x *exchange) beginAgain(st *loginState) {
 	if k, err := x.d.passOf(x.req); k != nil && err == nil {
 		x.leadBack(st.back)
@@ -262,7 +264,7 @@ func (x *exchange) beginAgain(st *loginState) {
 	x.tryAgain(st)
 }
 
-// loginOf is the login that this browser has begun, and that has had no answer yet.
+// loginOf returns the slot and contents of the browser's pending login that matches st, or nil.
 func (x *exchange) loginOf(st *loginState) (int, *begunLogin) {
 	for slot, l := range x.logins() {
 		if l != nil && l.spent == 0 && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
@@ -272,14 +274,15 @@ func (x *exchange) loginOf(st *loginState) (int, *begunLogin) {
 	return 0, nil
 }
 
-// tryAgain begins anew, for a page that somebody wants to see; after three times there is no use in it.
+// tryAgain starts a new login for the same page. It gives up after maxTries attempts.
 func (x *exchange) tryAgain(st *loginState) {
 	if pr := x.beginLogin(st.back, st.tries+1, false); pr != nil {
 		x.refuseLogin(st.back, pr)
 	}
 }
 
-// refuseLogin says why nobody is signed in. Who tries again gets to the page that they wanted, which may be at another host.
+// refuseLogin sends the error page for a failed sign-in. Its retry link leads to the page that the user requested, which may be on
+// another host.
 func (x *exchange) refuseLogin(back string, pr *problem) {
 	to := x.req.signIn.URL + back
 	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
@@ -295,15 +298,15 @@ func (x *exchange) refuseLogin(back string, pr *problem) {
 	x.refuse(&own)
 }
 
-// loginProblem is what a user is told of an error, which goes to the log.
+// loginProblem logs a sign-in error and returns the error page for it.
 func (x *exchange) loginProblem(err error) *problem {
 	s := x.req.signIn
 	var e *account.Error
 	known, level := errors.As(err, &e), zerolog.WarnLevel
-	if known && e.Kind != account.Unreachable && e.Kind != account.Unbelieved { // as it should be
+	if known && e.Kind != account.Unreachable && e.Kind != account.Unbelieved { // an ordinary refusal, not a fault
 		level = zerolog.InfoLevel
 	}
-	x.d.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("nobody was signed in")
+	x.d.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("sign-in failed")
 	if !known {
 		return problemInternal
 	}
@@ -312,14 +315,15 @@ func (x *exchange) loginProblem(err error) *problem {
 		return problemRefused
 	case account.NotAllowed:
 		return problemNotAllowed
-	case account.Unreachable, account.Unbelieved, account.Wrong, account.Locked, account.Disabled, account.OldPassword: // of passwords the form speaks
+	// The form itself reports password errors.
+	case account.Unreachable, account.Unbelieved, account.Wrong, account.Locked, account.Disabled, account.OldPassword:
 	}
 	cause := ""
 	if e.Reason != "" {
-		cause = "\nThe cause is that " + e.Reason + "."
+		cause = "\nReason: " + e.Reason + "."
 	}
 	return &problem{
-		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", heading: "Nobody can sign in now", retry: 5 * time.Second,
-		Title: fmt.Sprintf("The provider %s, which signs users in here, does not answer as it should. Please try again, or tell whoever runs this site.", s.Name) + cause,
+		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", heading: "Sign-in is temporarily unavailable", retry: 5 * time.Second,
+		Title: fmt.Sprintf("The identity provider %s is not responding correctly. Please try again or contact your administrator.", s.Name) + cause,
 	}
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// begunLogin is what the cookie of a login says.
+// begunLogin is the content of a login cookie.
 type begunLogin struct {
 	secret [32]byte
 	until  time.Time // whole seconds
-	spent  byte      // answers that it has had of late, or failedLogin
+	spent  byte      // number of recent responses to this login, or failedLogin
 	back   string    // the page to return to, if the state has no room for it: see shortenState
 }
 
@@ -44,7 +44,7 @@ func decodeLogin(b []byte) (l begunLogin, ok bool) {
 	return l, true
 }
 
-// derive is a value that the secret stands behind, and that does not tell it.
+// derive returns a value for one purpose that depends on the secret but does not reveal it.
 func (l *begunLogin) derive(use string) []byte {
 	h := hmac.New(sha256.New, l.secret[:])
 	_, _ = io.WriteString(h, use) // a hash never fails
@@ -56,15 +56,15 @@ func (l *begunLogin) forProvider(state string) account.Login {
 	return account.Login{State: state, Nonce: text(l.derive("nonce")), Verifier: text(l.derive("verifier")), ID: requestID(l.derive("state"))}
 }
 
-// requestID is the name of a request by SAML: an answer that comes without cookies is compared with the mark in its state. It begins
-// with a letter, as XML wants it.
+// requestID returns the ID of a SAML request. It is derived from the ID in the state, so a response can be checked without cookies.
+// XML requires it to begin with a letter.
 func requestID(mark []byte) string { return "id-" + hex.EncodeToString(mark[:16]) }
 
-// loginState is what comes back with the browser in the address.
+// loginState is the content of the state parameter, which the provider sends back with the browser.
 type loginState struct {
-	mark  [16]byte // of the login
+	mark  [16]byte // identifies the login
 	tries byte
-	back  string // path and query, or the question of another host: an encoded pass.Ask
+	back  string // the path and query to return to, or another host's encoded pass.Ask
 }
 
 func (s *loginState) encode() []byte {
@@ -80,16 +80,16 @@ func decodeState(b []byte) (s loginState, ok bool) {
 	return s, true
 }
 
-// newLogin draws a secret.
+// newLogin returns a login with a random secret.
 func (x *exchange) newLogin() (*begunLogin, error) {
 	var l begunLogin
 	if _, err := io.ReadFull(x.d.cfg.Rand, l.secret[:]); err != nil {
-		return nil, fmt.Errorf("draw the secret of a login: %w", err)
+		return nil, fmt.Errorf("generate login secret: %w", err)
 	}
 	return &l, nil
 }
 
-// keepLogin has the browser keep it for so long.
+// keepLogin stores l in the named cookie for the duration life.
 func (x *exchange) keepLogin(name string, l *begunLogin, life time.Duration) error {
 	l.until = x.d.wall().Add(life)
 	value, err := x.d.passes.Seal(pass.Begun, l.encode())
@@ -99,15 +99,15 @@ func (x *exchange) keepLogin(name string, l *begunLogin, life time.Duration) err
 	return err
 }
 
-// loginEnded notes that a login had its answer.
+// loginEnded marks a login's cookie as used.
 func (x *exchange) loginEnded(slot int, l *begunLogin) {
 	l.spent = 1
 	if err := x.keepLogin(cookie.Login(slot), l, spentFor); err != nil {
-		x.d.log.Warn().Err(err).Msg("the end of a login cannot be noted")
+		x.d.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
 	}
 }
 
-// loginIn is what a cookie of that name says; nil when there is none that counts.
+// loginIn returns the login in the named cookie, or nil if it is missing, invalid or expired.
 func (x *exchange) loginIn(name string) *begunLogin {
 	return x.loginAs(name, x.req.signIn.cookieKind())
 }
@@ -129,7 +129,7 @@ func (x *exchange) loginAs(name string, kind cookieKind) *begunLogin {
 	return nil
 }
 
-// logins are those that the browser has begun at the provider, by slot.
+// logins returns the browser's logins by slot.
 func (x *exchange) logins() (out [maxLogins]*begunLogin) {
 	for slot := range out {
 		out[slot] = x.loginIn(cookie.Login(slot))
@@ -137,8 +137,8 @@ func (x *exchange) logins() (out [maxLogins]*begunLogin) {
 	return out
 }
 
-// setSignInCookie gives the browser a cookie of a sign-in; an empty value takes it back, also from a frame. SameSite is Lax: the
-// provider's answer comes from another site.
+// setSignInCookie sets one of the cookies of the sign-in flow. An empty value deletes it and its frame variant. SameSite is Lax
+// because the provider redirects from another site.
 func (x *exchange) setSignInCookie(name, value string, life time.Duration) {
 	x.reply.w.Header().Add("Set-Cookie", setCookieField(x.req.signIn.cookieKind(), http.SameSiteLaxMode, name, value, cookieAge(value, life)))
 	if value == "" && x.req.frameCookie(name) != nil {
@@ -146,7 +146,7 @@ func (x *exchange) setSignInCookie(name, value string, life time.Duration) {
 	}
 }
 
-// cookieAge is the Max-Age of a cookie, as http.Cookie has it.
+// cookieAge returns the value for http.Cookie.MaxAge.
 func cookieAge(value string, life time.Duration) int {
 	if value == "" {
 		return -1

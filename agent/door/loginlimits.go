@@ -8,22 +8,22 @@ import (
 	"github.com/ushercluster/usher/agent/base/clientaddr"
 )
 
-// What the provider is asked for people who may have no account there: each answer to a login costs it a request, whatever code
-// stands in it, and a browser's cookie can be sent again and again. Of each address so many may fail at once, and then so many a
-// second; those that sign somebody in are not counted, because a whole office may have one address.
+// These limits protect the provider from unauthenticated clients. Every callback costs the provider a request, even with a made-up
+// code, and a login cookie can be replayed. Each address may have a burst of failuresAtOnce failures, and then failuresPerSecond.
+// Successful sign-ins are not counted, because a whole office may share one address.
 const (
 	maxAnswersUnderWay = 64
 	failuresAtOnce     = 20
 	failuresPerSecond  = 0.2
 )
 
-// loginLimits count the answers to logins that the provider is asked about. The zero value is ready.
+// loginLimits limits the calls to the provider that clients can cause. The zero value is ready to use.
 type loginLimits struct {
 	underWay atomic.Int32
 	failures leakyBuckets
 }
 
-// enter counts one in, or says why the provider is not asked. leave counts it out.
+// enter registers a call, or returns the error page if a limit is reached. After a nil result, the caller must call leave.
 func (l *loginLimits) enter(addr netip.Addr, now time.Time) *problem {
 	if l.failures.add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 {
 		return problemFailedLogins

@@ -14,12 +14,12 @@ import (
 const maxLogout = 32 << 10
 
 var (
-	problemLogout      = &problem{Status: http.StatusBadRequest, Code: "sign_in_logout", Title: "This is no logout token of the provider that signs users in here."}
+	problemLogout      = &problem{Status: http.StatusBadRequest, Code: "sign_in_logout", Title: "This is not a valid logout token from this site's identity provider."}
 	problemLogoutLater = &problem{Status: http.StatusServiceUnavailable, Code: "sign_in_logout", Title: "The logout cannot be checked or recorded now. Please send it again.", retry: 5 * time.Second}
 )
 
-// takeLogout takes the provider's word that it has signed somebody out (OpenID Connect Back-Channel Logout 1.0). Anybody can come
-// here, so failures are limited as those of logins are.
+// takeLogout serves the provider's notification that it has signed a user out (OpenID Connect Back-Channel Logout 1.0). The
+// endpoint is public, so failures are rate-limited like failed logins.
 func (x *exchange) takeLogout() {
 	provider, ok := x.req.signIn.Provider.(LogoutProvider)
 	switch {
@@ -39,12 +39,12 @@ func (x *exchange) takeLogout() {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), loginTime) // providers do not wait long
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), loginTime) // finish even if the provider stops waiting
 	defer cancel()
 	out, err := provider.ReadLogout(ctx, form.Get("logout_token"))
 	x.d.logouts.leave(from, x.d.cfg.Now(), err != nil)
 	if err != nil {
-		x.d.log.Warn().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("a logout of the provider does not count")
+		x.d.log.Warn().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("rejected a logout token")
 		if e := (*account.Error)(nil); errors.As(err, &e) && e.Kind == account.Unreachable {
 			x.refuse(problemLogoutLater)
 		} else {

@@ -11,18 +11,17 @@ import (
 	"github.com/ushercluster/usher/agent/node/stats"
 )
 
-// metrics are the door's counters. Labels are from closed lists, or names of rules and of
-// the engines beside this agent.
+// metrics are the door's Prometheus metrics. Label values come from fixed lists or are names of rules and local engines.
 type metrics struct {
-	requests     *prometheus.CounterVec // class
-	classes      [6]prometheus.Counter  // of requests, by the first digit; 0 for none
-	refused      *prometheus.CounterVec // reason
-	placements   *prometheus.CounterVec // result
-	ruledOut     *prometheus.CounterVec // rule
-	failures     *prometheus.CounterVec // kind
+	requests     *prometheus.CounterVec // by status class
+	classes      [6]prometheus.Counter  // the children of requests, by the first digit of the status; 0 for no response
+	refused      *prometheus.CounterVec // by reason
+	placements   *prometheus.CounterVec // by result
+	ruledOut     *prometheus.CounterVec // by rule
+	failures     *prometheus.CounterVec // by kind
 	moves        prometheus.Counter
 	relays       prometheus.Counter
-	silent       *prometheus.CounterVec // standing
+	silent       *prometheus.CounterVec // by reachability
 	fastPath     prometheus.Counter
 	inFlight     prometheus.Gauge
 	websockets   prometheus.Gauge
@@ -32,17 +31,16 @@ type metrics struct {
 	total        totals
 }
 
-// totals are the same counts once more, for Door.Counters: what Prometheus counts cannot be read
-// back.
+// totals duplicates some counts for Door.Counters, because Prometheus counters cannot be read back.
 type totals struct {
-	answers    stats.Answers // requests, but for WebSockets
-	websockets atomic.Uint64 // that have ended
+	answers    stats.Answers // requests other than WebSockets
+	websockets atomic.Uint64 // WebSockets that have ended
 	failures   atomic.Uint64 // requests with a status of 500 or more
 
 	moves, placements atomic.Uint64
 }
 
-// requests is the number of all.
+// requests returns the number of finished requests, including WebSockets.
 func (t *totals) requests() uint64 { return t.answers.Times().Total() + t.websockets.Load() }
 
 func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
@@ -59,20 +57,20 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "usher_door_" + name, Help: help, Buckets: buckets})
 	}
 	m := &metrics{
-		requests:     vec("requests_total", "Requests of users, by class of the answer (1xx to 5xx, none).", "class"),
-		refused:      vec("refused_total", "Requests that the door answered itself, and cookies and connections that it did not take, by code.", "reason"),
-		placements:   vec("placements_total", "Searches for an engine, by result (asked, guessed, refused, none).", "result"),
-		ruledOut:     vec("rules_refused_total", "Searches for an engine for which a rule left none, by rule.", "rule"),
-		failures:     vec("upstream_errors_total", "Attempts to serve a request that failed, by kind.", "kind"),
+		requests:     vec("requests_total", "User requests, by response status class (1xx to 5xx, none).", "class"),
+		refused:      vec("refused_total", "Requests, cookies and connections that the door refused, by code.", "reason"),
+		placements:   vec("placements_total", "Session placements, by result (asked, guessed, refused, none).", "result"),
+		ruledOut:     vec("rules_refused_total", "Session placements for which a rule excluded all engines, by rule.", "rule"),
+		failures:     vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
 		moves:        counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
-		silent:       vec("silent_agents_total", "Agents that did not answer for node.fail_after, by what another agent said (unheard: it reaches it, gone: neither does).", "standing"),
+		silent:       vec("silent_agents_total", "Agents that did not respond for node.fail_after (unheard: another agent can reach it; gone: it cannot).", "standing"),
 		relays:       counter("relays_total", "Requests sent to their owner through another agent."),
-		fastPath:     counter("express_total", "Requests of users that went the short way: passed on as they came."),
-		inFlight:     gauge("in_flight", "Requests of users under way, WebSockets included."),
-		websockets:   gauge("websockets", "WebSockets open through this door, those of other doors' users included."),
-		idleWarnings: counter("websocket_idle_warnings_total", "WebSockets that were about to be closed because their user was silent (door.websocket_idle_warning)."),
-		asks:         histogram("ask_seconds", "Time until the engines that were asked had answered, or it was too late.", .0005, .001, .002, .005, .01, .025, .05, .1, .25),
-		seconds:      histogram("request_seconds", "Time from a request's head to the end of its answer.", .001, .005, .025, .1, .5, 1, 5, 30),
+		fastPath:     counter("express_total", "User requests served on the fast path."),
+		inFlight:     gauge("in_flight", "User requests in progress, including WebSockets."),
+		websockets:   gauge("websockets", "Open WebSockets through this door, including those from other doors."),
+		idleWarnings: counter("websocket_idle_warnings_total", "WebSockets that came close to their idle timeout (door.websocket_idle_warning)."),
+		asks:         histogram("ask_seconds", "Time until a placement query got all responses or timed out.", .0005, .001, .002, .005, .01, .025, .05, .1, .25),
+		seconds:      histogram("request_seconds", "Time from receiving the request headers to the end of the response.", .001, .005, .025, .1, .5, 1, 5, 30),
 	}
 	for i := range m.classes {
 		m.classes[i] = m.requests.WithLabelValues(class(100 * i))
@@ -81,7 +79,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		return m, nil
 	}
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_door_connections", Help: "Connections of users, idle ones and WebSockets included.",
+		Name: "usher_door_connections", Help: "User connections, including idle ones and WebSockets.",
 	}, func() float64 { return float64(d.conns.count()) })
 	all := []prometheus.Collector{m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight, m.websockets, m.idleWarnings, m.asks, m.seconds, engineCounts{d}, circuitStates{d}, connections}
 	for _, c := range all {
@@ -108,13 +106,13 @@ func (m *metrics) countUnreachable(s reachability) {
 
 func (m *metrics) ask(took time.Duration) { m.asks.Observe(took.Seconds()) }
 
-// engineCounts reads the owner's counts when they are scraped.
+// engineCounts collects the metrics of the local engines at scrape time.
 type engineCounts struct{ d *Door }
 
 func (engineCounts) descs() (sessions, inFlight, requests *prometheus.Desc) {
-	return prometheus.NewDesc("usher_door_sessions", "Sessions bound to an engine beside this agent.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_in_flight", "Requests that an engine beside this agent is answering.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_requests_total", "Requests that an engine beside this agent has answered, those of other doors' users included; WebSockets when they end.", []string{"engine"}, nil)
+	return prometheus.NewDesc("usher_door_sessions", "Sessions on a local engine.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_engine_in_flight", "Requests in progress on a local engine.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_engine_requests_total", "Requests served by a local engine, including those from other doors. WebSockets count when they end.", []string{"engine"}, nil)
 }
 
 // Describe implements prometheus.Collector.
@@ -135,9 +133,9 @@ func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// answered counts a request of a user.
+// answered counts a user's finished request.
 func (m *metrics) answered(status int, took time.Duration) {
-	switch { // one addition for nearly all
+	switch { // most requests need only one atomic addition here
 	case status == http.StatusSwitchingProtocols:
 		m.total.websockets.Add(1)
 	case status >= http.StatusInternalServerError:

@@ -13,9 +13,8 @@ import (
 // first one to the same new engine.
 const moveMemory = time.Minute
 
-// moveKey is a session at an engine after so many moves. Without their number, two doors
-// that move a session in turns, there and back, would each send it after its own
-// memory.
+// moveKey identifies a session on an engine after a given number of moves. Without that number, two doors that move a session back
+// and forth would each follow their own outdated record.
 type moveKey struct {
 	session SessionID
 	from    peer.EngineID
@@ -25,32 +24,31 @@ type moveKey struct {
 func keyOf(b binding) moveKey { return moveKey{b.session, b.engine, b.moves} }
 
 type move struct {
-	done    chan struct{} // closed when to or problem is there
+	done    chan struct{} // closed when to or problem is set
 	to      binding
 	problem *problem
 	at      time.Time
-	// nodeLost says that it was the node that was lost, with which the session may come back.
+	// nodeLost means that the whole node was lost, so the session may come back with it.
 	nodeLost bool
-	learned  bool // the browser has shown that it knows
+	learned  bool // the browser has sent the new cookie
 }
 
 // moves makes the requests of a session that lost its engine move together: the first one places
 // it, and the others wait for the result and follow.
 type moves struct {
 	mu   sync.Mutex
-	m    map[moveKey]*move // by where the session was
-	ends map[moveKey]*move // by where it is
-	size atomic.Int64      // of m
+	m    map[moveKey]*move // keyed by where the session was
+	ends map[moveKey]*move // keyed by where the session is now
+	size atomic.Int64      // len(m)
 }
 
 func newMoves() *moves { return &moves{m: map[moveKey]*move{}, ends: map[moveKey]*move{}} }
 
-// follow is where a binding has moved to, as far as this door moved it lately. It ends,
-// for each step is a move more, or another session.
+// follow applies this door's recent moves to b and returns the result. The loop ends because each step increases the move count or
+// changes the session.
 //
-// A door that is cut off moves sessions whose users never hear of it, and whose nodes
-// live on. So a move from a node that is not lost any more is forgotten, unless the
-// browser has come with the new cookie since.
+// A door that is cut off may move sessions away from healthy nodes without their users ever getting the new cookie. So follow
+// forgets a move away from a node that is no longer lost, unless the browser has sent the new cookie.
 func (ms *moves) follow(b binding, lost func(peer.ID) bool) binding {
 	for {
 		ms.mu.Lock()
@@ -59,7 +57,7 @@ func (ms *moves) follow(b binding, lost func(peer.ID) bool) binding {
 		if m == nil {
 			return b
 		}
-		<-m.done // a placement is bounded by the time to ask
+		<-m.done // the query timeout limits this wait
 		if m.problem != nil || m.nodeLost && !lost(b.engine.Node()) && ms.forget(b, m) {
 			return b
 		}
@@ -67,10 +65,10 @@ func (ms *moves) follow(b binding, lost func(peer.ID) bool) binding {
 	}
 }
 
-// any reports whether some session was moved lately.
+// any reports whether this door has recently moved any session.
 func (ms *moves) any() bool { return ms.size.Load() > 0 }
 
-// learn notes that the browser came with the cookie of where a session is.
+// learn records that the browser has sent the cookie for b.
 func (ms *moves) learn(b binding) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -79,7 +77,7 @@ func (ms *moves) learn(b binding) {
 	}
 }
 
-// forget drops a move that the browser has not learned of; it returns false otherwise.
+// forget drops a move unless the browser has sent its new cookie. It reports whether it dropped the move.
 func (ms *moves) forget(from binding, m *move) bool {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -100,9 +98,8 @@ func (ms *moves) drop(from moveKey, m *move) {
 	}
 }
 
-// do moves a session away from its engine once, however many requests ask: place is
-// called by the first, the others wait for its result. A failure is not remembered. nodeLost
-// says that the engine's node is lost, for all that this door knows.
+// do moves a session once, however many requests call it concurrently. The first call runs place, and the others wait for its
+// result. Failures are not cached. nodeLost means that this door considers the engine's node lost.
 func (ms *moves) do(b binding, now time.Time, nodeLost bool, place func() (binding, *problem)) (binding, *problem) {
 	key := keyOf(b)
 	ms.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// NotMovedError says in words why a session stays where it is. Nothing of it was closed.
+// NotMovedError explains why a session was not moved. None of its connections were closed.
 type NotMovedError struct {
 	Text string
 	Gone bool // there is no such session here
@@ -21,34 +21,34 @@ func notMoved(format string, args ...any) error {
 	return &NotMovedError{Text: fmt.Sprintf(format, args...)}
 }
 
-// engineName is NODE/ENGINE as operators know it.
+// engineName returns NODE/ENGINE with the node's name instead of its ID.
 func (d *Door) engineName(id peer.EngineID) string { return d.nodeName(id.Node()) + "/" + id.Name() }
 
-// whyNot says why none of the wanted engines takes a session that is on another one.
+// whyNot explains why none of the wanted engines accepts a session that is on the engine from.
 func (d *Door) whyNot(f *candidateSet, set *Settings, from peer.EngineID, wanted []peer.EngineID) string {
 	if len(wanted) == 0 {
-		delete(f.closed, from) // which may be closed, too
+		delete(f.closed, from) // it does not matter whether the current engine accepts sessions
 		why := f.closed.String()
 		switch {
 		case f.rule != "":
-			return "the rule " + f.rule + " keeps the session from all other engines"
+			return "the rule " + f.rule + " excludes all other engines for the session"
 		case why == "":
 			return "there is no other engine for the session"
 		}
-		return "no other engine takes the session: " + why
+		return "no other engine accepts the session: " + why
 	}
 	var all []string
 	for _, e := range wanted {
 		words := ""
 		switch reason, known := f.closed[e]; {
 		case e == from:
-			words = "has the session already"
+			words = "already has the session"
 		case !set.has(e):
 			words = "belongs to another application"
 		case known:
 			words = closedWords(reason)
 		case f.rule != "":
-			words = "is ruled out by " + f.rule
+			words = "is excluded by the rule " + f.rule
 		default:
 			words = "is not known to the node that has the session"
 		}
@@ -58,7 +58,7 @@ func (d *Door) whyNot(f *candidateSet, set *Settings, from peer.EngineID, wanted
 	return strings.Join(all, "; ")
 }
 
-// closedWords are what keeps an engine from taking a session.
+// closedWords describes why an engine refuses sessions.
 func closedWords(r placement.Reason) string {
 	switch r {
 	case placement.NodeDraining:
@@ -68,27 +68,27 @@ func closedWords(r placement.Reason) string {
 	case placement.Full:
 		return "is full"
 	case placement.Busy, placement.Unhealthy, placement.CircuitOpen:
-		return "does not answer as it should"
+		return "is not responding correctly"
 	case placement.Dead:
 		return "is not running"
 	}
-	return "is out of reach"
+	return "is unreachable"
 }
 
-// refusedWords say why the agent beside an engine has not taken a session.
+// refusedWords describes why the target engine's agent refused a session.
 func (d *Door) refusedWords(to peer.EngineID, f *failure) string {
 	name := d.engineName(to)
 	switch {
 	case f.seat != nil:
-		return "the session has no seat of the license, and gets none: " + f.seat.Text
+		return "the session has no license seat and cannot get one: " + f.seat.Text
 	case f.refused == refusedNoSeat:
-		return "the session has no seat of the license, and gets none"
+		return "the session has no license seat and cannot get one"
 	case f.refused == refusedOtherUser:
-		return "the session began before its user had to sign in: it can only end"
+		return "the session began before sign-in was required, so it can only be ended"
 	case f.refused == refusedEnded:
-		return "the session is at the end of session.max_life"
+		return "the session has reached session.max_life"
 	case f.refused == refusedNotHere:
-		return name + " is not there"
+		return name + " does not exist"
 	}
 	return name + " " + closedWords(f.refused.cause())
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// initiator says what caused a request, as far as the browser tells.
+// initiator is what caused a request, according to the browser.
 type initiator uint8
 
 const (
-	unnamedInitiator    initiator = iota // nobody says: a program, which is its user's own, or a link in cleartext
-	sameOriginInitiator                  // a page of this host and port, or the user's own hand
+	unnamedInitiator    initiator = iota // not stated: a non-browser client, or a link followed over cleartext
+	sameOriginInitiator                  // a page of this host and port, or a direct action by the user
 	sameSiteInitiator                    // a page of this host on another port, or of a host of the same site
-	crossSiteInitiator                   // any other page, also one that hides where it is from
+	crossSiteInitiator                   // any other page, including one that hides its origin
 )
 
-// initiator finds out what caused the request, and the host of the page if it is told. Browsers say so in
-// Sec-Fetch-Site (Fetch Metadata), but over cleartext only in Origin, which every handshake of a WebSocket has
-// (RFC 6455 4.1), or in Referer. This host is the one that the user typed, if a trusted proxy tells it.
+// initiator returns what caused the request and, if known, the host of that page. Browsers send this in Sec-Fetch-Site (Fetch
+// Metadata). Over cleartext they send only Referer or Origin, which every WebSocket handshake has (RFC 6455 4.1). Behind a trusted
+// proxy, the page is compared with the host that the user typed.
 func (r *request) initiator() (from initiator, host string) {
 	page, told := r.Get("origin")
 	if len(page) == 0 && !r.WebSocket {
@@ -52,8 +52,8 @@ func (r *request) initiator() (from initiator, host string) {
 	return crossSiteInitiator, host
 }
 
-// knownOrigin reports whether the page that caused a request may speak for the user: it is of this site and this
-// application, or of a host that the settings name, or no page did it.
+// knownOrigin reports whether the request may act for the user. It may if no page caused it, or if the page belongs to this site
+// and application or to a host that the settings list.
 func (r *request) knownOrigin() bool {
 	from, host := r.initiator()
 	if from < sameSiteInitiator || host != "" && r.set.WebSocketOrigins.names(host) {
@@ -62,20 +62,20 @@ func (r *request) knownOrigin() bool {
 	return from == sameSiteInitiator && r.ofApplication(host)
 }
 
-// ofApplication reports whether the pages of a host are of the application that the request is for. Those of another one
-// are foreign, though browsers send the user's cookies with what they do if both are below one domain.
+// ofApplication reports whether host belongs to the requested application. Pages of other applications are untrusted, although
+// browsers send the user's cookies with their requests if both share a domain.
 func (r *request) ofApplication(host string) bool {
 	return r.set.applications == nil || host != "" && r.set.applications.at([]byte(host)) == r.set
 }
 
-// OriginSettings say which pages may open WebSockets. Browsers let every page do so, with the user's cookies, and leave
-// it to the server to look where the page is from. The zero value takes those of this host alone.
+// OriginSettings list the pages that may open WebSockets. Browsers let any page open one with the user's cookies, so the server
+// must check the origin. The zero value allows only this host.
 type OriginSettings struct {
 	any   bool
-	hosts []string // in lower case; "*.example.com" is every name below that
+	hosts []string // lowercase; "*.example.com" matches all subdomains
 }
 
-// ParseOrigins reads a list of hosts, or origins with scheme and port, of which the host counts; "*" is any.
+// ParseOrigins parses a list of hosts or origins. It ignores schemes and ports. "*" allows any host.
 func ParseOrigins(list []string) (OriginSettings, error) {
 	var s OriginSettings
 	for _, text := range list {
@@ -89,7 +89,7 @@ func ParseOrigins(list []string) (OriginSettings, error) {
 		}
 		host = hostOnly(host)
 		if bare := strings.TrimPrefix(host, "*."); bare == "" || strings.ContainsAny(bare, "*/?#@ ") {
-			return OriginSettings{}, fmt.Errorf("%.64q is no host: write app.example.com, *.example.com, or * for any", text)
+			return OriginSettings{}, fmt.Errorf("%.64q is not a valid host: use app.example.com, *.example.com, or * for any", text)
 		}
 		s.hosts = append(s.hosts, host)
 	}
@@ -102,9 +102,9 @@ func (s *OriginSettings) names(host string) bool {
 	return slices.ContainsFunc(s.hosts, func(h string) bool { return fitsHost(h, host) })
 }
 
-// checkOrigin reports whether a page may open this WebSocket. Where a proxy rewrites Host and does not tell what the
-// user typed, the page's own host cannot be known; but then a session cookie shows that the page is of this site,
-// because browsers do not send that with what others cause.
+// checkOrigin reports whether the requesting page may open a WebSocket. If a proxy rewrites Host without forwarding the original,
+// the origin cannot be compared. A valid session cookie then proves that the page is same-site, because browsers do not send it
+// with cross-site requests.
 func (d *Door) checkOrigin(r *request) bool {
 	if r.set.WebSocketOrigins.any || r.knownOrigin() {
 		return true

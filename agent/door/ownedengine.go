@@ -12,37 +12,36 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// reservationLife is how long a place is kept for a session that was asked for.
-// The door that asked two engines uses one; the other's place simply lapses.
+// reservationLife is how long a reservation lasts. A door reserves on two engines and uses one; an unused reservation expires.
 const reservationLife = 2 * time.Second
 
-// ownedEngine is an engine beside this agent with what the owner counts of it.
+// ownedEngine is a local engine with its connections and session counts.
 type ownedEngine struct {
 	Engine
 	id       peer.EngineID
 	pool     *upstream.Pool
 	work     workMeter
 	inFlight atomic.Int64  // requests that have not ended, without WebSockets
-	answered atomic.Uint64 // requests since the agent started
+	answered atomic.Uint64 // requests served since the agent started
 	circuit  circuit.Circuit
 
 	mu        sync.Mutex
 	sessions  int                      // rows in the table
-	fresh     []freshRow               // those opened of late, oldest first
-	reserved  map[SessionID]int64      // until when, Unix nanoseconds
+	fresh     []freshRow               // recently opened sessions, oldest first
+	reserved  map[SessionID]int64      // expiry of each reservation, in Unix nanoseconds
 	documents map[string]*openDocument // documents by key
 }
 
-// freshRow is a row that not every answer counts yet.
+// freshRow is a session so new that some responses to placement queries leave it out.
 type freshRow struct {
 	id    SessionID
-	door  peer.ID // that decided; "" when it is not known
-	stamp stamp   // by that door's clock; 0 when it is not known
+	door  peer.ID // the door that placed it; "" if unknown
+	stamp stamp   // when it was placed, by that door's clock; 0 if unknown
 	at    int64   // when the row was opened, Unix nanoseconds
 }
 
-// freshLife is how long rows are kept as fresh: for every answer that can still be
-// of use, an owner and a door that are both slow.
+// freshLife is how long a session stays in the fresh list. It covers the oldest query that can still be useful, even if both the
+// owner and the door are slow.
 const freshLife = askLag + askLife
 
 // openDocument is a document that sessions of an engine have open.
@@ -51,8 +50,8 @@ type openDocument struct {
 	sessions int
 }
 
-// reserve keeps a place for a session, or keeps it for longer when there is one. It returns false
-// when the engine is full: limit counts sessions and the places kept for others.
+// reserve creates or extends a reservation for a session. It returns false if sessions and reservations together have reached
+// limit.
 func (e *ownedEngine) reserve(id SessionID, limit int, now int64) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -64,14 +63,14 @@ func (e *ownedEngine) reserve(id SessionID, limit int, now int64) bool {
 	return true
 }
 
-// release gives a reserved place back.
+// release cancels a reservation.
 func (e *ownedEngine) release(id SessionID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.reserved, id)
 }
 
-// expireReservations drops the places that nobody came for.
+// expireReservations drops expired reservations.
 func (e *ownedEngine) expireReservations(now int64) {
 	for id, until := range e.reserved {
 		if until <= now {
@@ -80,7 +79,7 @@ func (e *ownedEngine) expireReservations(now int64) {
 	}
 }
 
-// opened and ended keep the count of rows; the table calls them.
+// opened counts a session that the table has added. ended undoes it.
 func (e *ownedEngine) opened(r *row, now int64) {
 	if !r.choice.export().Adopted { // an adopted session is already part of the engine's load
 		e.work.Opened()
@@ -106,34 +105,32 @@ func (e *ownedEngine) ended(r *row) {
 	}
 }
 
-// addDocument counts a session of the document and returns the one copy of its key.
+// addDocument counts a session for the document and returns the interned key.
 func (e *ownedEngine) addDocument(document string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	h := e.documents[document]
 	if h == nil {
-		h = &openDocument{key: strings.Clone(document)} // the request's memory is not kept
+		h = &openDocument{key: strings.Clone(document)} // do not retain the request's memory
 		e.documents[h.key] = h
 	}
 	h.sessions++
 	return h.key
 }
 
-// pruneFresh forgets which rows were fresh, also when the clock was set back. Callers
-// have read the clock before they took the lock, so a row may be a little younger
-// than now.
+// pruneFresh removes old entries from the fresh list, and entries far in the future in case the clock was set back. An entry may be
+// slightly newer than now, because callers read the clock before they take the lock.
 func (e *ownedEngine) pruneFresh(now int64) {
 	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool {
 		return f.at <= now-int64(freshLife) || f.at > now+int64(freshLife)
 	})
 }
 
-// settled is what doors compare: the sessions that were open askLag ago. Of the asking
-// door's own ones it holds those that were decided up to since: that door counts the
-// later ones itself, each exactly once whether it is open yet or not. Places that are
-// kept do not count, only towards the limit: a door keeps two for each session, and
-// how the questions of others will end cannot be told.
-// recent is the number of open sessions that are left out.
+// settled returns the session count that doors compare, and the number of recent sessions that it leaves out. It counts the
+// sessions that were open askLag ago, but of the querying door's own sessions those placed up to since. That door adds its later
+// placements itself, so each counts exactly once, whether it is open yet or not.
+//
+// Reservations count only toward the limit, because a door makes two per session and it is unknown which one will be used.
 func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, recent int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -147,8 +144,7 @@ func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, re
 	return e.sessions - recent, recent
 }
 
-// load is the owner's part of a load report. Documents are those of the most
-// sessions.
+// load returns the owner's part of a load report. It lists the documents with the most sessions.
 func (e *ownedEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l := peer.EngineLoad{Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1}
 	l.Usage.Work = e.work.Read(now)

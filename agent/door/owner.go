@@ -12,38 +12,38 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// opening says how a session comes to be open; "" means that it should be already.
+// opening says why a request opens a session. "" means that the session should already be open.
 type opening string
 
 const (
 	openNew  opening = "new"
 	openMove opening = "move" // its engine or owner was lost
-	openKey  opening = "key"  // named by a client's key: open if it is not
+	openKey  opening = "key"  // derived from a client key: open it unless it exists
 )
 
-// claim is what a request tells the owner of its session.
+// claim is the description of a session that a door sends to the owner with each request.
 type claim struct {
 	session   SessionID
-	engine    string // name, of the owner's
+	engine    string // name of the owner's engine
 	open      opening
-	age       time.Duration // of the session
+	age       time.Duration
 	document  string
-	user      string // "" for nobody that is known
+	user      string // "" for an anonymous user
 	pass      passMark
 	client    netip.Addr
 	door      string // node name of the door where the user arrived
 	movedFrom string // node name
 	left      departure
-	moves     uint16      // of the session, this one included; with openMove
-	attempt   moveAttempt // by which an operator moves it here
-	decided   stamp       // by that door; 0 when the engine was not chosen just now
-	siblings  string      // see noteSiblings
-	from      peer.ID     // the agent that sent the claim; it does not travel
-	visit     visit       // see look; it does not travel
-	fetches   bool        // likewise
+	moves     uint16      // with openMove: the number of moves, including this one
+	attempt   moveAttempt // set if an operator is moving the session here
+	decided   stamp       // when the door chose the engine; 0 if it was not chosen for this request
+	siblings  string      // IDs of the browser's other sessions, separated by spaces
+	from      peer.ID     // the agent that sent the claim; not transmitted
+	visit     visit       // derived from the request; not transmitted
+	fetches   bool        // the request is a plain GET; not transmitted
 }
 
-// owner keeps the sessions of the engines beside this agent. It alone counts them.
+// owner manages the sessions of the local engines. No other agent counts them.
 type owner struct {
 	engines  map[string]*ownedEngine
 	table    *table
@@ -54,19 +54,19 @@ type owner struct {
 	choose   func(e peer.EngineID, how opening, document string) choice
 }
 
-// lease is one request under way at an engine beside this agent. end or cancel must be called once.
+// lease represents one request in progress on a local engine. The caller must end or cancel it exactly once.
 type lease struct {
 	o      *owner
 	e      *ownedEngine
 	row    *row
-	permit circuit.Permit // at the engine; whoever ends the lease has judged it
-	// opened says that this request opened the session, fresh that nobody had it before.
+	permit circuit.Permit // from the circuit breaker; report the outcome before ending the lease
+	// opened means that this request opened the session here, and fresh that the session did not exist anywhere before.
 	opened, fresh bool
-	// answered says that the engine has, be it with a fault.
+	// answered means that the engine has responded, even if with an error status.
 	answered bool
-	// passing says that the session is not to stay, unless others use it by now.
+	// passing means that the session ends with this request, unless other requests have used it.
 	passing bool
-	// seatDue says that the session has no seat yet, and needs one unless the engine has nothing for it.
+	// seatDue means that the session still needs a seat, unless the engine responds with 404 or 410.
 	seatDue bool
 }
 
@@ -77,7 +77,7 @@ func (l *lease) end() {
 	}
 }
 
-// cancel is end for a request that no engine has seen.
+// cancel ends the lease of a request that no engine has seen.
 func (l *lease) cancel() {
 	if l.opened {
 		l.o.table.cancel(l.row, l.fresh)
@@ -86,9 +86,9 @@ func (l *lease) cancel() {
 	l.end()
 }
 
-// beginRequest counts a request in and opens its session where the claim says so. A
-// session that should be open and is unknown was opened before this agent was
-// restarted: it is adopted, for its engine may still have it. Where users sign in, only by the user whose it is.
+// beginRequest registers a request with its session, and opens the session if the claim says so. A session that should be open but
+// is unknown predates a restart of this agent. It is adopted, because the engine may still have it. If users sign in, only the
+// session's own user can cause that.
 func (o *owner) beginRequest(ctx context.Context, c claim) (*lease, *failure) {
 	e := o.engines[c.engine]
 	if e == nil {
@@ -123,7 +123,7 @@ func (o *owner) beginRequest(ctx context.Context, c claim) (*lease, *failure) {
 	case f != nil && !opened:
 		o.table.leave(r, now, false)
 	case f == nil && opened:
-		if r, f = o.open(ctx, e, c); f != nil { // it was not asked
+		if r, f = o.open(ctx, e, c); f != nil { // return the permit, because the engine was not contacted
 			e.circuit.Done(permit, circuit.Unclear, circuit.Session(c.session), o.now(), o.settings().Place.Circuit)
 		}
 	}
@@ -136,23 +136,24 @@ func (o *owner) beginRequest(ctx context.Context, c claim) (*lease, *failure) {
 	return &lease{o: o, e: e, row: r, permit: permit, opened: opened, fresh: fresh, passing: fresh && c.passes(), seatDue: opened && c.seatedLater()}, nil
 }
 
-// noteVisit notes what the request that opens a session says of it: the door and the owner each do so.
+// noteVisit records in the claim what kind of session the request needs. The entry door and the owner each compute this.
 func (c *claim) noteVisit(r *request) {
 	if c.open == openNew || c.open == openKey {
 		c.visit, c.fetches = r.visit(), r.fetches()
 	}
 }
 
-// passes reports whether the session ends with the answer. One that a client's key names may be anybody's.
+// passes reports whether the session ends with the response. A session derived from a client key never does, because other requests
+// may share it.
 func (c *claim) passes() bool { return c.open == openNew && c.visit != stays }
 
-// seatedLater reports whether the engine is asked before a seat is taken: a document may not exist, and a user's seat for
-// it would be one for good.
+// seatedLater reports whether the seat is taken only after the engine has responded. The document may not exist, and a user's seat
+// for it would be permanent.
 func (c *claim) seatedLater() bool {
 	return (c.open == openNew || c.open == openKey) && c.fetches && c.document != ""
 }
 
-// admitted asks whether the session may open. With only it takes no seat, and says what is known.
+// admitted asks Admit whether the session may open. If only is true, it checks for a seat without taking one.
 func (o *owner) admitted(ctx context.Context, e *ownedEngine, c claim, only bool) *failure {
 	if o.admit == nil || c.passes() && c.visit == asksOnly {
 		return nil
@@ -169,8 +170,8 @@ func (o *owner) admitted(ctx context.Context, e *ownedEngine, c claim, only bool
 	return f
 }
 
-// dead returns a failure that says since when an engine has been dead, or nil when it is not. It
-// also resets the circuit: what starts in place of a dead engine is another process.
+// dead returns a failure that says how long the engine has been dead, or nil if it is alive. It also resets a dead engine's circuit
+// breaker, because the replacement will be a new process.
 func (o *owner) dead(e *ownedEngine) *failure {
 	health, since := e.Health()
 	if health != peer.Dead {
@@ -189,7 +190,7 @@ func (o *owner) open(ctx context.Context, e *ownedEngine, c claim) (*row, *failu
 			return nil, refused(refusedEnded)
 		}
 	}
-	limit := 0 // what is adopted is there already, full or not
+	limit := 0 // an adopted session is already on the engine, so no limit applies
 	if c.open != "" {
 		// A door sends a session to a busy engine only where there is no other.
 		if reason := o.closed(e); reason != "" && (reason != refusedUnhealthy || !e.Busy()) {
@@ -224,9 +225,8 @@ func (o *owner) open(ctx context.Context, e *ownedEngine, c claim) (*row, *failu
 	return r, nil
 }
 
-// tooOld reports whether a session of that age is over. The age is what a door makes of its
-// own clock and of that of whichever door opened the session, either of which may be wrong: so
-// it is asked only for sessions that are not known here.
+// tooOld reports whether the claimed age exceeds the session's lifetime. The age depends on the clocks of two doors, either of
+// which may be wrong, so it is used only for sessions that this owner does not know.
 func (o *owner) tooOld(c claim) bool {
 	set := &o.settings().OfEngine(c.engine).Session
 	life := set.MaxLife
@@ -236,7 +236,7 @@ func (o *owner) tooOld(c claim) bool {
 	return life > 0 && c.age > life
 }
 
-// closed says why an engine opens no sessions, or "".
+// closed returns why an engine refuses new sessions, or "" if it accepts them.
 func (o *owner) closed(e *ownedEngine) refusal {
 	health, _ := e.Health()
 	switch {
@@ -250,7 +250,7 @@ func (o *owner) closed(e *ownedEngine) refusal {
 	return ""
 }
 
-// sessions counts those of all engines.
+// sessions returns the number of sessions on all local engines.
 func (o *owner) sessions() int {
 	n := 0
 	for _, e := range o.engines {
@@ -261,7 +261,7 @@ func (o *owner) sessions() int {
 	return n
 }
 
-// limit is the most sessions that an engine may hold, 0 for any number.
+// limit returns the maximum number of sessions for an engine, or 0 for no limit.
 func (o *owner) limit(e *ownedEngine) int {
 	own, all := e.MaxSessions(), o.settings().OfEngine(e.Name()).Place.MaxSessionsPerEngine
 	if own > 0 && (all == 0 || own < all) {
@@ -277,21 +277,22 @@ func (o *owner) forget() []socket {
 	for _, e := range o.engines {
 		if f := o.dead(e); f != nil && f.deadFor >= o.settings().OfEngine(e.Name()).Place.FailAfter {
 			over = append(over, o.table.drop(e)...)
-			e.pool.End(func(_ uint64, stream bool) bool { return stream }) // one that stops may go on with them, and no sign-out would find them
+			// A stopping engine may keep its streams open, and a sign-out could no longer find them.
+			e.pool.End(func(_ uint64, stream bool) bool { return stream })
 		}
 	}
 	return over
 }
 
-// asking is a door with what it has decided itself.
+// asking describes the door that sends a placement query.
 type asking struct {
 	door  peer.ID
-	since stamp // later decisions it counts itself
-	busy  bool  // it takes a busy engine: no other is left
+	since stamp // the door itself counts the sessions that it placed after this time
+	busy  bool  // a busy engine is acceptable, because no other is left
 }
 
-// offer answers another door, or this one, that asks for a place: it keeps one
-// where it says yes. known is what the newest report says of the machine.
+// offer responds to a placement query from any door, including this one. If it accepts the session, it makes a reservation. known
+// is the load in the latest report.
 func (o *owner) offer(id SessionID, name string, known placement.Load, by asking) placement.Answer {
 	e := o.engines[name]
 	if e == nil {
@@ -325,7 +326,7 @@ func (o *owner) offer(id SessionID, name string, known placement.Load, by asking
 	return a
 }
 
-// release gives back a place that was kept for a session at an engine.
+// release cancels a session's reservation on the named engine.
 func (o *owner) release(id SessionID, name string) {
 	if e := o.engines[name]; e != nil {
 		e.release(id)

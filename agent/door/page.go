@@ -13,27 +13,27 @@ import (
 //go:embed page.html
 var pageHTML string
 
-// page is a small page of the door's own, but for that of the status. It has no other files, be it an icon: browsers
-// would ask an engine for that.
+// page is a small HTML page that the door generates. It refers to no other files, not even an icon, because those requests would go
+// to an engine.
 type page struct {
-	Language  string // of its texts; "": English
+	Language  string // "" for English
 	Heading   string
-	Text      string // a paragraph a line
-	SiteWords bool   // both are the site's own, in whatever language
+	Text      string // each line is a paragraph
+	SiteWords bool   // Heading and Text were written by the administrator, in an unknown language
 	Links     []link
-	Button    string          // sends the same address once more, by POST; "": there is none
-	Password  *passwordFields // nil: it asks for none
-	Frame     *frameFields    // nil: it signs no frame in
+	Button    string          // label of a button that posts to the same URL; "" for none
+	Password  *passwordFields // nil unless the page has a password form
+	Frame     *frameFields    // nil unless the page signs in a frame
 	Foot      string
 }
 
-// link leads on from a page.
+// link is a link on a page.
 type link struct {
-	Text, To string // to the same address with ""
-	Window   string // in which it opens, as HTML calls it; "": the same
+	Text, To string // an empty To links to the current URL
+	Window   string // the HTML target attribute; "" for the same window
 }
 
-// Lines are the paragraphs of the text.
+// Lines returns the paragraphs of the text.
 func (p *page) Lines() []string {
 	var out []string
 	for line := range strings.Lines(p.Text) {
@@ -42,7 +42,7 @@ func (p *page) Lines() []string {
 	return out
 }
 
-// pageMaker makes pages that look like the site.
+// pageMaker renders pages with a site's branding.
 type pageMaker struct {
 	page *template.Template
 	look *branding.Look
@@ -59,7 +59,7 @@ func (m pageMaker) html(p *page) []byte {
 	return b.Bytes()
 }
 
-// policy is the Content-Security-Policy of pages: they show what they hold, and nothing else.
+// policy returns the Content-Security-Policy for pages, which forbids all external resources.
 func (m pageMaker) policy() string {
 	const strict = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'"
 	if m.look.Logo == "" {

@@ -17,12 +17,12 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// Accounts check passwords that users type into the door's own form. It stands where a provider's page would: a login begins in
-// the same way, and what the form sends counts only with its cookie, so that no other site can sign a browser in.
+// Accounts checks the passwords that users enter in the door's own form. The form replaces the provider's page: the login starts
+// the same way, and a submission is valid only with the login cookie, so another site cannot sign a browser in.
 type Accounts interface {
-	// SignIn has try hear of the account before it looks at the password; an error of it ends the login.
+	// SignIn checks a password. It first calls try with the account's subject, and stops if try returns an error.
 	SignIn(ctx context.Context, name, password string, try func(subject string) error) (*account.User, error)
-	// Again looks up somebody who has signed in before.
+	// Again looks up a user who has signed in before, without a password.
 	Again(ctx context.Context, subject string) (*account.User, error)
 }
 
@@ -31,18 +31,18 @@ const (
 	maxForm     = 16 << 10
 	maxPassword = 1024
 
-	lookAgainTime = 2 * time.Second // of users who can go on without it
-	lookAgainRest = time.Minute     // for them, after it took longer
+	lookAgainTime = 2 * time.Second // timeout for rechecking a signed-in user
+	lookAgainRest = time.Minute     // how long rechecks are skipped after one has failed
 )
 
-// waitError is a password that is not tried.
+// waitError means that the password was not checked because of too many attempts. Its value is the time to wait.
 type waitError time.Duration
 
 func (e waitError) Error() string {
-	return "too many wrong passwords for this account: none is tried for " + time.Duration(e).String()
+	return "too many wrong passwords for this account: the next attempt is allowed in " + time.Duration(e).String()
 }
 
-// passwordForm is the page with the form, and takes what it sends.
+// passwordForm serves the password form and handles its submission.
 func (x *exchange) passwordForm() {
 	q, err := url.ParseQuery(string(x.req.Query))
 	if err != nil || x.req.signIn.Accounts == nil {
@@ -58,7 +58,7 @@ func (x *exchange) passwordForm() {
 		return
 	}
 	slot, l := x.loginOf(st)
-	if l == nil { // of another browser, taken already, or too old
+	if l == nil { // the login belongs to another browser, was already used, or has expired
 		x.beginAgain(st)
 		return
 	}
@@ -66,7 +66,7 @@ func (x *exchange) passwordForm() {
 	case http.MethodGet, http.MethodHead:
 		why := ""
 		if st.tries > 1 {
-			why = "The page was open for too long, or your browser has not kept its cookie. Please type your password again."
+			why = "This page has expired, or your browser did not save its cookie. Please enter your password again."
 		}
 		if x.req.signIn.Tickets != nil && !q.Has(byPassword) {
 			x.showTicketForm(why)
@@ -86,17 +86,17 @@ func (x *exchange) passwordForm() {
 	}
 }
 
-// passwordFields is what a page asks for that signs users in.
+// passwordFields holds the contents of the password form.
 type passwordFields struct {
 	User   string
-	Script template.JS // asks the browser for a ticket; "": none
+	Script template.JS // requests a Kerberos ticket from the browser; may be ""
 }
 
 func (x *exchange) showForm(status int, user, why string) {
 	x.reply.send(status, htmlKind, x.reply.pages.html(&page{Heading: "Sign in", Text: why, Password: &passwordFields{User: user}}))
 }
 
-// readForm reads what a form has sent, of at most so many bytes; false when that was answered.
+// readForm parses a form body of at most the given size in bytes. On failure it ends the request and returns false.
 func (x *exchange) readForm(most int) (url.Values, bool) {
 	if !x.takeBody() {
 		return nil, false
@@ -125,8 +125,8 @@ func (x *exchange) readForm(most int) (url.Values, bool) {
 // checkPassword signs the user in, or shows the form again.
 func (x *exchange) checkPassword(form url.Values, st *loginState, slot int, l *begunLogin) {
 	s, user, password := x.req.signIn, strings.TrimSpace(form.Get("username")), form.Get("password")
-	if user == "" || password == "" || len(password) > maxPassword { // directories take an empty one for nobody's, and say yes
-		x.showForm(http.StatusForbidden, user, "Type your user name and your password.")
+	if user == "" || password == "" || len(password) > maxPassword { // directories accept an empty password as an anonymous bind
+		x.showForm(http.StatusForbidden, user, "Enter your user name and password.")
 		return
 	}
 	from := x.req.client.addr.addr
@@ -134,12 +134,12 @@ func (x *exchange) checkPassword(form url.Values, st *loginState, slot int, l *b
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), loginTime) // who hangs up has tried it all the same
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), loginTime) // the attempt counts even if the client disconnects
 	defer cancel()
 	var tried guessed
-	known := "" // the user, as typed
+	known := "" // the user name as typed, if the account exists
 	u, err := s.Accounts.SignIn(ctx, user, password, func(subject string) error {
-		if !account.IsNobody(subject) { // else the name may be a password in the wrong field
+		if !account.IsNobody(subject) { // an unknown name may be a password typed into the wrong field
 			known = user
 		}
 		tried = accountOf(s.Name, subject)
@@ -163,24 +163,25 @@ func (x *exchange) checkPassword(form url.Values, st *loginState, slot int, l *b
 		return
 	}
 	x.loginEnded(slot, l)
-	x.leadOn(st.back) // not by a redirect: see there
+	x.leadOn(st.back) // a redirect would not work after a form; see leadOn
 }
 
-// isRight reports whether the password was right, although its user may not come in.
+// isRight reports whether the password was correct, even if the user was refused for another reason.
 func isRight(err error) bool {
 	var e *account.Error
 	return err == nil || errors.As(err, &e) && (e.Kind == account.NotAllowed || e.Kind == account.Disabled || e.Kind == account.OldPassword)
 }
 
-// refusePassword says in words that help why nobody is signed in.
+// refusePassword tells the user why a sign-in with a password failed.
 func (x *exchange) refusePassword(err error, user string, st *loginState, asked *pass.Ask) {
 	var wait waitError
 	if errors.As(err, &wait) {
-		x.d.log.Info().Err(err).Str("provider", x.req.signIn.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("a password was not tried")
+		x.d.log.Info().Err(err).Str("provider", x.req.signIn.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("password attempt refused by the rate limit")
 		x.d.metrics.refuse("too_many_guesses")
 		x.reply.w.Header().Set("Retry-After", strconv.Itoa(int(time.Duration(wait)/time.Second)))
 		x.showForm(http.StatusTooManyRequests, user, fmt.Sprintf(
-			"There were too many wrong passwords for this user name, so that none is tried now. Wait %s, then try once more. If you do not know your password, ask whoever looks after your account.", minutes(time.Duration(wait))))
+			"There have been too many wrong passwords for this user name. Wait %s, then try again. If you have forgotten your "+
+				"password, contact your administrator.", minutes(time.Duration(wait))))
 		return
 	}
 	pr := x.loginProblem(err)
@@ -204,12 +205,12 @@ func (x *exchange) refusePassword(err error, user string, st *loginState, asked 
 	x.refuseLogin(st.back, pr)
 }
 
-// passwordProblems are what the form says. Others have a page of their own.
+// passwordProblems are the messages shown in the form. Other errors get an error page.
 var passwordProblems = map[account.Kind]string{
-	account.Wrong:       "The user name or the password is wrong.",
-	account.Locked:      "Your account is locked. Wait a while, or ask whoever looks after it.",
-	account.Disabled:    "Your account is closed. Ask whoever looks after it.",
-	account.OldPassword: "Your password is too old. Change it where you sign in to your computer, then sign in here with the new one.",
+	account.Wrong:       "Incorrect user name or password.",
+	account.Locked:      "Your account is locked. Try again later or contact your administrator.",
+	account.Disabled:    "Your account is disabled. Contact your administrator.",
+	account.OldPassword: "Your password has expired. Change it on your computer, then sign in here with the new password.",
 }
 
 func minutes(d time.Duration) string {
@@ -219,8 +220,8 @@ func minutes(d time.Duration) string {
 	return "a minute"
 }
 
-// lookAgain finds out without a password whether a user may still come in, and in which groups they are. Then the browser is led
-// on. An error means that the user can go on with what is known.
+// lookAgain rechecks a signed-in user's account and groups without a password. It then calls leadOn, or refuses a user who is no
+// longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
 func (x *exchange) lookAgain(leadOn func()) *problem {
 	s, d := x.req.signIn, x.d
 	k, err := d.passOf(x.req)
@@ -236,7 +237,7 @@ func (x *exchange) lookAgain(leadOn func()) *problem {
 	u, err := s.Accounts.Again(ctx, k.pass.Subject)
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind != account.Unreachable {
-		d.log.Info().Err(err).Str(fieldLogUser, k.pass.Name).Str("provider", s.Name).Msg("user may no longer come in")
+		d.log.Info().Err(err).Str(fieldLogUser, k.pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
 		x.takePassBack()
 		x.user = k.pass.Name
 		x.tellGroups(k.pass.Name, nil)
@@ -244,18 +245,18 @@ func (x *exchange) lookAgain(leadOn func()) *problem {
 		return nil
 	}
 	if err != nil {
-		if x.r.Context().Err() == nil { // not because the user has gone
+		if x.r.Context().Err() == nil { // the error was not caused by the client disconnecting
 			d.slowAccounts.Store(&now)
 		}
 		return x.loginProblem(err)
 	}
-	if name, err := s.Named(u.Name); err != nil || name != k.pass.Name { // then it is not the same user to engines
+	if name, err := s.Named(u.Name); err != nil || name != k.pass.Name { // engines would see a renamed user as a different one
 		x.takePassBack()
 		x.tellGroups(k.pass.Name, nil)
 		leadOn()
 		return nil
 	}
-	p := *k.pass // with its revision: a sign-out that is on its way ends this one, too
+	p := *k.pass // keep the revision, so that a sign-out in progress also ends the new cookie
 	p.Password, p.At = p.Began(), d.wall()
 	s.describe(&p, u)
 	if pr := x.keepPass(&p, k); pr != nil {
@@ -266,13 +267,13 @@ func (x *exchange) lookAgain(leadOn func()) *problem {
 	return nil
 }
 
-// workerScript takes a service worker away that an engine at this host has installed, or would: it could answer the page with
-// the form in place of the door.
+// workerScript replaces and unregisters any service worker that an engine on this host installs. Such a worker could serve its own
+// version of the password form.
 const workerScript = `self.addEventListener("install", () => self.skipWaiting());
 self.addEventListener("activate", () => self.registration.unregister());
 `
 
-// asksForWorker reports whether a browser wants the script of a service worker at the host where passwords are typed.
+// asksForWorker reports whether the browser requests a service worker script on the host of the password form.
 func (r *request) asksForWorker() bool {
 	g := r.set.Gate
 	if g == nil || g.Accounts == nil {

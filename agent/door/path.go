@@ -8,11 +8,10 @@ import (
 	"strings"
 )
 
-// Paths of our own. What is below wellKnown is between agents and engines and never
-// comes from a user.
+// The door's own paths. Paths under wellKnown are for agents and engines and are never accepted from users.
 const (
 	wellKnown     = "/.well-known/usher"
-	ownPath       = "/usher/" // unless the settings say otherwise
+	ownPath       = "/usher/" // default of Settings.OwnPath
 	statusWord    = "status"
 	leaveWord     = "leave"
 	leftWord      = "left"
@@ -27,7 +26,7 @@ const (
 	keysWord      = "keys"
 )
 
-// target is what a path leads to.
+// target identifies what serves a request.
 type target uint8
 
 const (
@@ -36,27 +35,27 @@ const (
 	toLeave
 	toLeft
 	toKeys
-	toServer // OPTIONS that is for this server, not for what is behind it
+	toServer // an OPTIONS request for the door itself
 	toSignIn
-	toCallback // from the provider
-	toAnswer   // from the host where users sign in
-	toFrame    // what the page of a frame calls
-	toWindow   // that signs in for a frame
+	toCallback // the return from the provider
+	toAnswer   // the return from the sign-in host
+	toFrame    // calls from a frame's sign-in page
+	toWindow   // the pop-up window that signs in for a frame
 	toSignOut
 	toSignedOut
-	toLogout   // from the provider itself
-	toForm     // for a password
-	toMetadata // for the provider
-	toTicket   // of Kerberos, in its place
-	toWorker   // the script of a service worker that must not be
+	toLogout   // back-channel logout from the provider
+	toForm     // the password form
+	toMetadata // SAML metadata
+	toTicket   // Kerberos sign-in
+	toWorker   // a service worker script, which the door replaces
 	toPortal
-	toPortalPath // another path that leads there
-	toPrefix     // to the same address with a slash at its end
-	toNotFound   // private, or below the door's own path and nothing there
+	toPortalPath // a redirect to the portal
+	toPrefix     // a redirect that adds a trailing slash
+	toNotFound   // a private path, or an unknown page under the door's own path
 )
 
-// targetOf reads the path of a user's request. Engines that fold paths have nothing at another
-// spelling of the door's own.
+// targetOf routes a user's request by its path. The door's own paths match in any case and percent-encoding, so engines that
+// normalize paths cannot serve them.
 func (d *Door) targetOf(r *request) target {
 	if r.Path[0] == '*' || r.lastHop {
 		return toServer
@@ -68,14 +67,14 @@ func (d *Door) targetOf(r *request) target {
 		if len(r.Path) == len(r.prefix) {
 			return toPrefix
 		}
-		r.Path = r.Path[len(r.prefix):] // all that follows goes by what engines get
+		r.Path = r.Path[len(r.prefix):] // from here on, use the path that engines see
 	}
 	r.plainPath = isPlain(r.Path)
-	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // wellKnown is no plain path
+	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // wellKnown never satisfies isPlain
 		return toNotFound
 	}
 	if r.prefix != nil {
-		return toEngine // the door's own pages are not there
+		return toEngine // the door has no pages under a prefix
 	}
 	p := r.Path
 	if !r.plainPath && bytes.IndexByte(p, '%') >= 0 {
@@ -136,9 +135,8 @@ func (d *Door) targetOf(r *request) target {
 	return toNotFound
 }
 
-// isPrivate reports whether an engine might take a path, as it came, for one below
-// /.well-known/usher/ or below another private prefix. It looks closer, which costs a few
-// allocations, at those paths alone that engines might read in more than one way.
+// isPrivate reports whether an engine might interpret a raw path as being under /.well-known/usher/ or another private prefix. It
+// allocates only for ambiguous paths.
 func (d *Door) isPrivate(raw []byte) bool { return isPrivate(raw, d.private) }
 
 func isPrivate(raw []byte, private []string) bool {
@@ -146,7 +144,7 @@ func isPrivate(raw []byte, private []string) bool {
 		return false
 	}
 	p, err := url.PathUnescape(string(raw))
-	for range 2 { // some decode twice
+	for range 2 { // some engines decode twice
 		if err != nil {
 			return false
 		}
@@ -163,9 +161,8 @@ func beginsWith(p []byte, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return foldedPrefix(p, prefix) })
 }
 
-// readsOneWay reports whether no engine can take a path for one below wellKnown: it has no dot
-// segments, no doubled or backward slashes, no path parameters, and no escapes but of what is in no
-// path of ours.
+// readsOneWay reports whether no engine can interpret p as being under wellKnown. Such a path has no dot segments, double slashes,
+// backslashes or path parameters, and escapes only characters that do not occur in the door's paths.
 func readsOneWay(p []byte) bool {
 	for i := 1; i < len(p); i++ {
 		switch c := p[i]; {
@@ -199,7 +196,7 @@ func foldPath(p string) string {
 	return strings.ToLower(path.Clean("/" + p))
 }
 
-// foldedPrefix reports whether p begins with prefix, which is in lower case, in any case.
+// foldedPrefix reports whether p begins with prefix, ignoring case. prefix must be lowercase.
 func foldedPrefix(p []byte, prefix string) bool {
 	if len(p) < len(prefix) {
 		return false

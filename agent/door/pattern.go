@@ -21,8 +21,8 @@ import (
 //	X-Doc: {document}      a header field
 type Pattern struct {
 	kind     patternKind
-	name     string   // of the query parameter or field
-	segments []string // of the path; "*" is any, "" the document
+	name     string   // name of the query parameter or header
+	segments []string // path segments; "*" matches any, and "" is the document
 	at       int      // index of the document in segments
 	rest     bool     // the document is the last segment and all that follows it
 	names    document.Names
@@ -41,10 +41,10 @@ const documentMark = "{document}"
 // maxDocumentKey bounds a key in memory and in reports; longer ones are hashed.
 const maxDocumentKey = 128
 
-// ParsePattern reads one pattern. The error says what is wrong with it.
+// ParsePattern parses a document pattern.
 func ParsePattern(s string) (Pattern, error) {
 	if strings.Count(s, documentMark) != 1 {
-		return Pattern{}, fmt.Errorf("pattern %q: write {document} once", s)
+		return Pattern{}, fmt.Errorf("pattern %q: {document} must occur exactly once", s)
 	}
 	switch {
 	case strings.HasPrefix(s, "/"):
@@ -82,7 +82,7 @@ func parsePathPattern(s string) (Pattern, error) {
 	return p, nil
 }
 
-// String is a form that ParsePattern reads back.
+// String returns the pattern in the syntax of ParsePattern.
 func (p Pattern) String() string {
 	switch p.kind {
 	case inQuery:
@@ -104,8 +104,8 @@ func (p Pattern) String() string {
 	return b.String()
 }
 
-// In is the pattern for engines that read names so: where case does not count in names of documents, it does not in
-// what stands around them either.
+// In returns the pattern adapted to how engines compare names. If document names are case-insensitive, so is the rest of the
+// pattern.
 func (p Pattern) In(names document.Names) Pattern {
 	p.names, p.name, p.segments = names, names.Key(p.name), slices.Clone(p.segments)
 	for i, s := range p.segments {
@@ -114,14 +114,14 @@ func (p Pattern) In(names document.Names) Pattern {
 	return p
 }
 
-// appendName appends the document's name as it was typed, decoded; nothing when the request names none.
+// appendName appends the decoded document name in its original case, or nothing if the request names no document.
 func (p *Pattern) appendName(dst []byte, q *http1.Request) []byte {
 	switch p.kind {
 	case inQuery:
 		return appendParameter(dst, q.Query, p.name, p.names)
 	case inHeader:
 		for i := range q.Len() {
-			if bytes.EqualFold(q.Name(i), []byte(p.name)) && p.name != "Host" { // which never named one
+			if bytes.EqualFold(q.Name(i), []byte(p.name)) && p.name != "Host" { // Host never names a document
 				return append(dst, bytes.TrimSpace(q.Value(i))...)
 			}
 		}
@@ -156,7 +156,7 @@ func (p *Pattern) cut(i int, path []byte) (segment, rest []byte, more bool) {
 	return cutSegment(path)
 }
 
-// cutSegment is bytes.Cut at a slash. Segments are short: that would cost more in calls than in looking.
+// cutSegment is bytes.Cut at a slash. For short segments, a loop is cheaper than that call.
 func cutSegment(path []byte) (segment, rest []byte, more bool) {
 	for i, c := range path {
 		if c == '/' {
@@ -166,8 +166,8 @@ func cutSegment(path []byte) (segment, rest []byte, more bool) {
 	return path, nil, false
 }
 
-// appendParameter appends the first value of a query's parameter, decoded. What is not well-formed
-// is passed over. names says how the parameter's own name is read.
+// appendParameter appends the first decoded value of a query parameter. It skips malformed pairs. names says how parameter names
+// are compared.
 func appendParameter(dst, query []byte, name string, names document.Names) []byte {
 	for begin, more := len(dst), true; more; dst = dst[:begin] {
 		var pair []byte
@@ -205,7 +205,7 @@ func (r *request) readDocument() {
 	}
 }
 
-// boundKey is the key, or in its place the hash of one that is too long to keep.
+// boundKey returns key, or overwrites it with its hash if it is longer than maxDocumentKey.
 func boundKey(key []byte) []byte {
 	if len(key) <= maxDocumentKey {
 		return key

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// peekByte waits for the first byte of a socket and leaves it there; false when it cannot be had.
+// peekByte waits for the first byte on a socket and returns it without consuming it. It returns false on failure.
 func peekByte(nc net.Conn) (byte, bool) {
 	sc, ok := nc.(syscall.Conn)
 	if !ok {

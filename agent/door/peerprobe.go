@@ -9,24 +9,23 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// peerProbes are the questions by which this door finds out for others whether it reaches an agent that does not
-// answer them. When a machine dies, every door asks; the agent is asked once for all of them, and less often the
-// longer it is silent. The zero value is ready.
+// peerProbes holds the probes that this door makes as a witness for other doors. When a machine dies, every door asks about it, so
+// they share one probe, which is repeated less often the longer the agent is silent. The zero value is ready to use.
 type peerProbes struct {
 	mu    sync.Mutex
 	nodes map[peer.ID]*peerProbe
 }
 
-// peerProbe is one question to an agent, and for how long its outcome counts.
+// peerProbe is one probe of an agent and its cached result.
 type peerProbe struct {
-	done chan struct{} // closed when the rest is known
+	done chan struct{} // closed when the other fields are set
 
 	reaches bool
-	misses  int // in a row, this one included
+	misses  int // consecutive failures, including this one
 	until   time.Time
 }
 
-// reaches tells whether this door reaches an agent, by a question of now or of a moment ago.
+// Reaches reports whether this door can reach an agent, using a new or a recent probe.
 func (p *peerProbes) Reaches(id peer.ID, within time.Duration, d *Door) bool {
 	probe, ask := p.current(id, d.cfg.Now())
 	if ask != nil {
@@ -47,7 +46,8 @@ func (p *peerProbes) Reaches(id peer.ID, within time.Duration, d *Door) bool {
 	return false
 }
 
-// current is the probe that counts now. If there is none it begins one, and the caller has to find out and say.
+// current returns the running or cached probe. If there is none, it creates one, and the caller must probe the agent and call say
+// with the result.
 func (p *peerProbes) current(id peer.ID, now time.Time) (probe *peerProbe, say func(reaches bool, now func() time.Time)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// newPeerPools makes the connections to the doors of other agents, a pool for each.
+// newPeerPools returns the connection pools, one for each other agent.
 func (d *Door) newPeerPools(m *upstream.Metrics) *upstream.Pools[peer.ID] {
 	return upstream.NewPools(func(id peer.ID) upstream.Config {
 		return upstream.Config{
@@ -23,8 +23,8 @@ func (d *Door) newPeerPools(m *upstream.Metrics) *upstream.Pools[peer.ID] {
 	})
 }
 
-// refusalPause lies between the two refusals that mean that an agent is gone: one
-// alone may be a listener that is just being opened.
+// refusalPause is the delay before a refused connection is retried. A single refusal may only mean that the listener is just
+// starting.
 const refusalPause = 10 * time.Millisecond
 
 // dialPeer connects to another agent's door; a refused connection is tried twice.
@@ -43,11 +43,11 @@ func (d *Door) dialPeer(ctx context.Context, to peer.ID) (net.Conn, error) {
 	return conn, nil
 }
 
-// dialTrunk connects a trunk to another agent's door. No request waits for it, so only the log can say why there is none.
+// dialTrunk opens a trunk to another agent's door. It logs failures, because no request waits for the result.
 func (d *Door) dialTrunk(ctx context.Context, to peer.ID) (net.Conn, error) {
 	conn, err := d.cfg.Peers.DialTrunk(ctx, to)
 	if err != nil {
-		d.log.Debug().Str(logs.Peer, string(to)).Err(err).Msg("no trunk to an agent: each request takes a connection")
+		d.log.Debug().Str(logs.Peer, string(to)).Err(err).Msg("cannot open a trunk to an agent: each request uses its own connection")
 	}
 	return conn, err
 }

@@ -20,8 +20,8 @@ const (
 	warmTimeout = 4 * peerDial     // long, because giving up on a slow agent costs it another handshake
 )
 
-// warm keeps a connection to each of warmNodes. Without one, the first questions of a burst would wait for a TLS
-// handshake, miss their deadline, and leave the sessions to the local engine.
+// warm keeps a connection open to each of warmNodes. Without one, the first placement queries of a burst would wait for a TLS
+// handshake and time out, and all those sessions would go to the local engine.
 func (d *Door) warm(dir *Directory) {
 	begun := 0
 	for id := range warmNodes(d.cfg.Self, dir) {

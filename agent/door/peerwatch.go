@@ -18,46 +18,44 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// A door finds out about an agent that hangs or is cut off before gossip does, and
-// only if a user waits for it (see sendWarmingRequest):
+// reachability says whether this door can reach another agent. A door detects a hung or partitioned agent before gossip does, but
+// only while a user is waiting for that agent:
 //
-//	somebody waits, and nothing was heard for a quarter of node.fail_after
-//	  -> the agent is asked; and, if it does not answer at once, a few others whether
-//	     they reach it
-//	no answer in the other three quarters, or in up to twice that while something else comes:
-//	  another agent reaches it      reachedByOther  requests go through that one
-//	  another one does not either   unreachable     its sessions move
-//	nobody could be asked           reachable       gossip has to decide
+//	A request waits, and nothing has been received for a quarter of node.fail_after:
+//	  probe the agent and, unless it responds promptly, ask a few other agents (witnesses) to probe it
+//	No response in the other three quarters, or in up to twice that time if other data arrives:
+//	  a witness reaches it        reachedByOther   requests are relayed through the witness
+//	  no witness reaches it       unreachable      its sessions move
+//	  no witness responded        reachable        gossip has to decide
 //
-// What an agent sends on other connections earns it that time because it may be late with one
-// answer while it has its hands full: with the WebSockets of another door that come all at once,
-// say. To end ours over that would make more of them. But one that is starved sends a byte now and
-// then, too. It is asked a second time: after a cut, TCP may hold the first question back for seconds.
+// Data on other connections extends the wait because an overloaded agent may be late with one response, for example when all
+// WebSockets of another door reconnect at once. Closing this door's WebSockets would add to that load. The extension is limited
+// because even a starved agent sends an occasional byte. The probe is also repeated, because after a partition TCP may delay the
+// first one for seconds.
 //
-// One agent's word is never enough to move a session, for that loses the user's work
-// (SWIM asks in the same way before it suspects: Das, Gupta, Motivala, 2002, 3.1). Once
-// the agent answers again, it is reachable.
+// One agent's observation is never enough to move a session, because a move loses the user's work. SWIM probes indirectly in the
+// same way (Das, Gupta, Motivala, 2002, 3.1). An agent is reachable again as soon as it responds.
 type reachability uint8
 
 const (
 	reachable      reachability = iota // as far as is known
-	reachedByOther                     // by another agent, but not by this one
+	reachedByOther                     // only another agent can reach it
 	unreachable
 )
 
-// Times that do not follow from node.fail_after.
+// Limits that do not depend on node.fail_after.
 const (
 	watchInterval = 100 * time.Millisecond
-	restInterval  = 250 * time.Millisecond // while no inquiry can be due sooner; every other one ends with other chores
-	checkEvery    = time.Second            // the connections on which a request waits, by the kernel
-	askAgain      = 500 * time.Millisecond // an agent that is not reachable, after the first inquiry
-	askAgainMost  = 4 * time.Second        // and after many; see askPause
-	maxWitnesses  = 4                      // who then begin to look themselves, before users come to them
-	maxReachTime  = time.Minute            // that another agent may ask for
+	restInterval  = 250 * time.Millisecond // used while no check can be due sooner; every other tick coincides with other periodic jobs
+	checkEvery    = time.Second            // how often the kernel is asked about connections with a waiting request
+	askAgain      = 500 * time.Millisecond // initial delay between checks of an unreachable agent
+	askAgainMost  = 4 * time.Second        // maximum delay; see askPause
+	maxWitnesses  = 4                      // witnesses also start their own check, before their users are affected
+	maxReachTime  = time.Minute            // the longest probe that another agent may request
 )
 
-// askPause is how long an agent is left alone that has not answered so many inquiries in a row, and for how long what
-// was found out counts for others: twice as long each time. Chance, 0 to 1, keeps doors out of step.
+// askPause returns the delay before the next check after the given number of consecutive failures. It is also how long a witness
+// caches its result. The delay doubles each time. chance, from 0 to 1, adds jitter.
 func askPause(misses int, chance float64) time.Duration {
 	pause := min(askAgain<<min(max(misses-1, 0), 10), askAgainMost)
 	if misses <= 1 {
@@ -66,29 +64,29 @@ func askPause(misses int, chance float64) time.Duration {
 	return pause - time.Duration(chance*float64(pause/2))
 }
 
-// patience is how long an agent may be silent until it is asked, and until it is given
-// up after that, and what another agent has for finding out.
+// patience splits node.fail_after into the silence that triggers a check, the time limit of the check, and the time limit for
+// witnesses.
 func patience(failAfter time.Duration) (quiet, limit, witness time.Duration) {
 	return failAfter / 4, failAfter * 3 / 4, failAfter / 2
 }
 
-// peerWatch is what a door knows of agents that do not answer. Its zero value is ready.
+// peerWatch tracks the agents that do not respond. The zero value is ready to use.
 type peerWatch struct {
 	mu    sync.Mutex
-	nodes map[peer.ID]*watchedPeer // those that are asked, or not reachable
-	any   atomic.Bool              // whether there are such
+	nodes map[peer.ID]*watchedPeer // agents that are being checked or are not reachable
+	any   atomic.Bool              // nodes is not empty
 }
 
 type watchedPeer struct {
 	reach  reachability
-	via    peer.ID       // with reachedByOther: who that is
-	asking chan struct{} // closed when the inquiry under way ends; nil: none is
-	misses int           // inquiries in a row that it did not answer
-	asked  time.Time     // when the last one ended
-	next   time.Time     // when another one is due
+	via    peer.ID       // with reachedByOther: the agent that can reach it
+	asking chan struct{} // closed when the running check ends; nil if none is running
+	misses int           // consecutive failed checks
+	asked  time.Time     // when the last check ended
+	next   time.Time     // when the next check is due
 }
 
-// of is how an agent can be reached, and through whom.
+// of returns an agent's reachability and the relay to use, if any.
 func (v *peerWatch) of(id peer.ID) (reachability, peer.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -98,8 +96,8 @@ func (v *peerWatch) of(id peer.ID) (reachability, peer.ID) {
 	return reachable, ""
 }
 
-// beginInquiry starts an inquiry: do is true for the caller that has to carry it out. ended is
-// closed at its end.
+// beginInquiry registers a check unless one is running. If do is true, the caller must perform it. ended is closed when the check
+// ends.
 func (v *peerWatch) beginInquiry(id peer.ID) (ended chan struct{}, do bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -119,7 +117,7 @@ func (v *peerWatch) beginInquiry(id peer.ID) (ended chan struct{}, do bool) {
 	return w.asking, true
 }
 
-// endInquiry notes what an inquiry found; it reports whether that is new.
+// endInquiry records the result of a check and reports whether the reachability changed.
 func (v *peerWatch) endInquiry(id peer.ID, s reachability, via peer.ID, now time.Time) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -136,7 +134,7 @@ func (v *peerWatch) endInquiry(id peer.ID, s reachability, via peer.ID, now time
 	return changed
 }
 
-// heard notes that an agent has called this door: if it was not reachable, it is asked again soon.
+// heard records that an agent has called this door. If the agent was unreachable, it is checked again soon.
 func (v *peerWatch) heard(id peer.ID) {
 	if !v.any.Load() {
 		return
@@ -148,7 +146,7 @@ func (v *peerWatch) heard(id peer.ID) {
 	}
 }
 
-// due are the agents that are not reachable and shall be asked again.
+// due returns the agents that are due for another check.
 func (v *peerWatch) due(now time.Time) []peer.ID {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -161,7 +159,7 @@ func (v *peerWatch) due(now time.Time) []peer.ID {
 	return out
 }
 
-// watchLoop looks after the agents that somebody waits for, until the door closes.
+// watchLoop watches the agents that requests are waiting for, until the door closes.
 func (d *Door) watchLoop() {
 	look, check := cadence.Next(watchInterval), cadence.Next(checkEvery)
 	for {
@@ -179,14 +177,14 @@ func (d *Door) watchLoop() {
 	}
 }
 
-// inquireDue begins the inquiries that are due, and says how soon another one can be.
+// inquireDue starts the checks that are due and returns how long to wait before calling it again.
 func (d *Door) inquireDue() time.Duration {
 	quiet, _, _ := patience(d.settings().Place.NodeFailAfter)
 	now := d.cfg.Now()
 	ask, longest := d.peerWatch.due(now), time.Duration(0)
 	for id, pool := range d.peers.All() {
 		silent := pool.Silence()
-		if d.sockets.any(id) { // a WebSocket waits all the time
+		if d.sockets.any(id) { // an open WebSocket counts as a waiting request
 			silent = max(silent, now.Sub(pool.Heard()))
 		}
 		if silent >= quiet {
@@ -203,8 +201,7 @@ func (d *Door) inquireDue() time.Duration {
 	return restInterval
 }
 
-// inquire has an agent asked whether it is there, unless it is being asked. The
-// channel is closed when that is known.
+// inquire starts a reachability check of an agent unless one is running. The returned channel is closed when the check ends.
 func (d *Door) inquire(id peer.ID) <-chan struct{} {
 	ended, do := d.peerWatch.beginInquiry(id)
 	if do {
@@ -219,7 +216,8 @@ func (d *Door) inquire(id peer.ID) <-chan struct{} {
 	return ended
 }
 
-// inquiry asks an agent and, if it does not answer at once, others; and acts.
+// inquiry performs a reachability check. If the agent is not directly reachable, it aborts the requests and WebSockets that wait
+// for it.
 func (d *Door) inquiry(id peer.ID) {
 	_, limit, within := patience(d.settings().Place.NodeFailAfter)
 	began, pool := d.cfg.Now(), d.peers.To(id)
@@ -246,7 +244,7 @@ func (d *Door) inquiry(id peer.ID) {
 		words = d.witnesses(ctx, id, within)
 		here = d.lateAnswer(answered, began, limit, pool.Heard)
 	}
-	if !here && words == nil && ctx.Err() == nil { // it refused before anybody else was asked
+	if !here && words == nil && ctx.Err() == nil { // the probe failed before any witness was asked
 		words = d.witnesses(ctx, id, within)
 	}
 	s, via := verdict(here, words)
@@ -255,22 +253,21 @@ func (d *Door) inquiry(id peer.ID) {
 	}
 	if changed := d.peerWatch.endInquiry(id, s, via, d.cfg.Now()); changed {
 		d.metrics.countUnreachable(s)
-		d.log.Info().Str(logs.Peer, d.nodeName(id)).Str(fieldStanding, s.String()).Msg("another agent stands differently")
+		d.log.Info().Str(logs.Peer, d.nodeName(id)).Str(fieldStanding, s.String()).Msg("the reachability of another agent changed")
 	}
 	if s == reachable {
 		return
 	}
-	// An agent that stops declines new calls while it finishes the requests that it has. If it hangs or dies after all,
-	// the next inquiry cuts them.
+	// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.
 	if !declined.Load() {
 		pool.CutSilent()
 	}
-	// Nothing comes through these; whoever opens another one gets it by way of the witness.
+	// The WebSockets to this agent are dead. Clients that reconnect are relayed through the witness.
 	closeSockets(d.sockets.of(func(node peer.ID) bool { return node == id }), closeServiceRestart)
 }
 
-// lateAnswer waits for the answer to a question: for limit, and for up to as long again while
-// something else was heard less than node.fail_after ago.
+// lateAnswer waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more
+// recent than node.fail_after.
 func (d *Door) lateAnswer(answered <-chan bool, began time.Time, limit time.Duration, heard func() time.Time) bool {
 	for {
 		by := began.Add(limit)
@@ -292,13 +289,13 @@ func (d *Door) lateAnswer(answered <-chan bool, began time.Time, limit time.Dura
 	}
 }
 
-// probeResult is whether another agent reaches the one that does not answer.
+// probeResult is a witness's report on whether it can reach the silent agent.
 type probeResult struct {
 	of      peer.ID
 	reaches bool
 }
 
-// verdict decides from an agent's own answer and from the others' words.
+// verdict combines the direct probe's result with the reports of the witnesses.
 func verdict(here bool, words []probeResult) (reachability, peer.ID) {
 	if here || len(words) == 0 {
 		return reachable, ""
@@ -309,7 +306,7 @@ func verdict(here bool, words []probeResult) (reachability, peer.ID) {
 	return unreachable, ""
 }
 
-// String is the word that log, metrics and DESIGN.md have for it.
+// String returns the name used in logs and metrics.
 func (s reachability) String() string {
 	switch s {
 	case reachedByOther:
@@ -320,7 +317,7 @@ func (s reachability) String() string {
 	return "present"
 }
 
-// answers reports whether an agent answers while ctx lasts.
+// answers reports whether an agent responds to a probe before ctx is done.
 func (d *Door) answers(ctx context.Context, id peer.ID) bool { return d.probe(ctx, id) == nil }
 
 // probe makes an empty call to an agent.
@@ -328,8 +325,8 @@ func (d *Door) probe(ctx context.Context, id peer.ID) error {
 	return d.control(ctx, id, askPath, askBatch{}, new(answerBatch))
 }
 
-// isDeclined reports whether a call failed because the other agent rejected the TLS handshake, said farewell, or closed
-// an established connection. An agent does that while it stops, and it does not hang.
+// isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an
+// established connection. Such an agent is stopping, not hung.
 func isDeclined(err error) bool {
 	return transport.IsAlert(err) || errors.Is(err, errAgentStopping) || errors.Is(err, upstream.ErrNoAnswer)
 }
@@ -343,8 +340,7 @@ type reachAnswer struct {
 	Reaches bool `json:"reaches"`
 }
 
-// witnesses asks a few other agents whether they reach one, which they have time
-// within for; it returns the words of those that answered while ctx lasts.
+// witnesses asks a few other agents to probe the agent id with the timeout within. It returns the reports that arrive in time.
 func (d *Door) witnesses(ctx context.Context, id peer.ID, within time.Duration) []probeResult {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), within+watchInterval)
 	defer cancel()
@@ -369,9 +365,9 @@ func (d *Door) witnesses(ctx context.Context, id peer.ID, within time.Duration) 
 	return words
 }
 
-// othersThan are a few living agents but that one, and this one. They are the same for all requests to it, so that
-// connections are shared, and others for each door, so that not all doors ask the same. Those that gossip suspects
-// are better than none: one late answer is enough for that.
+// othersThan chooses the witnesses for the agent id. A door always chooses the same ones, to reuse connections, and different doors
+// choose different ones, to spread the load. If no agent is alive according to gossip, it uses suspected ones, because one late
+// response is enough to be suspected.
 func (d *Door) othersThan(id peer.ID) []peer.ID {
 	dir := d.cfg.Directory()
 	if dir == nil {
@@ -390,8 +386,8 @@ func (d *Door) othersThan(id peer.ID) []peer.ID {
 	return firstWitnesses(d.cfg.Self, out, warmNodes(d.cfg.Self, dir))
 }
 
-// firstWitnesses are those whom a door asks: agents to which it keeps a connection before others,
-// and else in an order of its own.
+// firstWitnesses returns up to maxWitnesses of the agents. It prefers those with a warm connection and otherwise uses an order
+// specific to self.
 func firstWitnesses(self peer.ID, of []peer.ID, warm map[peer.ID]bool) []peer.ID {
 	rank := func(id peer.ID) (r uint64) {
 		h := fnv.New64a()
@@ -406,12 +402,12 @@ func firstWitnesses(self peer.ID, of []peer.ID, warm map[peer.ID]bool) []peer.ID
 	return of[:min(len(of), maxWitnesses)]
 }
 
-// answerReach is a witness's side: it asks the agent itself.
+// answerReach serves another door's request to probe an agent as a witness.
 func (d *Door) answerReach(q reachRequest) (reachAnswer, error) {
 	within := min(time.Duration(q.Within)*time.Millisecond, maxReachTime)
 	dir := d.cfg.Directory()
 	if q.Node == d.cfg.Self || within <= 0 || dir == nil {
-		return reachAnswer{}, errors.New("question for an agent is malformed")
+		return reachAnswer{}, errors.New("invalid request to probe an agent")
 	}
 	if info, known := dir.Nodes[q.Node]; !known || lostNode(info.Status) {
 		return reachAnswer{}, nil

@@ -18,7 +18,7 @@ type binding struct {
 	moves     uint32    // how often it has moved
 	open      opening   // "" when it is open already
 	movedFrom string    // name of the node that it had to leave
-	left      departure // likewise, the engine and why
+	left      departure // the engine that it left, and why
 	decided   stamp     // when the engine was chosen; 0 when it was not chosen just now
 }
 
@@ -26,27 +26,26 @@ type binding struct {
 type placeRequest struct {
 	session SessionID
 	issued  time.Time
-	moves   uint32 // this one included
+	moves   uint32 // number of moves, including this one
 	open    opening
 	left    departure // with openMove
 	exclude []peer.EngineID
-	busy    bool // a busy engine will do
+	busy    bool // a busy engine is acceptable
 	once    bool // the request has a body that cannot be sent twice
 	request FilterRequest
-	set     *Settings // of the application
+	set     *Settings // the application's settings
 }
 
-// strategy is the one for this session.
+// strategy returns the placement strategy for this session.
 func (w *placeRequest) strategy() placement.Strategy {
 	return placement.For(w.set.Place.Strategy, w.request.User, w.request.Document)
 }
 
-// placeRounds is how often two engines are asked before the door gives up: when
-// both refuse, the reports were old.
+// placeRounds is how many pairs of engines are queried before the door gives up. Both engines can refuse if their load reports were
+// outdated.
 const placeRounds = 3
 
-// place finds an engine for a session. The engine's owner keeps the place for two
-// seconds, unless nobody answered in time.
+// place chooses an engine for a session. The engine's owner holds a reservation for two seconds, unless no owner responded in time.
 func (d *Door) place(ctx context.Context, w placeRequest) (binding, *problem) {
 	b := binding{session: w.session, issued: w.issued, moves: w.moves, open: w.open}
 	if b.left = w.left; w.left.from != "" {
@@ -69,8 +68,9 @@ func (d *Door) place(ctx context.Context, w placeRequest) (binding, *problem) {
 	return b, problemNoPlace(f.closed)
 }
 
-// engineOfKey is the first engine in the order of a client's key. One that opens no sessions may still have this one, and refuses
-// the request if not, which then goes to the next. A request that can be sent only once asks before.
+// engineOfKey returns the first engine in the rendezvous order of a client key. An engine that refuses new sessions may still have
+// this one. If it does not, it refuses the request, which is retried on the next engine. For a request that cannot be retried,
+// engineOfKey asks the owner first.
 func (d *Door) engineOfKey(ctx context.Context, w placeRequest, cs []placement.Candidate) peer.EngineID {
 	placement.Rendezvous(w.session[:], cs)
 	for _, c := range cs[:len(cs)-1] {
@@ -81,27 +81,27 @@ func (d *Door) engineOfKey(ctx context.Context, w placeRequest, cs []placement.C
 	return cs[len(cs)-1].Engine
 }
 
-// Groups of engines that a session may go to, in the order in which they are asked.
+// Groups of candidate engines, in the order in which they are tried.
 const (
 	openEngines    = iota
-	fullEngines    // by reports, which are a second old: only the owner's word counts
-	busyEngines    // busy is not dead: where all others are out, newcomers wait as they would without a door
-	suspectEngines // nothing else speaks against them, and a node that gossip has missed once answers more often than not
+	fullEngines    // full according to reports, which are a second old; the owner decides
+	busyEngines    // slow but alive: as a last resort, new users wait as they would without a door
+	suspectEngines // suspected by gossip but otherwise eligible; such nodes usually still respond
 	engineGroups
 )
 
-// candidateSet are the engines that a session may go to.
+// candidateSet holds the candidate engines for a session, by group.
 type candidateSet struct {
 	in     [engineGroups][]placement.Candidate
 	closed closedEngines
-	rule   string // that took engines out; "" when none did
+	rule   string // the rule that excluded engines, or ""
 }
 
 func (f *candidateSet) empty() bool {
 	return !slices.ContainsFunc(f.in[:], func(cs []placement.Candidate) bool { return len(cs) > 0 })
 }
 
-// askGroups asks the first groups, one after the other, until an engine takes the session.
+// askGroups tries the given number of groups in order until an engine accepts the session.
 func (d *Door) askGroups(ctx context.Context, w placeRequest, f *candidateSet, groups int) (peer.EngineID, stamp, bool) {
 	for group, cs := range f.in[:groups] {
 		w.busy = group >= busyEngines
@@ -114,7 +114,7 @@ func (d *Door) askGroups(ctx context.Context, w placeRequest, f *candidateSet, g
 	return "", 0, false
 }
 
-// candidates are the engines that may take the session; a problem when there are none.
+// candidates returns the engines that may take the session, or a problem if there are none.
 func (d *Door) candidates(w placeRequest) (candidateSet, *problem) {
 	f, pr := d.candidatesFor(w)
 	if pr != nil && f.rule != "" {
@@ -124,14 +124,14 @@ func (d *Door) candidates(w placeRequest) (candidateSet, *problem) {
 	return f, pr
 }
 
-// candidatesFor is candidates for a session that no user waits for.
+// candidatesFor is like candidates but does not count or report a refusal by a rule.
 func (d *Door) candidatesFor(w placeRequest) (candidateSet, *problem) {
 	dir := d.cfg.Directory()
 	if dir == nil {
 		return candidateSet{}, problemNotReady
 	}
 	all := w.set.own(d.corrected(dir, w.set, w.request.Document))
-	if w.open != openKey && !w.strategy().Needs().User { // keys and users stay where they are
+	if w.open != openKey && !w.strategy().Needs().User { // slow start must not change where keys and users are mapped
 		placement.SlowStart(all, d.cfg.Now(), w.set.Place.SlowStart)
 	}
 	var f candidateSet
@@ -151,7 +151,7 @@ func (d *Door) candidatesFor(w placeRequest) (candidateSet, *problem) {
 	return f, nil
 }
 
-// narrow leaves what the rules allow.
+// narrow removes the engines that the rules exclude.
 func (f *candidateSet) narrow(rules Rules, r FilterRequest) {
 	if rules == nil {
 		return
@@ -162,7 +162,7 @@ func (f *candidateSet) narrow(rules Rules, r FilterRequest) {
 	}
 }
 
-// partition divides the engines into groups, and notes of those that take no new session why.
+// partition sorts the engines into groups and records why any of them refuses new sessions.
 func (f *candidateSet) partition(all []placement.Candidate, exclude []peer.EngineID) {
 	f.closed = closedEngines{}
 	add := func(group int, c placement.Candidate) { f.in[group] = append(f.in[group], c) }
@@ -187,9 +187,8 @@ func (f *candidateSet) partition(all []placement.Candidate, exclude []peer.Engin
 	}
 }
 
-// corrected are all engines with what this door knows better than the reports: what
-// the owners told it since, what it decided itself, and how the engines beside it are. Each has the limits of its own
-// application.
+// corrected returns all engines, with their load reports updated by what this door knows: newer responses from owners, its own
+// recent placements, and the state of the local engines. Each engine gets the limits of its own application.
 func (d *Door) corrected(dir *Directory, set *Settings, document string) []placement.Candidate {
 	now := d.cfg.Now()
 	cs := slices.Clone(dir.Engines)
@@ -227,9 +226,8 @@ func (d *Door) corrected(dir *Directory, set *Settings, document string) []place
 	return cs
 }
 
-// askRounds chooses two of cs, which are some of f, asks them and takes the better; those that refuse
-// are out, and why is noted. When nobody answers, the better of two random ones is taken, but not of
-// those that were full when they reported.
+// askRounds queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
+// If no owner responds, it guesses the better of two random engines, unless full is true.
 func (d *Door) askRounds(ctx context.Context, w placeRequest, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, stamp, bool) {
 	strategy := w.strategy()
 	if strategy.Needs().User {
@@ -241,7 +239,7 @@ func (d *Door) askRounds(ctx context.Context, w placeRequest, f *candidateSet, c
 		if len(asked) == 0 {
 			return "", 0, false
 		}
-		if full { // what is late is not presumed to have room
+		if full { // do not assume that an engine that has not responded has room
 			answers = slices.DeleteFunc(answers, func(h loadAnswer) bool { return h.presumed })
 		}
 		if best, at := d.placer.settle(strategy, asked, answers, d.cfg.Now()); best >= 0 {
@@ -267,7 +265,7 @@ func (d *Door) askRounds(ctx context.Context, w placeRequest, f *candidateSet, c
 	return "", 0, false
 }
 
-// askTwo chooses two and asks them; nobody is asked when there is none.
+// askTwo chooses up to two engines and queries their owners.
 func (d *Door) askTwo(ctx context.Context, w placeRequest, s placement.Strategy, cs []placement.Candidate) (asked []placement.Candidate, answers []loadAnswer) {
 	first, second := d.placer.choose(s, cs)
 	for _, i := range []int{first, second} {
@@ -282,14 +280,11 @@ func (d *Door) askTwo(ctx context.Context, w placeRequest, s placement.Strategy,
 	return asked, answers
 }
 
-// reportFresh is how old a load report may be to show that a node which did not
-// answer a question in time is slow rather than gone.
+// reportFresh is the maximum age of a load report that shows that a late node is slow rather than lost.
 const reportFresh = 3 * time.Second
 
-// presumed are the answers of those that were asked and are late, as far as their
-// reports tell. An engine beside this door always answers in time: without this, a
-// burst that makes all machines slow would stay on the engine next to the door that
-// it came through.
+// presumed estimates the responses of late nodes from their load reports. A local engine always responds in time, so without the
+// estimates a burst that slows down all machines would go entirely to the entry door's own engine.
 func (d *Door) presumed(asked []placement.Candidate, late []peer.ID) []loadAnswer {
 	dir := d.cfg.Directory()
 	now := d.cfg.Now()
@@ -303,8 +298,8 @@ func (d *Door) presumed(asked []placement.Candidate, late []peer.ID) []loadAnswe
 	return out
 }
 
-// releaseOthers gives back the places that other engines than the chosen one kept for the
-// session. It is not waited for: a place that nobody gives back lapses.
+// releaseOthers cancels the session's reservations on the engines that were not chosen. It does not wait, because reservations
+// expire anyway.
 func (d *Door) releaseOthers(id SessionID, chosen peer.EngineID, answers []loadAnswer) {
 	for _, a := range answers {
 		node, name := a.Engine.Node(), a.Engine.Name()
@@ -319,7 +314,7 @@ func (d *Door) releaseOthers(id SessionID, chosen peer.EngineID, answers []loadA
 	}
 }
 
-// pick is the index of the one that takes the session, -1 when none said yes.
+// pick returns the index in asked of the engine that gets the session, or -1 if none accepted it.
 func pick(s placement.Strategy, asked []placement.Candidate, answers []placement.Answer) int {
 	var a [2]placement.Answer
 	for i, c := range asked {

@@ -12,66 +12,63 @@ import (
 )
 
 const (
-	// openMemory bounds how long the door's own decisions, and the answers that it
-	// got, are kept to correct reports.
+	// openMemory is how long the door remembers its placements and the owners' responses in order to correct load reports.
 	openMemory = time.Minute
 
-	// askLag is how old the counts are that doors compare. Answers reach a door
-	// milliseconds apart, and while a burst of users arrives at all doors at once,
-	// the engine that answered last would seem fuller by what the other doors opened
-	// in between: each door would run away from it. So owners leave the last moment
-	// out (see ownedEngine.settled), the same for every engine, and the door adds
-	// exactly what it decided itself. It is twice the time that answers may take by
-	// default, so that a burst is over by then; longer would make doors run together
-	// where users come steadily (placement's simulation).
+	// askLag is the age of the session counts that doors compare. Responses reach a door milliseconds apart. During a burst at all
+	// doors, the engine that responded last would look fuller by the sessions that other doors opened in between, and every door
+	// would avoid it. So all owners leave out the sessions of the last askLag (see ownedEngine.settled), and each door adds its own
+	// placements.
+	//
+	// The value is twice the default query timeout, so that a burst is over by then. With a longer lag, doors would all favor the
+	// same engine under steady load, as the simulation in package placement shows.
 	askLag = 100 * time.Millisecond
 )
 
-// ownerReportLife is how long an answer is better than any report.
+// ownerReportLife is how long an owner's response takes precedence over load reports.
 const ownerReportLife = 500 * time.Millisecond
 
-// stamp is when a door decided that a session goes to an engine, by that door's own
-// clock in Unix nanoseconds. No two decisions of a door share one. 0 is none.
+// stamp is the time at which a door placed a session, in Unix nanoseconds of that door's clock. It is unique per door. 0 means
+// none.
 type stamp int64
 
-// ownerReport is what an owner said of its engine, in answer to a question.
+// ownerReport is the engine load that an owner returned for a placement query.
 type ownerReport struct {
 	load  placement.Load
-	since stamp // own decisions up to it are counted in load, later ones are not
+	since stamp // load includes this door's placements up to this time
 	heard time.Time
 }
 
-// loadAnswer is an answer, and what this door needs to correct it by its own decisions.
+// loadAnswer is an owner's response, with what the door needs to add its own placements.
 type loadAnswer struct {
 	placement.Answer
 	since    stamp // as in ownerReport
-	presumed bool  // the owner has not answered: this is its last report
+	presumed bool  // the owner did not respond, so this is its last known load
 }
 
-// placer holds what placing has to remember: the random source, the state of the strategies, what
-// the owners said last, and what this door decided.
+// placer holds the state of placement: the random source, the strategies' state, the owners' last responses and this door's recent
+// decisions.
 type placer struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
 	state   placement.State
 	decided map[peer.EngineID][]stamp     // ascending
-	last    stamp                         // of all decisions
-	asked   map[peer.EngineID]int         // questions under way; each engine gets about half of them
-	reports map[peer.EngineID]ownerReport // the newest of each engine
+	last    stamp                         // the latest decision for any engine
+	asked   map[peer.EngineID]int         // queries in progress; an engine wins about half of them
+	reports map[peer.EngineID]ownerReport // the latest response for each engine
 	sent    map[string]sentTo             // by document; at most maxSent
 }
 
-// sentTo is where this door sent a document last: the engine holds it, or will, before
-// any report says so.
+// sentTo is the engine on which this door last placed a document. The engine loads the document before any report shows it.
 type sentTo struct {
 	engine peer.EngineID
 	at     time.Time
 }
 
-// maxSent bounds the documents that are remembered; what is beyond waits for reports.
+// maxSent limits the remembered documents. For further ones the door relies on load reports.
 const maxSent = 10_000
 
-// rememberSent remembers where a document went.
+// rememberSent records on which engine a document was placed.
 func (c *placer) rememberSent(document string, e peer.EngineID, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,7 +77,7 @@ func (c *placer) rememberSent(document string, e peer.EngineID, now time.Time) {
 	}
 }
 
-// sentLately reports whether the document went to the engine lately.
+// sentLately reports whether the document was recently placed on the engine.
 func (c *placer) sentLately(document string, e peer.EngineID, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,8 +92,8 @@ func newPlacer(rng *rand.Rand) *placer {
 	}
 }
 
-// choose picks the two to ask; settle must follow. Users of a burst are all chosen
-// for before any of them is settled, so the questions under way count too.
+// choose picks the two engines to query. The caller must then call settle. Queries in progress count as load, because in a burst
+// all choices are made before any is settled.
 func (c *placer) choose(s placement.Strategy, cs []placement.Candidate) (first, second int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,7 +110,7 @@ func (c *placer) choose(s placement.Strategy, cs []placement.Candidate) (first, 
 	return first, second
 }
 
-// guess chooses an engine when none has answered.
+// guess chooses an engine when no owner has responded.
 func (c *placer) guess(s placement.Strategy, cs []placement.Candidate, now time.Time) (int, stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,7 +121,7 @@ func (c *placer) guess(s placement.Strategy, cs []placement.Candidate, now time.
 	return i, c.remember(cs[i].Engine, now)
 }
 
-// remember remembers a decision. The lock is held.
+// remember records a placement on e. The caller must hold c.mu.
 func (c *placer) remember(e peer.EngineID, now time.Time) stamp {
 	if ahead := time.Duration(int64(c.last) - now.UnixNano()); ahead > askLag {
 		c.decided, c.last = map[peer.EngineID][]stamp{}, 0 // the clock was set back
@@ -135,7 +132,7 @@ func (c *placer) remember(e peer.EngineID, now time.Time) stamp {
 	return c.last
 }
 
-// undo takes a decision back whose session did not open.
+// undo forgets a placement whose session did not open.
 func (c *placer) undo(e peer.EngineID, s stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -144,12 +141,10 @@ func (c *placer) undo(e peer.EngineID, s stamp) {
 	}
 }
 
-// settle takes the better of the answers, or -1, and remembers the choice. Each
-// answer leaves out what this door decided after its since: those decisions are
-// counted on top, whether their sessions are open by now or not. A whole burst of
-// users may have asked at once; without this, all would go to the engine that was
-// ahead in that instant. The questions still under way count by half: those who wait
-// for two other agents settle last, and would find that nothing is left to even out.
+// settle returns the index of the better engine, or -1, and records the placement. To each response it adds this door's placements
+// after the response's since, whether or not those sessions are open yet. Otherwise a whole burst would go to the engine that was
+// ahead at that instant. Queries in progress count half, because those that wait for two remote agents settle last and could no
+// longer even out the load.
 func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answers []loadAnswer, now time.Time) (int, stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -173,16 +168,15 @@ func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answe
 	return best, c.remember(asked[best].Engine, now)
 }
 
-// decidedAfter counts the decisions for e that were made after s. The lock is held.
+// decidedAfter counts the placements on e after s. The caller must hold c.mu.
 func (c *placer) decidedAfter(e peer.EngineID, s stamp) int {
 	i, _ := slices.BinarySearch(c.decided[e], s+1)
 	return len(c.decided[e]) - i
 }
 
-// correct replaces the report of a candidate by the owner's last answer where that
-// is newer, and adds what this door decided since. It holds for the engines beside
-// this door as for all others: if the door saw those as they are now, it would
-// avoid them whenever users arrive, and run to them whenever users leave.
+// correct replaces a candidate's reported load with the owner's last response if that is newer, and adds this door's placements
+// since then. Local engines are treated like remote ones. If the door used their live counts, it would avoid them whenever users
+// arrive and favor them whenever users leave.
 func (c *placer) correct(cand *placement.Candidate, reported, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,7 +184,7 @@ func (c *placer) correct(cand *placement.Candidate, reported, now time.Time) {
 	cand.Load, cand.Unreported = w.load, c.decidedAfter(cand.Engine, w.since)
 }
 
-// presume takes what is known of an engine for its owner's answer.
+// presume builds a positive response from an engine's last known load.
 func (c *placer) presume(cand placement.Candidate, reported, now time.Time) loadAnswer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,10 +192,9 @@ func (c *placer) presume(cand placement.Candidate, reported, now time.Time) load
 	return loadAnswer{placement.Answer{Engine: cand.Engine, OK: true, Load: w.load}, w.since, true}
 }
 
-// newest is the owner's last word, in its report or in its answer. A good answer is
-// preferred to a newer report: reports come one by one, and one that was made amid a
-// burst would show its engine fuller than those that have yet to report. The lock is
-// held.
+// newest returns an engine's latest load, from its report or its owner's response. A recent response wins even over a newer report,
+// because reports arrive one by one, and one made during a burst would make its engine look fuller than the others. The caller must
+// hold c.mu.
 func (c *placer) newest(cand placement.Candidate, reported, now time.Time) ownerReport {
 	said, ok := c.reports[cand.Engine]
 	if ok && (now.Sub(said.heard) < ownerReportLife || said.heard.After(reported)) {
@@ -214,7 +207,7 @@ func (c *placer) newest(cand placement.Candidate, reported, now time.Time) owner
 	return ownerReport{load: cand.Load, since: since, heard: reported}
 }
 
-// sweep forgets what is too old to correct anything.
+// sweep forgets everything older than openMemory.
 func (c *placer) sweep(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

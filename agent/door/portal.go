@@ -16,31 +16,31 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// PortalSettings are where users find their documents. The page is at Settings.OwnPath.
+// PortalSettings configure the portal, which lists a user's documents at Settings.OwnPath.
 type PortalSettings struct {
-	AtRoot bool // / leads there, too
+	AtRoot bool // redirect / to the portal
 }
 
-// PortalSource has what the portal shows and the door does not know. Its functions are safe for concurrent use.
+// PortalSource supplies the portal's data that the door does not have. Its functions are safe for concurrent use.
 type PortalSource struct {
-	Documents func(application string) *portal.List // of the default one by ""; nil: not known yet
+	Documents func(application string) *portal.List // "" is the default application; returns nil until the list is known
 	Reloads   func(*portal.Document) portal.Reload
-	Sessions  func(ctx context.Context, node peer.ID, q SessionQuery) ([]SessionInfo, error) // of the engines beside another node
+	Sessions  func(ctx context.Context, node peer.ID, q SessionQuery) ([]SessionInfo, error) // queries another node
 }
 
-// SessionQuery asks for the sessions of a user, or without one for that of an ID.
+// SessionQuery selects sessions by User or, if that is empty, by ID.
 type SessionQuery struct {
 	User string
 	ID   SessionID
 }
 
 const (
-	sessionsTime = 2 * time.Second // for all nodes to say which sessions a user has
-	sessionsAsks = 32              // nodes at a time
+	sessionsTime = 2 * time.Second // timeout for collecting a user's sessions from all nodes
+	sessionsAsks = 32              // nodes queried concurrently
 	marksLife    = 365 * 24 * time.Hour
 )
 
-// portalTarget is where a path leads that is not below the door's own one, where there is a portal.
+// portalTarget routes a path outside the door's own path when the portal is enabled.
 func (r *request) portalTarget(p []byte) target {
 	own := r.set.OwnPath[:len(r.set.OwnPath)-1]
 	switch {
@@ -53,14 +53,14 @@ func (r *request) portalTarget(p []byte) target {
 	return toEngine
 }
 
-// isFormerPortal knows where QlikView's AccessPoint and Qlik Sense's hub are. An engine may still have them.
+// isFormerPortal reports whether p is the path of QlikView's AccessPoint or Qlik Sense's hub. An engine may still serve these.
 func isFormerPortal(p []byte) bool {
 	return slices.ContainsFunc([]string{"/qlikview", "/qlikview/", "/qlikview/index.htm", "/qvajaxzfc/accesspoint.aspx", "/hub", "/hub/"}, func(known string) bool {
 		return len(p) == len(known) && foldedPrefix(p, known)
 	})
 }
 
-// readPortalPage reports whether a word below the door's own path is a page of the portal.
+// readPortalPage sets r.page and returns true if word, a path under the door's own path, names a portal page.
 func (r *request) readPortalPage(word []byte) bool {
 	for _, page := range portal.Pages() {
 		if bytes.EqualFold(word, []byte(page)) {
@@ -71,10 +71,10 @@ func (r *request) readPortalPage(word []byte) bool {
 	return false
 }
 
-// readGranted finds what was granted to whoever comes to the portal, if there are grants.
+// readGranted looks up the grants of a portal user, if the application has any.
 func (r *request) readGranted() {
 	switch {
-	case r.set.Grants == nil || r.may != nil: // by a pass
+	case r.set.Grants == nil || r.may != nil: // already set from the sign-in cookie
 	case len(r.user) > 0:
 		r.may = r.conn.holder(r.set.Grants, r.user)
 	default:
@@ -95,7 +95,7 @@ func (r *request) mayOpen(d *portal.Document) bool {
 	return r.may.Judge(&r.asked).By != ""
 }
 
-// portal answers a request for the page with a user's documents, or for what belongs to it.
+// portal serves the portal's pages and assets.
 func (x *exchange) portal() {
 	page := x.req.page
 	if !page.Public() && x.req.refused != nil {
@@ -121,7 +121,7 @@ func (x *exchange) portal() {
 	a, err := x.d.portal.Answer(list, v)
 	switch {
 	case err != nil:
-		x.d.log.Error().Err(err).Msg("page not made")
+		x.d.log.Error().Err(err).Msg("cannot render a portal page")
 		x.refuse(problemInternal)
 	case a.SignIn:
 		x.signIn()
@@ -130,7 +130,7 @@ func (x *exchange) portal() {
 	}
 }
 
-// portalVisit is the request as the portal understands it; nil when it has been refused.
+// portalVisit converts the request for the portal. It returns nil if it has refused the request.
 func (x *exchange) portalVisit() *portal.Visit {
 	signIn := x.set.SignIn
 	if x.req.may != nil && x.req.page == portal.Documents {
@@ -144,7 +144,7 @@ func (x *exchange) portalVisit() *portal.Visit {
 	if marks, err := x.r.Cookie(portal.MarksCookie); err == nil {
 		v.Marks = marks.Value
 	}
-	v.Query, _ = url.ParseQuery(string(x.req.Query)) // without what is malformed
+	v.Query, _ = url.ParseQuery(string(x.req.Query)) // malformed pairs are skipped
 	switch from, _ := x.req.initiator(); {
 	case x.r.Method != http.MethodPost && x.r.Method != http.MethodGet && x.r.Method != http.MethodHead, (x.r.Method == http.MethodPost) != v.Page.Changes():
 		x.refuse(problemMethod)
@@ -156,11 +156,11 @@ func (x *exchange) portalVisit() *portal.Visit {
 		if !x.takeBody() {
 			return nil
 		}
-		if x.body.small == nil { // no form of ours is that long, or without a length
+		if x.body.small == nil { // the portal's forms are small and have a Content-Length
 			x.refuse(problemTooLarge)
 			return nil
 		}
-		v.Form, _ = url.ParseQuery(string(x.body.small)) // likewise
+		v.Form, _ = url.ParseQuery(string(x.body.small)) // malformed pairs are skipped
 	}
 	return v
 }
@@ -182,8 +182,8 @@ func (x *exchange) sendPortal(a *portal.Answer) {
 	x.reply.send(a.Status, a.Type, a.Body)
 }
 
-// userSessions are the open ones of whoever asks, in this application: on all nodes if it is known who that is, otherwise those
-// of the browser. What a node does not tell in time is missing.
+// userSessions returns the user's open sessions in this application on all nodes, or the browser's sessions if the user is
+// anonymous. It skips nodes that do not respond in time.
 func (x *exchange) userSessions() []portal.Session {
 	here, asks := map[SessionID]bool{}, map[peer.ID][]SessionQuery{}
 	for _, t := range x.cookies.tokens() {
@@ -207,7 +207,7 @@ func (x *exchange) userSessions() []portal.Session {
 	return out
 }
 
-// findSessions asks the nodes that have engines.
+// findSessions runs the queries on their nodes concurrently.
 func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.ID][]SessionQuery) []SessionInfo {
 	ctx, cancel := context.WithTimeout(ctx, sessionsTime)
 	defer cancel()
@@ -225,7 +225,7 @@ func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.I
 			for _, q := range queries {
 				found, err := d.sessionsAt(ctx, node, q)
 				if err != nil {
-					d.log.Debug().Str(logs.Peer, string(node)).Err(err).Msg("a node has not said which sessions a user has")
+					d.log.Debug().Str(logs.Peer, string(node)).Err(err).Msg("cannot list a user's sessions on a node")
 					return
 				}
 				mu.Lock()
@@ -245,7 +245,7 @@ func (d *Door) sessionsAt(ctx context.Context, node peer.ID, q SessionQuery) ([]
 	return d.Sessions(func(s SessionInfo) bool { return q.User != "" && s.User == q.User || q.User == "" && s.ID == q.ID }), nil
 }
 
-// endSession ends one of userSessions.
+// endSession ends a session returned by userSessions.
 func (x *exchange) endSession(s portal.Session) bool {
 	engine, text, _ := strings.Cut(s.ID, " ")
 	id, err := ParseSessionID(text)
@@ -253,12 +253,12 @@ func (x *exchange) endSession(s portal.Session) bool {
 		err = x.d.endAt(x.r.Context(), peer.EngineID(engine).Node(), []SessionID{id})
 	}
 	if err != nil {
-		x.d.log.Info().Str(logs.Session, id.Short()).Err(err).Msg("a session that its user wants to end goes on")
+		x.d.log.Info().Str(logs.Session, id.Short()).Err(err).Msg("cannot end a session at its user's request")
 	}
 	return err == nil
 }
 
-// leadToPortal is for whoever asks for it at another path.
+// leadToPortal redirects to the portal.
 func (p *reply) leadToPortal(path string) {
 	h := p.w.Header()
 	h.Set("Location", path)

@@ -15,18 +15,19 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// A form of the provider's posts its answer here. It stands at another site, so that browsers send no cookie along (SameSite), and
-// nobody knows yet whether this one has begun the login. What the answer says is sealed, and comes again:
+// A SAML provider has the browser post its response from another site. Browsers send no cookies with that request (SameSite), so
+// the door cannot yet tell whether this browser started the login. It seals the result and redirects:
 //
-//	POST callback           state and answer of the provider    who it is, and for which login
-//	GET  callback?answer=   the same, sealed                    with the cookie of that login it counts
+//	POST callback           has the state and the provider's response   identifies the user and the login
+//	GET callback?answer=    has the same data, sealed                   signs in if the login's cookie is present
 const (
 	maxPosted  = 512 << 10
 	postedLife = time.Minute
 
-	// samlLevel is the feature level from which all doors read a login cookie with a page in it, and a pass with an end of its own.
+	// samlLevel is the feature level from which all doors understand login cookies with a return page and sign-in cookies with
+	// their own expiry.
 	samlLevel = 10
-	// maxKeptPages bounds the bytes of pages in all login cookies of a browser, because proxies limit the Cookie header.
+	// maxKeptPages limits the total bytes of return paths in a browser's login cookies, because proxies limit the Cookie header.
 	maxKeptPages = 1500
 )
 
@@ -47,12 +48,12 @@ func (x *exchange) shortenState(st *loginState, l *begunLogin) {
 	}
 }
 
-// postedAnswer is what is sealed.
+// postedAnswer is the data sealed into the redirect.
 type postedAnswer struct {
 	at      time.Time // in whole seconds
-	refused bool      // the user may not come in
-	left    int       // groups that the pass has no room for
-	by      string    // what lets the user in
+	refused bool      // the user is not allowed
+	left    int       // number of groups that did not fit into the cookie
+	by      string    // why the user is allowed
 	state   loginState
 	pass    *pass.Pass
 }
@@ -97,7 +98,7 @@ func decodePosted(b []byte) (*postedAnswer, bool) {
 	return a, err == nil
 }
 
-// finishPosted takes a browser that comes back from a provider with a form.
+// finishPosted serves the callback for a PostingProvider.
 func (x *exchange) finishPosted(p PostingProvider) {
 	switch {
 	case x.dir == nil:
@@ -111,13 +112,13 @@ func (x *exchange) finishPosted(p PostingProvider) {
 	}
 }
 
-// readPosted has the provider's answer read, and the browser come back with what it says.
+// readPosted verifies the provider's response and redirects the browser to the callback with the sealed result.
 func (x *exchange) readPosted(p PostingProvider) {
 	form, ok := x.readForm(maxPosted)
 	if !ok {
 		return
 	}
-	if form.Get("RelayState") == "" || form.Get("SAMLResponse") == "" { // nobody here has asked
+	if form.Get("RelayState") == "" || form.Get("SAMLResponse") == "" { // no door started this sign-in
 		x.refuse(problemNoLogin)
 		return
 	}
@@ -135,8 +136,8 @@ func (x *exchange) readPosted(p PostingProvider) {
 	u, err := p.Read(ctx, x.callback(), form.Get("SAMLResponse"), account.Login{ID: requestID(st.mark[:])})
 	x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil)
 	var e *account.Error
-	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // an old page was sent again
-		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("the answer to a login does not count; the provider is asked again")
+	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // the browser may have resubmitted an old page
+		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
 	}
@@ -148,7 +149,7 @@ func (x *exchange) readPosted(p PostingProvider) {
 		}
 		x.tellNoGroups(e.User)
 		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", e.User)}
-	} else if a.pass, _ = x.newPass(u); a.pass == nil { // its name cannot be used
+	} else if a.pass, _ = x.newPass(u); a.pass == nil { // the user name cannot be used
 		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", u.Name)}
 	} else {
 		if a.by = u.By; x.d.featureLevel() >= samlLevel {
@@ -156,7 +157,7 @@ func (x *exchange) readPosted(p PostingProvider) {
 		}
 		var salt [8]byte
 		if _, err := io.ReadFull(x.d.cfg.Rand, salt[:]); err != nil {
-			x.d.log.Error().Err(err).Msg("no randomness for a pass")
+			x.d.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
 			x.refuse(problemInternal)
 			return
 		}
@@ -165,14 +166,14 @@ func (x *exchange) readPosted(p PostingProvider) {
 	}
 	text, err := x.d.sealShort(pass.Posted, a.pass, a.encode)
 	if err != nil {
-		x.d.log.Error().Err(err).Str(fieldLogUser, a.pass.Name).Msg("answer of the provider not sealed")
+		x.d.log.Error().Err(err).Str(fieldLogUser, a.pass.Name).Msg("cannot seal the provider's response")
 		x.refuse(problemInternal)
 		return
 	}
 	x.redirect(x.callback() + "?answer=" + text)
 }
 
-// takePosted signs the user in whose browser has begun the login.
+// takePosted signs the user in if this browser started the login.
 func (x *exchange) takePosted() {
 	q, err := url.ParseQuery(string(x.req.Query))
 	if err != nil {
@@ -193,7 +194,8 @@ func (x *exchange) takePosted() {
 	if l != nil && l.back != "" {
 		a.state.back, l.back = l.back, "" // see shortenState
 	}
-	if age := x.d.wall().Sub(a.at); l == nil || age > postedLife || age < -postedLife { // of another browser, taken already, or too old
+	// the login belongs to another browser, was already used, or has expired
+	if age := x.d.wall().Sub(a.at); l == nil || age > postedLife || age < -postedLife {
 		x.beginAgain(&a.state)
 		return
 	}
@@ -210,14 +212,14 @@ func (x *exchange) takePosted() {
 		x.refuse(pr)
 		return
 	}
-	if x.d.cfg.Member != nil { // as the pass has it: the names of the groups are not here
+	if x.d.cfg.Member != nil { // use the cookie's groups, because the group names are no longer available
 		x.tellMember(Membership{User: a.pass.Name, In: a.pass.In})
 	}
 	x.loginEnded(slot, l)
 	x.leadBack(a.state.back)
 }
 
-// ownMetadata is what the provider has to know of this site. It is no secret.
+// ownMetadata serves this site's SAML metadata, which is public.
 func (x *exchange) ownMetadata() {
 	p, ok := x.req.signIn.Provider.(PostingProvider)
 	if !ok || x.req.signIn.URL == "" {
@@ -228,7 +230,7 @@ func (x *exchange) ownMetadata() {
 	defer cancel()
 	b, err := p.OwnMetadata(ctx, x.callback())
 	if err != nil {
-		x.d.log.Error().Err(err).Str("provider", x.req.signIn.Name).Msg("no metadata for the provider")
+		x.d.log.Error().Err(err).Str("provider", x.req.signIn.Name).Msg("cannot generate the metadata for the provider")
 		x.refuse(problemInternal)
 		return
 	}

@@ -8,13 +8,13 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// An application can have a path of a host, such as /wiki/. Most engines can be told to live there, and get the path as it is. From
-// others the door keeps it: they believe to be at the root, so that redirects and cookies of theirs get the path that users see. Pages
-// stay as they are.
+// An application can be served under a path, such as /wiki/. Most engines can be configured for that path and receive it unchanged.
+// For other engines the door strips the prefix from requests and adds it to redirects and cookies in responses. It does not rewrite
+// bodies.
 
 const fieldPrefix = "X-Forwarded-Prefix"
 
-// wholePath is the path as the user asked for it.
+// wholePath returns the path including the stripped prefix.
 func (r *request) wholePath() []byte {
 	if r.prefix == nil {
 		return r.Path
@@ -22,7 +22,7 @@ func (r *request) wholePath() []byte {
 	return slices.Concat(r.prefix, r.Path)
 }
 
-// redirectToPrefix leads to the application's start, whose links would else lead elsewhere.
+// redirectToPrefix adds the trailing slash to the application's path. Without it, relative links would be wrong.
 func (x *exchange) redirectToPrefix() {
 	to := append(slices.Clone(x.req.prefix), '/')
 	if x.req.Query != nil {
@@ -39,8 +39,8 @@ func (r *request) tellsPrefix() bool {
 	return r.prefix != nil && (len(r.set.Application.Request) == 0 || !changes(r.set.Application.Request, []byte(fieldPrefix)))
 }
 
-// addPrefix appends a field of an engine's answer with the path that users see; false when it stays as it is. setsCookie says
-// whether the response has a Set-Cookie header.
+// addPrefix appends the value of a response header with the prefix added to its path. It returns false if the value needs no
+// change. setsCookie says whether the response has a Set-Cookie header.
 func (r *request) addPrefix(dst, name, value []byte, setsCookie bool) ([]byte, bool) {
 	at := 0
 	switch {
@@ -151,14 +151,14 @@ func (r *request) addPrefixToLinks(dst, links []byte) ([]byte, bool) {
 
 // addPrefixToCookie is addPrefix for the Path of a cookie.
 func (r *request) addPrefixToCookie(dst, field []byte) ([]byte, bool) {
-	if bytes.HasPrefix(trimBlank(field), []byte(hostPrefix)) { // browsers take them for the whole host alone
+	if bytes.HasPrefix(trimBlank(field), []byte(hostPrefix)) { // browsers accept __Host- cookies only with Path=/
 		return dst, false
 	}
 	var path []byte
 	begin := len(dst)
 	dst, _ = cutAttributes(dst, field, func(name, value []byte) bool {
 		if http1.EqualFold(name, "path") {
-			path = value // the last one counts (RFC 6265 5.2.4)
+			path = value // the last Path wins (RFC 6265 5.2.4)
 			return true
 		}
 		return false
@@ -184,8 +184,8 @@ func (r *request) addPrefixes(h http.Header) {
 	}
 }
 
-// signInAtHost are the settings by which users sign in at a host, as hostName has it: own, which are those of the host's
-// application, unless only one at a path of the host has them do so there. The door's own pages are outside of that path.
+// signInAtHost returns the sign-in settings for the door's own pages on a normalized host. That is own, the settings of the host's
+// application, unless only an application under a path of the host uses sign-in there. The door's pages are outside that path.
 func (s *Settings) signInAtHost(host string, own *SignInSettings) *SignInSettings {
 	serves := func(s *SignInSettings) bool { return s != nil && (s.Host() == host || s.isFurther(host)) }
 	if s.applications == nil || serves(own) {
@@ -199,7 +199,7 @@ func (s *Settings) signInAtHost(host string, own *SignInSettings) *SignInSetting
 	return own
 }
 
-// isSessionCookie reports whether a cookie is the one by which some application knows its session: several may share a host.
+// isSessionCookie reports whether name is the main session cookie of any application. Several applications may share a host.
 func (s *Settings) isSessionCookie(name string) bool {
 	return slices.ContainsFunc(s.all(), func(own *Settings) bool { return name == own.sessionCookie() })
 }

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// content is the body of a problem, in the form that whoever asks can read: a page for
-// browsers, a problem document (RFC 9457) for programs that ask for JSON, else a line.
+// content returns the response body in the format that the client accepts: HTML, a JSON problem document (RFC 9457) or plain text.
 func (p *problem) content(r *http.Request, id string, m pageMaker) (kind string, body []byte) {
 	switch {
 	case accepts(r, "text/html"):
@@ -33,7 +32,7 @@ func (p *problem) content(r *http.Request, id string, m pageMaker) (kind string,
 // htmlKind is the Content-Type of pages.
 const htmlKind = "text/html; charset=utf-8"
 
-// page is the problem for people.
+// page returns the HTML form of the problem.
 func (p *problem) page(id string) *page {
 	out := &page{Heading: http.StatusText(p.Status), Text: p.Title, Links: p.links, Foot: "Request " + id}
 	switch {
@@ -43,7 +42,7 @@ func (p *problem) page(id string) *page {
 	case p.heading != "":
 		out.Heading = p.heading
 	case p.Status == http.StatusPaymentRequired:
-		out.Heading = "No license seat" // users have nothing to pay
+		out.Heading = "No license seat" // "Payment Required" would mislead users
 	}
 	if p.retry > 0 && !p.own {
 		out.Links = append(slices.Clip(out.Links), link{Text: "Try again"})
@@ -51,10 +50,10 @@ func (p *problem) page(id string) *page {
 	return out
 }
 
-// allowed are the methods that the door passes on.
+// allowed lists the methods that the door forwards.
 const allowed = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
 
-// write answers with the problem, and returns the length of the body.
+// write sends the problem and returns the length of the body.
 func (p *problem) write(w http.ResponseWriter, r *http.Request, id string, m pageMaker) int {
 	h := w.Header()
 	h.Set(fieldError, p.Code)
@@ -84,15 +83,15 @@ func (p *problem) write(w http.ResponseWriter, r *http.Request, id string, m pag
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(p.Status)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(body) // a client that has gone is noticed by its connection
+		_, _ = w.Write(body) // the server notices a broken connection
 	}
 	return len(body)
 }
 
-// wantsJSON reports whether a program is asking.
+// wantsJSON reports whether the client accepts JSON but not HTML.
 func wantsJSON(r *http.Request) bool { return accepts(r, "json") && !accepts(r, "text/html") }
 
-// accepts reports whether a word, in lower case, stands in the Accept fields.
+// accepts reports whether the Accept headers contain the lowercase word.
 func accepts(r *http.Request, word string) bool {
 	return strings.Contains(strings.ToLower(strings.Join(r.Header["Accept"], ",")), word)
 }

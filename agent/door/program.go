@@ -12,23 +12,22 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Programs cannot sign in. They show a token in place of a pass, which engines never see:
+// Programs cannot sign in interactively. Instead of a sign-in cookie they send a token, which engines never see:
 //
-//	Authorization: Bearer ushd_…    a user's token, made by the cluster
-//	X-Usher-Token: ushd_…           the same, where Authorization is for the engine
-//	Authorization: Bearer eyJ…      a signed token, where the site wants that, and no browser is signed in
+//	Authorization: Bearer ushd_…   a user token issued by the cluster
+//	X-Usher-Token: ushd_…          the same, if the engine needs Authorization for itself
+//	Authorization: Bearer eyJ…     a signed token, if the site allows them and there is no sign-in cookie
 //
-// Any other Authorization is the engine's. A token has one session, so that programs need keep no cookies.
+// Any other Authorization header is forwarded to the engine. Each token has one session, so programs do not need cookies.
 
-// Programs tell whom a token stands for. The error says why for nobody; it is shown to whoever has sent the token. It is safe for
-// concurrent use.
+// Programs returns the identity behind a token. Its error is shown to the client. It is safe for concurrent use.
 type Programs func(token string) (*Program, error)
 
-// Program comes in a user's name.
+// Program is a client that acts on behalf of a user.
 type Program struct {
-	ID     uint64 // by which pass.SignOuts end it; never 0
+	ID     uint64 // identifies the token in pass.SignOuts; never 0
 	User   string
-	Groups []string // as grant.Group has them
+	Groups []string // normalized by grant.Group
 	Until  time.Time
 }
 
@@ -37,7 +36,7 @@ const (
 	userTokenPrefix = "ushd_"
 )
 
-// bearerToken is the token in an Authorization field (RFC 6750 2.1); nil for another scheme.
+// bearerToken returns the token in an Authorization header (RFC 6750 2.1), or nil for other schemes.
 func bearerToken(value []byte) []byte {
 	scheme, token, _ := bytes.Cut(value, []byte(" "))
 	if !http1.EqualFold(scheme, "bearer") {
@@ -46,7 +45,7 @@ func bearerToken(value []byte) []byte {
 	return trimBlank(token)
 }
 
-// readAuthorization notes a field that may hold a token, and reports whether that is one of the cluster's own.
+// readAuthorization remembers header i if it may hold a token, and reports whether the cluster issued that token.
 func (r *request) readAuthorization(i int) bool {
 	token := bearerToken(r.Value(i))
 	ours := bytes.HasPrefix(token, []byte(userTokenPrefix))
@@ -56,11 +55,11 @@ func (r *request) readAuthorization(i int) bool {
 	return ours
 }
 
-// byProgram reports whether a token says who asks.
+// byProgram reports whether a token identified the user.
 func (r *request) byProgram() bool { return r.signedIn != nil && r.signedIn.pass == nil }
 
-// programOf is who asks with a field that may hold a token. browser is who is signed in, nil for nobody: a token that is meant for
-// the door takes their place.
+// programOf identifies the user of a request that may carry a token. browser is the user from the sign-in cookie, or nil. A token
+// meant for the door takes precedence over the cookie.
 func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *problem) {
 	field := r.tokenField - 1
 	token, meant := r.Value(field), true
@@ -78,14 +77,14 @@ func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *problem) 
 		r.ignoreCookies()
 		return k, nil
 	case meant:
-		return nil, &problem{Status: http.StatusUnauthorized, Code: problemToken.Code, Title: "This token does not count: " + err.Error() + "."}
+		return nil, &problem{Status: http.StatusUnauthorized, Code: problemToken.Code, Title: "This token is not valid: " + err.Error() + "."}
 	}
-	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("the token in Authorization is none of a program")
+	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("the token in Authorization is not a valid program token")
 	return nil, nil
 }
 
-// ignoreCookies has those of the door mean nothing; engines still do not get them. A session ends by the pass or token that came last,
-// so a program must not enter that of a browser.
+// ignoreCookies makes the door ignore its own cookies but still strip them. A session ends with the sign-in or token that used it
+// last, so a program must not join a browser's session.
 func (r *request) ignoreCookies() {
 	r.cookieLine = nil
 	for i := range r.cookies {
@@ -93,13 +92,13 @@ func (r *request) ignoreCookies() {
 	}
 }
 
-// programPass checks a token, or remembers that it did.
+// programPass verifies a token and caches the result.
 func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass, error) {
 	c = c.memory()
 	outs := d.signOuts()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// In constant time: behind a proxy the connection's next request may be anybody's.
+	// Compare in constant time, because behind a proxy the connection's next request may come from another user.
 	if k := c.program; k != nil && k.counts(r, outs, nil) && r.began.Before(k.until) && r.began.Sub(k.verified) < verifiedFor &&
 		subtle.ConstantTimeCompare([]byte(k.value), token) == 1 {
 		return k, nil
@@ -111,7 +110,7 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	until := d.cfg.Now().Add(p.Until.Sub(d.wall()))
 	k := &knownPass{
 		by: r.signIn, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(token), name: []byte(p.User), until: until, recheck: until,
-		mark: &passMark{id: p.ID, revision: math.MaxUint64, until: p.Until.Unix()}, // who signs out leaves their programs running
+		mark: &passMark{id: p.ID, revision: math.MaxUint64, until: p.Until.Unix()}, // signing out does not stop a user's programs
 	}
 	k.verified = r.began
 	k.noteGroups(r, func(group string) bool { return slices.Contains(p.Groups, group) })

@@ -8,35 +8,34 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// Provider signs users in at a page of its own. redirect is the address of the door to which it sends browsers back. An error says
-// in words what is wrong: see account.Error.
+// Provider is an identity provider with its own sign-in page. redirect is the door's callback URL. For errors, see account.Error.
 //
-// It is an AnsweringProvider or a PostingProvider, too.
+// Every Provider is also an AnsweringProvider or a PostingProvider.
 type Provider interface {
-	// Address is where the browser goes to sign in.
+	// Address returns the URL of the provider's sign-in page.
 	Address(ctx context.Context, redirect string, l account.Login) (string, error)
-	// AddressSoon is Address for a user who is signed in still, and can go on without it.
+	// AddressSoon is Address for rechecking a signed-in user, who can continue if it fails.
 	AddressSoon(ctx context.Context, redirect string, l account.Login) (string, error)
-	// SignOutAddress is where a user signs out of the provider, too; "" for nowhere.
+	// SignOutAddress returns the URL for signing out of the provider, or "" if there is none.
 	SignOutAddress(ctx context.Context) string
 }
 
-// AnsweringProvider leads the browser back with its answer in the address, as OpenID Connect does.
+// AnsweringProvider returns its response in the callback's query string, as in OpenID Connect.
 type AnsweringProvider interface {
 	Provider
 	Finish(ctx context.Context, redirect string, answer url.Values, l account.Login) (*account.User, error)
 }
 
-// LogoutProvider tells a door when it has signed somebody out, by a request of its own.
+// LogoutProvider calls a door directly when it has signed a user out.
 type LogoutProvider interface {
 	ReadLogout(ctx context.Context, token string) (account.Logout, error)
 }
 
-// PostingProvider has the browser post its answer in a form, as SAML does.
+// PostingProvider has the browser post its response in a form, as in SAML.
 type PostingProvider interface {
 	Provider
 	Read(ctx context.Context, redirect, response string, l account.Login) (*account.User, error)
-	// OwnMetadata is what the provider has to know of this site.
+	// OwnMetadata returns the metadata that describes this site to the provider.
 	OwnMetadata(ctx context.Context, redirect string) ([]byte, error)
 }
 
@@ -46,7 +45,7 @@ type FaultReporter interface {
 	Fault() string
 }
 
-// providerFault says why users who have to sign in cannot do so at this door, or returns "" if no such fault is known.
+// providerFault returns why a required sign-in fails at this door, or "" if no fault is known.
 func (s *Settings) providerFault() string {
 	for _, own := range s.all() {
 		in := own.SignIn
@@ -55,11 +54,11 @@ func (s *Settings) providerFault() string {
 		}
 		used := cmp.Or[any](in.Provider, in.Accounts)
 		if used == nil {
-			return "signing in fails, because no provider is in use (see sign_in.provider)"
+			return "sign-in fails because no provider is in use (see sign_in.provider)"
 		}
 		if p, ok := used.(FaultReporter); ok {
 			if why := p.Fault(); why != "" {
-				return "signing in fails, because " + why + " (see usher provider test " + in.Name + ")"
+				return "sign-in fails because " + why + " (see usher provider test " + in.Name + ")"
 			}
 		}
 	}

@@ -12,19 +12,15 @@ import (
 	"github.com/ushercluster/usher/agent/wire/proxyproto"
 )
 
-// With Config.ProxyProtocol nobody reaches this door but through proxies, which pass
-// connections on as they are and say first whose (agent/wire/proxyproto). Only trusted networks
-// may say so, and they have to: a header that may be there or not would let users write it
-// themselves. The header is read off the socket before TLS and HTTP see it, to its last
-// byte and no further, so that nothing is wrapped around the socket: from there on the
-// connection is as any other, but that its remote address is the one that was stated.
+// With Config.ProxyProtocol, all users connect through TCP proxies that send the user's address first (see agent/wire/proxyproto).
+// Only trusted networks may send that header, and it is mandatory, because users could forge an optional one. The door reads
+// exactly the header's bytes before TLS and HTTP start, so the socket needs no wrapper. Afterward the connection differs only in
+// its remote address.
 
-// errUntrustedProxy says why a connection is not taken.
-var errUntrustedProxy = errors.New("with door.proxy_protocol on, users come through door.trusted_networks only")
+var errUntrustedProxy = errors.New("with door.proxy_protocol on, connections must come from door.trusted_networks")
 
-// acceptProxied reads the header of the PROXY protocol where there has to be one, and closes the
-// connection if it is missing or wrong. It is called under the time limit of a head. Connections
-// are counted only after it: whoever may keep it waiting is trusted.
+// acceptProxied reads the PROXY protocol header if one is required, and closes the connection if it is missing or invalid.
+// headTimeout applies. The connection limits do not apply yet, because only trusted proxies can make it wait.
 func (d *Door) acceptProxied(c *clientConn) bool {
 	if !d.cfg.ProxyProtocol {
 		return true
@@ -46,12 +42,12 @@ func (d *Door) readProxyHeader(c *clientConn) error {
 		return err
 	}
 	c.proxyHeader = &h
-	c.remote, c.trustedUnder = clientAddr{}, nil // were the proxy's
+	c.remote, c.trustedUnder = clientAddr{}, nil // these cached values described the proxy
 	return nil
 }
 
-// reportProxyHeader counts and logs why a connection was refused. One that says nothing is no
-// fault: balancers look in that way whether a port is open.
+// reportProxyHeader counts and logs why a connection was refused. A connection that closes without sending anything is not an
+// error, because load balancers check ports that way.
 func (d *Door) reportProxyHeader(c *clientConn, err error) {
 	code := proxyHeaderCode(err)
 	if code == "" {
@@ -67,10 +63,10 @@ func (d *Door) reportProxyHeader(c *clientConn, err error) {
 		err = fmt.Errorf("%w: have the proxy send one, or turn door.proxy_protocol off", err)
 	}
 	d.log.Warn().Bytes(fieldLogClient, c.addr().text).Str(fieldLogCode, code).Err(err).
-		Uint64("repeated", hidden).Msg("connection of a user refused")
+		Uint64("repeated", hidden).Msg("user connection refused")
 }
 
-// proxyHeaderCode is the reason in the metrics, "" for none.
+// proxyHeaderCode returns the metric label for err, or "" if it is not counted.
 func proxyHeaderCode(err error) string {
 	var bad *proxyproto.Error
 	switch {
@@ -86,7 +82,7 @@ func proxyHeaderCode(err error) string {
 	return ""
 }
 
-// socket is what is below TLS.
+// socket returns the connection underneath TLS.
 func (c *clientConn) socket() net.Conn {
 	if tc, ok := c.Conn.(*tls.Conn); ok {
 		return tc.NetConn()
@@ -94,7 +90,7 @@ func (c *clientConn) socket() net.Conn {
 	return c.Conn
 }
 
-// RemoteAddr is the user's end of the connection, as the proxy says, or else the other end.
+// RemoteAddr returns the user's address from the PROXY protocol header, or else the peer's address.
 func (c *clientConn) RemoteAddr() net.Addr {
 	if c.proxyHeader != nil && c.proxyHeader.Source.IsValid() {
 		return net.TCPAddrFromAddrPort(c.proxyHeader.Source)
@@ -102,11 +98,11 @@ func (c *clientConn) RemoteAddr() net.Addr {
 	return c.Conn.RemoteAddr()
 }
 
-// overTLS reports whether the user speaks TLS, to this door or to the proxy that passes the connection on.
+// overTLS reports whether the user connected with TLS, either to this door or to the PROXY protocol proxy.
 func (c *clientConn) overTLS() bool { return c.secure || c.proxyHeader != nil && c.proxyHeader.TLS }
 
-// networks are those that may speak for users over this connection: none where a proxy passes
-// it on without knowing whose it is, for its own address is not the user's then.
+// networks returns the trusted networks for this connection. It returns none if the PROXY protocol header has no source address,
+// because the user would otherwise inherit the trust in the proxy's address.
 func (c *clientConn) networks(set *Settings) []netip.Prefix {
 	if c.proxyHeader != nil && !c.proxyHeader.Local && !c.proxyHeader.Source.IsValid() {
 		return nil

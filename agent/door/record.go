@@ -8,10 +8,10 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 )
 
-// The door that signs a user in or refuses one tells Config.Record of it, and the owner of a session of documents that are
-// opened in it: the first time that its engine answers for one.
+// The entry door reports sign-ins and refusals to Config.Record. The owner reports each document of a session when the engine first
+// serves it.
 
-// record tells what became of a user at this door.
+// record writes an audit record for this request.
 func (x *exchange) record(kind audit.Kind, user, reason string) {
 	if x.d.cfg.Record != nil {
 		x.d.cfg.Record(audit.Record{
@@ -20,10 +20,10 @@ func (x *exchange) record(kind audit.Kind, user, reason string) {
 	}
 }
 
-// opens reports whether an answer shows a document.
+// opens reports whether a response with this status counts as opening a document.
 func opens(status int) bool { return status < http.StatusBadRequest }
 
-// recordOpening tells that a session has a document open, unless it had before.
+// recordOpening writes an audit record the first time that a session opens a document.
 func (d *Door) recordOpening(r *row, document string) {
 	user, client, first := d.owner.table.opens(r, document)
 	if !first || d.cfg.Record == nil {
@@ -38,21 +38,21 @@ func (d *Door) recordOpening(r *row, document string) {
 	d.cfg.Record(a)
 }
 
-// openedDocuments are those of a session for which its engine has answered.
+// openedDocuments is the set of documents that the engine has served in a session.
 type openedDocuments struct {
-	known uint16              // by their places in row.documents
-	more  map[uint64]struct{} // hashes of those that have none there
+	known uint16              // bit i stands for the session's i-th document
+	more  map[uint64]struct{} // hashes of the documents that do not fit into the session's list
 }
 
 const (
-	// maxMoreOpened bounds more: what is opened again after so many others counts as opened anew.
+	// maxMoreOpened limits openedDocuments.more. When the map is full it is cleared, so a document may be recorded again.
 	maxMoreOpened = 1024
-	_             = uint16(1 << (maxRowDocuments - 1)) // each has a place
+	_             = uint16(1 << (maxRowDocuments - 1)) // compile-time check that known has a bit for each document
 )
 
 var documentSeed = maphash.MakeSeed()
 
-// hasOpened reports whether the engine has answered for a document in this session.
+// hasOpened reports whether the engine has served a document in this session.
 func (r *row) hasOpened(document []byte) bool {
 	for i := range r.documents {
 		if r.documents[i] == string(document) {
@@ -63,7 +63,8 @@ func (r *row) hasOpened(document []byte) bool {
 	return ok
 }
 
-// opens notes that the engine has answered for a document, and says whose session it is. first is false when it was known.
+// opens records that the engine has served a document. If this is the first time, it returns the session's user and address and
+// true.
 func (t *table) opens(r *row, document string) (user string, client netip.Addr, first bool) {
 	s := t.shard(r.id)
 	s.mu.Lock()

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// hidden stands in the access log for a value that is not told.
+// hidden replaces a redacted value in the access log.
 const hidden = "REDACTED"
 
-// redacted is a request target, or a URL, as it may be logged. What signs somebody in is hidden whatever the settings say.
+// redacted returns a request target or URL as it may be logged. Sign-in parameters are always redacted, regardless of the settings.
 func (s *Settings) redacted(text string) string {
 	names := s.Redact
 	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signInWord) {
@@ -18,9 +18,8 @@ func (s *Settings) redacted(text string) string {
 	return redacted(text, names)
 }
 
-// redacted is a request target, or a URL, without the values of query parameters of those
-// names, which are in lower case. Names are compared as engines may read them: without
-// percent-encoding, in any case. All else stays byte for byte. It shares nothing with s.
+// redacted returns a copy of a request target or URL in which the values of the named query parameters are hidden. names must be
+// lowercase. Parameter names are compared decoded and case-insensitively, as engines may read them. All other bytes are unchanged.
 func redacted(s string, names []string) string {
 	before, query, found := strings.Cut(s, "?")
 	if !found {
@@ -44,9 +43,9 @@ func redacted(s string, names []string) string {
 	return b.String()
 }
 
-// plainName is a parameter's name as an engine may read it.
+// plainName decodes and lowercases a parameter name, as an engine might.
 func plainName(name string) string {
-	for range 3 { // some decode twice
+	for range 3 { // some engines decode twice
 		plain, err := url.QueryUnescape(name)
 		if err != nil || plain == name {
 			break
@@ -56,7 +55,7 @@ func plainName(name string) string {
 	return strings.ToLower(strings.TrimSpace(name))
 }
 
-// unescapedPath is a path as it is logged.
+// unescapedPath decodes a path for logging. It returns a malformed path unchanged.
 func unescapedPath(raw []byte) string {
 	path, err := url.PathUnescape(string(raw))
 	if err != nil {

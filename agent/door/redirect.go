@@ -11,12 +11,11 @@ import (
 	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
-// redirectIdle is short: a browser asks here once.
+// redirectIdle is the idle timeout of the redirect server. It is short because browsers send only one request there.
 const redirectIdle = 10 * time.Second
 
-// redirector sends users who come in cleartext to the door that speaks TLS. So it does with
-// the challenges of ACME's HTTP-01: who answers them follows there, where they are an engine's
-// (RFC 8555 8.3). A client of ACME in the agent would have to answer them in this handler.
+// redirector returns the server that redirects cleartext requests to the TLS port. It also redirects ACME HTTP-01 challenges, which
+// validators follow to an engine (RFC 8555 8.3). An ACME client inside the agent would have to serve them in this handler.
 func (d *Door) redirector() *serve.Server {
 	_, port, _ := net.SplitHostPort(d.cfg.Users.Addr().String())
 	_, own, _ := net.SplitHostPort(d.cfg.Redirect.Addr().String())
@@ -37,15 +36,15 @@ func (d *Door) redirector() *serve.Server {
 		h.Set("Location", "https://"+host+strings.TrimPrefix(r.RequestURI, "*"))
 		h.Set("Cache-Control", "no-store") // the port may change
 		h.Set("Content-Length", "0")
-		w.WriteHeader(http.StatusPermanentRedirect) // which keeps method and body (RFC 9110 15.4.9)
+		w.WriteHeader(http.StatusPermanentRedirect) // 308 preserves the method and body (RFC 9110 15.4.9)
 	})), serve.Config{
 		Begin: d.acceptCleartext, Page: d.malformed, Head: headTimeout, Idle: redirectIdle, Now: d.wall, Log: d.log,
 		Buffers: http1.NewBuffers(http1.Limits{Fields: maxHeadFields, Target: maxTargetLen}),
 	})
 }
 
-// securePort is the port at which a user finds the door that speaks TLS. Who asked port 80 and came to another one was sent
-// there by a firewall or balancer, which has 443 for the door then, whatever that listens on.
+// securePort returns the TLS port to redirect to. If a request for port 80 arrives on another port, a firewall or load balancer
+// maps the ports, and it is assumed to map 443 to the door too.
 func securePort(host, own, door string) string {
 	asked := "80"
 	if _, port, err := net.SplitHostPort(host); err == nil && port != "" {
@@ -57,7 +56,7 @@ func securePort(host, own, door string) string {
 	return door
 }
 
-// hostOnly is a Host without its port.
+// hostOnly removes the port from a Host value.
 func hostOnly(host string) string {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		if strings.Contains(h, ":") {

@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 )
 
-// Refuses says why this door would let no new user in, whoever it is, or none of one application: for operators, not for
-// users. "" when it would. Nobody is asked, and licenses have a word of their own.
+// Refuses explains to operators why this door would refuse all new users, or all new users of one application. It returns "" if the
+// door accepts them. It uses only local knowledge and does not consider licenses.
 func (d *Door) Refuses() string {
 	dir, set := d.cfg.Directory(), d.settings()
 	switch {
@@ -26,9 +26,8 @@ func (d *Door) Refuses() string {
 	return cmp.Or(set.closedNote(d.corrected(dir, set, ""), false), set.providerFault())
 }
 
-// closedNote says why no engine takes new sessions, or none of which applications; "" when nobody is refused. waits asks
-// to be told as well where newcomers wait for a busy engine. An application without engines is not in use, and one in
-// maintenance is closed on purpose.
+// closedNote explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
+// mentions those whose new users must wait for a busy engine. It skips applications that have no engines or are in maintenance.
 func (s *Settings) closedNote(all []placement.Candidate, waits bool) string {
 	if s.applications == nil {
 		return closedNote("", all, waits)
@@ -42,7 +41,7 @@ func (s *Settings) closedNote(all []placement.Candidate, waits bool) string {
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
 }
 
-// closedNote is that of one application, whose engines are all.
+// closedNote returns the note for one application, given all of its engines.
 func closedNote(of string, all []placement.Candidate, waits bool) string {
 	var f candidateSet
 	f.partition(all, nil)
@@ -50,7 +49,7 @@ func closedNote(of string, all []placement.Candidate, waits bool) string {
 	case len(f.in[openEngines])+len(f.in[suspectEngines]) > 0 || why == "":
 		return ""
 	case len(f.in[busyEngines]) == 0:
-		return "no engine" + of + " takes new sessions: " + why
+		return "no engine" + of + " accepts new sessions: " + why
 	case waits:
 		return "new sessions" + of + " wait for a busy engine: " + why
 	}

@@ -14,51 +14,50 @@ import (
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
-// reply is the way back to whoever asked: a user, or the door of another agent.
+// reply writes the response to a user or to another door on the slow path.
 type reply struct {
 	w     http.ResponseWriter
 	r     *http.Request
-	req   *request // the same as the door read it; nil when it could not
+	req   *request // the parsed request; nil if it could not be parsed
 	rc    *http.ResponseController
 	now   func() time.Time
 	idle  time.Duration
-	id    func() string // of the request, for pages
+	id    func() string // returns the request ID for error pages
 	pages pageMaker
-	body  *body // of the request; nil while it is not taken
+	body  *body // the request body; nil until it has been prepared
 
 	compressors *compressors // nil: nothing is compressed
-	gzip        *gzip.Writer // for the body of this answer; nil: it goes as it is
+	gzip        *gzip.Writer // nil unless this response is compressed
 	markedTag   bool         // If-None-Match had the ETag of a compressed response
 	buffers     *copyBuffers
-	hsts        string   // told to the browser; "" for nothing
-	cookies     []string // Set-Cookie fields of a service that was asked about the request
-	// handOver lets a WebSocket take over what is counted and logged of the request; nil when
-	// nothing is.
+	hsts        string   // value of Strict-Transport-Security; "" for none
+	cookies     []string // Set-Cookie values from the forward authentication service
+	// handOver, if set, makes a WebSocket responsible for counting and logging the request.
 	handOver func(*proxiedWebSocket)
-	// edit adds what is ours to the head of the final answer.
+	// edit applies the door's changes to the headers of the final response.
 	edit func(http.Header)
-	// ifNothing is the path of the portal, where users go on if the engine has nothing here; "": they get its answer.
+	// ifNothing, if set, is the portal path to redirect to when the engine responds with 404 or 410.
 	ifNothing string
 
-	status     int // 0 until a head was sent
+	status     int // 0 until the headers have been sent
 	bytes      int64
 	renewed    time.Time
-	broken     bool // the answer was cut short: the connection must be closed
-	handedOver bool // to a WebSocket
+	broken     bool // the response was truncated, so the connection must be closed
+	handedOver bool // a WebSocket has taken over the request
 }
 
-// Sizes of the buffers that answers are copied by. An answer that fits a large buffer is copied in
-// one piece, but only so many at a time: clients that read slowly must not hold much memory.
+// Sizes of the buffers for copying responses. A response that fits into a large buffer is copied in one piece. The number of large
+// buffers is limited, so that slow clients cannot hold much memory.
 const (
 	copySize       = 32 << 10
-	largeCopySize  = 72 << 10 // 64 KiB behind a head
+	largeCopySize  = 72 << 10 // 64 KiB plus headers
 	maxLargeCopies = 128
 )
 
-// copyBuffers lends these buffers. It is safe for concurrent use; make one with newCopyBuffers.
+// copyBuffers is a pool of copy buffers. It is safe for concurrent use. newCopyBuffers creates it.
 type copyBuffers struct {
 	small, large sync.Pool    // of *[]byte
-	lent         atomic.Int32 // wholes
+	lent         atomic.Int32 // large buffers in use
 }
 
 func newCopyBuffers() *copyBuffers {
@@ -68,7 +67,7 @@ func newCopyBuffers() *copyBuffers {
 	}
 }
 
-// take lends memory for n bytes, or less. Give it back.
+// take returns a buffer for copying n bytes, which may be smaller than n. The caller must return it with give.
 func (p *copyBuffers) take(n int64) *[]byte {
 	if n <= copySize || n > largeCopySize {
 		return p.small.Get().(*[]byte)
@@ -89,7 +88,7 @@ func (p *copyBuffers) give(b *[]byte) {
 	p.small.Put(b)
 }
 
-// newReply makes the way back. req is nil for a request that could not be read.
+// newReply returns the reply for a request. req is nil if the request could not be parsed.
 func (d *Door) newReply(w http.ResponseWriter, r *http.Request, req *request) *reply {
 	p := &reply{
 		w: w, r: r, req: req, rc: http.NewResponseController(w), now: d.cfg.Now, id: d.ids.next,
@@ -105,7 +104,7 @@ func (d *Door) newReply(w http.ResponseWriter, r *http.Request, req *request) *r
 	return p
 }
 
-// informational passes a 1xx answer on.
+// informational forwards a 1xx response.
 func (p *reply) informational(status int, h http.Header) {
 	dropUsher(h)
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return changes(p.req.set.Application.Answer, []byte(name)) })
@@ -118,8 +117,8 @@ func (p *reply) informational(status int, h http.Header) {
 	clear(out)
 }
 
-// answer passes a final answer on. An error says why it was cut short; it has been
-// noted in broken, unless the client was told in the trailers of its gRPC call.
+// answer forwards a final response. If the response is truncated, it returns the cause and sets p.broken, unless it has reported
+// the error in gRPC trailers.
 func (p *reply) answer(resp *upstream.Response) error {
 	if p.ifNothing != "" && holdsNothing(resp.Status) {
 		_ = resp.Body.Close()
@@ -179,7 +178,7 @@ func (p *reply) head(resp *upstream.Response) {
 	p.closeIfUnread(h)
 }
 
-// setHSTS tells browsers to come by TLS only, unless the engine says so itself.
+// setHSTS adds Strict-Transport-Security unless the engine has set it.
 func (p *reply) setHSTS(h http.Header) {
 	if p.hsts != "" && h[fieldHSTS] == nil {
 		h[fieldHSTS] = []string{p.hsts}
@@ -188,7 +187,7 @@ func (p *reply) setHSTS(h http.Header) {
 
 const fieldHSTS = "Strict-Transport-Security"
 
-// appendHSTS appends what tells browsers to come by TLS only.
+// appendHSTS appends the value of the Strict-Transport-Security header.
 func (s *Settings) appendHSTS(dst []byte) []byte {
 	dst = strconv.AppendInt(append(dst, "max-age="...), int64(s.HSTS/time.Second), 10)
 	if s.HSTSSubdomains {
@@ -197,8 +196,8 @@ func (s *Settings) appendHSTS(dst []byte) []byte {
 	return dst
 }
 
-// closeIfUnread makes this the connection's last answer if the request is not read whole. Another agent knows by itself
-// whether it has sent all, and takes this for a wish that it stops: a call may stream both ways.
+// closeIfUnread sets Connection: close if a user's request body has not been read completely. Another agent does not need this, and
+// would take it as a signal to stop sending, which breaks bidirectional streams.
 func (p *reply) closeIfUnread(h http.Header) {
 	if p.body != nil && p.body.unread() && (p.req == nil || p.req.conn.agent == "") {
 		h["Connection"] = []string{"close"}
@@ -237,13 +236,13 @@ func (p *reply) copy(resp *upstream.Response) error {
 	}
 }
 
-// clientError is a failure to write to whoever asked.
+// clientError is an I/O error on the client's connection.
 type clientError struct{ err error }
 
-func (e *clientError) Error() string { return "write answer: " + e.err.Error() }
+func (e *clientError) Error() string { return "write response: " + e.err.Error() }
 func (e *clientError) Unwrap() error { return e.err }
 
-// renew moves the deadline for writing, coarsely.
+// renew extends the write deadline, at most once every renewEvery.
 func (p *reply) renew() {
 	now := p.now()
 	if p.idle <= 0 || now.Sub(p.renewed) < renewEvery {
@@ -253,7 +252,7 @@ func (p *reply) renew() {
 	_ = p.rc.SetWriteDeadline(now.Add(p.idle + renewEvery))
 }
 
-// page sends a problem, unless a head was sent already.
+// page sends an error page. If the headers have already been sent, it marks the response as broken instead.
 func (p *reply) page(pr *problem) {
 	if p.status != 0 {
 		p.broken = true

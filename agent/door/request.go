@@ -9,59 +9,58 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// request is what the door understands of a request. It is read once, from the head that http1
-// has parsed, and both ways go by it:
+// request is the door's interpretation of a request. It is built once from the headers that http1 has parsed, and both paths use
+// it:
 //
-//	HTTP/1.x ────────────────────► head ─► request ─► fast path ─────► engine, or its owner
-//	HTTP/2 ─► written as HTTP/1.1 ──┘         │           │ it failed
-//	                                          └───────────┴► exchange ─► engine, or its owner
-//	                                       not simple
+//	HTTP/1.x ─────────────────────► headers ─► request ─► fast path ─────► engine, or its owner
+//	HTTP/2 ─► written as HTTP/1.1 ──┘             │           │ failed
+//	                                              └───────────┴► exchange ─► engine, or its owner
+//	                                           not simple
 //
-// To change how a field, a cookie, a path or an address is understood, change the one function
-// that reads it; both ways follow.
+// Each header, cookie, path and address is interpreted by one function, so a change there applies to both paths.
 //
-// A request points into the buffer of its connection, and is used again for others: it holds until
-// it was answered. Copy what shall live longer.
+// A request points into its connection's buffer and is reused. It is valid only until the response has been sent, so copy anything
+// that must live longer.
 type request struct {
-	*http1.Request // the head
+	*http1.Request // the request line and headers
 
 	conn    *clientConn
-	set     *Settings       // in force when it came
-	signIn  *SignInSettings // of its application, or for the door's own pages those of the host
+	set     *Settings       // the settings when the request arrived
+	signIn  *SignInSettings // the application's settings, or the host's for the door's own pages
 	began   time.Time
-	sampled bool // for the access log
+	sampled bool // selected for the access log
 
-	actions       []fieldAction // of the fields, in their order
-	needsSlowPath bool          // a field asks for more than to be passed on
-	withheld      int           // the number of a field by which a trusted network names a user, and which is dropped; 0 for none
-	lastHop       bool          // an OPTIONS that is not to go on
-	target        target        // of the path
-	plainPath     bool          // isPlain was found to hold for it
-	prefix        []byte        // what was before Path, which engines do not get: see Settings.Application.StripPrefix
-	page          portal.Page   // with toPortal
-	formerPortal  bool          // it asks for the portal of another product, which an engine may have
+	actions       []fieldAction // one for each header
+	needsSlowPath bool          // a header needs more than forwarding
+	withheld      int           // 1 + the index of a dropped identity header from a trusted network; 0 for none
+	lastHop       bool          // an OPTIONS request with Max-Forwards: 0
+	target        target
+	plainPath     bool        // the path satisfies isPlain
+	prefix        []byte      // the prefix stripped from Path; see ApplicationSettings.StripPrefix
+	page          portal.Page // with toPortal
+	formerPortal  bool        // the path is that of another product's portal, which an engine may serve
 	id            []byte
 	client        client
 	cookies       []sessionCookie
 	cookieFields  int
-	cookieLine    *cookieLine // what the connection remembers of the only Cookie field
+	cookieLine    *cookieLine // the connection's cache entry for the only Cookie header
 	userCookie    userCookie
-	tokenField    int // the number of a field that may hold a program's token; 0 for none
+	tokenField    int // 1 + the index of a header that may hold a program's token; 0 for none
 
-	document []byte     // its key; empty when none is named
-	otherKey []byte     // its key where the case of names counts, if that is another one
-	user     []byte     // who asks; empty for nobody that is known
-	groups   string     // of a user without a pass, as engines are told: see AssertionSettings.WithGroups
-	signedIn *knownPass // by which pass
-	refused  *problem   // why it may not go on to an engine; nil when it may
+	document []byte     // the document key; empty if the request names none
+	otherKey []byte     // the case-sensitive document key, if it differs
+	user     []byte     // empty for an anonymous user
+	groups   string     // the groups of a user without a sign-in cookie; see AssertionSettings.WithGroups
+	signedIn *knownPass // the user's sign-in cookie or token
+	refused  *problem   // why the request must not be forwarded, or nil
 
-	may    *grant.Holder // what the user was granted; nil where there are no grants, or nobody has looked
-	asked  grant.Request // what the request asks for; likewise
-	denied *problem      // why it may not go on once the provider was asked who the user is
+	may    *grant.Holder // the user's grants; nil if there are none or they were not looked up
+	asked  grant.Request // the requested path and documents, for the grant check
+	denied *problem      // the denial to send if the request continues without a recheck
 
-	claim agentClaim // where another agent brings it
+	claim agentClaim // set for requests from other agents
 
-	scratch []byte // for what is needed in another form than the head has it
+	scratch []byte // buffer for decoded or converted values
 }
 
 // requests have the room that most need right behind them: each further page of memory is waited for.
@@ -77,7 +76,7 @@ var requests = sync.Pool{New: func() any {
 	return &r.request
 }}
 
-// maxScratch is what a buffer may have grown to for being kept.
+// maxScratch is the largest buffer that is returned to a pool.
 const maxScratch = 128 << 10
 
 func (d *Door) newRequest(c *clientConn, q *http1.Request) *request {
@@ -86,7 +85,7 @@ func (d *Door) newRequest(c *clientConn, q *http1.Request) *request {
 	return r
 }
 
-// free ends the use of a request.
+// free returns the request to the pool.
 func (r *request) free() {
 	if cap(r.scratch) > maxScratch {
 		return
@@ -96,16 +95,16 @@ func (r *request) free() {
 	requests.Put(r)
 }
 
-// scratchSince is what was appended to scratch since it had that length.
+// scratchSince returns what has been appended to r.scratch since it had the given length.
 func (r *request) scratchSince(since int) []byte {
 	return r.scratch[since:len(r.scratch):len(r.scratch)]
 }
 
-// readUser reads a request of a user. Free it.
+// readUser parses and checks a user's request. The caller must free the result.
 func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	r := d.newRequest(c, q)
 	r.sampled = d.sample(r.set)
-	if q.Host == nil { // HTTP/1.0: the name of this server is the address it was found by
+	if q.Host == nil { // HTTP/1.0 without Host: use the local address
 		q.Host = []byte(c.LocalAddr().String())
 	}
 	r.client = client{peer: c.addr(), addr: c.addr(), host: q.Host, secure: c.overTLS(), trusted: c.trusts(r.set)}
@@ -147,8 +146,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	return r
 }
 
-// readAgent reads a request that another agent brings. What the door made of it where the user
-// arrived is believed. Free it.
+// readAgent parses a request from another agent. It trusts the checks of the entry door. The caller must free the result.
 func (d *Door) readAgent(c *clientConn, q *http1.Request) *request {
 	r := d.newRequest(c, q)
 	for i := range q.Len() {
@@ -158,7 +156,7 @@ func (d *Door) readAgent(c *clientConn, q *http1.Request) *request {
 	if r.set.applications != nil {
 		if e := d.owner.engines[string(r.claim.engine)]; e != nil {
 			r.set = r.set.OfEngine(e.Name())
-		} else if r.claim.via != nil { // to be passed on to the agent beside it
+		} else if r.claim.via != nil { // the request will be relayed to the engine's owner
 			r.set = r.set.OfEngine(string(r.claim.engine))
 		}
 	}
@@ -169,7 +167,7 @@ func (d *Door) readAgent(c *clientConn, q *http1.Request) *request {
 	return r
 }
 
-// nameRequest gives it an ID unless a proxy has.
+// nameRequest assigns a request ID unless a proxy has sent one.
 func (d *Door) nameRequest(r *request) {
 	if r.id == nil {
 		begin := len(r.scratch)
@@ -178,7 +176,7 @@ func (d *Door) nameRequest(r *request) {
 	}
 }
 
-// mark is that of the pass by which the user is signed in.
+// mark returns the identifiers of the user's sign-in, or the zero value.
 func (r *request) mark() passMark {
 	if r.signedIn == nil {
 		return passMark{}
@@ -186,8 +184,7 @@ func (r *request) mark() passMark {
 	return *r.signedIn.mark
 }
 
-// plain reports whether the fast path can take the request: nothing is asked for but to pass it on,
-// and its body can be kept in memory.
+// plain reports whether the request needs only forwarding and has a body small enough to buffer, as the fast path requires.
 func (r *request) plain() bool {
 	return !r.needsSlowPath && !r.WebSocket && !r.ExpectContinue && !r.Chunked && r.ContentLength <= maxReplay && !r.conn.pinned()
 }

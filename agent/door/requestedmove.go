@@ -13,19 +13,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// An operator moves a session in three steps: its owner chooses the new engine, the agent beside that opens the session,
-// and only then the owner lets it go and remembers where it is. Nobody else has to know.
+// A move requested by an operator has three steps. The session's owner chooses the new engine. That engine's agent opens the
+// session. Only then does the old owner remove the session and remember where it went. No other agent needs to know.
 
-// MovedOnRequest is the reason of a session that an operator moved.
+// MovedOnRequest is the reason for a move that an operator requested.
 const MovedOnRequest placement.Reason = "on-request"
 
 // takeTimeout bounds the wait for another agent to open a session. It may ask the cluster for a seat.
 const takeTimeout = 6 * time.Second
 
-// Interrupted is what a session had open that was moved.
+// Interrupted counts what a session had open when it was moved.
 type Interrupted struct{ WebSockets, Requests int }
 
-// leaving is a session of an engine beside this agent with what its next owner has to know.
+// leaving returns a local session and the claim to send to its next owner.
 func (d *Door) leaving(id SessionID) (*row, claim, error) {
 	s, now := d.owner.table.shard(id), d.cfg.Now().UnixNano()
 	s.mu.Lock()
@@ -35,11 +35,11 @@ func (d *Door) leaving(id SessionID) (*row, claim, error) {
 		return nil, claim{}, &NotMovedError{Text: "the session has ended, or has moved", Gone: true}
 	}
 	if r.choice.export().Keyed {
-		return nil, claim{}, notMoved("the session belongs to a client without cookies, whose key leads to %s: drain that engine instead", d.engineName(r.engine.id))
+		return nil, claim{}, notMoved("the session belongs to a client without cookies, whose key maps to %s: drain that engine instead", d.engineName(r.engine.id))
 	}
 	c := claim{
 		session: id, open: openMove, age: time.Duration(now - r.created), user: r.user, client: r.addr, door: string(r.door), from: r.door,
-		left: departure{r.engine.id, MovedOnRequest}, moves: max(r.moves, r.moves+1), // of as many as fit
+		left: departure{r.engine.id, MovedOnRequest}, moves: max(r.moves, r.moves+1), // saturates instead of overflowing
 	}
 	if len(r.documents) > 0 {
 		c.document = r.documents[0]
@@ -50,8 +50,8 @@ func (d *Door) leaving(id SessionID) (*row, claim, error) {
 	return r, c, nil
 }
 
-// ChooseMove chooses the engine to which a session beside this agent can move: one of among, or any other engine where that is
-// empty. The engine keeps a place for it for two seconds, and nothing is closed.
+// ChooseMove chooses a new engine for a local session from among, or from all other engines if among is empty. The engine holds a
+// reservation for two seconds. Nothing is closed.
 func (d *Door) ChooseMove(ctx context.Context, id SessionID, among []peer.EngineID) (peer.EngineID, error) {
 	r, c, err := d.leaving(id)
 	if err != nil {
@@ -74,7 +74,7 @@ func (d *Door) ChooseMove(ctx context.Context, id SessionID, among []peer.Engine
 	var to peer.EngineID
 	ok := false
 	if pr == nil {
-		to, _, ok = d.askGroups(ctx, w, &f, busyEngines) // nobody is moved to an engine that is not well
+		to, _, ok = d.askGroups(ctx, w, &f, busyEngines) // never move a session to a busy or suspect engine
 	}
 	if !ok {
 		return "", notMoved("%s", d.whyNot(&f, w.set, r.engine.id, among))
@@ -83,19 +83,19 @@ func (d *Door) ChooseMove(ctx context.Context, id SessionID, among []peer.Engine
 		if err := d.cfg.Admit(ctx, Opening{
 			Session: id, Engine: to, Document: c.document, Client: w.request.Client, User: c.user, Known: true, AskOnly: true,
 		}); err != nil {
-			return "", notMoved("the session has no seat of the license, and gets none: %s", err)
+			return "", notMoved("the session has no license seat and cannot get one: %s", err)
 		}
 	}
 	return to, nil
 }
 
-// MoveSession moves a session beside this agent to another engine, which has it before anything is closed here. Its
-// WebSockets and event streams end, so that the browser comes back, and other requests have closeTimeout to finish. Whoever
-// has its cookie, old or new, gets to the new engine.
+// MoveSession moves a local session to another engine, which opens it before anything is closed here. The session's WebSockets and
+// event streams are ended so that the browser reconnects, and other requests get closeTimeout to finish. Both the old and the new
+// cookie then lead to the new engine.
 func (d *Door) MoveSession(ctx context.Context, id SessionID, to peer.EngineID) (Interrupted, error) {
 	attempt := moveAttempt(d.attempts.Add(1))
 	if _, another := d.leavers.LoadOrStore(id, attempt); another {
-		return Interrupted{}, notMoved("somebody else is moving the session at this moment")
+		return Interrupted{}, notMoved("the session is already being moved")
 	}
 	defer d.leavers.Delete(id)
 	r, c, err := d.leaving(id)
@@ -103,26 +103,26 @@ func (d *Door) MoveSession(ctx context.Context, id SessionID, to peer.EngineID) 
 		return Interrupted{}, err
 	}
 	if to == r.engine.id {
-		return Interrupted{}, notMoved("the session is on %s already", d.engineName(to))
+		return Interrupted{}, notMoved("the session is already on %s", d.engineName(to))
 	}
 	c.engine, c.attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
-		if f.sent || f.gone { // it may have been taken, also if the operator has not waited
+		if f.sent || f.gone { // the other agent may have opened the session, even if the operator stopped waiting
 			d.withdraw(r.engine, to, c)
 		}
 		return Interrupted{}, notMoved("%s", d.refusedWords(to, f))
 	}
 	open, requests, ok := d.owner.table.handOver(r, to)
 	if !ok {
-		_ = d.endAt(ctx, to.Node(), []SessionID{id}) // else it idles out there
-		return Interrupted{}, &NotMovedError{Text: "the session has ended meanwhile", Gone: true}
+		_ = d.endAt(ctx, to.Node(), []SessionID{id}) // on failure, the session expires there when it is idle
+		return Interrupted{}, &NotMovedError{Text: "the session ended during the move", Gone: true}
 	}
 	d.moved(binding{session: id, engine: r.engine.id}, binding{engine: to}, MovedOnRequest)
 	d.interrupt(r, open, requests)
 	return Interrupted{len(open), requests}, nil
 }
 
-// takeAt has the agent of a node open a session that is to move to an engine beside it.
+// takeAt asks a node to open a session that is moving to one of its engines.
 func (d *Door) takeAt(ctx context.Context, node peer.ID, c claim) *failure {
 	ctx, cancel := context.WithTimeout(ctx, takeTimeout)
 	defer cancel()
@@ -140,7 +140,7 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c claim) *failure {
 		return f
 	}
 	if resp.Status != http.StatusOK {
-		return &failure{refused: refusedNotHere, err: fmt.Errorf("agent answered %d", resp.Status)}
+		return &failure{refused: refusedNotHere, err: fmt.Errorf("agent responded with status %d", resp.Status)}
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (d *Door) answerTake(p *reply) *failure {
 		return &failure{final: problemHead, err: err}
 	}
 	c.attempt = moveAttempt(attempt)
-	c.from = peer.ID(c.door) // where the user came in; who asks has only chosen the engine
+	c.from = peer.ID(c.door) // record the user's entry door, not the agent that moves the session
 	if f := d.owner.take(p.r.Context(), c); f != nil {
 		return f
 	}
@@ -164,7 +164,7 @@ func (d *Door) answerTake(p *reply) *failure {
 	return nil
 }
 
-// take opens a session that nobody has come with yet.
+// take opens a session that an operator is moving here, before any of its requests arrives.
 func (o *owner) take(ctx context.Context, c claim) *failure {
 	e := o.engines[c.engine]
 	if e == nil {
@@ -175,17 +175,17 @@ func (o *owner) take(ctx context.Context, c claim) *failure {
 	}
 	r, f := o.open(ctx, e, c)
 	if f != nil {
-		o.table.giveBack(c.session, c.left.from.Node(), c.attempt) // what an earlier attempt has left
+		o.table.giveBack(c.session, c.left.from.Node(), c.attempt) // clean up after any earlier attempt
 		return f
 	}
 	now := o.now().UnixNano()
 	o.table.note(r, c.document, c.client)
-	o.table.arrived(r, c, now) // the row may be left from an attempt of which nobody heard
+	o.table.arrived(r, c, now) // the session may be left from an attempt whose response was lost
 	o.table.leave(r, now, false)
 	return nil
 }
 
-// follow is where a session has gone by the word of the owner that it has left.
+// follow returns the binding of a session that its previous owner reports as moved to another engine.
 func (x *exchange) follow(b binding, to peer.EngineID) binding {
 	return binding{
 		session: b.session, engine: to, issued: b.issued, moves: b.moves + 1,

@@ -113,7 +113,7 @@ func TestMovesAreRefused(t *testing.T) {
 		}, "no other engine takes the session: 1 draining", "is draining"},
 		"standby": {func(s *site, _, to *node) { s.operator(to, peer.StateStandby) }, "no other engine takes the session: 1 standby", "is on standby"},
 		"dead":    {func(_ *site, _, to *node) { to.engine.setHealth(peer.Dead) }, "no other engine takes the session: 1 dead", "is not running"},
-		"lost":    {func(s *site, _, to *node) { s.gossip(to, peer.StatusFailed) }, "no other engine takes the session: 1 out of reach", "is out of reach"},
+		"lost":    {func(s *site, _, to *node) { s.gossip(to, peer.StatusFailed) }, "no other engine takes the session: 1 out of reach", "is unreachable"},
 		"rule": {func(s *site, _, to *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -149,7 +149,7 @@ func TestMovesAreRefused(t *testing.T) {
 					}
 				}
 				if name == "itself" {
-					refused("has the session already", owner)
+					refused("already has the session", owner)
 				} else {
 					refused(c.any)
 					refused(c.that, to)

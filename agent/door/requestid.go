@@ -8,14 +8,13 @@ import (
 	"sync/atomic"
 )
 
-// fieldRequestID names a request on its way through proxies, the engine's log, ours, and the
-// page of a user who has to tell somebody what went wrong.
+// fieldRequestID is the header that identifies a request in the logs of proxies, the door and the engine, and on error pages.
 const fieldRequestID = "X-Request-Id"
 
-// maxRequestID bounds one that a trusted proxy made.
+// maxRequestID limits the length of an ID from a trusted proxy.
 const maxRequestID = 128
 
-// requestIDs makes IDs of requests: a random prefix, drawn when the door opens, and a number.
+// requestIDs generates request IDs from a counter and a random prefix that is chosen when the door opens.
 type requestIDs struct {
 	prefix string
 	n      atomic.Uint32
@@ -24,14 +23,13 @@ type requestIDs struct {
 func (ids *requestIDs) drawPrefix(random io.Reader) error {
 	var b [6]byte
 	if _, err := io.ReadFull(random, b[:]); err != nil {
-		return fmt.Errorf("draw prefix of request IDs: %w", err)
+		return fmt.Errorf("generate request ID prefix: %w", err)
 	}
 	ids.prefix = hex.EncodeToString(b[:]) + "-"
 	return nil
 }
 
-// append appends the next ID. All are of the same length; after four thousand million the
-// numbers begin again.
+// append appends the next ID. All IDs have the same length. The counter wraps after four billion.
 func (ids *requestIDs) append(dst []byte) []byte {
 	var n [4]byte
 	binary.BigEndian.PutUint32(n[:], ids.n.Add(1))
@@ -40,8 +38,8 @@ func (ids *requestIDs) append(dst []byte) []byte {
 
 func (ids *requestIDs) next() string { return string(ids.append(nil)) }
 
-// validRequestID accepts what log lines and pages can hold: visible ASCII without quotes,
-// angle brackets and backslashes.
+// validRequestID reports whether s is safe for logs and pages: visible ASCII without quotes, angle brackets, ampersands or
+// backslashes.
 func validRequestID(s []byte) bool {
 	if len(s) == 0 || len(s) > maxRequestID {
 		return false

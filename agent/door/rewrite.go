@@ -10,38 +10,38 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Engines that do not know where their users are name their own address in redirects, and set cookies for their own host. The agent
-// beside the engine knows that address. It cuts scheme and host off, so that what remains leads to where the user is, behind any
-// proxy. How cookies are to be kept by browsers is a matter of the door at which users arrive, which sees whether they come by TLS.
+// Engines that are unaware of the proxy put their own address in redirects and cookies. The owner knows that address and removes
+// the scheme and host, so that the URL works behind any proxy. Cookie attributes are rewritten by the entry door, which knows
+// whether the user has TLS.
 
-// RewriteSettings say what becomes of the answers of engines.
+// RewriteSettings control how the response headers of engines are rewritten.
 type RewriteSettings struct {
-	Redirects bool // those to the engine's own address lead to the door, and cookies for its own host are kept for the door's
+	Redirects bool // remove the engine's own address from redirects and cookie domains
 	Cookies   CookieForm
 }
 
 // CookieForm says what attributes the cookies of engines get.
 type CookieForm string
 
-// The forms. All but the first add Secure to cookies that are set over TLS; those for frames need it.
+// The cookie forms. All except CookiesKept add Secure to cookies that are set over TLS, which cookies for frames require.
 const (
-	CookiesKept        CookieForm = "kept"        // as engines write them
-	CookiesSecure      CookieForm = "secure"      // with nothing more
+	CookiesKept        CookieForm = "kept"        // unchanged
+	CookiesSecure      CookieForm = "secure"      // only Secure
 	CookiesLax         CookieForm = "lax"         // SameSite=Lax
 	CookiesStrict      CookieForm = "strict"      // SameSite=Strict
 	CookiesNone        CookieForm = "none"        // SameSite=None: for frames in pages of other sites
-	CookiesPartitioned CookieForm = "partitioned" // likewise, where browsers keep such cookies for each of these sites alone
+	CookiesPartitioned CookieForm = "partitioned" // SameSite=None, and stored separately for each embedding site
 )
 
-// ownAddress is where an engine may believe that its users are.
+// ownAddress holds the addresses that an engine may mistake for its public address.
 type ownAddress struct {
-	engine string // host:port at which the agent beside it reaches it
-	told   string // what it gets as Host in place of the user's; "" for nothing
+	engine string // the host:port that the agent connects to
+	told   string // the Host header sent instead of the user's, or ""
 	asked  []byte // the host that the user asked for, with its port
-	secure bool   // over TLS
+	secure bool   // the user connected with TLS
 }
 
-// ownAddressOf reads the user's side of it from a request, also from one that another agent brings.
+// ownAddressOf returns the addresses for a request to e from a user or from another agent.
 func (r *request) ownAddressOf(e Engine) ownAddress {
 	o := ownAddress{engine: e.Host(), told: e.HostHeader(), asked: r.client.host, secure: r.client.secure}
 	if r.conn.agent != "" {
@@ -52,11 +52,11 @@ func (r *request) ownAddressOf(e Engine) ownAddress {
 	return o
 }
 
-// cut takes scheme and host off an address that leads users to the engine and not to the door; false for others. What remains
-// begins with one slash.
+// cut appends a URL that points at the engine without its scheme and host, so that it begins with a single slash. It returns false
+// for other URLs.
 func (o *ownAddress) cut(dst, address []byte) ([]byte, bool) {
 	rest, secure, ok := cutScheme(address, o.secure)
-	if !ok || bytes.ContainsFunc(address, func(c rune) bool { return c <= ' ' || c == 0x7f }) { // browsers leave some of these out
+	if !ok || bytes.ContainsFunc(address, func(c rune) bool { return c <= ' ' || c == 0x7f }) { // browsers ignore some of these characters
 		return dst, false
 	}
 	end := bytes.IndexAny(rest, `/\?#'"`)
@@ -70,13 +70,13 @@ func (o *ownAddress) cut(dst, address []byte) ([]byte, bool) {
 	switch rest = rest[end:]; {
 	case !isSlash(0):
 		dst = append(dst, '/')
-	case isSlash(1): // which would be another host
+	case isSlash(1): // a path that begins with two slashes would name another host
 		dst = append(dst, "/."...)
 	}
 	return append(dst, rest...), true
 }
 
-// cutScheme reads what is before the host. Without a scheme it is that of the page.
+// cutScheme removes the scheme and the two slashes from a URL. For a scheme-relative URL, secure is the value of page.
 func cutScheme(address []byte, page bool) (rest []byte, secure, ok bool) {
 	switch {
 	case foldedPrefix(address, "http://"):
@@ -89,7 +89,7 @@ func cutScheme(address []byte, page bool) (rest []byte, secure, ok bool) {
 	return nil, false, false
 }
 
-// is reports whether a host with its port is the engine's own, or the user's with http in place of https.
+// is reports whether authority is the engine's own address, or the public address with http instead of https.
 func (o *ownAddress) is(authority string, secure bool) bool {
 	if authority == "" {
 		return false
@@ -98,14 +98,14 @@ func (o *ownAddress) is(authority string, secure bool) bool {
 	if at, own := splitHost(o.engine, secure); port == own && (host == at || isLoopbackName(host) && isLoopbackName(at)) {
 		return true
 	}
-	if asked := string(o.asked); hostName(asked) == host { // not to another port, nor from http to https
+	if asked := string(o.asked); hostName(asked) == host { // keep redirects to another port and from http to https
 		return o.secure && !secure && strings.EqualFold(asked, authority)
 	}
 	at, own := splitHost(o.told, secure)
 	return at != "" && host == at && port == own
 }
 
-// splitHost divides a host, in lower case, from its port.
+// splitHost returns the lowercase host and the port, which defaults to that of the scheme.
 func splitHost(authority string, secure bool) (host, port string) {
 	if _, port, _ = net.SplitHostPort(authority); port != "" {
 		return hostName(authority), port
@@ -116,7 +116,7 @@ func splitHost(authority string, secure bool) (host, port string) {
 	return hostName(authority), "80"
 }
 
-// isDomain reports whether the Domain of a cookie is the engine's own host, for which browsers do not take it at the user's.
+// isDomain reports whether a cookie's Domain is the engine's own host. Browsers would reject such a cookie on the public host.
 func (o *ownAddress) isDomain(domain []byte) bool {
 	name := strings.ToLower(string(bytes.TrimPrefix(domain, []byte("."))))
 	asked := hostName(string(o.asked))
@@ -126,7 +126,7 @@ func (o *ownAddress) isDomain(domain []byte) bool {
 	return name == hostName(o.engine) || name == hostName(o.told) || isLoopbackName(name)
 }
 
-// namesAddress reports whether a field may name the engine's address.
+// namesAddress reports whether a response header may contain the engine's address.
 func namesAddress(name []byte) bool {
 	switch len(name) {
 	case len("refresh"):
@@ -141,7 +141,7 @@ func namesAddress(name []byte) bool {
 	return false
 }
 
-// rewrite appends what a field of an engine's answer is to say; false when it stays as it is.
+// rewrite appends the value of a response header without the engine's address. It returns false if the value needs no change.
 func (o *ownAddress) rewrite(dst, name, value []byte) ([]byte, bool) {
 	switch {
 	case !namesAddress(name):
@@ -171,7 +171,7 @@ func indexFolded(b []byte, lower string) int {
 	return -1
 }
 
-// cutAttributes appends a Set-Cookie field without some of its attributes, and counts these.
+// cutAttributes appends a Set-Cookie value without the attributes that drops selects, and returns how many it removed.
 func cutAttributes(dst, field []byte, drops func(name, value []byte) bool) (out []byte, n int) {
 	pair, rest, more := bytes.Cut(field, []byte(";"))
 	dst = append(dst, pair...)
@@ -188,8 +188,8 @@ func cutAttributes(dst, field []byte, drops func(name, value []byte) bool) (out 
 	return dst, n
 }
 
-// appendSetCookie appends a Set-Cookie field of an engine with the attributes of that form. Without TLS browsers take no cookie with
-// Secure, and without Secure none for frames.
+// appendSetCookie appends an engine's Set-Cookie value with the attributes of form f. Browsers accept Secure only over TLS, and
+// SameSite=None only with Secure.
 func (f CookieForm) appendSetCookie(dst, field []byte, secure bool) []byte {
 	sameSite, partitioned := "", f == CookiesPartitioned
 	switch {
@@ -215,10 +215,10 @@ func (f CookieForm) appendSetCookie(dst, field []byte, secure bool) []byte {
 	return dst
 }
 
-// changes reports whether there is something to do.
+// changes reports whether f modifies cookies.
 func (f CookieForm) changes() bool { return f != "" && f != CookiesKept }
 
-// rewriteOwn does what the agent beside an engine does with its answer, on the slow path.
+// rewriteOwn removes the engine's address from the response headers. The owner calls it on the slow path.
 func (s *RewriteSettings) rewriteOwn(h http.Header, o ownAddress) {
 	if s == nil || !s.Redirects {
 		return
@@ -233,7 +233,7 @@ func (s *RewriteSettings) rewriteOwn(h http.Header, o ownAddress) {
 	}
 }
 
-// rewriteCookies does what the door does with it at which the user arrived.
+// rewriteCookies sets the attributes of the engine's cookies. The entry door calls it on the slow path.
 func (s *RewriteSettings) rewriteCookies(h http.Header, secure bool) {
 	if s == nil || !s.Cookies.changes() || len(h["Set-Cookie"]) == 0 {
 		return
@@ -245,12 +245,13 @@ func (s *RewriteSettings) rewriteCookies(h http.Header, secure bool) {
 	h["Set-Cookie"] = out
 }
 
-// appendRewritten does all this with a field on the fast path; false when it stays as it is.
+// appendRewritten appends a response header with all rewrites applied, on the fast path. It returns false if the header needs no
+// change.
 func (x *fastPath) appendRewritten(dst, name, value []byte, setsCookie bool) ([]byte, bool) {
 	s, begin, changed := x.r.set.Rewrite, len(dst), false
 	dst = append(append(dst, name...), ": "...)
 	at := len(dst)
-	// next takes a step, and makes what it has written the value for the following one.
+	// next makes the output of one rewrite the input of the following one.
 	next := func(out []byte, ok bool) {
 		if dst = out[:at]; ok {
 			value, changed = bytes.Clone(out[at:]), true

@@ -88,7 +88,7 @@ func TestSameSiteFrameIsRechecked(t *testing.T) {
 			defer b.leaveConnections()
 			s.signIn(b, "ada")
 			time.Sleep(61 * time.Second)
-			if a := s.loadBySibling(b); a.status != http.StatusUnauthorized || strings.Contains(a.body, "Is it still you?") != named {
+			if a := s.loadBySibling(b); a.status != http.StatusUnauthorized || strings.Contains(a.body, "Confirm your sign-in") != named {
 				t.Errorf("named %v, after sign_in.recheck: %d %s", named, a.status, a.body)
 			}
 			if a := b.get(s.nodes[0], "/", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "same-origin"); (a.status == http.StatusOK) == named {

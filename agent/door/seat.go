@@ -8,27 +8,27 @@ import (
 	"time"
 )
 
-// NoSeat is an error of Admit whose text the user sees. Other errors tell the user nothing.
+// NoSeat is an error from Admit whose text is shown to the user. The text of other errors is not shown.
 type NoSeat struct {
 	Text string
-	Free time.Duration // until a seat may be free; 0 when that is not known
-	Away bool          // the cluster could not be asked: another server may have one
+	Free time.Duration // time until a seat may be free; 0 if unknown
+	Away bool          // the cluster was unreachable, so another node may have a seat
 }
 
 func (e *NoSeat) Error() string { return e.Text }
 
 const (
-	// seatRetry is when to try again where nobody knows better.
+	// seatRetry is the Retry-After value if it is unknown when a seat will be free.
 	seatRetry = time.Minute
-	// maxSeatRetry is when to try again at the latest. What is known to come back may be a pass in
-	// four weeks; somebody may leave before, or another license be applied.
+	// maxSeatRetry is the largest Retry-After value. The next known release of a seat may be four weeks away, but a user may leave
+	// or a new license may be applied sooner.
 	maxSeatRetry = 15 * time.Minute
-	// maxSeatText bounds what one agent has another one tell a user.
+	// maxSeatText limits the length of NoSeat.Text between agents.
 	maxSeatText = 1 << 10
 )
 
-// problemNoSeat is the answer to a user for whom no seat is free. Where another server may have one, it is
-// 503, for which proxies in front try another.
+// problemNoSeat returns the error page for a user who gets no seat. If another node may have one, the status is 503, so that load
+// balancers try another door.
 func problemNoSeat(e *NoSeat) *problem {
 	p := *problemSeat
 	if e != nil && e.Away {
@@ -44,7 +44,7 @@ func problemNoSeat(e *NoSeat) *problem {
 	return &p
 }
 
-// fieldSiblings is claim.siblings between agents.
+// fieldSiblings is the header that lists the browser's other sessions between agents.
 const fieldSiblings = "X-Usher-Siblings"
 
 // noteSiblings lists the other sessions of a browser that opens one. They prove that it is the machine which already uses its
@@ -60,7 +60,7 @@ func (c *claim) noteSiblings(x *exchange) {
 	c.siblings = strings.Join(ids, " ")
 }
 
-// siblingIDs parses what noteSiblings wrote.
+// siblingIDs parses the IDs of the browser's other sessions.
 func (c *claim) siblingIDs() []SessionID {
 	var ids []SessionID
 	for text := range strings.FieldsSeq(c.siblings) {
@@ -85,7 +85,7 @@ func writeSeat(h http.Header, e *NoSeat) {
 	}
 }
 
-// readSeat reads what writeSeat wrote; nil when there is nothing to tell.
+// readSeat parses the headers of writeSeat. It returns nil if there is no valid text.
 func readSeat(get func(string) string) *NoSeat {
 	text, err := url.QueryUnescape(get(fieldSeat))
 	if err != nil || text == "" || len(text) > maxSeatText {

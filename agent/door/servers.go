@@ -12,13 +12,13 @@ import (
 	"github.com/ushercluster/usher/agent/wire/trunk"
 )
 
-// Limits of a request's head.
+// Limits of a request's header section.
 const (
 	maxHeadBytes  = 60 << 10 // a Kerberos ticket alone may have 48 KiB, and a third more in base64
 	maxHeadFields = 200
 	maxTargetLen  = 32 << 10
 
-	// Between agents a head has what a user sent, and fields of our own. http1 takes no larger one.
+	// A request between agents has the user's headers plus the claim. This is the maximum that http1 supports.
 	maxAgentHead = 64<<10 - 1
 )
 
@@ -27,7 +27,7 @@ type servers struct {
 	users, agents *serve.Server
 	http2         *h2.Server    // nil in cleartext
 	redirect      *serve.Server // nil where there is none
-	trunks        *trunk.Server // their streams are served by agents
+	trunks        *trunk.Server // hands the streams of trunks to the agents server
 }
 
 func (d *Door) makeServers() {
@@ -46,8 +46,8 @@ func (d *Door) makeServers() {
 	d.servers.users = server(d.acceptUser, d.answerUser, keepAlive, http1.Limits{
 		Head: maxHeadBytes, Fields: maxHeadFields, Target: maxTargetLen,
 	})
-	// The cluster port has checked who the agent is, so there is nothing to do before a request. The
-	// dialling side closes idle connections; this one only cleans up after it.
+	// The cluster port has already authenticated the agent, so there is no Begin function. The dialing side closes idle
+	// connections; the idle timeout here is only a fallback.
 	d.servers.agents = server(nil, d.answerAgent, 4*keepAlive, http1.Limits{
 		Head: maxAgentHead, Fields: 2 * maxHeadFields, Target: maxTargetLen,
 	})
@@ -60,7 +60,7 @@ func (d *Door) makeServers() {
 const farewell = "HTTP/1.1 503 Service Unavailable\r\n" + fieldRefused + ": " + string(refusedGone) + "\r\n" +
 	"Content-Length: 0\r\nConnection: close\r\n\r\n"
 
-// acceptTrunks has each stream of other agents' trunks served as a connection of theirs, until the listener is closed.
+// acceptTrunks serves each stream of an accepted trunk as a connection from that agent, until the listener is closed.
 func (d *Door) acceptTrunks() {
 	l := listener{Listener: d.cfg.Peers.Trunks, remote: d.cfg.Peers.Remote}
 	for {
@@ -86,11 +86,11 @@ func (d *Door) shutdownAgents(ctx context.Context) error {
 	return nil
 }
 
-// proxyKeepAlive is more than balancers keep idle connections for: Google's do for 600 s. Who closes first must be
-// the side that sends requests, or some meet the end of their connection.
+// proxyKeepAlive exceeds the idle timeout of load balancers (600 s for Google's). The side that sends requests must close first, or
+// some requests would hit a closing connection.
 const proxyKeepAlive = 11 * time.Minute
 
-// keepAlive is for how long the connection may be idle after this request.
+// keepAlive returns how long the connection may stay idle after this request.
 func (r *request) keepAlive() time.Duration {
 	if r.client.trusted {
 		return max(r.set.Traffic.KeepAlive, proxyKeepAlive)
@@ -98,11 +98,10 @@ func (r *request) keepAlive() time.Duration {
 	return r.set.Traffic.KeepAlive
 }
 
-// acceptUser prepares a connection of a user for HTTP/1.x. It returns false when there is nothing
-// more to do: the connection was refused, or speaks HTTP/2.
+// acceptUser prepares a user's connection for HTTP/1.x. It returns false if the connection was refused or uses HTTP/2.
 func (d *Door) acceptUser(nc net.Conn) bool {
 	if c, ok := nc.(*clientConn); ok && c.by != nil {
-		return true // the connection that it came by was accepted
+		return true // the underlying HTTP/2 connection was already accepted
 	}
 	return d.acceptCleartext(nc) && (d.servers.http2 == nil || d.handshake(nc.(*clientConn)))
 }
@@ -117,13 +116,13 @@ func (d *Door) acceptCleartext(nc net.Conn) bool {
 	return d.acceptProxied(c) && d.admit(c)
 }
 
-// malformed answers a request that is not HTTP as it should be.
+// malformed responds to a request that is not valid HTTP.
 func (d *Door) malformed(w http.ResponseWriter, r *http.Request, bad *http1.Error) {
 	d.refuseUnread(w, r, problemOf(bad))
 	d.log.Debug().Str(fieldLogClient, r.RemoteAddr).Err(bad).Msg("request refused")
 }
 
-// refuseUnread answers a request that the door has not read.
+// refuseUnread sends an error page for a request that the door has not parsed.
 func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *problem) {
 	p := d.newReply(w, r, nil)
 	d.metrics.refuse(pr.Code)
@@ -133,7 +132,7 @@ func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *problem)
 	}
 }
 
-// shutdownUsers closes what users arrive by, and waits for their requests.
+// shutdownUsers closes the listeners for users and waits for their requests.
 func (d *Door) shutdownUsers(ctx context.Context) error {
 	if s := d.servers.redirect; s != nil {
 		if err := s.Shutdown(ctx); err != nil {

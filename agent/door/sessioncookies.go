@@ -12,10 +12,9 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 )
 
-// Names of our cookies: "usher" in cleartext. Over TLS there are two that say the same, with the prefix that
-// keeps other hosts and cleartext from setting them (RFC 6265bis 4.1.3.2): "__Host-usher", whose SameSite the
-// settings say, and "__Host-usher-cross", which browsers also send when another site sends the user here by POST, as
-// sign-in by SAML does, and from a frame in another site's page.
+// Names of the session cookies. In cleartext there is one, "usher". Over TLS there are two with the same value, whose prefix keeps
+// other hosts and cleartext pages from setting them (RFC 6265bis 4.1.3.2). "__Host-usher" has the configured SameSite.
+// "__Host-usher-cross" is also sent with cross-site POSTs, such as a SAML sign-in, and from frames on other sites.
 const (
 	cookieName   = "usher"
 	hostPrefix   = "__Host-"
@@ -36,27 +35,27 @@ func documentCookie(document string) string {
 	return name
 }
 
-// cookieKind says what a cookie is worth. The order is that in which they are believed.
+// cookieKind says how a cookie was set. The kinds are listed from most to least trusted.
 type cookieKind uint8
 
 const (
 	hostCookie     cookieKind = iota // set over TLS
-	crossCookie                      // the same, for requests that other sites cause
+	crossCookie                      // set over TLS, and also sent with cross-site requests
 	plainCookie                      // set in cleartext
-	reservedCookie                   // of a sign-in, or the console's; no engine may see it
+	reservedCookie                   // belongs to sign-in or the console; no engine may see it
 )
 
-// sessionCookie is one of ours as it came in.
+// sessionCookie is one of the door's cookies in a request.
 type sessionCookie struct {
-	name  []byte // as in cleartext
+	name  []byte // without __Host- and -cross
 	kind  cookieKind
-	as    cookieKind // in which way a reserved one was set
+	as    cookieKind // for a reserved cookie, how it was set
 	value []byte
 
-	field, start, end int // it is this part of the value of that field
+	field, start, end int // index of the header and position in its value
 }
 
-// readSessionCookie reads a pair of a Cookie field; false when it is not ours.
+// readSessionCookie parses a name=value pair. It returns false if the pair is not one of the door's cookies.
 func readSessionCookie(pair []byte) (c sessionCookie, ok bool) {
 	name, value, _ := bytes.Cut(pair, []byte("="))
 	name, secure := bytes.CutPrefix(trimBlank(name), []byte(hostPrefix))
@@ -87,12 +86,12 @@ func readSessionCookie(pair []byte) (c sessionCookie, ok bool) {
 	return c, true
 }
 
-// is reports whether it is the reserved one of that name, set in that way.
+// is reports whether c is the reserved cookie with the given name and kind.
 func (c *sessionCookie) is(name string, as cookieKind) bool {
 	return c.kind == reservedCookie && c.as == as && string(c.name) == name
 }
 
-// trimBlank cuts off spaces and tabs: bytes.Trim costs several times that.
+// trimBlank trims spaces and tabs. It is several times faster than bytes.Trim.
 func trimBlank(b []byte) []byte {
 	for len(b) > 0 && (b[0] == ' ' || b[0] == '\t') {
 		b = b[1:]
@@ -103,7 +102,7 @@ func trimBlank(b []byte) []byte {
 	return b
 }
 
-// readCookies notes in a Cookie field our cookies, and the one that tells who is asking.
+// readCookies collects the door's cookies and the configured user cookie from a Cookie header.
 func (r *request) readCookies(field int) fieldAction {
 	if r.cookieFields++; r.cookieFields > 1 {
 		r.cookieLine = nil
@@ -129,8 +128,7 @@ func (r *request) readCookies(field int) fieldAction {
 	return found
 }
 
-// appendOthers appends what remains of a Cookie field without ours: every other cookie byte for
-// byte, in order.
+// appendOthers appends a Cookie header's value without the door's cookies. The other cookies keep their bytes and order.
 func (r *request) appendOthers(dst []byte, field int) []byte {
 	line, at, first, start := r.Value(field), 0, true, len(dst)
 	add := func(pairs []byte) {
@@ -157,7 +155,7 @@ func (r *request) appendOthers(dst []byte, field int) []byte {
 	return dst[:start+len(bytes.TrimRight(dst[start:], " \t"))] // HTTP/2 forbids a value that ends in white space
 }
 
-// otherCookies are the Cookie fields that go on.
+// otherCookies returns the Cookie headers to forward.
 func (r *request) otherCookies() []string {
 	var lines []string
 	for i := r.Find("cookie", 0); i >= 0; i = r.Find("cookie", i+1) {
@@ -174,8 +172,8 @@ func (r *request) otherCookies() []string {
 	return lines
 }
 
-// sessionOf is what the first good cookie of that name says. There may be several: a browser sends
-// what it got on several paths. Its engine may have been given to another application: see Settings.has.
+// sessionOf returns the content of the first valid session cookie with that name. A browser may send several, set for different
+// paths. The session's engine may now belong to another application; see Settings.has.
 func (d *Door) sessionOf(r *request, name string) (cookie.Token, bool) {
 	if k := r.cookieLine; k != nil && k.name == name && k.secure == r.client.secure && !r.WebSocket {
 		return k.session, true
@@ -197,55 +195,52 @@ func (d *Door) sessionOf(r *request, name string) (cookie.Token, bool) {
 	return cookie.Token{}, false
 }
 
-// believes reports whether cookies of a kind count. Browsers send those of TLS over TLS alone, so that they count
-// whatever a proxy says, or forgets to say, of the connection. Those of cleartext do not count over TLS, because
-// others can plant them.
+// believes reports whether cookies of a kind are valid for this request. Secure cookies are valid whatever a proxy reports about
+// the connection, because browsers send them only over TLS. Cleartext cookies are ignored over TLS, because an attacker can plant
+// them.
 func (r *request) believes(kind cookieKind) bool {
 	switch kind {
 	case hostCookie:
 		return true
 	case crossCookie:
-		return !r.WebSocket || r.knownOrigin() // a page of another site must not speak in the user's session
+		return !r.WebSocket || r.knownOrigin() // a page of another site must not use the user's session
 	case plainCookie:
 		return !r.client.secure
 	}
 	return false
 }
 
-// takesHostCookies reports whether the browser is asked over TLS, and so keeps cookies that are for TLS alone.
+// takesHostCookies reports whether the browser uses TLS and therefore accepts __Host- cookies.
 func (r *request) takesHostCookies() bool {
 	return r.client.secure || r.inFrame() || slices.ContainsFunc(r.cookies, func(c sessionCookie) bool { return c.kind <= crossCookie })
 }
 
-// setCookieField is a Set-Cookie field of ours.
+// setCookieField returns the Set-Cookie value for one of the door's cookies.
 func setCookieField(kind cookieKind, sameSite http.SameSite, name, value string, maxAge int) string {
 	c := http.Cookie{Name: name, Value: value, Path: "/", MaxAge: maxAge, HttpOnly: true, Secure: kind != plainCookie, SameSite: sameSite}
 	switch {
 	case kind == hostCookie:
 		c.Name = hostPrefix + name
 	case kind == crossCookie:
-		// Where browsers keep no cookies of framed sites, they keep those that are Partitioned: for each site that
-		// frames this one anew.
+		// Browsers that block third-party cookies still store Partitioned ones, separately for each embedding site.
 		c.Name, c.SameSite, c.Partitioned = hostPrefix+name+crossSuffix, http.SameSiteNoneMode, true
 	case sameSite == http.SameSiteNoneMode:
-		c.SameSite = http.SameSiteLaxMode // browsers throw None away in cleartext
+		c.SameSite = http.SameSiteLaxMode // browsers reject SameSite=None in cleartext
 	}
 	return c.String()
 }
 
-// sessionCookies are the session cookies of one request, and what its answer sets.
+// sessionCookies reads the session cookies of a request and sets those of its response.
 //
-// In browser scope there is one, "usher", or that of the application: see Settings.sessionCookie. In document scope each document has its
-// own beside it, and "usher" says which session the browser used last, for requests
-// that name no document.
+// In browser scope there is one cookie: "usher" or the application's own (see Settings.sessionCookie). In document scope each
+// document has an additional cookie, and the main cookie holds the most recently used session, for requests that name no document.
 type sessionCookies struct {
 	x       *exchange
-	changed bool   // by bind: the browser gets a cookie of ours
-	evicted string // name of the cookie that had to go
+	changed bool   // bind has set a cookie
+	evicted string // name of the cookie that evict deleted
 }
 
-// set makes the browser keep a session until it is closed. How long the session lasts is up to its
-// owner.
+// set adds a cookie that lasts until the browser is closed. The owner decides how long the session itself lasts.
 func (sc *sessionCookies) set(h http.Header, name, value string) {
 	sameSite := sc.x.set.Session.SameSite
 	if !sc.x.req.takesHostCookies() {
@@ -253,7 +248,7 @@ func (sc *sessionCookies) set(h http.Header, name, value string) {
 		return
 	}
 	h.Add("Set-Cookie", setCookieField(hostCookie, sameSite, name, value, 0))
-	if sameSite != http.SameSiteStrictMode || sc.x.req.inFrame() { // strict asks for the contrary, but for sites that are named
+	if sameSite != http.SameSiteStrictMode || sc.x.req.inFrame() { // Strict rules out the cross-site cookie, except in allowed frames
 		h.Add("Set-Cookie", setCookieField(crossCookie, sameSite, name, value, 0))
 	}
 }
@@ -267,7 +262,7 @@ func (sc *sessionCookies) clear(h http.Header, name string) {
 	}
 }
 
-// names are those of the cookies that came and count, each once.
+// names returns the distinct names of the request's session cookies of a trusted kind.
 func (sc *sessionCookies) names() []string {
 	var names []string
 	for _, c := range sc.x.req.cookies {
@@ -278,7 +273,7 @@ func (sc *sessionCookies) names() []string {
 	return names
 }
 
-// scoped is the document where sessions are by document, else "".
+// scoped returns document in document scope, and otherwise "".
 func (sc *sessionCookies) scoped(document string) string {
 	if sc.x.set.Session.Scope == ScopeDocument {
 		return document
@@ -286,7 +281,7 @@ func (sc *sessionCookies) scoped(document string) string {
 	return ""
 }
 
-// name is that of the cookie that binds this request.
+// name returns the name of the session cookie for this request.
 func (sc *sessionCookies) name() string {
 	if doc := sc.scoped(sc.x.document); doc != "" {
 		return documentCookie(doc)
@@ -294,16 +289,16 @@ func (sc *sessionCookies) name() string {
 	return sc.x.set.sessionCookie()
 }
 
-// find is the session of a cookie.
+// find returns the session in the named cookie.
 func (sc *sessionCookies) find(name string) (cookie.Token, bool) {
 	return sc.x.d.sessionOf(sc.x.req, name)
 }
 
-// current is the token that binds this request, if there is a good one.
+// current returns the request's session, if it has a valid cookie.
 func (sc *sessionCookies) current() (cookie.Token, bool) {
 	name := sc.name()
 	t, ok := sc.find(name)
-	if other := string(sc.x.req.otherKey); !ok && sc.scoped(other) != "" { // from before case was ignored: the session goes on
+	if other := string(sc.x.req.otherKey); !ok && sc.scoped(other) != "" { // keep a session from before names became case-insensitive
 		t, ok = sc.find(documentCookie(other))
 	}
 	if !ok {
@@ -316,14 +311,14 @@ func (sc *sessionCookies) current() (cookie.Token, bool) {
 	return t, ok
 }
 
-// former is the session of a cookie from before the host was given to this application, or taken from another one: cookies
-// of each have names of their own. All requests of an open page come with it, and without it each would open a session.
+// former returns the session in a cookie from before the host was assigned to this application. Each application uses its own
+// cookie names, so without this lookup every request of an open page would start a new session.
 func (sc *sessionCookies) former() (cookie.Token, bool) {
 	if doc := sc.scoped(sc.x.document); doc != "" {
 		return sc.find(documentCookie(strings.TrimPrefix(doc, sc.x.set.Application.prefix)))
 	}
 	t, ok := sc.find(cookieName)
-	if sc.x.set.Session.Scope == ScopeDocument { // the others may be of documents
+	if sc.x.set.Session.Scope == ScopeDocument { // the other cookies may belong to documents
 		return t, ok
 	}
 	for _, name := range sc.names() {
@@ -334,8 +329,7 @@ func (sc *sessionCookies) former() (cookie.Token, bool) {
 	return t, ok
 }
 
-// bind adds to an answer's head what makes the browser come back with b. Nothing is
-// set that it has already.
+// bind sets the cookies for b in a response, unless the browser already has them.
 func (sc *sessionCookies) bind(h http.Header, b binding) {
 	if b.open == openKey {
 		return
@@ -348,15 +342,14 @@ func (sc *sessionCookies) bind(h http.Header, b binding) {
 	sc.update(h, last, t)
 }
 
-// update sets a cookie unless the browser has it with this meaning; it reports
-// whether it did.
+// update sets a cookie unless the browser already has an equivalent one. It reports whether it set the cookie.
 func (sc *sessionCookies) update(h http.Header, name string, t cookie.Token) bool {
 	if old, ok := sc.find(name); ok && old.Session == t.Session && old.Engine == t.Engine && old.Moves == t.Moves {
 		return false
 	}
 	value, err := sc.x.d.sealer.Seal(name, t)
 	if err != nil {
-		sc.x.d.log.Error().Err(err).Msg("session cookie not sealed")
+		sc.x.d.log.Error().Err(err).Msg("cannot seal a session cookie")
 		return false
 	}
 	sc.set(h, name, value)
@@ -364,8 +357,7 @@ func (sc *sessionCookies) update(h http.Header, name string, t cookie.Token) boo
 	return true
 }
 
-// evict clears the oldest document's cookie when another one would be too many.
-// Those that cannot be read are oldest of all.
+// evict deletes the oldest document cookie if the added one exceeds the limit. Invalid cookies count as oldest.
 func (sc *sessionCookies) evict(h http.Header, added string) {
 	oldest, at, n := "", time.Time{}, 1
 	for _, name := range sc.names() {
@@ -373,7 +365,7 @@ func (sc *sessionCookies) evict(h http.Header, added string) {
 			continue
 		}
 		n++
-		t, _ := sc.find(name) // zero when it is no good
+		t, _ := sc.find(name) // zero for an invalid cookie
 		if oldest == "" || t.Issued.Before(at) {
 			oldest, at = name, t.Issued
 		}
@@ -384,8 +376,7 @@ func (sc *sessionCookies) evict(h http.Header, added string) {
 	}
 }
 
-// lives reports whether the browser still has the session of a tag, apart from the one that the
-// answer binds it to.
+// lives reports whether the browser still has a cookie for the tag's session, other than the cookies that this response replaces.
 func (sc *sessionCookies) lives(tag string) bool {
 	return slices.ContainsFunc(sc.names(), func(name string) bool {
 		if name == sc.name() || name == sc.x.set.sessionCookie() || name == sc.evicted {
@@ -396,7 +387,7 @@ func (sc *sessionCookies) lives(tag string) bool {
 	})
 }
 
-// tokens are the sessions of all cookies, each once.
+// tokens returns the distinct sessions in the request's cookies.
 func (sc *sessionCookies) tokens() []cookie.Token {
 	var out []cookie.Token
 	seen := map[SessionID]bool{}

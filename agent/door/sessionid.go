@@ -8,18 +8,17 @@ import (
 	"io"
 )
 
-// SessionID names one session in the whole cluster: 128 random bits, or the hash
-// of a client's key. Where users sign in, half of the bits are random: see ownedBy.
+// SessionID identifies a session in the cluster. It is 128 random bits or the hash of a client key. If users sign in, only the
+// first half is random; see ownedBy.
 type SessionID [16]byte
 
-// String is 32 hexadecimal digits.
+// String returns the ID as 32 hex digits.
 func (id SessionID) String() string { return hex.EncodeToString(id[:]) }
 
-// Short is the first half, which engines and logs see: enough to tell sessions
-// apart, and no key to any door.
+// Short returns the first half of the ID, for engines and logs. It distinguishes sessions but gives no access to them.
 func (id SessionID) Short() string { return hex.EncodeToString(id[:8]) }
 
-// mark is the short form as a number, by which connections to engines are told apart.
+// mark returns the short ID as a number, which tags the session's engine connections.
 func (id SessionID) mark() uint64 { return binary.BigEndian.Uint64(id[:8]) }
 
 // ParseSessionID reads what String wrote.
@@ -34,8 +33,8 @@ func ParseSessionID(s string) (SessionID, error) {
 	return id, nil
 }
 
-// ownedBy is the ID of a session that belongs to a user who is signed in: its second half is made of the first and the name. So
-// an owner that was restarted, and has forgotten whose a session is, takes it back for this user alone.
+// ownedBy binds the ID to a signed-in user by replacing its second half with a hash of the first half and the name. An owner that
+// has lost its table in a restart can then adopt the session for that user only.
 func (id SessionID) ownedBy(user string) SessionID {
 	sum := sha256.Sum256(append(id[:8:8], user...))
 	copy(id[8:], sum[:8])
@@ -45,7 +44,7 @@ func (id SessionID) ownedBy(user string) SessionID {
 func newSessionID(random io.Reader) (SessionID, error) {
 	var id SessionID
 	if _, err := io.ReadFull(random, id[:]); err != nil {
-		return id, fmt.Errorf("draw session id: %w", err)
+		return id, fmt.Errorf("generate session id: %w", err)
 	}
 	return id, nil
 }

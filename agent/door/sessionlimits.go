@@ -2,14 +2,13 @@ package door
 
 import "time"
 
-// DocumentLimit is a limit of its own for the sessions of some documents.
+// DocumentLimit overrides a session timeout for some documents.
 type DocumentLimit struct {
-	Fits  func(document string) bool // by the document's key; safe for concurrent use
+	Fits  func(document string) bool // matches a document key; safe for concurrent use
 	Limit time.Duration
 }
 
-// sessionLimits are how long sessions last, by their documents. One serves one sweep of the
-// table: it asks once for each document.
+// sessionLimits computes session timeouts by document. It caches its results for one sweep of the table.
 type sessionLimits struct {
 	set   *SessionSettings
 	known map[string]sessionLimit
@@ -18,7 +17,7 @@ type sessionLimits struct {
 	engines  map[string]*sessionLimits
 }
 
-// sessionLimit is for the sessions of one document; 0 is none.
+// sessionLimit holds the idle timeout and the lifetime of a session. 0 means no limit.
 type sessionLimit struct{ idle, life time.Duration }
 
 func (s *SessionSettings) limits() *sessionLimits {
@@ -34,7 +33,7 @@ func (s *Settings) limits() *sessionLimits {
 	return l
 }
 
-// at are those of the application that an engine belongs to.
+// at returns the limits of the engine's application.
 func (l *sessionLimits) at(e *ownedEngine) *sessionLimits {
 	if l.settings == nil {
 		return l
@@ -46,8 +45,8 @@ func (l *sessionLimits) at(e *ownedEngine) *sessionLimits {
 	return l.engines[name]
 }
 
-// of is the limit of a session with those documents. One that has several has the longest
-// of theirs: what is right for one of them must not end the work on another.
+// of returns the limits for a session with the given documents. It uses the longest of their limits, so that one document's limit
+// does not end the work on another.
 func (l *sessionLimits) of(documents []string) sessionLimit {
 	usual := sessionLimit{l.set.IdleTimeout, l.set.MaxLife}
 	if len(documents) == 0 || len(l.set.IdleByDocument)+len(l.set.LifeByDocument) == 0 {
@@ -70,7 +69,7 @@ func (l *sessionLimits) forDocument(document string) sessionLimit {
 	return k
 }
 
-// pickLimit is the first limit that fits the document, or else the usual one.
+// pickLimit returns the first limit that matches the document, or usual.
 func pickLimit(all []DocumentLimit, document string, usual time.Duration) time.Duration {
 	for _, d := range all {
 		if d.Fits(document) {
@@ -80,7 +79,7 @@ func pickLimit(all []DocumentLimit, document string, usual time.Duration) time.D
 	return usual
 }
 
-// longer is the longer of two limits, of which 0 is none.
+// longer returns the longer of two limits, where 0 means unlimited.
 func longer(a, b time.Duration) time.Duration {
 	if a == 0 || b == 0 {
 		return 0

@@ -11,26 +11,25 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// SessionInfo is one session of an engine beside this agent, as it was when asked.
+// SessionInfo is a snapshot of a local session.
 type SessionInfo struct {
 	ID         SessionID
 	Engine     peer.EngineID
 	Created    time.Time
 	LastSeen   time.Time
 	Documents  []string // sorted
-	First      string   // of the documents that it opened; "" for none
+	First      string   // the first document that it opened, or ""
 	Client     string   // the user's address
 	User       string
-	Requests   uint64 // answered by the engine, since this agent started
-	InFlight   int    // requests being answered
+	Requests   uint64 // served by the engine since this agent started
+	InFlight   int    // requests in progress
 	WebSockets int
-	Moved      *Departure // nil when it has not, for all that this agent knows
-	Door       peer.ID    // at which it came in; "": not known
-	Choice     Choice     // why it is here
+	Moved      *Departure // nil unless this agent knows that the session has moved
+	Door       peer.ID    // the entry door; "" if unknown
+	Choice     Choice     // why the session is on this engine
 }
 
-// Sessions lists the sessions of the engines beside this agent for which keep says
-// yes, oldest first; a nil keep is all of them. keep must not call the door.
+// Sessions returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the door.
 func (d *Door) Sessions(keep func(SessionInfo) bool) []SessionInfo {
 	var out []SessionInfo
 	d.owner.table.each(func(r *row) {
@@ -45,7 +44,7 @@ func (d *Door) Sessions(keep func(SessionInfo) bool) []SessionInfo {
 	return out
 }
 
-// infoOf describes a row, whose shard is locked.
+// infoOf returns a snapshot of a session. The caller must hold the lock of its shard.
 func (d *Door) infoOf(r *row) SessionInfo {
 	s := SessionInfo{
 		ID: r.id, Engine: r.engine.id, Created: d.wallTime(r.created), LastSeen: d.wallTime(r.seen),
@@ -65,7 +64,7 @@ func (d *Door) infoOf(r *row) SessionInfo {
 	return s
 }
 
-// Session is one session of an engine beside this agent; false when it is not here.
+// Session returns a local session, or false if it is not here.
 func (d *Door) Session(id SessionID) (SessionInfo, bool) {
 	s := d.owner.table.shard(id)
 	s.mu.Lock()
@@ -77,7 +76,7 @@ func (d *Door) Session(id SessionID) (SessionInfo, bool) {
 	return d.infoOf(r), true
 }
 
-// HasSession reports whether a session is open on an engine beside this agent.
+// HasSession reports whether a session is open on a local engine.
 func (d *Door) HasSession(id SessionID) bool {
 	s := d.owner.table.shard(id)
 	s.mu.Lock()
@@ -85,9 +84,8 @@ func (d *Door) HasSession(id SessionID) bool {
 	return s.rows[id] != nil
 }
 
-// CloseSession ends a session of an engine beside this agent: its WebSockets and event streams are
-// closed, other requests under way have closeTimeout to finish, and its cookie opens a new session. It
-// returns false when there is no such session here.
+// CloseSession ends a local session and reports whether it existed. Its WebSockets and event streams are closed, other requests get
+// closeTimeout to finish, and its cookie then opens a new session.
 func (d *Door) CloseSession(id SessionID) bool {
 	r, open, requests := d.owner.table.end(id)
 	if r == nil {
@@ -97,7 +95,7 @@ func (d *Door) CloseSession(id SessionID) bool {
 	return true
 }
 
-// interrupt ends what goes on between a session and the engine that it has left.
+// interrupt ends the WebSockets and event streams of a removed session, and sets a deadline for its other requests.
 func (d *Door) interrupt(r *row, open []socket, requests int) {
 	closeSockets(open, closeServiceRestart)
 	if requests > 0 {
@@ -106,9 +104,8 @@ func (d *Door) interrupt(r *row, open []socket, requests int) {
 	}
 }
 
-// Loads are the owner's counts for load reports, sorted by engine. Permille is -1 and Usage has only its
-// Work, because the door does not know the other signals. A closed session counts until its last request
-// has ended, so that a drain waits for it.
+// Loads returns the load of each local engine, sorted by name. Permille is -1 and Usage has only Work, because the door does not
+// know the other signals. A closed session counts until its last request has ended, so that a drain waits for it.
 func (d *Door) Loads() []peer.EngineLoad {
 	out := make([]peer.EngineLoad, 0, len(d.owner.engines))
 	for _, e := range d.owner.engines {
@@ -120,21 +117,21 @@ func (d *Door) Loads() []peer.EngineLoad {
 	return out
 }
 
-// Counters are totals since Open, and what is under way now.
+// Counters holds the totals since Open and the current activity.
 type Counters struct {
-	Requests   uint64 // of users, done
+	Requests   uint64 // finished requests of users
 	Moves      uint64
 	Placements uint64
-	InFlight   int // of users and of other doors, WebSockets included
+	InFlight   int // requests from users and other doors, including WebSockets
 	WebSockets int
 }
 
-// Answered is what users got since Open.
+// Answered returns statistics on the responses to users since Open.
 func (d *Door) Answered() stats.Count {
 	return stats.Count{Answers: d.metrics.total.answers.Times(), Failures: d.metrics.total.failures.Load()}
 }
 
-// Users counts the different users with sessions on engines beside this agent. Who is not known counts once for each session.
+// Users counts the distinct users with local sessions. Each anonymous session counts as one user.
 func (d *Door) Users() int {
 	known, nobody := map[string]struct{}{}, 0
 	d.owner.table.each(func(r *row) {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/placement/document"
 )
 
-// Scope says what a session is bound by.
+// Scope says what one session covers.
 type Scope string
 
 // The scopes.
@@ -21,125 +21,120 @@ const (
 	ScopeDocument Scope = "document" // one engine for each document
 )
 
-// Access says which requests have a line in the access log.
+// Access selects the requests that appear in the access log.
 type Access string
 
 // The kinds of access logs.
 const (
 	AccessOff     Access = "off"
-	AccessErrors  Access = "errors"  // those that were answered with 400 or more, or not at all
+	AccessErrors  Access = "errors"  // requests with a status of 400 or more, or without a response
 	AccessSampled Access = "sampled" // errors, and some of the others
 	AccessAll     Access = "all"
 )
 
-// AccessFormat is the form of lines in the access log.
+// AccessFormat is the format of the access log.
 type AccessFormat string
 
-// The forms.
+// The access log formats.
 const (
 	AccessJSON     AccessFormat = "json"     // through Config.AccessLog
-	AccessCombined AccessFormat = "combined" // httpd's, to Config.AccessOut
+	AccessCombined AccessFormat = "combined" // Apache httpd's format, written to Config.AccessOut
 )
 
-// Settings are what the cluster has set for its doors. A Settings is immutable once a request may
-// have seen it.
+// Settings are the cluster's settings for its doors. They must not be modified once a request may use them.
 type Settings struct {
 	Session SessionSettings
 	User    UserSettings
-	SignIn  *SignInSettings // in place of User; nil: users do not sign in at the door
-	// Gate is in place of SignIn for the door's own pages at the host to which the provider sends users back: they are for users
-	// of other applications and consoles, too. nil: there is no such host.
+	SignIn  *SignInSettings // overrides User; nil if users do not sign in at the door
+	// Gate overrides SignIn for the door's own pages on the sign-in host, to which the provider redirects. Those pages also serve
+	// other applications and consoles. Gate is nil if there is no sign-in host.
 	Gate     *SignInSettings
-	Grants   *grant.Set // who may open what; nil: all whom the door lets in may open everything
+	Grants   *grant.Set // who may open what; if nil, every admitted user may open everything
 	Identity IdentitySettings
-	// Assertion is how engines learn of users from the door itself.
+	// Assertion configures the identity headers that the door sends to engines.
 	Assertion AssertionSettings
 	Place     PlaceSettings
 	Traffic   TrafficSettings
-	Portal    *PortalSettings  // nil: there is none
-	Guard     *GuardSettings   // of the requests of users; nil: all may go on
-	Compress  bool             // answers that engines send as they are, for browsers that take gzip
-	Rewrite   *RewriteSettings // of the answers of engines; nil: they stay as they are
+	Portal    *PortalSettings  // nil disables the portal
+	Guard     *GuardSettings   // method and rate limits; nil for none
+	Compress  bool             // gzip uncompressed responses for clients that accept it
+	Rewrite   *RewriteSettings // nil leaves response headers unchanged
 
-	Look branding.Look // of the door's own pages
+	Look branding.Look // branding of the door's own pages
 
 	Application  ApplicationSettings
 	applications *applications // nil when there is only the default one: see AddApplications
 
-	// WebSocketOrigins are the pages that may open WebSockets, beside those of the door's own host.
+	// WebSocketOrigins lists the other hosts whose pages may open WebSockets.
 	WebSocketOrigins OriginSettings
-	// OwnPath is below which the door's own pages are: "/", lower-case letters, digits and
-	// ".-_~", "/".
+	// OwnPath is the path prefix of the door's own pages: lowercase letters, digits and ".-_~" between two slashes.
 	OwnPath string
-	// HSTS tells browsers for how long to come by TLS only (RFC 6797); 0 says nothing.
+	// HSTS is the max-age of Strict-Transport-Security (RFC 6797). 0 omits the header.
 	HSTS           time.Duration
-	HSTSSubdomains bool          // and for names below the host, too
-	PublicPort     int           // at which users find the door by TLS, where redirects lead; 0: as they asked
-	HTTP2          bool          // where users come by TLS
-	ShowNode       bool          // name the node whose engine answered, in X-Usher-Node
-	AccessLog      Access        // which requests have a line in the access log
-	AccessFormat   AccessFormat  // of these lines
+	HSTSSubdomains bool // add includeSubDomains
+	PublicPort     int  // the public TLS port for redirects; 0 derives it from the request
+	HTTP2          bool // offer HTTP/2 over TLS
+	ShowNode       bool // send the name of the engine's node in X-Usher-Node
+	AccessLog      Access
+	AccessFormat   AccessFormat
 	Redact         []string      // query parameters, in lower case, whose values are not logged
-	AccessSample   int           // of so many requests one, with AccessSampled; at least 1
-	ShutdownDelay  time.Duration // from the status page saying 503 to the listener closing
-	ShutdownGrace  time.Duration // for sessions to end before the listener closes; 0: they move
-	// TrustedNetworks may speak for users: their X-Forwarded-* are believed, and they may
-	// send headers of the PROXY protocol where Config.ProxyProtocol asks for them.
+	AccessSample   int           // with AccessSampled, log one request in this many; at least 1
+	ShutdownDelay  time.Duration // how long the status page returns 503 before the listener closes
+	ShutdownGrace  time.Duration // how long sessions get to end before the listener closes; with 0 they move
+	// TrustedNetworks contain the trusted proxies. The door accepts X-Forwarded-* headers from them and, with Config.ProxyProtocol,
+	// PROXY protocol headers.
 	TrustedNetworks []netip.Prefix
-	AllowNetworks   []netip.Prefix // from which users may come; none: from all
+	AllowNetworks   []netip.Prefix // networks from which users may connect; empty allows all
 }
 
-// SessionSettings say how long sessions last and how they are recognised.
+// SessionSettings say how long sessions last and how they are recognized.
 type SessionSettings struct {
 	Scope       Scope
 	IdleTimeout time.Duration
 	MaxLife     time.Duration
-	// IdleByDocument and LifeByDocument are in place of these for some documents; the first
-	// that fits counts.
+	// IdleByDocument and LifeByDocument override IdleTimeout and MaxLife for some documents. The first match applies.
 	IdleByDocument []DocumentLimit
 	LifeByDocument []DocumentLimit
 	SameSite       http.SameSite
-	// ClientKeyHeader names a request field that stands for the session of clients
-	// without cookies; "" for none.
+	// ClientKeyHeader, if set, is the header that identifies the session of a client without cookies.
 	ClientKeyHeader string
-	// ClientKeyQuery names a query parameter that does where the field is missing; "" for none.
+	// ClientKeyQuery, if set, is the query parameter to use if that header is missing.
 	ClientKeyQuery string
-	// ClientKeyAddress lets the client's address do where both are missing: all who share one
-	// share a session.
+	// ClientKeyAddress uses the client's address if both are missing. Clients with the same address then share a session.
 	ClientKeyAddress bool
-	Documents        []Pattern // where a request names its document; the first that matches counts
+	Documents        []Pattern // where a request names its document; the first match applies
 	Names            document.Names
 }
 
 // PlaceSettings say how new sessions find their engine.
 type PlaceSettings struct {
 	Strategy             placement.Strategy
-	AskTimeout           time.Duration // how long the two engines that are asked may take
+	AskTimeout           time.Duration // timeout of a placement query
 	FailAfter            time.Duration // sessions of a dead engine move after this long
-	NodeFailAfter        time.Duration // and those of a node that answers no agent
+	NodeFailAfter        time.Duration // sessions of a node that no agent can reach move after this long
 	MaxSessionsPerEngine int           // 0 for no limit
-	SlowStart            time.Duration // until an engine that has come up gets its whole share; 0 at once
+	SlowStart            time.Duration // time until a newly started engine gets its full share; 0 for immediately
 	MemoryReserve        int           // percent of a machine's memory that should stay free
 	Circuit              circuit.Settings
 }
 
-// TrafficSettings bound what passes through.
+// TrafficSettings hold the limits and timeouts of proxied traffic.
 type TrafficSettings struct {
-	HeadTimeout  time.Duration // an engine may neither take of the request nor begin its answer
-	AnswerIdle   time.Duration // an engine may pause within its answer; 0 for as long as it wants
-	BodyIdle     time.Duration // a client may neither send of its body nor take of the answer
-	KeepAlive    time.Duration // a connection of a user may be idle; see request.keepAlive
-	MaxBodyBytes int64         // of a request; 0 for no limit
-	// MaxConnections and MaxConnectionsPerAddress bound the connections of users, at this
-	// door; 0 for no limit but that of descriptors.
+	HeadTimeout  time.Duration // how long an engine may neither read the request nor begin its response
+	AnswerIdle   time.Duration // how long an engine may pause during its response; 0 for no limit
+	BodyIdle     time.Duration // how long a client may neither send its body nor read the response
+	KeepAlive    time.Duration // idle timeout of a user's connection; see request.keepAlive
+	MaxBodyBytes int64         // maximum request body size; 0 for no limit
+	// MaxConnections and MaxConnectionsPerAddress limit user connections per door. With 0, only the file descriptor limit applies.
 	MaxConnections           int
 	MaxConnectionsPerAddress int
-	WebSocketPing            time.Duration // one that is silent for three of them, and a minute, ends
-	WebSocketIdle            time.Duration // without a message of the user; 0 for no limit
-	WebSocketIdleWarning     time.Duration // before that end; 0 for none
+	// ping interval; a WebSocket ends once it has been silent for three intervals and at least a minute
+	WebSocketPing        time.Duration
+	WebSocketIdle        time.Duration // how long a user may send no message; 0 for no limit
+	WebSocketIdleWarning time.Duration // how long before the idle timeout a warning is logged; 0 for none
 }
 
-// DefaultSettings are the settings of a cluster that nobody has configured.
+// DefaultSettings returns the settings of an unconfigured cluster.
 func DefaultSettings() *Settings {
 	return &Settings{
 		Session: SessionSettings{

@@ -19,9 +19,9 @@ func (x *exchange) startPath() string {
 	return x.set.OwnPath + signInWord + "?" + signedInQuery
 }
 
-// confirmSignIn shows who is signed in, if the request asks for that and has a pass. It reports whether it has responded.
+// confirmSignIn shows who is signed in, if the request asks for that and has a sign-in cookie. It reports whether it has responded.
 func (x *exchange) confirmSignIn() bool {
-	k, _ := x.d.passOf(x.req) // without a valid pass the user signs in again
+	k, _ := x.d.passOf(x.req) // without a valid cookie the user signs in again
 	if k == nil || string(x.req.Query) != signedInQuery {
 		return false
 	}

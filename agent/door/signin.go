@@ -13,9 +13,9 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// passMark is what the owner of a session has to know of its user's pass.
+// passMark identifies a user's sign-in cookie, so that the owner can act when it expires or is signed out.
 type passMark struct {
-	id       uint64 // 0: the user has none
+	id       uint64 // 0 if the user is not signed in
 	revision uint64
 	until    int64 // Unix seconds
 	origin   pass.Origin
@@ -23,7 +23,7 @@ type passMark struct {
 
 const markLen = 40
 
-// signedOut reports whether the pass, which is that user's, has ended before its time.
+// signedOut reports whether this sign-in of the user has been ended by a sign-out or a provider logout.
 func (m *passMark) signedOut(outs *pass.SignOuts, user string) bool {
 	return outs.Ended(m.id, user, m.revision) || outs.LoggedOut(m.origin, m.revision)
 }
@@ -42,37 +42,36 @@ func readMark(b [markLen]byte) passMark {
 	return passMark{at(0), at(1), int64(at(2)), pass.Origin{Subject: at(3), Session: at(4)}} //nolint:gosec // as bytes wrote it
 }
 
-// knownPass is a pass that was opened on a connection, to be compared from then on. It never changes. What each request looks at
-// comes first: see grant.Holder.
+// knownPass is a verified sign-in cookie or token that a connection caches. It is immutable.
 type knownPass struct {
-	by    *SignInSettings // under which it counts
-	set   *Settings       // likewise: its grants, and what its engines are told
+	by    *SignInSettings // the settings under which it was verified
+	set   *Settings       // the settings from which its grants and identity headers were computed
 	outs  *pass.SignOuts
-	keys  *Key                  // the first of those that there were: a removed server's open nothing any more
-	asked unique.Handle[string] // the host that was asked, as the browser wrote it; all connections have the same few
+	keys  *Key                  // identifies the key ring at that time; keys known to a removed node become invalid
+	asked unique.Handle[string] // the requested host as sent; interned, because connections share a few hosts
 
-	mark    *passMark // for the session's owner, who may keep it
-	until   time.Time // by the door's clock
+	mark    *passMark // the session's owner may retain this pointer
+	until   time.Time // expiry, by the door's monotonic clock
 	recheck time.Time
 	name    []byte
-	may     grant.Holder // where there are grants
+	may     grant.Holder // set if the application has grants
 
-	groups   string // that engines are told of: see AssertionSettings
-	asserted []byte // what engines are told, where that is lasting
-	framed   bool   // it is that of a frame, and counts for some requests alone: see framePassOf
+	groups   string // the groups disclosed to engines; see AssertionSettings
+	asserted []byte // cached value of the identity headers; see AssertionSettings.Lasting
+	framed   bool   // a frame's cookie, which is valid only for some requests; see framePassOf
 
 	value  string
-	lapses time.Time  // before until where the application is strict
+	lapses time.Time  // expiry for a strict application, which may be before until
 	pass   *pass.Pass // nil for a program's token
-	next   *knownPass // that the connection has shown
+	next   *knownPass // the next entry in the connection's cache
 
 	verified time.Time // when a program's token was checked
 }
 
-// maxKnownPasses bounds those of a connection: browsers use one for several hosts.
+// maxKnownPasses limits the sign-in cookies cached per connection. Browsers use one connection for several hosts.
 const maxKnownPasses = 4
 
-// signOuts are those of the cluster.
+// signOuts returns the cluster's sign-outs, or nil.
 func (d *Door) signOuts() *pass.SignOuts {
 	if d.cfg.SignOuts == nil {
 		return nil
@@ -80,7 +79,7 @@ func (d *Door) signOuts() *pass.SignOuts {
 	return d.cfg.SignOuts()
 }
 
-// passKeys stands for the keys of passes: another pointer, other keys.
+// passKeys returns a pointer that changes whenever the keys for sign-in cookies change.
 func (d *Door) passKeys() *Key {
 	if keys := d.cfg.PassKeys(); len(keys) > 0 {
 		return &keys[0]
@@ -88,10 +87,10 @@ func (d *Door) passKeys() *Key {
 	return nil
 }
 
-// passOf is the pass of whoever asks; nil when there is none that counts. An error says that it may count in a moment.
+// passOf returns the request's valid sign-in cookie, or nil. An error means that this door does not have the cookie's key yet.
 func (d *Door) passOf(r *request) (*knownPass, error) {
 	if k := r.cookieLine; k != nil && k.pass != nil && k.pass.counts(r, d.signOuts(), d.passKeys()) {
-		return k.pass, nil // recallCookies has seen that it has not run out
+		return k.pass, nil // recallCookies has checked the expiry
 	}
 	kind := r.signIn.cookieKind()
 	for i := range r.cookies {
@@ -102,12 +101,12 @@ func (d *Door) passOf(r *request) (*knownPass, error) {
 	return d.framePassOf(r)
 }
 
-// counts reports whether nothing has changed for a request that comes with the same pass.
+// counts reports whether k was verified with the same settings, sign-outs, keys and host that apply to r.
 func (k *knownPass) counts(r *request, outs *pass.SignOuts, keys *Key) bool {
 	return k.by == r.signIn && k.set == r.set && k.outs == outs && k.keys == keys && k.asked.Value() == string(r.client.host)
 }
 
-// pass opens a pass, or remembers that it did: only what the connection has not shown before costs an allocation.
+// pass verifies a sign-in cookie and caches the result. It allocates only for a cookie that is new on this connection.
 func (c *clientConn) pass(d *Door, r *request, in *sessionCookie) (*knownPass, error) {
 	c = c.memory()
 	outs, keys := d.signOuts(), d.passKeys()
@@ -160,7 +159,7 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	return k, nil
 }
 
-// noteGroups finds out what follows from the groups that the user is in.
+// noteGroups computes the grants and identity headers from the user's groups.
 func (k *knownPass) noteGroups(r *request, in func(group string) bool) {
 	if r.set.Grants != nil {
 		k.may = *r.set.Grants.Holder(string(k.name), in)
@@ -171,10 +170,11 @@ func (k *knownPass) noteGroups(r *request, in func(group string) bool) {
 	}
 }
 
-// identifyByPass finds out who is signed in. The slow path deals with problemSignIn: see exchange.signIn.
+// identifyByPass identifies the user by the sign-in cookie or token. If it returns problemSignIn, the slow path starts a sign-in.
 func (d *Door) identifyByPass(r *request) *problem {
 	k, err := d.passOf(r)
-	// Here alone: the pass goes on at other applications, so who signs out here, or in again, must still be known by it.
+	// Strict expiry is checked only here. The cookie stays valid for other applications, so signing out or in again must still
+	// recognize it.
 	if r.signIn.Strict && k != nil && !r.began.Before(k.lapses) {
 		k = nil
 	}
@@ -199,15 +199,14 @@ func (d *Door) identifyByPass(r *request) *problem {
 		}
 		return nil
 	case r.hidesItsSite():
-	case r.signIn.Open, r.set.Grants != nil: // which may let anyone in
+	case r.signIn.Open, r.set.Grants != nil: // grants may allow anonymous users
 		return nil
 	}
 	return problemSignIn
 }
 
-// startsRecheck reports whether the request of a user who is due for a recheck waits for it: it loads a page or a frame. If no site
-// may frame the application and the provider has a page of its own, a frame could only ask the user to leave. The frames that the
-// application's own pages load are spared that.
+// startsRecheck reports whether this request triggers a recheck that is due. Only page and frame loads do. The application's own
+// frames are exempt if they could not sign in, which is the case with an external provider and no allowed embedding sites.
 func (r *request) startsRecheck() bool {
 	if r.loadsFrame() {
 		return r.signIn.Frames != nil || r.signIn.Accounts != nil || !r.fromOwnPage()
@@ -215,17 +214,17 @@ func (r *request) startsRecheck() bool {
 	return r.wants() == aPage
 }
 
-// wanted is what a browser does with the answer.
+// wanted is what the client will do with the response.
 type wanted uint8
 
 const (
-	data       wanted = iota // it is for a script, or no browser asks
-	aPage                    // it shows in the window
-	aFrame                   // it shows within another page
-	afterAForm               // it shows in the window, and the request has a body that would be lost
+	data       wanted = iota // used by a script or a non-browser client
+	aPage                    // shown as a top-level page
+	aFrame                   // shown in a frame
+	afterAForm               // shown as a top-level page after a POST, whose body a redirect would lose
 )
 
-// wants finds out what the answer is for. Browsers say so (Fetch Metadata), but not in cleartext.
+// wants returns what the response is for. Browsers send that in Sec-Fetch-Dest (Fetch Metadata), but only over TLS.
 func (r *request) wants() wanted {
 	get := string(r.Method) == http.MethodGet
 	dest, told := r.Get("sec-fetch-dest")

@@ -10,35 +10,34 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// SignInSettings are in place of UserSettings where the door has its users sign in. Who is signed in, a sealed cookie says:
-// the pass.
+// SignInSettings configure how users sign in at the door. A sealed sign-in cookie then identifies the user.
 //
-// The provider knows one host, that in URL. Users of others are sent there with a question, and come back with a pass for theirs:
-// askhost.go and answerhost.go.
+// The provider knows only the sign-in host, which is the host in URL. Users of secondary hosts are redirected there and return with
+// a sign-in for their own host.
 type SignInSettings struct {
-	Provider Provider                          // nil: there is none, and nobody can sign in unless there are Accounts
-	Accounts Accounts                          // in place of Provider: users type a password at the door; nil: they do not
-	Tickets  Tickets                           // beside Accounts: who has a ticket types none; nil: nobody has
-	Name     string                            // of the provider
+	Provider Provider                          // if nil, users can sign in only with Accounts
+	Accounts Accounts                          // if set, users enter a password at the door instead of using Provider
+	Tickets  Tickets                           // optional with Accounts: users with a Kerberos ticket need no password
+	Name     string                            // name of the provider
 	URL      string                            // scheme and host to which the provider sends users back, without a slash at the end
-	Hosts    []string                          // others at which users sign in and stay, in lower case; *.example.com is every name below that one
-	Consoles []string                          // likewise administrators' consoles, by address; of Settings.Gate alone
-	Frames   *FrameSettings                    // sites whose pages may show the application; nil: none is named
-	Open     bool                              // who is not signed in may come in, too
-	Life     time.Duration                     // of a pass
-	Recheck  time.Duration                     // after so long a user's next page passes by the provider
-	Strict   bool                              // and soon after that the pass ends
-	Programs Programs                          // who may come without a pass; nil: nobody
-	Named    func(name string) (string, error) // the one spelling of a user's name
-	Groups   map[string]bool                   // that grants and sign_in.roles name, as grant.Group has them
+	Hosts    []string                          // secondary hosts, in lowercase; *.example.com matches all subdomains
+	Consoles []string                          // URLs of the consoles that sign in here; set only for the sign-in host
+	Frames   *FrameSettings                    // sites that may embed the application, or nil
+	Open     bool                              // anonymous users are allowed too
+	Life     time.Duration                     // lifetime of a sign-in cookie
+	Recheck  time.Duration                     // after this long, the next page load rechecks the user with the provider
+	Strict   bool                              // the sign-in expires soon after a missed recheck
+	Programs Programs                          // verifies the tokens of programs; nil allows none
+	Named    func(name string) (string, error) // normalizes a user name
+	Groups   map[string]bool                   // the groups that grants and sign_in.roles refer to, normalized by grant.Group
 }
 
-// hostName is the name in a Host field, as cookies know it: without port, in lower case.
+// hostName normalizes a Host value as cookies see it: in lowercase and without the port.
 func hostName(host string) string {
 	return strings.ToLower(strings.TrimSuffix(hostOnly(host), "."))
 }
 
-// Host is that in URL, in lower case and without the port, which cookies do not know.
+// Host returns the sign-in host, in lowercase and without the port, which cookies ignore.
 func (s *SignInSettings) Host() string { return hostOfAddress(s.URL) }
 
 func hostOfAddress(address string) string {
@@ -46,19 +45,20 @@ func hostOfAddress(address string) string {
 	return hostName(host)
 }
 
-// isFurther reports whether users sign in at a host by way of that in URL. Some proxies pass on what anybody writes for a host:
-// evil.example/.example.com is none below example.com.
+// isFurther reports whether host is a secondary host. It checks the characters because some proxies forward any Host value, and
+// evil.example/.example.com must not match *.example.com.
 func (s *SignInSettings) isFurther(host string) bool {
 	return len(s.Hosts) > 0 && host != s.Host() && strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-._") == "" && slices.ContainsFunc(s.Hosts, func(h string) bool { return fitsHost(h, host) })
 }
 
-// fitsHost reports whether a host is the one that is meant, or below it.
+// fitsHost reports whether host matches pattern, which may be a wildcard such as *.example.com.
 func fitsHost(pattern, host string) bool {
 	below, all := strings.CutPrefix(pattern, "*")
 	return pattern == host || all && len(host) > len(below) && strings.HasSuffix(host, below)
 }
 
-// Reaches reports whether a pass may go from URL to a host: over TLS, or within this machine.
+// Reaches reports whether a sign-in may be transferred from the sign-in host to host. That requires TLS, or both must be loopback
+// hosts.
 func (s *SignInSettings) Reaches(host string) bool {
 	if isLoopbackName(host) {
 		return isLoopbackName(s.Host())
@@ -66,13 +66,13 @@ func (s *SignInSettings) Reaches(host string) bool {
 	return strings.HasPrefix(s.URL, "https:")
 }
 
-// isLoopbackName knows the names of RFC 6761 6.3, too.
+// isLoopbackName reports whether host is a loopback address or a localhost name (RFC 6761 6.3).
 func isLoopbackName(host string) bool {
 	a, err := netip.ParseAddr(strings.Trim(host, "[]"))
 	return host == "localhost" || strings.HasSuffix(host, ".localhost") || err == nil && a.IsLoopback()
 }
 
-// address is that of a further host. Scheme and port are those of URL, whatever the browser or a proxy say.
+// address returns the origin of a secondary host. The scheme and port always come from URL, not from the request.
 func (s *SignInSettings) address(host string) string {
 	scheme, own, _ := strings.Cut(s.URL, "://")
 	if _, port, err := net.SplitHostPort(own); err == nil {
@@ -81,7 +81,8 @@ func (s *SignInSettings) address(host string) string {
 	return scheme + "://" + host
 }
 
-// passHost is the host for which the pass of a request must be: its own, or where its user is sent to stay.
+// passHost returns the host for which a request's sign-in cookie must have been issued: the requested host if it is a secondary
+// host, and otherwise the sign-in host.
 func (s *SignInSettings) passHost(asked string) string {
 	if host := hostName(asked); s.isFurther(host) {
 		return host
@@ -89,15 +90,15 @@ func (s *SignInSettings) passHost(asked string) string {
 	return s.Host()
 }
 
-// counts reports whether a pass says who is signed in at that host.
+// counts reports whether p is a valid sign-in for host.
 func (s *SignInSettings) counts(p *pass.Pass, host string, outs *pass.SignOuts, now time.Time) bool {
 	return p.Host == host && p.Provider == s.Name && now.Before(s.end(p)) && !outs.Ended(p.ID, p.Name, p.Revision) && !outs.LoggedOut(p.Origin(), p.Revision)
 }
 
-// strictGrace is how long a user of a strict application has to open a page once the provider is to be asked again.
+// strictGrace is how long a user of a strict application has to load a page after a recheck becomes due.
 const strictGrace = 10 * time.Minute
 
-// end is when a pass stops counting unless it is signed out.
+// end returns when a sign-in expires.
 func (s *SignInSettings) end(p *pass.Pass) time.Time {
 	end := p.End(s.Life)
 	if soon := p.At.Add(s.Recheck + strictGrace); s.Strict && soon.Before(end) {
@@ -106,8 +107,8 @@ func (s *SignInSettings) end(p *pass.Pass) time.Time {
 	return end
 }
 
-// cookieKind is that of the cookies of sign-ins. Over TLS no other host can plant one. It goes by the settings, not by the
-// request, so that it does not matter what a proxy tells of the connection.
+// cookieKind returns the kind of the sign-in cookies. Over TLS, no other host can plant them. The kind depends on the settings
+// rather than the request, so what a proxy reports about the connection does not matter.
 func (s *SignInSettings) cookieKind() cookieKind {
 	if strings.HasPrefix(s.URL, "https:") {
 		return hostCookie
@@ -115,7 +116,7 @@ func (s *SignInSettings) cookieKind() cookieKind {
 	return plainCookie
 }
 
-// private reports whether only some users may see what engines answer.
+// private reports whether the engines' responses are restricted to certain users.
 func (s *Settings) private() bool {
 	return s.Grants != nil || s.SignIn != nil && !s.SignIn.Open || s.User.service != nil
 }
@@ -131,7 +132,7 @@ func ClosedSettings() *Settings {
 // areUnusable reports whether s is from ClosedSettings.
 func (s *Settings) areUnusable() bool { return s.Application.closed == problemNotReady }
 
-// ofHost are the settings of the application at a host.
+// ofHost returns the settings of the application at a host.
 func (s *Settings) ofHost(host string) *Settings {
 	if s.applications == nil {
 		return s
@@ -139,7 +140,7 @@ func (s *Settings) ofHost(host string) *Settings {
 	return s.applications.find(host)
 }
 
-// pagesSignIn are the settings by which the door's own pages sign users in; nil: there are no such pages at this host.
+// pagesSignIn returns the settings for the sign-in pages on the request's host, or nil if the host has no such pages.
 func (r *request) pagesSignIn() *SignInSettings {
 	host := hostName(string(r.client.host))
 	g, own := r.set.Gate, r.set.signInAtHost(host, r.set.SignIn)

@@ -9,21 +9,21 @@ import (
 	"github.com/ushercluster/usher/agent/base/locale"
 )
 
-var signOutPage = &page{Heading: "Sign out?", Text: "What you have not saved in the application is lost.", Button: "Sign out"}
+var signOutPage = &page{Heading: "Sign out?", Text: "Any unsaved work in the application will be lost.", Button: "Sign out"}
 
 const (
-	signOutTime  = 2 * time.Second // for the cluster to take note
+	signOutTime  = 2 * time.Second // timeout for recording a change in the cluster
 	signOutRetry = 5 * time.Second
 
-	signOutPatience = 12 * time.Hour // for a cluster without a majority, where the end of a pass is not known
+	signOutPatience = 12 * time.Hour // how long a sign-out is retried if the cookie's expiry is unknown
 )
 
-// signOut ends what the browser has here, as leave does, and its pass everywhere.
+// signOut ends the browser's sessions and revokes its sign-in on all doors.
 func (x *exchange) signOut() {
 	if !x.comesFromHere(signOutPage) {
 		return
 	}
-	if _, err := x.d.passOf(x.req); err != nil || x.dir == nil || !x.d.passes.Ready() { // nobody could note whose pass has ended
+	if _, err := x.d.passOf(x.req); err != nil || x.dir == nil || !x.d.passes.Ready() { // the sign-out could not be recorded
 		x.refuse(problemNotReady)
 		return
 	}
@@ -43,14 +43,16 @@ func (x *exchange) signOut() {
 	x.redirect(x.set.OwnPath + word)
 }
 
-// takePassBack ends the browser's pass, here and wherever it was copied to. It returns false when the cluster does not know yet.
+// takePassBack deletes the browser's sign-in cookie and revokes all copies of it. It returns false if the cluster has not recorded
+// that yet.
 func (x *exchange) takePassBack() bool {
-	k, _ := x.d.passOf(x.req) // one that cannot be read yet is taken back all the same
+	k, _ := x.d.passOf(x.req) // delete the cookie even if it cannot be decrypted yet
 	x.setSignInCookie(cookie.Pass, "", 0)
 	return k == nil || x.d.recordSignOut(x.r.Context(), k)
 }
 
-// endPassOf ends the pass that the browser has at a host that asks, nil for none: this one may have forgotten its own.
+// endPassOf revokes the browser's sign-in on the secondary host that sent asked, which may be nil. The browser may have lost its
+// cookie for this host.
 func (x *exchange) endPassOf(asked *pass.Ask) {
 	if asked == nil {
 		return
@@ -60,13 +62,13 @@ func (x *exchange) endPassOf(asked *pass.Ask) {
 	}
 }
 
-// recordSignOut has the cluster end a pass at every door: see recordEnd.
+// recordSignOut revokes a sign-in on all doors. See recordEnd.
 func (d *Door) recordSignOut(ctx context.Context, k *knownPass) bool {
 	return d.recordEnd(ctx, k.pass.ID, k.pass.Name, k.until, func(ctx context.Context) error { return d.cfg.SignOut(ctx, k.pass.Name, k.pass.ID) })
 }
 
-// recordEnd has the cluster note that what a number stands for has ended. It returns false when that is still to be done: then it
-// is tried until it would have ended by itself.
+// recordEnd calls note to record the revocation of an ID in the cluster. If that fails, it returns false and retries in the
+// background until the sign-in would have expired anyway.
 func (d *Door) recordEnd(ctx context.Context, of uint64, user string, until time.Time, note func(context.Context) error) bool {
 	record := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, signOutTime)
@@ -83,7 +85,7 @@ func (d *Door) recordEnd(ctx context.Context, of uint64, user string, until time
 	if _, again := d.signingOut.LoadOrStore(of, true); again {
 		return false
 	}
-	d.log.Warn().Err(err).Str(fieldLogUser, user).Msg("a sign-out cannot be recorded yet, and is tried again")
+	d.log.Warn().Err(err).Str(fieldLogUser, user).Msg("cannot record a sign-out yet; retrying")
 	d.spawn(func() {
 		defer d.signingOut.Delete(of)
 		t := time.NewTicker(signOutRetry)
@@ -102,7 +104,8 @@ func (d *Door) recordEnd(ctx context.Context, of uint64, user string, until time
 	return false
 }
 
-// signedOut says so, and does not lead back: the provider would sign the user in again, without a question.
+// signedOut serves the page that confirms a sign-out. It does not redirect to the application, because the provider would silently
+// sign the user in again.
 func (x *exchange) signedOut() {
 	provider := ""
 	if p := x.req.signIn.Provider; p != nil {
@@ -111,26 +114,26 @@ func (x *exchange) signedOut() {
 		provider = p.SignOutAddress(ctx)
 	}
 	t, name, start := locale.InLanguageOf(x.r, x.d.wall()), x.req.signIn.Name, x.startPath()
-	if x.set.Portal != nil && x.req.wants() != aFrame { // it shows in none
+	if x.set.Portal != nil && x.req.wants() != aFrame { // the portal cannot be shown in a frame
 		start = x.set.OwnPath
 	}
 	p := &page{Language: t.Language, Heading: t.T("You are signed out")}
 	if string(x.req.Query) == "later" {
-		p.Text = t.T("The cluster cannot take note of it now. It will as soon as it can.") + "\n"
+		p.Text = t.T("The cluster cannot record your sign-out right now, but will do so as soon as possible.") + "\n"
 	}
 	if provider != "" {
-		p.Text += t.T("%s may still know you, and sign you in again without a question.", name)
-		p.Links = append(p.Links, link{Text: t.T("Sign out of %s, too", name), To: provider})
+		p.Text += t.T("You may still be signed in to %s, which can sign you in here again automatically.", name)
+		p.Links = append(p.Links, link{Text: t.T("Also sign out of %s", name), To: provider})
 	}
 	p.Links = append(p.Links, link{Text: t.T("Sign in again"), To: start})
 	if s := x.req.signIn; s.Tickets != nil {
-		p.Links = append(p.Links, link{Text: t.T("Sign in as somebody else"), To: s.URL + x.set.OwnPath + signInWord + "?" + byPassword})
+		p.Links = append(p.Links, link{Text: t.T("Sign in with another account"), To: s.URL + x.set.OwnPath + signInWord + "?" + byPassword})
 	}
 	x.reply.show(p)
 }
 
-// endSignIns ends the sessions of engines beside this agent whose user was signed out, and the WebSockets and event streams of
-// those whose pass has come to its end.
+// endSignIns ends the local sessions of users who have signed out. For expired sign-ins, it ends only the WebSockets and event
+// streams.
 func (d *Door) endSignIns() {
 	outs := d.signOuts()
 	if outs == nil {
@@ -141,7 +144,7 @@ func (d *Door) endSignIns() {
 	now := d.wall().Unix()
 	var out, old []SessionID
 	var open []socket
-	browsers := map[uint64]string{} // users by the ID of their pass
+	browsers := map[uint64]string{} // user names by sign-in ID
 	d.owner.table.each(func(r *row) {
 		switch {
 		case r.pass == nil:
@@ -159,7 +162,7 @@ func (d *Door) endSignIns() {
 	}
 	closeSockets(open, closeServiceRestart)
 	d.endStreams(old)
-	// At other hosts a browser may have a pass from a former session of the provider, which its logout does not name.
+	// On other hosts, the browser may have a sign-in cookie from an earlier provider session, which the logout does not name.
 	for id, user := range browsers {
 		k := &knownPass{pass: &pass.Pass{ID: id, Name: user}, until: d.cfg.Now().Add(signOutPatience)}
 		d.spawn(func() { d.recordSignOut(d.life.ctx, k) })

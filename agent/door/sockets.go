@@ -10,21 +10,21 @@ import (
 // Close codes of WebSockets (RFC 6455 7.4.1 and IANA's registry).
 const (
 	closeGoingAway      = 1001 // this door stops
-	closeServiceRestart = 1012 // come back: the session ends or moves
+	closeServiceRestart = 1012 // the client should reconnect: the session has ended or moved
 )
 
-// closeGrace is how long a WebSocket has to finish the frame it is in.
+// closeGrace is how long a WebSocket gets to finish its current frame.
 const closeGrace = 5 * time.Second
 
 // sockets are the open WebSockets of a door, each with the node of its engine.
 type sockets struct {
 	mu      sync.Mutex
 	open    map[socket]peer.ID
-	perNode map[peer.ID]int // of open, by node
+	perNode map[peer.ID]int // number of open WebSockets per node
 	closing bool
 }
 
-// add registers a WebSocket; when the door stops already it is told so at once.
+// add registers a WebSocket. If the door is stopping, it shuts the WebSocket down immediately.
 func (s *sockets) add(w socket, node peer.ID) {
 	s.mu.Lock()
 	if s.open == nil {
@@ -65,7 +65,7 @@ func (s *sockets) count() int {
 	return len(s.open)
 }
 
-// of lists the WebSockets to engines of the nodes for which pick says yes.
+// of returns the WebSockets to engines on the nodes that pick selects.
 func (s *sockets) of(pick func(peer.ID) bool) []socket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +78,7 @@ func (s *sockets) of(pick func(peer.ID) bool) []socket {
 	return out
 }
 
-// stop tells all, and those still to come, that the door goes away.
+// stop shuts down all current and future WebSockets with closeGoingAway.
 func (s *sockets) stop() {
 	s.mu.Lock()
 	s.closing = true
@@ -86,7 +86,7 @@ func (s *sockets) stop() {
 	closeSockets(s.of(func(peer.ID) bool { return true }), closeGoingAway)
 }
 
-// isClosing reports whether the door stops.
+// isClosing reports whether stop has been called.
 func (s *sockets) isClosing() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,25 +13,23 @@ import (
 //go:embed status.html
 var statusHTML string
 
-// statusPage is what the status page tells: enough for a balancer and for a person
-// who wonders, nothing that helps an attacker.
+// statusPage is the content of the status page. It has enough for load balancers and users, and nothing that helps an attacker.
 type statusPage struct {
 	Status  string `json:"status"` // "ok", "stopping", "not_ready" or "no_engine"
 	Node    string `json:"node"`
 	Engines int    `json:"engines"`
 	Healthy int    `json:"engines_healthy"`
-	Busy    int    `json:"engines_busy,omitempty"` // that do not answer in time, and are not down for that
-	Open    int    `json:"engines_open"`           // that take new sessions, as far as this door knows
-	Stale   bool   `json:"stale"`                  // what this door knows of the cluster is old
-	// Note says why newcomers are refused while Status is "ok".
+	Busy    int    `json:"engines_busy,omitempty"` // engines that are slow but not down
+	Open    int    `json:"engines_open"`           // engines that accept new sessions, as far as this door knows
+	Stale   bool   `json:"stale"`                  // this door's view of the cluster is outdated
+	// Note explains why new users are refused although Status is "ok".
 	Note string `json:"note,omitempty"`
 }
 
-// readStatus looks at the door and at the engines of all nodes. It asks nobody.
+// readStatus returns the status page and its HTTP status, from local knowledge only.
 //
-// A door whose engines take no new sessions, because all drain or are full, is still
-// needed by those who have one: were it 503, a balancer would take all doors out and
-// cut them off. So it stays 200, and Note tells. The same holds while all engines are busy.
+// The status stays 200 if all engines are draining, full or busy, and Note explains the situation. With 503, a load balancer would
+// remove all doors and cut off the users who have sessions.
 func (d *Door) readStatus() (statusPage, int) {
 	p := statusPage{Status: "ok", Node: d.nodeName(d.cfg.Self)}
 	if dir := d.cfg.Directory(); dir != nil {
@@ -64,7 +62,7 @@ func (d *Door) readStatus() (statusPage, int) {
 	return p, http.StatusServiceUnavailable
 }
 
-// status answers the status page: JSON for programs, a small page for people.
+// status serves the status page as JSON or HTML.
 func (d *Door) status(p *reply) {
 	if p.r.Method != http.MethodGet && p.r.Method != http.MethodHead {
 		p.page(problemMethod)
@@ -83,7 +81,7 @@ func (d *Door) status(p *reply) {
 	p.send(code, kind, body.Bytes())
 }
 
-// show answers with a page that is no problem.
+// show sends a page with status 200.
 func (p *reply) show(own *page) {
 	if p.req != nil && p.req.wants() == aFrame {
 		own = own.forFrame()
@@ -93,7 +91,7 @@ func (p *reply) show(own *page) {
 
 const fieldPolicy = "Content-Security-Policy"
 
-// send answers with something of ours. What the head has already of its policy, and of how long browsers keep it, stays.
+// send writes a response that the door generates. It keeps Content-Security-Policy and Cache-Control if they are already set.
 func (p *reply) send(code int, kind string, body []byte) {
 	h := p.w.Header()
 	h.Set("Content-Type", kind)
@@ -112,7 +110,7 @@ func (p *reply) send(code int, kind string, body []byte) {
 	p.status = code
 	p.w.WriteHeader(code)
 	if p.r.Method != http.MethodHead {
-		n, _ := p.w.Write(body) // a client that has gone is noticed by its connection
+		n, _ := p.w.Write(body) // the server notices a broken connection
 		p.bytes += int64(n)
 	}
 }

@@ -8,23 +8,22 @@ import (
 	"github.com/ushercluster/usher/agent/wire/serve"
 )
 
-// SetServing says whether the status page calls this door healthy, so that load
-// balancers stop sending users. It changes nothing else.
+// SetServing sets whether the status page reports this door as healthy, which tells load balancers whether to send users. It
+// changes nothing else.
 func (d *Door) SetServing(on bool) { d.life.serving.Store(on) }
 
-// Shutdown stops the door gently: at once the status page says 503 and engines beside
-// this agent open no sessions; the listeners close after Settings.ShutdownDelay, and when
-// sessions have had Settings.ShutdownGrace to end; WebSockets are told to go away, event
-// streams are ended, and other requests under way are finished. Users come first, then the sessions that other doors
-// bring. When ctx ends, what is left is cut and its error is returned.
+// Shutdown stops the door gracefully. The status page immediately returns 503, and local engines refuse new sessions. The listeners
+// close after Settings.ShutdownDelay, once sessions have had Settings.ShutdownGrace to end. Then WebSockets and event streams are
+// closed, and other requests finish: first those of users, then those of other doors. If ctx is done first, Shutdown aborts what is
+// left and returns ctx's error.
 func (d *Door) Shutdown(ctx context.Context) error {
 	began := time.Now()
 	d.life.shuttingDown.Store(true)
 	d.SetServing(false)
 	defer d.Close()
-	d.servers.users.LastAnswers() // who keeps a connection takes another door with the next one
+	d.servers.users.LastAnswers() // close keep-alive connections, so that clients reconnect to another door
 	_ = d.cfg.Peers.Trunks.Close()
-	d.servers.trunks.Retire() // as early as can be: a request that meets the end of its stream is lost
+	d.servers.trunks.Retire() // as early as possible, because a request that hits a closing stream is lost
 	if s := d.servers.http2; s != nil {
 		s.GoAway()
 	}
@@ -51,8 +50,8 @@ func (d *Door) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// waitForSessions returns when no session of the engines beside this agent is left, or at that time.
-// Of what ctx allows it leaves closeTimeout to the requests under way.
+// waitForSessions waits until there are no local sessions or the given time is reached. It returns at least closeTimeout before
+// ctx's deadline, to leave time for requests in progress.
 func (d *Door) waitForSessions(ctx context.Context, until time.Time) {
 	if end, ok := ctx.Deadline(); ok && end.Add(-closeTimeout).Before(until) {
 		until = end.Add(-closeTimeout)
@@ -70,8 +69,7 @@ func (d *Door) waitForSessions(ctx context.Context, until time.Time) {
 	}
 }
 
-// Close cuts everything and waits for it. It may be called more than once, and
-// before Run.
+// Close aborts all connections and waits for the door's goroutines. It may be called more than once, and before Run.
 func (d *Door) Close() {
 	d.SetServing(false)
 	d.life.end()
@@ -92,13 +90,13 @@ func (d *Door) Close() {
 	d.servers.trunks.Close()
 	d.peers.CloseAll()
 	for _, e := range d.owner.engines {
-		_ = e.pool.CloseAll() // returns nothing but nil
+		_ = e.pool.CloseAll() // always returns nil
 	}
 	d.tunnels.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	if err := d.active.wait(ctx); err != nil {
-		d.log.Error().Int("requests", d.active.count()).Msg("requests outlive the door")
+		d.log.Error().Int("requests", d.active.count()).Msg("requests are still running after the door has closed")
 	}
 	d.life.spawns.Lock()
 	d.life.closing = true

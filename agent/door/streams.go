@@ -9,29 +9,25 @@ import (
 	"time"
 )
 
-// Requests under way over HTTP/2 beyond the first one of each connection. The first has its
-// place with the connection; the others take memory and connections to engines that nobody
-// has counted: a client that asks for much and takes nothing of it (CVE-2019-9517) holds a
-// hundred of them with one connection.
+// Limits on concurrent HTTP/2 requests beyond the first of each connection, which the connection limits cover. The others also use
+// memory and engine connections: a client that requests a lot and reads nothing (CVE-2019-9517) can hold a hundred of them with one
+// connection.
 const (
 	maxExtraStreams        = 4096
-	maxExtraStreamsPerAddr = maxExtraStreams / 4 // so that one address does not take what others need
+	maxExtraStreamsPerAddr = maxExtraStreams / 4 // so that one address cannot starve the others
 )
 
-// How often a client may take back what it has asked for (CVE-2023-44487): so often at once,
-// and then so often a second. A browser does when its user goes on to another page; each
-// time costs a connection to the engine.
+// The burst and rate at which a connection may reset requests (CVE-2023-44487). Browsers reset requests when the user navigates
+// away. Each reset costs a connection to the engine.
 const (
 	resetsAtOnce    = 200
 	resetsPerSecond = 20
 )
 
-// A connection that has taken back more than resetsFree is slowed down before it is closed: its
-// requests wait for waitPerReset times the rest before anything is done for them, so that those
-// taken back meanwhile cost nothing. The connections of one address are counted together, too,
-// since one that was closed is soon followed by another. Many users may share one, so it may take back more, and as soon as it
-// stops it has a few seconds to wait at most. An address that is a trusted proxy's is not
-// counted.
+// A connection with more than resetsFree recent resets is slowed down before it is closed. Its requests are delayed by waitPerReset
+// for each further reset, so those that are reset in the meantime cost nothing. Resets are also counted per address, because a
+// closed connection is soon replaced. Many users may share an address, so its limit is higher, and its delay ends a few seconds
+// after the resets stop. Trusted proxies are not counted by address.
 const (
 	resetsFree          = 20
 	waitPerReset        = 10 * time.Millisecond
@@ -41,21 +37,21 @@ const (
 	longestWait         = 2 * time.Second
 )
 
-// streams is what the door knows of a connection of HTTP/2.
+// streams is the state of an HTTP/2 connection for the stream limits.
 type streams struct {
-	addr   netip.Addr   // that the connection was counted by
-	work   atomic.Int32 // requests under way
+	addr   netip.Addr   // the key for per-address limits
+	work   atomic.Int32 // requests in progress
 	resets leakyBucket
 }
 
-// leakyBucket is a counter that falls by itself. The zero value is empty.
+// leakyBucket is a counter that decreases over time. The zero value is empty.
 type leakyBucket struct {
 	mu    sync.Mutex
 	level float64
 	at    time.Time // when it had this level
 }
 
-// add adds n to what is left after the time since the last call, and returns the sum.
+// add drains the bucket for the time since the last call, adds n, and returns the new level.
 func (l *leakyBucket) add(now time.Time, n, perSecond float64) float64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,7 +63,7 @@ func (l *leakyBucket) add(now time.Time, n, perSecond float64) float64 {
 	return l.level
 }
 
-// leakyBuckets are one for each address, at most maxBuckets. The zero value is empty.
+// leakyBuckets holds one bucket per address, up to maxBuckets. The zero value is empty.
 type leakyBuckets struct {
 	mu     sync.Mutex
 	byAddr map[netip.Addr]*leakyBucket
@@ -75,7 +71,7 @@ type leakyBuckets struct {
 
 const maxBuckets = 1 << 16
 
-// add is leakyBucket.add for an address, up to most. The zero Addr is not counted.
+// add adds n to the bucket of addr, caps the level at most, and returns it. The zero Addr is not counted.
 func (l *leakyBuckets) add(addr netip.Addr, now time.Time, n, perSecond, most float64) float64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,10 +100,9 @@ func (l *leakyBuckets) sweep(now time.Time, perSecond float64) {
 	maps.DeleteFunc(l.byAddr, func(_ netip.Addr, k *leakyBucket) bool { return k.add(now, 0, perSecond) == 0 })
 }
 
-// streamLimits are those in force: at most a quarter of the descriptors, since each may need
-// another connection to an engine, and a quarter of that for one address. With all
-// connections that connectionLimits allows, each at work, that is more than there are; then
-// engines cannot be dialled for a moment.
+// streamLimits returns the current limits: at most a quarter of the descriptors, because each stream may need an engine connection,
+// and a quarter of that per address. If all connections that connectionLimits allows are active too, the descriptors run out and
+// dials to engines fail briefly.
 func (d *Door) streamLimits() limits {
 	l := limits{maxExtraStreams, maxExtraStreamsPerAddr}
 	if n := d.cfg.Descriptors; n > 0 {
@@ -117,8 +112,8 @@ func (d *Door) streamLimits() limits {
 	return l
 }
 
-// admitStream counts a request over HTTP/2 in, or says why it is not taken. leave counts it
-// out.
+// admitStream counts an HTTP/2 request, or returns the error page if a limit is reached. The caller must call leave when the
+// request ends.
 func (d *Door) admitStream(c *clientConn) (leave func(), pr *problem) {
 	s := &c.streams
 	if s.work.Add(1) == 1 {
@@ -134,7 +129,7 @@ func (d *Door) admitStream(c *clientConn) (leave func(), pr *problem) {
 	return func() { s.work.Add(-1); d.streams.leave(s.addr) }, nil
 }
 
-// delayAfterResets is for how long the next request has to wait if its connection, or its address, has taken back many.
+// delayAfterResets returns how long to delay the next request because of recent resets by its connection or address.
 func (d *Door) delayAfterResets(c *clientConn) time.Duration {
 	now := d.cfg.Now()
 	return max(
@@ -143,14 +138,13 @@ func (d *Door) delayAfterResets(c *clientConn) time.Duration {
 	)
 }
 
-// resetWait is how long requests wait after so many that were taken back of late.
+// resetWait returns the delay for the given number of recent resets.
 func resetWait(resets, free float64) time.Duration {
 	return min(time.Duration(max(0, resets-free)*float64(waitPerReset)), longestWait)
 }
 
-// countReset counts a request over HTTP/2 that ended before its answer, and closes a connection
-// with too many of them. Those that the door ended itself, because nobody took the answer, are
-// counted, too.
+// countReset counts an HTTP/2 request that ended before its response did, and closes a connection with too many. That includes
+// requests that the door ended because the client did not read the response.
 func (d *Door) countReset(c *clientConn) {
 	now := d.cfg.Now()
 	d.resets.add(c.streams.addr, now, 1, resetsPerSecondAddr, float64(resetsKept))
@@ -158,6 +152,6 @@ func (d *Door) countReset(c *clientConn) {
 		return
 	}
 	d.metrics.refuse("too_many_resets")
-	d.log.Debug().Bytes(fieldLogClient, c.addr().text).Msg("connection ended: too many requests were taken back")
-	_ = c.Close() // nobody can be told
+	d.log.Debug().Bytes(fieldLogClient, c.addr().text).Msg("connection closed: too many requests were reset")
+	_ = c.Close()
 }

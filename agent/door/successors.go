@@ -7,30 +7,30 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// stay is a session at one of the engines that it was on.
+// stay identifies a session on one particular engine.
 type stay struct {
 	session SessionID
 	engine  *ownedEngine
 }
 
-// successor is the engine that a session was moved to on request.
+// successor is the engine to which an operator moved a session.
 type successor struct {
 	engine peer.EngineID
-	moves  uint16 // that had brought the session to the engine before
+	moves  uint16 // the session's move count on the engine that it left
 }
 
-// successors say where the sessions are that were moved away on request. Whoever comes with the cookie from before, at
-// whichever door, is led there by the owner. The zero value is empty.
+// successors remembers where operators have moved sessions, so that the owner can redirect requests with an old cookie from any
+// door. The zero value is empty.
 type successors struct {
 	to    map[stay]successor
 	order []stay // oldest first; at most maxEnded
 }
 
-// intended is the arrival of a session that is to open at an engine, whatever was before.
+// intended is the arrival of a session that must open on an engine regardless of earlier moves.
 const intended = math.MaxInt
 
-// arrival is how often the session had moved when it came to the engine: a request may be late, also one that its door has
-// sent here because it moved the session itself. What comes by a cookie may be of any time.
+// arrival returns the session's move count when it was sent to this engine. It is used to detect outdated requests, even from a
+// door that moved the session here itself. A request with only a cookie may be of any age, so its arrival is 0.
 func (c *claim) arrival() int {
 	switch {
 	case c.taken(), c.open == openNew, c.open == openKey:
@@ -41,7 +41,7 @@ func (c *claim) arrival() int {
 	return 0
 }
 
-// of is where a session has gone that is asked for at an engine; "" when it may open there.
+// of returns the engine to which the session has moved, or "" if it may open on at's engine.
 func (s *successors) of(at stay, arrival int) peer.EngineID {
 	if to, ok := s.to[at]; ok && arrival <= int(to.moves) {
 		return to.engine
@@ -68,7 +68,7 @@ func (s *successors) forget(at stay) {
 	}
 }
 
-// successor is where a session has gone that is not at an engine; "" when it may open there.
+// successor is successors.of under the shard's lock.
 func (t *table) successor(at stay, arrival int) peer.EngineID {
 	if arrival == intended {
 		return ""
@@ -79,7 +79,7 @@ func (t *table) successor(at stay, arrival int) peer.EngineID {
 	return s.moved.of(at, arrival)
 }
 
-// has reports whether a session is at an engine.
+// has reports whether a session is on the given engine.
 func (t *table) has(at stay) bool {
 	s := t.shard(at.session)
 	s.mu.Lock()
@@ -88,8 +88,8 @@ func (t *table) has(at stay) bool {
 	return r != nil && r.engine == at.engine
 }
 
-// handOver removes a session that another engine has taken, and returns its WebSockets and how many other requests are
-// under way, as end does. It returns false when the session has ended meanwhile, or is elsewhere.
+// handOver removes a session that another engine has taken over. It returns the session's WebSockets and the number of its other
+// requests in progress, or false if the session has ended or moved elsewhere meanwhile.
 func (t *table) handOver(r *row, to peer.EngineID) (open []socket, requests int, ok bool) {
 	s, at := t.shard(r.id), stay{r.id, r.engine}
 	s.mu.Lock()
@@ -97,7 +97,7 @@ func (t *table) handOver(r *row, to peer.EngineID) (open []socket, requests int,
 	if s.rows[r.id] == r {
 		s.remove(r)
 		s.moved.add(at, successor{to, r.moves})
-	} else if s.moved.of(at, 0) != to { // an engine beside this agent has taken it in open
+	} else if s.moved.of(at, 0) != to { // if the new engine is local, open has already removed the session
 		return nil, 0, false
 	}
 	return slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets), true

@@ -14,34 +14,33 @@ import (
 const (
 	tableShards = 64
 
-	// maxRowDocuments bounds the documents kept of one session.
+	// maxRowDocuments limits the documents recorded per session.
 	maxRowDocuments = 16
 
-	// maxEnded bounds the memory of sessions that ended, a shard.
+	// maxEnded limits how many ended sessions a shard remembers.
 	maxEnded = 1024
 
 	// cookieWait is how long a session that a single request has opened waits for its cookie to come back.
 	cookieWait = 2 * time.Minute
 )
 
-// row is one session of an engine beside this agent. It belongs to its shard's
-// lock; id, engine, door, decided and created never change.
+// row is a session on a local engine. Its shard's lock guards it. Its ID, engine, door, decided and created never change.
 type row struct {
 	id        SessionID
 	engine    *ownedEngine
-	door      peer.ID // that decided for this engine, with decided; may be ""
+	door      peer.ID // the door that placed the session; may be ""
 	decided   stamp
 	created   int64 // Unix nanoseconds of the monotonic clock
 	seen      int64
 	inFlight  int32
-	choice    choice // why it is here
-	closing   bool   // its life is over; it goes when the last request has
-	onTrial   bool   // it may be of a monitor or a link preview: see abandoned
-	moves     uint16 // that had brought it here
-	requests  uint64 // that the engine has answered
+	choice    choice // why the session is on this engine
+	closing   bool   // its lifetime is over; it is removed when its last request ends
+	onTrial   bool   // it may belong to a monitor or a link preview; see abandoned
+	moves     uint16 // the move count when it arrived
+	requests  uint64 // requests that the engine has served
 	addr      netip.Addr
 	user      string
-	pass      *passMark // by which the user came last; nil: by none
+	pass      *passMark // the sign-in that the user last used, or nil
 	documents []string  // interned by the engine
 	opened    openedDocuments
 	sockets   []socket // open WebSockets, each of which is in flight too
@@ -53,18 +52,18 @@ type socket interface {
 	Shutdown(code uint16, grace time.Duration)
 }
 
-// table holds the sessions of all engines beside this agent.
+// table holds the sessions of all local engines.
 type table struct {
 	shards   [tableShards]shard
 	over     Over                  // may be nil
-	signOuts func() *pass.SignOuts // likewise
+	signOuts func() *pass.SignOuts // may be nil
 }
 
 type shard struct {
 	mu    sync.Mutex
 	rows  map[SessionID]*row
-	ended map[SessionID]int64 // from when on a cookie does not revive its session; 0: at once
-	order []SessionID         // of ended, oldest first
+	ended map[SessionID]int64 // the time after which a cookie no longer revives its session; 0 for immediately
+	order []SessionID         // the keys of ended, oldest first
 	moved successors
 
 	attempts lastAttempts
@@ -81,10 +80,9 @@ func newTable(over Over) *table {
 
 func (t *table) shard(id SessionID) *shard { return &t.shards[id[0]%tableShards] }
 
-// enter counts a request of a session that exists on e. It returns nil when there
-// is none, and whether it is known to have ended, or is another user's: whoever came as
-// nobody may turn out to be somebody, and is that from then on. Where users sign in this is not so: somebody else may have
-// begun the session, and given its cookie to the user.
+// enter registers a request with an existing session on e. If it returns nil, ended or foreign says whether the session has ended
+// or belongs to another user. An anonymous session is assigned to the first identified user who uses it. That does not apply to
+// sign-in at the door, because an attacker could have started the session and planted its cookie.
 func (t *table) enter(id SessionID, e *ownedEngine, user string, by passMark, now int64) (r *row, ended, foreign bool) {
 	s := t.shard(id)
 	s.mu.Lock()
@@ -97,7 +95,7 @@ func (t *table) enter(id SessionID, e *ownedEngine, user string, by passMark, no
 	return t.join(r, user, by, now)
 }
 
-// join counts a request into a session unless that is over, or another user's.
+// join registers a request with a session, unless the session has ended or belongs to another user.
 func (t *table) join(r *row, user string, by passMark, now int64) (in *row, ended, foreign bool) {
 	if t.signedOut(r, by) {
 		return nil, true, false
@@ -117,8 +115,8 @@ func (t *table) join(r *row, user string, by passMark, now int64) (in *row, ende
 	return r, false, false
 }
 
-// enterKnown is enter for a request of which nothing needs to be noted; noted says whether
-// that is so. r is nil when enter has to look again.
+// enterKnown registers a request with an existing session on the fast path. It returns nil if the slow path must decide. If noted
+// is false, the caller must still record the request's document and address.
 func (t *table) enterKnown(id SessionID, e *ownedEngine, now int64, addr clientAddr, user, document []byte, by shownPass) (r *row, noted bool) {
 	s := t.shard(id)
 	s.mu.Lock()
@@ -127,7 +125,7 @@ func (t *table) enterKnown(id SessionID, e *ownedEngine, now int64, addr clientA
 	if r == nil || r.engine != e || r.closing || r.awaited() {
 		return nil, false
 	}
-	if known := len(user) > 0 && by.mark != nil && by.mark == r.pass; !known { // else it was found out when that was noted
+	if known := len(user) > 0 && by.mark != nil && by.mark == r.pass; !known { // the same pointer was checked when it was stored
 		if (len(user) > 0 || r.pass != nil) && r.user != string(user) || t.signedOut(r, by.value()) {
 			return nil, false
 		}
@@ -141,10 +139,10 @@ func (t *table) enterKnown(id SessionID, e *ownedEngine, now int64, addr clientA
 	return r, addr.is(r.addr) && (len(document) == 0 || r.hasOpened(document))
 }
 
-// shownPass is the mark of the pass by which a user comes.
+// shownPass is the sign-in that comes with a request.
 type shownPass struct {
-	mark *passMark // nil: by none
-	lent bool      // it is soon another one's; else it never changes, and no other user has it
+	mark *passMark // nil if there is none
+	lent bool      // the memory will be reused, so it must be copied; otherwise it is immutable and unique to this user
 }
 
 func (p shownPass) value() passMark {
@@ -154,19 +152,19 @@ func (p shownPass) value() passMark {
 	return *p.mark
 }
 
-// signedOut reports whether the pass of a session has been signed out when its user comes with another one. The session then
-// waits for endSignIns, which closes what is open in it: with the new pass it would go on, for whoever had the old one, too.
+// signedOut reports whether the user comes with a new sign-in after the session's sign-in was revoked. Such a session must be left
+// for the sweep to close. If it adopted the new sign-in, connections opened with the old one would stay open.
 func (t *table) signedOut(r *row, by passMark) bool {
 	return r.pass != nil && *r.pass != by && t.signOuts != nil && r.pass.signedOut(t.signOuts(), r.user)
 }
 
-// notePass remembers by which pass the user has come. It costs an allocation for each new one.
+// notePass stores the user's current sign-in. It allocates only when that changes.
 func (r *row) notePass(by passMark) {
 	switch {
 	case by.id == 0:
 		r.pass = nil
 	case r.pass == nil || *r.pass != by:
-		own := by // of the parameter each call would make a copy
+		own := by // taking the parameter's address would allocate on every call
 		r.pass = &own
 	}
 }
@@ -178,9 +176,9 @@ func (r *row) enter(now int64) {
 	r.engine.inFlight.Add(1)
 }
 
-// open inserts a row, or takes the one that another request opened meanwhile, and
-// counts a request of it. It returns nil when that request was another user's. A row of another engine of this node gives way: the
-// session has moved. It may have moved on from here, too: then nothing is opened, and to is where it went.
+// open inserts a session, or joins the one that a concurrent request has opened, and registers a request with it. It returns nil if
+// that session belongs to another user. It replaces the same session on another local engine, from which it has moved. If the
+// session has already moved on from here, open returns the new engine instead.
 func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID) {
 	s, at := t.shard(fresh.id), stay{fresh.id, fresh.engine}
 	s.mu.Lock()
@@ -201,7 +199,7 @@ func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID)
 		return nil, to
 	}
 	if old != nil && c.taken() && old.engine.id != c.left.from && !old.awaited() && old.moves >= c.moves {
-		return nil, old.engine.id // the attempt is late: a door has moved the session to another engine of this node since
+		return nil, old.engine.id // the attempt is outdated: a door has since moved the session to another local engine
 	}
 	if old != nil {
 		s.remove(old)
@@ -209,7 +207,7 @@ func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID)
 			s.moved.add(stay{old.id, old.engine}, successor{fresh.engine.id, old.moves})
 		}
 	}
-	if s.ended[fresh.id] > now { // it was abandoned, and is back in time
+	if s.ended[fresh.id] > now { // the session was abandoned, but its cookie came back in time
 		delete(s.ended, fresh.id)
 	}
 	s.moved.forget(at)
@@ -219,8 +217,7 @@ func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID)
 	return fresh, ""
 }
 
-// leave ends what enter or open began. Only requests that the engine has answered count as
-// the session's: others come again, or were none.
+// leave unregisters a request. It counts the request only if the engine responded, because other requests are retried or dropped.
 func (t *table) leave(r *row, now int64, answered bool) {
 	s := t.shard(r.id)
 	s.mu.Lock()
@@ -238,7 +235,7 @@ func (t *table) leave(r *row, now int64, answered bool) {
 	}
 }
 
-// ended notes that a session is over for good.
+// ended records that a session has ended permanently.
 func (t *table) ended(s *shard, r *row) {
 	s.remember(r.id, 0)
 	if t.over != nil {
@@ -246,8 +243,8 @@ func (t *table) ended(s *shard, r *row) {
 	}
 }
 
-// cancel is leave for a request that did not reach its engine. A session that it
-// opened, and nobody else has used, never was; unless it is fresh it goes on elsewhere.
+// cancel unregisters a request that opened a session but did not reach the engine. It removes the session unless another request is
+// using it. Only a fresh session is reported as over; any other continues elsewhere.
 func (t *table) cancel(r *row, fresh bool) {
 	s := t.shard(r.id)
 	s.mu.Lock()
@@ -262,7 +259,7 @@ func (t *table) cancel(r *row, fresh bool) {
 	}
 }
 
-// dismiss removes a session that has had one request and is not to stay. A cookie of it still leads to its engine.
+// dismiss removes a transient session after its only request. Its cookie, if any, still leads to the same engine.
 func (t *table) dismiss(r *row) {
 	s := t.shard(r.id)
 	s.mu.Lock()
@@ -287,8 +284,7 @@ func (r *row) abandoned(now int64) bool {
 	return r.onTrial && r.requests <= 1 && r.inFlight == 0 && now-r.seen > int64(cookieWait)
 }
 
-// drop forgets the sessions of an engine whose memory is gone, and returns their
-// WebSockets. They may come back.
+// drop removes the sessions of a dead engine and returns their WebSockets. The sessions may be reopened.
 func (t *table) drop(e *ownedEngine) []socket {
 	var over []socket
 	for i := range t.shards {
@@ -305,7 +301,7 @@ func (t *table) drop(e *ownedEngine) []socket {
 	return over
 }
 
-// note adds what a request told of its session.
+// note records a request's document and client address in its session.
 func (t *table) note(r *row, document string, addr netip.Addr) {
 	s := t.shard(r.id)
 	s.mu.Lock()
@@ -328,7 +324,7 @@ func (t *table) attach(r *row, w socket) bool {
 		return false
 	}
 	r.sockets = append(r.sockets, w)
-	r.engine.inFlight.Add(-1) // an idle WebSocket is no work
+	r.engine.inFlight.Add(-1) // an idle WebSocket does not count as load
 	return true
 }
 
@@ -338,13 +334,12 @@ func (t *table) detach(r *row, w socket) {
 	defer s.mu.Unlock()
 	if i := slices.Index(r.sockets, w); i >= 0 {
 		r.sockets = slices.Delete(r.sockets, i, i+1)
-		r.engine.inFlight.Add(1) // until leave
+		r.engine.inFlight.Add(1) // the end of the request subtracts it again
 	}
 }
 
-// end removes a session at once and returns its WebSockets, for the caller to
-// close, and how many other requests are under way, for the caller to end. It returns nil when there
-// is no such session.
+// end removes a session immediately, or returns nil if it does not exist. It returns the session's WebSockets and the number of its
+// other requests in progress, which the caller must end.
 func (t *table) end(id SessionID) (r *row, open []socket, requests int) {
 	s := t.shard(id)
 	s.mu.Lock()
@@ -358,8 +353,8 @@ func (t *table) end(id SessionID) (r *row, open []socket, requests int) {
 	return r, slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets)
 }
 
-// sweep removes what was idle for too long or lived too long, and returns the
-// WebSockets of sessions whose life is over while they are in use, and those sessions.
+// sweep removes the sessions that have reached their idle timeout or lifetime. It returns the WebSockets and IDs of expired
+// sessions that are still in use.
 func (t *table) sweep(now int64, lasting *sessionLimits) (over []socket, last []SessionID) {
 	for i := range t.shards {
 		s := &t.shards[i]

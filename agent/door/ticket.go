@@ -16,31 +16,32 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// Tickets sign users in by Kerberos, without a question: browsers in a domain have tickets.
+// Tickets signs users in with Kerberos, without a prompt. Browsers in a Windows domain have tickets.
 //
-//	browser ── the form, with a script ──► in the background: sign-in/kerberos ── 401, Negotiate ──► the ticket ── the pass
-//	                                                                         └─ no ticket: the form stays
+//	browser ─► form with a script ─► prefetch of sign-in/kerberos ─► 401 Negotiate ─► ticket ─► sign-in cookie
+//	                                                                       └─► no ticket: the form is shown
 //
-// The page with the form does not ask for the ticket itself, because Chrome, Edge and Safari show a window of their own for a
-// name and a password where they have none. They do not for what they only fetch ahead.
+// The form page does not request the ticket itself, because Chrome, Edge and Safari show their own password dialog if they have
+// none. They do not show it for a prefetch.
 type Tickets interface {
-	// ByTicket signs in whom a ticket names: what a browser sends after "Negotiate", without base64. Before the directory hears
-	// of it, once does, by something that only a copy of the ticket has, too; an error of it ends the login.
+	// ByTicket authenticates the user of a ticket, which is the decoded token after "Negotiate". Before it queries the directory,
+	// it calls once with an ID that only a replay of the ticket shares, and stops if once returns an error.
 	ByTicket(ctx context.Context, ticket []byte, once func(id string) error) (*account.User, error)
 }
 
 const (
 	kerberosWord = "sign-in/kerberos"
 
-	// ticketLife is how long a door remembers that a ticket was used: longer than it counts (kerberos.Skew, both ways).
+	// ticketLife is how long a door remembers a used ticket. It exceeds the time for which a ticket is valid (kerberos.Skew in both
+	// directions).
 	ticketLife = 11 * time.Minute
 
-	// byPassword in the address of the form has it ask for a password alone, of somebody else than the computer's user.
+	// byPassword is the query parameter that makes the form skip Kerberos, so that a user can sign in with another account.
 	byPassword = "password"
 )
 
-// ticketScript has the browser fetch what signs it in, and looks whether it did. It asks twice: Chromium on Linux has no answer to
-// the first question after its start.
+// ticketScript prefetches the Kerberos endpoint and checks whether that signed the user in. It tries twice, because Chromium on
+// Linux ignores the first challenge after it starts.
 const ticketScript = `(async () => {
 	const form = document.forms[0], link = () => document.createElement("link");
 	if (!link().relList.supports("prefetch")) return;
@@ -61,17 +62,17 @@ const ticketScript = `(async () => {
 	show();
 })().catch(() => { document.forms[0].hidden = false });`
 
-// showTicketForm shows the form, with the script.
+// showTicketForm shows the password form with ticketScript.
 func (x *exchange) showTicketForm(why string) {
 	sum := sha256.Sum256([]byte(ticketScript))
 	x.reply.w.Header().Set(fieldPolicy, x.reply.pages.policy()+"; connect-src 'self'; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
 	x.reply.send(http.StatusOK, htmlKind, x.reply.pages.html(&page{Heading: "Sign in", Text: why, Password: &passwordFields{Script: ticketScript}}))
 }
 
-var errCopiedTicket = account.Fail(account.Unbelieved, "the browser's ticket was used before: somebody may have copied it")
+var errCopiedTicket = account.Fail(account.Unbelieved, "the browser's ticket was used before and may have been copied")
 
-// takeTicket asks the browser for a ticket, and signs its user in. Nothing but a ticket counts: where the answer is no, the browser
-// must not ask the user for a password.
+// takeTicket requests a Kerberos ticket and signs its user in. It accepts only tickets, and a refusal must not make the browser
+// prompt for a password.
 func (x *exchange) takeTicket() {
 	s := x.req.signIn
 	q, err := url.ParseQuery(string(x.req.Query))
@@ -96,7 +97,7 @@ func (x *exchange) takeTicket() {
 		return
 	}
 	slot, l := x.loginOf(st)
-	if l == nil { // of another browser, taken already, or too old
+	if l == nil { // the login belongs to another browser, was already used, or has expired
 		x.refuse(problemNoLogin)
 		return
 	}
@@ -112,12 +113,12 @@ func (x *exchange) takeTicket() {
 	}
 	l.spent = 1
 	if err := x.keepLogin(cookie.Login(slot), l, spentFor); err != nil {
-		x.d.log.Warn().Err(err).Msg("the end of a login cannot be noted")
+		x.d.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
 	}
 	x.reply.send(http.StatusOK, "text/plain; charset=utf-8", []byte("You are signed in.\n"))
 }
 
-// useTicket gives the browser a pass, or says why not.
+// useTicket verifies a ticket and sets the sign-in cookie, or returns the error page.
 func (x *exchange) useTicket(text string, st *loginState) *problem {
 	from, entered := x.req.client.addr.addr, false
 	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
@@ -137,15 +138,15 @@ func (x *exchange) useTicket(text string, st *loginState) *problem {
 		}
 		return nil
 	})
-	if entered { // who has a ticket guesses no passwords, so that this is no failure of the address
+	if entered { // a ticket is not a password guess, so it does not count as a failure of the address
 		x.d.callbacks.leave(from, x.d.cfg.Now(), false)
 	}
 	switch {
 	case busy != nil:
 		return busy
 	case err != nil:
-		x.loginProblem(err) // for the log; nobody sees this answer
-		if entered {        // else it was no ticket, as of every computer outside of the domain
+		x.loginProblem(err) // only for the log; users never see this response
+		if entered {        // otherwise there was no valid ticket, which is normal outside the domain
 			x.ticketRefused(err)
 		}
 		return problemTicket
@@ -154,7 +155,7 @@ func (x *exchange) useTicket(text string, st *loginState) *problem {
 	return x.givePass(u, asked)
 }
 
-// ticketRefused takes note of somebody whom the domain knows, and who is not signed in all the same.
+// ticketRefused records that a user with a valid ticket was refused.
 func (x *exchange) ticketRefused(err error) {
 	var e *account.Error
 	if !errors.As(err, &e) || e.Kind == account.Unreachable {
@@ -166,7 +167,7 @@ func (x *exchange) ticketRefused(err error) {
 	}
 }
 
-// isNewTicket reports whether no door has had a ticket before. The one that counts an account's passwords remembers it.
+// isNewTicket reports whether no door has seen the ticket before. Tickets are tracked like password attempts.
 func (d *Door) isNewTicket(ctx context.Context, dir *Directory, ticket guessed) bool {
 	return d.count(ctx, dir, ticket, guessRequest{Ticket: true}) == 0
 }

@@ -13,13 +13,13 @@ import (
 const (
 	maxTurnedAway = 1000
 	turnedAwayFor = 24 * time.Hour
-	// maxTurnedText bounds a name that somebody who was turned away has sent.
+	// maxTurnedText limits the stored length of user and document names.
 	maxTurnedText = 256
-	// recordAgain is after how long somebody who still tries is recorded again.
+	// recordAgain is the minimum interval between audit records for the same refusal.
 	recordAgain = time.Minute
 )
 
-// TurnedAway is a user who asked for a document and got no session.
+// TurnedAway counts how often a user was refused a document for one reason.
 type TurnedAway struct {
 	User, Document, Reason string
 	Count                  int
@@ -28,7 +28,7 @@ type TurnedAway struct {
 	recorded time.Time
 }
 
-// turnedAway remembers them for a day. Its zero value is ready.
+// turnedAway remembers refusals for a day. The zero value is ready to use.
 type turnedAway struct {
 	mu    sync.Mutex
 	rows  map[turnedKey]*list.Element
@@ -37,12 +37,14 @@ type turnedAway struct {
 
 type turnedKey struct{ user, document, reason string }
 
-// turnsAway reports whether a problem keeps somebody out who may come in otherwise, or would like to.
+// turnsAway reports whether the problem is a refusal that operators should see: for lack of a seat, an engine or permission, or by
+// a rate limit.
 func (pr *problem) turnsAway() bool {
 	return pr.Status == http.StatusPaymentRequired || slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", "sign_in_not_allowed", codeNotGranted, codeRate}, pr.Code)
 }
 
-// add counts a request. record says that it is to be recorded, too: a script may try many times a second.
+// add counts a refusal and reports whether to write an audit record. Records are limited because a script may retry many times a
+// second.
 func (t *turnedAway) add(user, document, reason string, now time.Time) (record bool) {
 	short := func(s string) string { return strings.ToValidUTF8(strings.Clone(s[:min(len(s), maxTurnedText)]), "") }
 	key := turnedKey{short(user), short(document), reason}
@@ -74,7 +76,7 @@ func (t *turnedAway) forget(e *list.Element) {
 	delete(t.rows, turnedKey{row.User, row.Document, row.Reason})
 }
 
-// list returns those of the last day, the latest first.
+// list returns the refusals of the last day, newest first.
 func (t *turnedAway) list(now time.Time) []TurnedAway {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -89,5 +91,5 @@ func (t *turnedAway) list(now time.Time) []TurnedAway {
 	return out
 }
 
-// TurnedAway lists who got no session at this door in the last day, the latest first.
+// TurnedAway returns this door's refusals of the last day, newest first.
 func (d *Door) TurnedAway() []TurnedAway { return d.turned.list(d.cfg.Now()) }

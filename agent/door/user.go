@@ -8,56 +8,53 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// Identify tells who is asking by the value of the field that Settings.User names, and
-// until when that holds; the zero time is for as long as the field says the same. "" is
-// nobody. An error refuses the request with 401. It is safe for concurrent use.
+// Identify returns the user for a value of the header or cookie in Settings.User, and when that result expires. The zero time means
+// never, and the name "" means anonymous. An error refuses the request with 401. Identify is safe for concurrent use.
 type Identify func(value string) (name string, until time.Time, err error)
 
-// UserSettings say which field of a request tells who is asking. The zero value is none.
+// UserSettings say which header, cookie or service identifies the user. With the zero value, users are anonymous.
 type UserSettings struct {
-	lower   string // name of the field, in lower case
-	folded  string // the same as foldName has it
-	cookie  string // in place of it
+	lower   string // the header name in lowercase
+	folded  string // the header name, normalized by foldName
+	cookie  string // name of a cookie to use instead of a header
 	proxied bool
-	service *authService // is asked in place of both; nil: none is
+	service *authService // if set, it is used instead of a header or cookie
 
-	Identify Identify // in place of Config.Identify; nil: that one
+	Identify Identify // if set, it overrides Config.Identify
 }
 
-// UserHeader takes a field of the request. With proxied it is the word of a trusted
-// network: it counts from there alone, and from elsewhere it is dropped, for engines may
-// believe it too.
+// UserHeader returns settings that read the user from a header. If proxied is true, the header is accepted only from trusted
+// networks and is otherwise removed, because engines may trust it too.
 func UserHeader(name string, proxied bool) UserSettings {
 	return UserSettings{lower: strings.ToLower(name), folded: string(foldName(nil, []byte(name))), proxied: proxied}
 }
 
-// UserCookie takes a cookie.
+// UserCookie returns settings that read the user from a cookie.
 func UserCookie(name string) UserSettings { return UserSettings{cookie: name} }
 
 func (u *UserSettings) none() bool { return u.lower == "" && u.cookie == "" }
 
-// reads reports whether the user is read from a field of that name.
+// reads reports whether the user is read from the named header.
 func (u *UserSettings) reads(name []byte) bool {
 	return u.lower != "" && len(name) == len(u.lower) && http1.EqualFold(name, u.lower)
 }
 
-// identifiedUser is whom Identify has named for a value, so that a token is not verified for each
-// request of a connection.
+// identifiedUser caches a result of Identify, so that a token is not verified for every request on a connection.
 type identifiedUser struct {
-	by    *Settings // under which it was so
+	by    *Settings // the settings under which it was verified
 	value string
 	name  []byte // never changed
 	until time.Time
 }
 
-// verifiedFor is how long a connection remembers a token. Its key may have been withdrawn since.
+// verifiedFor is how long a connection caches a verified token. It is limited because the token's key may be revoked.
 const verifiedFor = time.Minute
 
 func (s *identifiedUser) holds(set *Settings, now time.Time) bool {
 	return s.by == set && now.Before(s.until)
 }
 
-// identifyUser finds out who is asking; a problem when that is not to be believed.
+// identifyUser sets r.user. It returns a problem if the request cannot be authenticated.
 func (d *Door) identifyUser(r *request) *problem {
 	if r.signIn != nil {
 		return d.identifyByPass(r)
@@ -82,14 +79,14 @@ func (d *Door) identifyUser(r *request) *problem {
 	}
 	name, err := r.conn.user(identify, r.set, value, r.began)
 	if err != nil {
-		d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("user not believed")
+		d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("cannot identify the user")
 		return problemToken
 	}
 	r.user = name
 	return nil
 }
 
-// userValue is what the field says that tells who is asking, and how often it is there.
+// userValue returns the value of the header or cookie that identifies the user, and how often it occurs.
 func (r *request) userValue() (value []byte, times int) {
 	u := &r.set.User
 	if u.cookie == "" {
@@ -102,21 +99,20 @@ func (r *request) userValue() (value []byte, times int) {
 	return r.userCookie.value, r.userCookie.times
 }
 
-// userCookie is the cookie that tells who is asking, as it came in.
+// userCookie is the request's cookie that identifies the user.
 type userCookie struct {
-	value []byte // the last one's
+	value []byte // the last value, if there are several
 	times int
 }
 
-// readUserCookie notes a pair of a Cookie field if it tells who is asking.
+// readUserCookie records a name=value pair if it is the cookie that identifies the user.
 func (r *request) readUserCookie(pair []byte) {
 	if name, value, _ := bytes.Cut(trimBlank(pair), []byte("=")); string(name) == r.set.User.cookie {
 		r.userCookie = userCookie{value, r.userCookie.times + 1}
 	}
 }
 
-// user asks who it is, or remembers. Only what the connection has not said before costs an
-// allocation.
+// user calls identify and caches the result. It allocates only for a value that is not cached.
 func (c *clientConn) user(identify Identify, set *Settings, value []byte, now time.Time) ([]byte, error) {
 	c = c.memory()
 	c.mu.Lock()

@@ -6,24 +6,24 @@ import (
 	"slices"
 )
 
-// visit says what a request without a session needs. Sessions and seats are for users: whoever only looks whether there is
-// an answer keeps no cookies, and would open another session each time.
+// visit is the kind of session that a request without one needs. Sessions and seats are meant for users. Monitors and similar
+// clients keep no cookies and would otherwise leave a session behind with every request.
 type visit uint8
 
 const (
-	stays    visit = iota // a session
-	looksIn               // one that ends with the answer
-	asksOnly              // likewise, and no seat: the answer has nothing to use
+	stays    visit = iota // a normal session
+	looksIn               // a session that ends with the response
+	asksOnly              // the same without a seat, because the response has no content
 )
 
-// visit is how the request is to be treated if it opens a session. The door and the owner of the session each ask
-// it, and set no cookie, or end the session.
+// visit returns the kind of session that the request would open. For a transient one, the entry door sets no cookie and the owner
+// ends the session.
 func (r *request) visit() visit {
 	switch string(r.Method) {
 	case http.MethodOptions, http.MethodHead: // browsers send CORS preflights without cookies (Fetch, 4.8)
 		return asksOnly
 	case http.MethodGet:
-		switch string(r.Path) { // which browsers and robots ask for by themselves
+		switch string(r.Path) { // browsers and crawlers request these automatically
 		case "/favicon.ico", "/robots.txt":
 			return looksIn
 		}
@@ -37,19 +37,20 @@ func (r *request) visit() visit {
 	return stays
 }
 
-// fetches reports whether the request only gets something, if it is there.
+// fetches reports whether the request is a GET other than a WebSocket handshake.
 func (r *request) fetches() bool { return string(r.Method) == http.MethodGet && !r.WebSocket }
 
-// isMonitor reports whether a User-Agent is one of the usual monitors or of a load balancer's health check. Another one
-// costs a session each time, as before; /usher/status costs none.
+// isMonitor reports whether a User-Agent belongs to a well-known monitor or health check. Unknown monitors open a session with each
+// request, unless they use /usher/status.
 func isMonitor(agent []byte) bool {
 	agent = bytes.ToLower(agent)
 	return slices.ContainsFunc([]string{
-		"kube-probe", "healthcheck", "health-check", "health check", "health probe", "googlehc", "envoy/hc", "load balancer agent", // of balancers
+		// Load balancers come first, then monitors.
+		"kube-probe", "healthcheck", "health-check", "health check", "health probe", "googlehc", "envoy/hc", "load balancer agent",
 		"prometheus", "blackbox", "check_http", "nagios", "icinga", "zabbix", "uptime", "pingdom", "statuscake", "site24x7", "hetrixtools",
 		"newrelicpinger", "datadogsynthetics", "checkly", "freshping", "updown.io", "gatus",
 	}, func(name string) bool { return bytes.Contains(agent, []byte(name)) })
 }
 
-// holdsNothing reports whether an answer shows that there is nothing to have a session with.
+// holdsNothing reports whether a status means that the resource does not exist, so that no session is needed.
 func holdsNothing(status int) bool { return status == http.StatusNotFound || status == http.StatusGone }

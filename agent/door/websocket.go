@@ -11,23 +11,23 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// proxiedWebSocket is an open WebSocket that passes through this agent. It holds what is left to do
-// for its request, whose handler has returned: to count it out and to log it.
+// proxiedWebSocket is an open WebSocket through this agent. The request's handler has returned, so it holds what is needed to count
+// and log the request when the WebSocket closes.
 type proxiedWebSocket struct {
 	d         *Door
 	w         *tunnel.Tunnel
 	engine    peer.EngineID
-	lease     *lease // nil when the engine is not beside this agent
+	lease     *lease // nil unless the engine is local
 	user      bool   // the request is a user's, not another agent's
 	began     time.Time
-	line      *accessLine // of the access log; nil for none
-	warn      func()      // the user has been silent for nearly too long; nil: nobody is told
-	admission *admission  // nil where the request is another agent's
+	line      *accessLine // nil if the request is not logged
+	warn      func()      // called shortly before the idle timeout; may be nil
+	admission *admission  // nil for a request from another agent
 }
 
-// tunnel opens a WebSocket between the client and resp's connection, which leads to node,
-// and returns. From then on g ends what its request began; on an error the caller does. With
-// ping 0 the user is not here but at another door.
+// tunnel starts proxying a WebSocket between the client and resp's connection to node, and returns immediately. On success, g
+// finishes the request when the WebSocket closes. On error, the caller must finish it. ping is 0 if the user is connected to
+// another door.
 func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, node peer.ID, g *proxiedWebSocket) error {
 	cc, early, err := p.hijack(resp)
 	if err != nil {
@@ -53,7 +53,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	return nil
 }
 
-// enter counts the WebSocket in.
+// enter counts the WebSocket as active.
 func (ws *proxiedWebSocket) enter() {
 	ws.d.active.enter()
 	ws.d.metrics.websockets.Inc()
@@ -101,8 +101,8 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	}
 }
 
-// checkWebSocket says why a request that asks to become a WebSocket cannot, nil when it can. Any
-// other Upgrade is ignored, as RFC 9110 7.8 allows: Java and curl offer h2c at first.
+// checkWebSocket returns the error page for an invalid WebSocket handshake, or nil. Other upgrades are ignored, as RFC 9110 7.8
+// allows, because Java and curl initially offer h2c.
 func checkWebSocket(r *http.Request) *problem {
 	err := upstream.ValidHandshake(r.Method, r.Header)
 	switch {
@@ -114,8 +114,7 @@ func checkWebSocket(r *http.Request) *problem {
 	return nil
 }
 
-// hijack takes the connection over and sends the 101 of resp on it. It returns what
-// the client has sent already.
+// hijack takes over the client's connection and sends the 101 response. It also returns any bytes that the client has already sent.
 func (p *reply) hijack(resp *upstream.Response) (*clientConn, []byte, error) {
 	h := resp.Header.Clone()
 	if p.edit != nil {
@@ -147,7 +146,7 @@ func (p *reply) hijack(resp *upstream.Response) (*clientConn, []byte, error) {
 	return cc, slices.Clone(early), nil
 }
 
-// appendSwitch writes a 101 head, whose fields were checked when they were read.
+// appendSwitch appends a 101 response. The headers were validated when they were parsed.
 func appendSwitch(b []byte, h http.Header) []byte {
 	b = append(b, "HTTP/1.1 101 Switching Protocols\r\n"...)
 	for name, values := range h {

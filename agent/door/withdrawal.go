@@ -9,38 +9,39 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// An owner that gets no answer when it moves a session keeps it, and withdraws the attempt: the other agent may have opened the
-// session, or do so when the request arrives. What cut off the answer also holds up the withdrawal, so that is repeated, and
-// attempts and withdrawals may arrive in any order. So attempts have numbers, and the other agent heeds only the last one that it
-// has heard of.
+// If an owner gets no response when it moves a session, it keeps the session and withdraws the attempt, because the other agent may
+// have opened the session or may still do so. The same fault can also block the withdrawal, so it is retried, and attempts and
+// withdrawals may arrive in any order. Attempts are therefore numbered, and the other agent obeys only the highest number it has
+// seen.
 
-// moveAttempt names one attempt of an agent to move a session on request. Later ones are greater; 0 is none.
+// moveAttempt numbers an agent's attempts to move a session for an operator. Later attempts have greater numbers. 0 means none.
 type moveAttempt int64
 
 const (
-	// withdrawFor is how long an agent is tried. What it has opened idles out by then, unless the settings let it stay longer.
+	// withdrawFor is how long a withdrawal is retried. By then the stray session has expired, unless the idle timeout is longer.
 	withdrawFor = time.Hour
 
-	// maxLastAttempts bounds the memory of attempts, a shard.
+	// maxLastAttempts limits how many attempts a shard remembers.
 	maxLastAttempts = 64
 )
 
-// taken reports whether an operator moves the session here.
+// taken reports whether an operator is moving the session here.
 func (c *claim) taken() bool { return c.attempt != 0 }
 
-// withdraw tells the agent beside an engine that a session stays here. The first try is waited for, so that whoever looks next
-// finds the session once.
+// withdraw tells the target engine's agent that the session stays here. It waits for the first try, so that a listing right
+// afterward shows the session only once.
 func (d *Door) withdraw(here *ownedEngine, there peer.EngineID, c claim) {
 	told := func() bool {
 		ctx, cancel := context.WithTimeout(d.life.ctx, askLife)
 		defer cancel()
 		q := askRequest{Session: c.session.String(), Engines: []string{there.Name()}, Release: true, Withdrawn: c.attempt}
 		if err := d.control(ctx, there.Node(), askPath, askBatch{[]askRequest{q}}, new(answerBatch)); err != nil {
-			d.log.Debug().Str(logs.Peer, string(there.Node())).Err(err).Msg("agent not told that a session does not move there")
+			d.log.Debug().Str(logs.Peer, string(there.Node())).Err(err).Msg("cannot withdraw a session move")
 			return false
 		}
 		if now, moving := d.leavers.Load(c.session); (!moving || now == c.attempt) && d.owner.table.has(stay{c.session, here}) {
-			_ = d.owner.admitted(ctx, here, c, false) // its seat may have moved there; a session that has lost it goes on without
+			// Reclaim the seat, which may have moved to the other node. If that fails, the session continues without one.
+			_ = d.owner.admitted(ctx, here, c, false)
 		}
 		return true
 	}
@@ -54,7 +55,7 @@ func (d *Door) withdraw(here *ownedEngine, there peer.EngineID, c claim) {
 			select {
 			case <-ctx.Done():
 				if d.life.ctx.Err() == nil {
-					d.log.Warn().Str(logs.Peer, d.nodeName(there.Node())).Msg("an agent could not be told that a session does not move there: it may list that until it idles out")
+					d.log.Warn().Str(logs.Peer, d.nodeName(there.Node())).Msg("gave up withdrawing a session move: the other agent may list the session until it expires")
 				}
 				return
 			case <-time.After(askAgainMost):
@@ -66,7 +67,7 @@ func (d *Door) withdraw(here *ownedEngine, there peer.EngineID, c claim) {
 	})
 }
 
-// lastAttempt is the last one that is known of an agent, for a session.
+// lastAttempt is the latest known attempt of one agent to move one session.
 type lastAttempt struct {
 	session   SessionID
 	by        peer.ID
@@ -74,10 +75,10 @@ type lastAttempt struct {
 	withdrawn bool
 }
 
-// lastAttempts are those of the newest maxLastAttempts, oldest first.
+// lastAttempts holds the newest maxLastAttempts attempts, oldest first.
 type lastAttempts []lastAttempt
 
-// note takes what has just been heard, and reports whether it is news.
+// note records an attempt or a withdrawal. It returns false if a is outdated or a duplicate attempt.
 func (l *lastAttempts) note(a lastAttempt) bool {
 	if i := slices.IndexFunc(*l, func(o lastAttempt) bool { return o.session == a.session && o.by == a.by }); i >= 0 {
 		if last := (*l)[i]; a.attempt < last.attempt || a.attempt == last.attempt && !a.withdrawn {
@@ -91,14 +92,15 @@ func (l *lastAttempts) note(a lastAttempt) bool {
 	return true
 }
 
-// stands reports whether the attempt of a claim has begun, and is neither withdrawn nor overtaken.
+// stands reports whether the claim's attempt has begun and has been neither withdrawn nor superseded.
 func (l *lastAttempts) stands(c *claim) bool { return slices.Contains(*l, c.lastAttempt()) }
 
 func (c *claim) lastAttempt() lastAttempt {
 	return lastAttempt{session: c.session, by: c.left.from.Node(), attempt: c.attempt}
 }
 
-// beginAttempt reports whether the attempt of a claim is the last one. From now on earlier ones and their withdrawals do nothing.
+// beginAttempt records the claim's attempt and reports whether it is the latest. Earlier attempts and their withdrawals are then
+// ignored.
 func (t *table) beginAttempt(c *claim) bool {
 	s := t.shard(c.session)
 	s.mu.Lock()
@@ -106,8 +108,8 @@ func (t *table) beginAttempt(c *claim) bool {
 	return s.attempts.note(c.lastAttempt())
 }
 
-// giveBack undoes the attempts of an agent up to one, whether they have arrived or not. To take a session was to forget that it had
-// been here before, and whoever has a cookie from then has to find it.
+// giveBack undoes an agent's attempts up to the given one, even those that have not arrived yet. It also restores the record of
+// where the session is, which the attempt erased, so that cookies from an earlier stay here still find it.
 func (t *table) giveBack(id SessionID, by peer.ID, attempt moveAttempt) {
 	s := t.shard(id)
 	s.mu.Lock()
@@ -116,7 +118,7 @@ func (t *table) giveBack(id SessionID, by peer.ID, attempt moveAttempt) {
 		return
 	}
 	r := s.rows[id]
-	if r == nil || r.engine.id.Node() == by { // between two engines of this agent no answer is lost: the row is the session
+	if r == nil || r.engine.id.Node() == by { // no response is lost in a move between local engines, so this is the real session
 		return
 	}
 	if r.awaited() && r.left().from.Node() == by && r.requests == 0 {

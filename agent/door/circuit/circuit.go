@@ -7,29 +7,29 @@ import (
 	"time"
 )
 
-// State is where a circuit stands.
+// State is the state of a circuit breaker.
 type State string
 
 // The states.
 const (
 	Closed   State = "closed"
 	Open     State = "open"
-	HalfOpen State = "half-open" // the pause is over; one request at a time tries
+	HalfOpen State = "half-open" // the pause is over; one request at a time probes the engine
 )
 
-// Change is what a request made of a circuit.
+// Change is the state transition that a request caused.
 type Change uint8
 
 // The changes.
 const (
 	None Change = iota
 	Opened
-	Reopened // by a probe that failed
+	Reopened // a probe failed
 	Recovered
 )
 
-// Circuit is the circuit of one engine. The zero value is closed and ready. It is safe for
-// concurrent use. Times that it is given must come from one clock that is not set.
+// Circuit is the circuit breaker of one engine. The zero value is closed and ready to use. It is safe for concurrent use. All times
+// must come from one monotonic clock.
 type Circuit struct {
 	word    atomic.Uint64 // the epoch, and in the lowest bit whether it has tripped
 	failing atomic.Bool   // closed, and the last requests failed
@@ -39,23 +39,22 @@ type Circuit struct {
 	opens uint64
 }
 
-// Status is a circuit for people.
+// Status describes a circuit breaker for operators.
 type Status struct {
 	State State
-	Wait  time.Duration // until the next probe may go
-	Holds bool          // sessions that are there wait, too
-	Opens uint64        // how often it has opened, again included
+	Wait  time.Duration // time until the next probe is allowed
+	Holds bool          // requests of existing sessions are refused too
+	Opens uint64        // how often it has opened, including after failed probes
 }
 
-// Closed gives a permit at once if the circuit is closed. It costs an atomic load.
+// Closed returns a permit if the circuit is closed. It costs one atomic load.
 func (c *Circuit) Closed() (Permit, bool) {
 	w := c.word.Load()
 	return Permit{epoch: w >> 1}, w&1 == 0
 }
 
-// Enter asks for a permit, for a request of an open session (bound) or for one that opens a
-// session. A wait above 0 refuses it until then; otherwise Done must be called with the permit,
-// once.
+// Enter requests a permit. bound is true for a request of an open session and false for one that opens a session. A positive
+// duration means that the request is refused for that long. Otherwise the caller must call Done once with the permit.
 func (c *Circuit) Enter(bound bool, now time.Time, s Settings) (Permit, time.Duration) {
 	if t, ok := c.Closed(); ok {
 		return t, 0
@@ -77,8 +76,7 @@ func (c *Circuit) Opens(now time.Time, s Settings) bool {
 	return c.m.wait(now, s) == 0
 }
 
-// UnchangedByAnswer reports whether an answer would change nothing, so that Done need not be called
-// for it.
+// UnchangedByAnswer reports whether the outcome Answered would change nothing, so that the caller can skip Done.
 func (c *Circuit) UnchangedByAnswer(t Permit) bool {
 	return c.word.Load() == t.epoch<<1 && !c.failing.Load()
 }
@@ -105,7 +103,7 @@ func (c *Circuit) Done(t Permit, o Outcome, who Session, now time.Time, s Settin
 	return Opened
 }
 
-// Reset closes the circuit, because the engine is another process now.
+// Reset closes the circuit. Call it when the engine's process is replaced.
 func (c *Circuit) Reset() {
 	if w := c.word.Load(); w&1 == 0 && !c.failing.Load() {
 		return
@@ -115,7 +113,7 @@ func (c *Circuit) Reset() {
 	c.set(c.m.closed())
 }
 
-// Status is where the circuit stands now.
+// Status returns the current status.
 func (c *Circuit) Status(now time.Time, s Settings) Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,7 +127,7 @@ func (c *Circuit) Status(now time.Time, s Settings) Status {
 	return st
 }
 
-// set replaces the state. The lock is held.
+// set replaces the state. The caller must hold c.mu.
 func (c *Circuit) set(m machine) {
 	c.m = m
 	w := m.epoch << 1

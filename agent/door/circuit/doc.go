@@ -1,27 +1,21 @@
-// Package circuit keeps requests away from an engine that does not answer them, and tries
-// again by one request at a time.
+// Package circuit implements a circuit breaker that keeps requests away from an unresponsive engine.
 //
-//	          Failures in a row, of more than one session
+//	          consecutive failures in more than one session
 //	Closed ----------------------------------------------> Open <----+
 //	  ^                                                     |        |
 //	  |                                       a pause, with |        | the probe failed:
 //	  |                                              jitter |        | twice the pause
-//	  |  any request that was let through was answered      v        |
+//	  |    any permitted request got a response             v        |
 //	  +------------------------------------------------- HalfOpen ---+
 //
-// Health (package engine) is what probes find; this is what the requests themselves find.
-// A failure is a connection, or the head of an answer, that did not come in time (Late),
-// and a connection that ended before the head (Lost). An answer of any status is none. A
-// refused connection is none either: two of them are death, which has its own way back.
-// What the client may have caused is not evidence (Unclear), and what one session alone
-// meets is not enough: its requests may be to blame.
+// Unlike the health checks in package engine, the breaker observes real requests. A request fails if the connection or the response
+// headers time out (Late), or if the connection closes before the headers (Lost). A response with any status is a success. Refused
+// connections are ignored, because two of them mark the engine as dead, which is handled separately. So are errors that the client
+// may have caused (Unclear). Failures in a single session are not enough, because its requests may be at fault.
 //
-// While the circuit is not closed no session opens. Those that are there are held back only
-// if their requests would wait for a time limit each; where the failures come at once, they
-// are let through as before. The circuit moves no session, and sends no request twice: it
-// says who may try, not who must.
+// While the circuit is open, no new session opens. Requests of existing sessions are refused only if they would each wait for a
+// timeout. If the engine fails quickly, they still go through. The breaker never moves a session or retries a request.
 //
-// One Circuit stands beside each engine, at its owner, for all requests pass there. Decisions
-// are those of the value machine, which is told the time; Circuit adds the lock, and an
-// atomic word by which a request sees that it is closed.
+// Each engine has one Circuit at its owner, through which all its requests pass. The value type machine makes the decisions.
+// Circuit adds a lock, and an atomic word that lets requests skip the lock while the circuit is closed.
 package circuit

@@ -4,51 +4,51 @@ import "time"
 
 // Settings say when a circuit opens and for how long.
 type Settings struct {
-	Failures int           // in a row; 0 never opens, and closes what is open
-	Pause    time.Duration // until a probe, doubled after each that fails
+	Failures int           // consecutive failures that open the circuit; 0 disables the breaker
+	Pause    time.Duration // delay before a probe, doubled after each failed probe
 }
 
-// maxPause is what a pause grows to, if it does not begin with more.
+// maxPause limits the doubling of the pause. A longer Settings.Pause is used as it is.
 const maxPause = time.Minute
 
-// Outcome is what a request tells of its engine.
+// Outcome is what a request reveals about its engine.
 type Outcome uint8
 
 // The outcomes.
 const (
-	Unclear  Outcome = iota // nothing: the client, or this agent, ended it
-	Answered                // there was the head of an answer, of any status
-	Lost                    // the connection ended before
-	Late                    // the connection or the head did not come in time
+	Unclear  Outcome = iota // the client or this agent ended the request
+	Answered                // the response headers arrived, with any status
+	Lost                    // the connection closed before the headers
+	Late                    // the connection or the headers timed out
 )
 
-// Session is who asked.
+// Session identifies the session of a request.
 type Session [16]byte
 
-// Permit is leave to ask the engine once. Circuit.Done takes it back with the outcome.
+// Permit allows one request to the engine. Return it to Circuit.Done with the outcome.
 type Permit struct {
 	epoch uint64
-	probe uint64 // 0: it is none
+	probe uint64 // number of the probe; 0 for an ordinary request
 }
 
-// machine is one circuit. It is a value: enter and done return the one that follows.
+// machine is the state of a circuit. It is a value: enter and done return the next state.
 type machine struct {
 	tripped bool   // open or half-open
-	holds   bool   // while shut: sessions that are there wait, too
-	epoch   uint64 // grows when it opens or closes: what began before tells nothing any more
+	holds   bool   // while tripped: requests of existing sessions are refused too
+	epoch   uint64 // incremented on opening and closing; outcomes from earlier epochs are ignored
 	until   time.Time
-	pause   int // which one in a row this is
+	pause   int // number of consecutive pauses
 
-	probes uint64    // let through in this epoch
-	probed time.Time // when the last one was; zero when none is under way
+	probes uint64    // probes permitted in this epoch
+	probed time.Time // start of the running probe; zero if there is none
 	streak failures
 }
 
-// failures are those in a row since the last answer.
+// failures counts the consecutive failures since the last response.
 type failures struct {
 	n, late int
 	first   Session
-	several bool // of more than one session
+	several bool // more than one session was affected
 }
 
 func (f failures) add(o Outcome, who Session) failures {
@@ -63,8 +63,8 @@ func (f failures) add(o Outcome, who Session) failures {
 	return f
 }
 
-// wait is how long until a probe may be let through; 0 when one may now. One that is under
-// way keeps its place for a pause: a long poll must not hold the engine for as long as it takes.
+// wait returns the time until the next probe is allowed. A running probe blocks others for only one pause, so that a long poll
+// cannot block the engine.
 func (m machine) wait(now time.Time, s Settings) time.Duration {
 	if !m.tripped {
 		return 0
@@ -92,7 +92,7 @@ func (m machine) enter(bound bool, now time.Time, s Settings) (machine, Permit, 
 	return m, Permit{m.epoch, m.probes}, 0
 }
 
-// done records an outcome. r in [0, 1) is chance, for the length of the pause.
+// done records an outcome. r is a random number in [0, 1) for the jitter of the pause.
 func (m machine) done(t Permit, o Outcome, who Session, now time.Time, r float64, s Settings) machine {
 	failed := o == Lost || o == Late
 	current := t.probe != 0 && t.probe == m.probes && !m.probed.IsZero()
@@ -128,8 +128,7 @@ func (m machine) opened(holds bool, now time.Time, r float64, s Settings) machin
 
 func (m machine) closed() machine { return machine{epoch: m.epoch + 1} }
 
-// jitter spreads d by a fifth either way; r is in [0, 1). Agents that lost the same thing at
-// the same moment do not come back to it together.
+// jitter varies d by up to a fifth in either direction, so that agents that fail together do not retry together. r is in [0, 1).
 func jitter(d time.Duration, r float64) time.Duration {
 	return d - d/5 + time.Duration(r*float64(2*d/5))
 }
